@@ -14,7 +14,7 @@ import (
 type discardState struct {
 	unread   []unreadMessage // acquired, and waiting for their payloads
 	reading  bool            // the queue is in discardReads.waiting, or one of its reads is in flight
-	expiring int             // batches of expired messages that the store has not committed yet
+	expiring int32           // batches of expired messages that the store has not committed yet
 }
 
 // An unreadMessage must move to another queue, but its payload is only on disk.

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -92,12 +93,12 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		Events:               queue.Events(e.Int("generateQueueEvents")),
 		DefaultTTL:           e.Int("defaultTtl"),
 		MaxTTL:               e.Int("maxTtl"),
-		Backoff:              queue.Backoff{Delay: e.Int("redeliveryDelay"), Max: e.Int("maxRedeliveryDelay")},
+		Backoff:              queue.Backoff{Delay: uint32(e.Int("redeliveryDelay")), Max: uint32(e.Int("maxRedeliveryDelay"))},
 		PersistAll:           e.Bool("persistAll"),
 		SingleActiveConsumer: e.Bool("singleActiveConsumer"),
 	}
 	if n := e.Int("redeliveryDelayMultiplier"); n > 1 { // the default is left out, so that older releases can read the definition
-		d.Backoff.Multiplier = n
+		d.Backoff.Multiplier = uint32(n)
 	}
 	if !d.Ring {
 		d.Refusal = queue.Refusal(slices.Index(limitPolicies, e.Str("limitPolicy")))
@@ -133,16 +134,20 @@ func checkDelivery(e *Entity, d *queue.Definition) error {
 	refuse := func(attr, format string, args ...any) error {
 		return toAttrError(e, fmt.Errorf("%s: %s", attr, fmt.Sprintf(format, args...)))
 	}
-	for _, attr := range []string{"defaultTtl", "maxTtl", "redeliveryDelay", "maxRedeliveryDelay"} {
-		if ms := e.Int(attr); ms < 0 || ms > queue.MaxDuration {
-			return refuse(attr, "%d is not between 0 and %d milliseconds (100 years)", ms, int64(queue.MaxDuration))
+	for _, r := range []struct {
+		attr        string
+		least, most int64
+	}{
+		{"defaultTtl", 0, queue.LongestTTL}, {"maxTtl", 0, queue.LongestTTL},
+		{"redeliveryDelay", 0, math.MaxUint32}, {"maxRedeliveryDelay", 0, math.MaxUint32}, {"redeliveryDelayMultiplier", 1, math.MaxUint32},
+	} {
+		if n := e.Int(r.attr); e.Has(r.attr) && (n < r.least || n > r.most) {
+			return refuse(r.attr, "%d is not between %d and %d", n, r.least, r.most)
 		}
 	}
 	switch b := d.Backoff; {
 	case d.MaxTTL > 0 && d.DefaultTTL > d.MaxTTL:
 		return refuse("defaultTtl", "%d is more than maxTtl, which is %d", d.DefaultTTL, d.MaxTTL)
-	case e.Has("redeliveryDelayMultiplier") && e.Int("redeliveryDelayMultiplier") < 1:
-		return refuse("redeliveryDelayMultiplier", "%d is below 1", e.Int("redeliveryDelayMultiplier"))
 	case b.Delay == 0 && b.Multiplier > 1:
 		return refuse("redeliveryDelayMultiplier", "it has no effect without a delay: set redeliveryDelay too")
 	case b.Delay == 0 && b.Max > 0:
@@ -225,7 +230,7 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 		"limitPolicy": LimitPolicy(d), "flowMode": FlowMode(d), "priorities": int64(max(1, d.Priorities)), "maxDeliveryAttempts": int64(d.MaxDeliveryAttempts),
 		"duplicateWindow": int64(d.DuplicateWindow), "generateQueueEvents": int64(d.Events),
 		"defaultTtl": d.DefaultTTL, "maxTtl": d.MaxTTL, "persistAll": d.PersistAll, "singleActiveConsumer": d.SingleActiveConsumer,
-		"redeliveryDelay": d.Backoff.Delay, "redeliveryDelayMultiplier": max(1, d.Backoff.Multiplier), "maxRedeliveryDelay": d.Backoff.Max,
+		"redeliveryDelay": int64(d.Backoff.Delay), "redeliveryDelayMultiplier": int64(max(1, d.Backoff.Multiplier)), "maxRedeliveryDelay": int64(d.Backoff.Max),
 	}
 	for name, value := range map[string]string{"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress} {
 		if value != "" {

@@ -165,7 +165,7 @@ var queueSettings = []Attribute{
 	{Name: "redeliveryDelayMultiplier", Type: Integer, Wire: "long", Default: int64(1), Create: true, Update: true,
 		Description: "factor by which each further failed delivery increases the redelivery delay. 1 keeps it constant, and 2 doubles it"},
 	{Name: "maxRedeliveryDelay", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
-		Description: "maximum redelivery delay, in milliseconds. 0 means no limit"},
+		Description: "maximum redelivery delay, in milliseconds. 0 means the longest possible, which is 49 days"},
 	{Name: "defaultTtl", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "time to live (TTL) of new messages whose senders set none, in milliseconds. 0 means that they do not expire"},
 	{Name: "maxTtl", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,

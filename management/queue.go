@@ -58,9 +58,9 @@ var queueColumns = columns[queueRow]{
 
 	"defaultTtl":                func(q *queueRow) any { return q.Definition.DefaultTTL },
 	"maxTtl":                    func(q *queueRow) any { return q.Definition.MaxTTL },
-	"redeliveryDelay":           func(q *queueRow) any { return q.Definition.Backoff.Delay },
-	"redeliveryDelayMultiplier": func(q *queueRow) any { return max(1, q.Definition.Backoff.Multiplier) },
-	"maxRedeliveryDelay":        func(q *queueRow) any { return q.Definition.Backoff.Max },
+	"redeliveryDelay":           func(q *queueRow) any { return int64(q.Definition.Backoff.Delay) },
+	"redeliveryDelayMultiplier": func(q *queueRow) any { return int64(max(1, q.Definition.Backoff.Multiplier)) },
+	"maxRedeliveryDelay":        func(q *queueRow) any { return int64(q.Definition.Backoff.Max) },
 	"persistAll":                func(q *queueRow) any { return q.Definition.PersistAll },
 	"singleActiveConsumer":      func(q *queueRow) any { return q.Definition.SingleActiveConsumer },
 

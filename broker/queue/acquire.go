@@ -45,7 +45,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 
 // Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
 // the hold.
-func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, q.levelOf(s) }
+func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, int8(q.levelOf(s)) }
 
 // Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
 func (q *Queue) Precedes(a, b Seq) bool {
@@ -60,7 +60,7 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 	if q.heldFrom == 0 {
 		return false
 	}
-	level := q.Definition.level(priority)
+	level := int8(q.Definition.level(priority))
 	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
 }
 

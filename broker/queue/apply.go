@@ -17,7 +17,7 @@ func (q *Queue) withdrawFlow(stopped bool) {
 }
 
 func (q *Queue) applySet(d *Definition) {
-	q.duplicates.resize(d.DuplicateWindow)
+	q.duplicates = q.duplicates.resized(d.DuplicateWindow)
 	if q.pendingSetOps > 0 {
 		q.pendingSetOps--
 		return

@@ -16,16 +16,16 @@ type Budget struct {
 	// credit may then find the queue full, and the caller has to keep it until there is space.
 	Overcommit bool
 
+	full          bool // the last Balance found no space
+	stopped       bool
 	active        int64 // senders that have sent recently
-	full          bool  // the last Balance found no space
 	senders       []*Sender
 	waiting       senderList // senders that need more credit
 	idlers        senderList // idle senders that lost their unused credit and wait for a new one
 	probes        int64      // idle senders that hold a credit again
 	reserved      int64      // messages that may still arrive, in flight or within credit
 	revoked       int64      // the part of reserved that is covered only by revoked credit
-	stopped       bool
-	lastIdleCheck int64 // when the senders were last checked for idleness
+	lastIdleCheck int64      // when the senders were last checked for idleness
 }
 
 // A Sender is the credit state of one link that sends to the queue. Its counts follow the link's delivery-count, which is a serial

@@ -1,6 +1,6 @@
 package queue
 
-// A duplicateWindow remembers the ids of the newest messages.
+// A duplicateWindow remembers the ids of the newest messages. A nil window remembers none.
 type duplicateWindow struct {
 	size  int
 	ids   []uint64       // a ring buffer once it is full
@@ -9,13 +9,16 @@ type duplicateWindow struct {
 }
 
 func (w *duplicateWindow) has(id uint64) bool {
+	if w == nil {
+		return false
+	}
 	_, ok := w.index[id]
 	return ok
 }
 
 // add remembers an id as the newest one.
 func (w *duplicateWindow) add(id uint64) {
-	if id == 0 || w.size == 0 {
+	if id == 0 || w == nil {
 		return
 	}
 	if w.next == w.size {
@@ -36,16 +39,29 @@ func (w *duplicateWindow) add(id uint64) {
 	w.next++
 }
 
-// resize changes the window's size, and keeps as many of the newest ids as fit.
-func (w *duplicateWindow) resize(size int) {
-	if size == w.size {
-		return
+// resized returns a window of another size, with as many of the newest ids as fit.
+func (w *duplicateWindow) resized(size int) *duplicateWindow {
+	switch {
+	case size == 0:
+		return nil
+	case w == nil:
+		return &duplicateWindow{size: size}
+	case size == w.size:
+		return w
 	}
-	old := *w
-	*w = duplicateWindow{size: size}
-	for i := range old.ids {
-		if n := len(old.ids); n-i <= size {
-			w.add(old.ids[(old.next+i)%n])
+	next := &duplicateWindow{size: size}
+	for i := range w.ids {
+		if n := len(w.ids); n-i <= size {
+			next.add(w.ids[(w.next+i)%n])
 		}
 	}
+	return next
+}
+
+// all returns the remembered ids, in no particular order.
+func (w *duplicateWindow) all() []uint64 {
+	if w == nil {
+		return nil
+	}
+	return w.ids
 }

@@ -496,7 +496,7 @@ func digest(s *State) string {
 			m.Payload, m.Returned, m.NoGroup = nil, false, false // none is known after a restart
 			fmt.Fprintf(&b, "  %d %+v\n", seq, m)
 		}
-		ids := slices.SortedFunc(slices.Values(q.duplicates.ids), cmp.Compare[uint64])
+		ids := slices.SortedFunc(slices.Values(q.duplicates.all()), cmp.Compare[uint64])
 		fmt.Fprintf(&b, "  ids %v\n", slices.Compact(ids))
 	}
 	return b.String()

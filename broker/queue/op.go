@@ -75,34 +75,35 @@ type Message struct {
 }
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
+// Small fields are next to each other because an idle queue may take 2 KB in all.
 type Definition struct {
-	Name                string
-	Durable             bool  // its durable messages survive a restart
-	MaxCount            int64 // messages; 0 = no limit
-	MaxSize             int64 // bytes; 0 = no limit
-	Ring                bool  // at its limit, the queue drops the oldest message instead of refusing the new one
-	Refusal             Refusal
-	ByOutcome           bool  // flow control stops senders by delaying outcomes instead of revoking credit
-	FlowStopCount       int64 // senders are stopped above this many messages; 0 = off
-	FlowResumeCount     int64 // senders resume below this many messages
-	FlowStopSize        int64 // senders are stopped above this many bytes; 0 = off
-	FlowResumeSize      int64 // senders resume below this many bytes
-	Priorities          int   // number of priority levels, 1..10
-	DeadLetterAddress   string
-	ExpiryAddress       string
-	MaxDeliveryAttempts uint32 // 0 = no limit
-	DuplicateWindow     int    // how many message ids are remembered; 0 = none
-	Lifetime            Lifetime
-	Waypoint            bool // the hosting router sends messages for the address of the queue's name to the queue
-
-	DefaultTTL           int64   `json:",omitzero" since:"3"` // milliseconds, for a message without an expiry time; 0 = none
-	MaxTTL               int64   `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
-	Backoff              Backoff `json:",omitzero" since:"3"`
-	PersistAll           bool    `json:",omitzero" since:"3"` // every message counts as durable
-	SingleActiveConsumer bool    `json:",omitzero" since:"3"`
+	Name                 string
+	Durable              bool  // its durable messages survive a restart
+	MaxCount             int64 // messages; 0 = no limit
+	MaxSize              int64 // bytes; 0 = no limit
+	Ring                 bool  // at its limit, the queue drops the oldest message instead of refusing the new one
+	Refusal              Refusal
+	ByOutcome            bool  // flow control stops senders by delaying outcomes instead of revoking credit
+	PersistAll           bool  `json:",omitzero" since:"3"` // every message counts as durable
+	SingleActiveConsumer bool  `json:",omitzero" since:"3"` // one consumer at a time gets messages
+	FlowStopCount        int64 // senders are stopped above this many messages; 0 = off
+	FlowResumeCount      int64 // senders resume below this many messages
+	FlowStopSize         int64 // senders are stopped above this many bytes; 0 = off
+	FlowResumeSize       int64 // senders resume below this many bytes
+	Priorities           int   // number of priority levels, 1..10
+	DeadLetterAddress    string
+	ExpiryAddress        string
+	MaxDeliveryAttempts  uint32 // 0 = no limit
+	DuplicateWindow      int    // how many message ids are remembered; 0 = none
 
 	Topic        Topic        `json:",omitzero" since:"3"`
 	Subscription Subscription `json:",omitzero" since:"3"`
+	DefaultTTL   int64        `json:",omitzero" since:"3"` // milliseconds, for a message without an expiry time; 0 = none
+	MaxTTL       int64        `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
+	Backoff      Backoff      `json:",omitzero" since:"3"`
+
+	Lifetime Lifetime
+	Waypoint bool // the hosting router sends messages for the address of the queue's name to the queue
 
 	// Replication between sites.
 	Role   Role   `json:",omitempty"`

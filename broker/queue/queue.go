@@ -9,11 +9,12 @@ import (
 // A Queue holds messages in arrival order, and the consumers that take them. Its depth and flow state already include the effect of
 // proposed operations that are not applied yet.
 type Queue struct {
-	ID         ID
 	Definition *Definition // never modified in place; [Queue.Set] replaces it
+	ID         ID
 
-	state       *State
 	gone        bool
+	heldLevel   int8 // priority level of the message at heldFrom
+	state       *State
 	index       index
 	nextSeq     Seq
 	lastApplied Seq // the highest sequence number whose Enqueue was applied
@@ -22,17 +23,17 @@ type Queue struct {
 	cached      int64 // bytes of stored payloads that are cached in memory
 	resident    int64 // see Resident
 	settling    int64 // messages that are both acquired and being dequeued
-	stats       Stats
+	stats       counters
 
 	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
 	// Set operations, so that applying those does not undo a later proposal.
 	flow           flowState
-	pendingFlowOps int
-	pendingSetOps  int
+	pendingFlowOps int32
+	pendingSetOps  int32
 
-	annotations map[Seq][]byte // only for the few messages whose annotations an outcome has changed
-	formats     map[Seq]uint32 // only for the few messages whose message-format is not 0
-	duplicates  duplicateWindow
+	annotations map[Seq][]byte      // only for the few messages whose annotations an outcome has changed
+	formats     map[Seq]uint32      // only for the few messages whose message-format is not 0
+	duplicates  *duplicateWindow    // nil without one
 	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
 	consumers []*Consumer
@@ -40,7 +41,6 @@ type Queue struct {
 	groups    *groupTable // nil until a message has a group
 	returnLog returnLog
 	heldFrom  Seq   // see Hold
-	heldLevel int   // priority level of the message at heldFrom
 	offers    []Seq // offered messages that may not have been acquired; see Unclaimed
 }
 
@@ -65,11 +65,23 @@ type Stats struct {
 	Oldest           int64 // arrival time of the first message; 0 if the queue is empty
 }
 
+// counters are the fields of [Stats] that a queue does not have elsewhere.
+type counters struct {
+	Acquired, Scheduled                     int64
+	Groups                                  int
+	Enqueued, EnqueuedSize, DequeuedSize    uint64
+	Dequeued                                [Moved + 1]uint64
+	Acquires, Releases, Refused, Duplicates uint64
+}
+
 // Stats returns the queue's current statistics.
 func (q *Queue) Stats() Stats {
-	s := q.stats
-	s.Count, s.Size, s.Consumers = q.count, q.size, len(q.consumers)
-	s.FlowStopped, s.FlowStoppedCount = q.flow.stopped, q.flow.count
+	c := &q.stats
+	s := Stats{
+		Count: q.count, Size: q.size, Consumers: len(q.consumers), FlowStopped: q.flow.stopped, FlowStoppedCount: q.flow.count,
+		Acquired: c.Acquired, Scheduled: c.Scheduled, Groups: c.Groups, Enqueued: c.Enqueued, EnqueuedSize: c.EnqueuedSize,
+		Dequeued: c.Dequeued, DequeuedSize: c.DequeuedSize, Acquires: c.Acquires, Releases: c.Releases, Refused: c.Refused, Duplicates: c.Duplicates,
+	}
 	if first, ok := q.index.next(anyState, 0); ok {
 		b, i := q.index.find(first)
 		s.Oldest = b.entries[i].arrived()
@@ -415,5 +427,5 @@ func (q *Queue) clear() {
 	for _, c := range q.consumers {
 		c.groups = nil
 	}
-	q.annotations, q.formats, q.duplicates, q.proposedIDs, q.returnLog = nil, nil, duplicateWindow{}, nil, returnLog{}
+	q.annotations, q.formats, q.duplicates, q.proposedIDs, q.returnLog = nil, nil, nil, nil, returnLog{}
 }

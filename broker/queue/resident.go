@@ -13,7 +13,7 @@ const (
 // Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
 // bounds.
 func (q *Queue) Resident() int64 {
-	n := q.resident + idOverhead*int64(len(q.duplicates.ids)) + delayOverhead*q.stats.Scheduled
+	n := q.resident + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled
 	if t := q.groups; t != nil {
 		n += groupOverhead*int64(len(t.byID)) + memberOverhead*int64(len(t.members))
 	}

@@ -118,7 +118,7 @@ func (s *State) Apply(ops []Op) {
 		switch op.Kind {
 		case Declare:
 			q.nextSeq = max(q.nextSeq, op.Seq)
-			q.duplicates.resize(op.Definition.DuplicateWindow)
+			q.duplicates = q.duplicates.resized(op.Definition.DuplicateWindow)
 		case Delete:
 			s.markDeleted(q)
 			delete(s.queues, q.ID)

@@ -1,5 +1,8 @@
 package queue
 
+// LongestTTL bounds DefaultTTL and MaxTTL: 100 years, in milliseconds.
+const LongestTTL = 100 * 365 * 24 * 3600 * 1000
+
 // LimitTTL applies DefaultTTL and MaxTTL to a new message. Both count from its arrival, or from its due time if it is delayed, so
 // that the queue's settings never expire a message before it can be delivered.
 func (d *Definition) LimitTTL(m *Message) {
