@@ -180,30 +180,3 @@ func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[2] = m.Payload[rest:]
 	return p
 }
-
-// mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
-func mergeAnnotations(old, added amqp.Raw) []byte {
-	v, _ := added.Value()
-	more, _ := v.(amqp.Map)
-	v, _ = old.Value()
-	all, _ := v.(amqp.Map)
-	replaced := make(map[string]bool, len(more)) // clients control the size of both maps, so avoid a quadratic search
-	for _, e := range more {
-		replaced[annotationKey(e.Key)] = true
-	}
-	merged := amqp.Map{}
-	for _, e := range all {
-		if !replaced[annotationKey(e.Key)] {
-			merged = append(merged, e)
-		}
-	}
-	return amqp.AppendValue(nil, append(merged, more...))
-}
-
-// annotationKey returns a string that is the same for equal keys. Some clients send strings in place of symbols.
-func annotationKey(key any) string {
-	if s, ok := key.(string); ok {
-		key = amqp.Symbol(s)
-	}
-	return string(amqp.AppendValue(nil, key))
-}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"encoding/binary"
 	"fmt"
 	"math"
 	"slices"
@@ -52,7 +53,10 @@ func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err
 // counts as 0.
 func parseMilliseconds(name string, value amqp.Raw) (int64, error) {
 	const latest = 1 << 52 // a float64 holds this exactly, and adding a TTL cannot overflow
-	v, _ := value.Value()
+	var v any
+	if len(value) <= 9 { // no number is longer, and anything else may be costly to decode
+		v, _ = value.Value()
+	}
 	ms := math.NaN()
 	switch v := v.(type) {
 	case amqp.Timestamp:
@@ -81,19 +85,80 @@ func isBrokerAnnotation(key []byte) bool {
 
 func isDeadLetterAnnotation(key []byte) bool { return strings.HasPrefix(string(key), deadLetterPrefix) }
 
-// dropKeys returns an encoded map without the keys that drop selects, or nil if none remains. The other entries keep their encoding.
-func dropKeys(annotations amqp.Raw, drop func(key []byte) bool) amqp.Raw {
-	var kept amqp.Map
+// An annotationWriter builds a map from encoded entries. It decodes no value, so its memory is proportional to their length.
+type annotationWriter struct {
+	b     []byte
+	count uint32 // keys and values
+}
+
+// map32Head is the length of the code, size and count of a map32 (AMQP 1.0 part 1 §1.6.23).
+const map32Head = 9
+
+// add copies the entries of an encoded map, except those whose key drop selects.
+func (w *annotationWriter) add(annotations amqp.Raw, drop func(key amqp.Raw) bool) {
 	it, _ := amqp.IterMap(annotations)
 	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if name, _ := key.Text(); !drop(name) {
-			kept = append(kept, amqp.MapEntry{Key: key, Value: value})
+		if drop(key) {
+			continue
 		}
+		if w.b == nil {
+			w.b = make([]byte, map32Head, map32Head+len(annotations))
+		}
+		w.b = append(append(w.b, key...), value...)
+		w.count += 2
 	}
-	if kept == nil {
-		return nil
+}
+
+// finish returns the encoded map, or nil if it is empty.
+func (w *annotationWriter) finish() []byte {
+	if w.b != nil {
+		w.b[0] = 0xd1
+		binary.BigEndian.PutUint32(w.b[1:], uint32(len(w.b)-5))
+		binary.BigEndian.PutUint32(w.b[5:], w.count)
 	}
-	return amqp.AppendValue(nil, kept)
+	return w.b
+}
+
+// dropKeys returns an encoded map without the names that drop selects, or nil if none remains.
+func dropKeys(annotations amqp.Raw, drop func(name []byte) bool) amqp.Raw {
+	var w annotationWriter
+	w.add(annotations, func(key amqp.Raw) bool {
+		name, _ := key.Text()
+		return drop(name)
+	})
+	return w.finish()
+}
+
+// mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
+func mergeAnnotations(old, added amqp.Raw) []byte {
+	replaced := map[annotationKey]bool{} // clients control the size of both maps, so avoid a quadratic search
+	it, _ := amqp.IterMap(added)
+	for key, _, ok := it.Next(); ok; key, _, ok = it.Next() {
+		replaced[keyOf(key)] = true
+	}
+	var w annotationWriter
+	w.add(old, func(key amqp.Raw) bool { return replaced[keyOf(key)] })
+	w.add(added, func(amqp.Raw) bool { return false })
+	if w.count == 0 {
+		return amqp.AppendValue(nil, amqp.Map{})
+	}
+	return w.finish()
+}
+
+// An annotationKey is the same for equal keys, however they are encoded. Some clients send strings in place of symbols.
+type annotationKey struct {
+	name, encoded string
+	number        int64
+}
+
+func keyOf(key amqp.Raw) annotationKey {
+	if name, ok := key.Text(); ok {
+		return annotationKey{name: string(name)}
+	}
+	if n, ok := key.Int(); ok {
+		return annotationKey{number: n}
+	}
+	return annotationKey{encoded: string(key)}
 }
 
 // withoutAnnotations returns a copy of a payload without its delivery annotations, and without the message annotations that drop

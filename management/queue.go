@@ -381,7 +381,9 @@ func replayDeadLetters(a *Agent, k *entityKind, req *Request) (any, error) {
 	return queueOp("REPLAY", func(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 		origin, _ := args["origin"].(string)
 		r, err := b.Replay(q.Definition.Name, broker.ReplayOptions{Most: countArgument(args), Origin: origin,
-			Allowed: func(origin string) bool { return checkOwnAddress(req, "queue", origin) == nil }})
+			Allowed: func(origin string) bool {
+				return !req.requester.Confined() || checkOwnAddress(req, "queue", origin) == nil
+			}})
 		if err != nil {
 			return nil, badRequest("%s", oneLine(err))
 		}

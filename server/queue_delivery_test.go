@@ -9,7 +9,7 @@ import (
 )
 
 func TestTenantReplaysOnlyIntoItsOwnSpace(t *testing.T) {
-	conf := section("queue", "name: acme/dead")
+	conf := section("queue", "name: acme/dead") + section("listener", "name: operator", "host: 127.0.0.1", "port: 0")
 	for _, name := range []string{"acme", "beta"} {
 		conf += section("listener", "name: "+name, "host: 127.0.0.1", "port: 0", "multiTenant: yes", "policyVhost: "+name) +
 			section("queue", "name: "+name+"/orders", "expiryAddress: acme/dead", "maxTtl: 1")
@@ -44,5 +44,9 @@ func TestTenantReplaysOnlyIntoItsOwnSpace(t *testing.T) {
 		if reply.status != tt.status || !strings.Contains(reply.text, tt.text) {
 			t.Errorf("%s %s: %+v, want %d %q", tt.operation, tt.name, reply, tt.status, tt.text)
 		}
+	}
+	reply := n.connect(t, "A", "operator").ask(addressed, "$management", request("REPLAY", "queue", "name", "acme/dead", "count", "1"), nil)
+	if !strings.Contains(reply.text, "replayed:1 skipped:0") {
+		t.Errorf("the operator's replay: %+v, want the other tenant's message replayed", reply)
 	}
 }

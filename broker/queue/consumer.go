@@ -59,6 +59,9 @@ func (q *Queue) Detach(c *Consumer) {
 
 // resetCursors gives c cursors that point at the start of the queue.
 func (c *Consumer) resetCursors() {
+	if c.queue.returnLog == nil {
+		c.queue.returnLog = &returnLog{}
+	}
 	if c.cursors == nil && !c.Browse {
 		c.queue.returnLog.readers++
 	}
@@ -241,7 +244,7 @@ func (r *returnLog) end() uint64 { return r.from + uint64(len(r.seqs)) }
 // add records that a message is available again. The log is trimmed to about twice the queue's depth; a consumer that falls further
 // behind restarts from the head of the queue.
 func (r *returnLog) add(q *Queue, s Seq) {
-	if r.readers == 0 {
+	if r == nil || r.readers == 0 {
 		return
 	}
 	if len(r.seqs) == cap(r.seqs) && len(r.seqs) >= 64 {
@@ -264,7 +267,7 @@ func (r *returnLog) add(q *Queue, s Seq) {
 
 // catchUp reads the return log, and queues the returned messages that c has passed for another visit.
 func (c *Consumer) catchUp() {
-	r := &c.queue.returnLog
+	r := c.queue.returnLog
 	if c.cursors == nil || c.Browse || c.returnsRead == r.end() {
 		return
 	}

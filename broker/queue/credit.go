@@ -18,14 +18,14 @@ type Budget struct {
 
 	full          bool // the last Balance found no space
 	stopped       bool
-	active        int64 // senders that have sent recently
+	active        int32 // senders that have sent recently
 	senders       []*Sender
-	waiting       senderList // senders that need more credit
-	idlers        senderList // idle senders that lost their unused credit and wait for a new one
-	probes        int64      // idle senders that hold a credit again
-	reserved      int64      // messages that may still arrive, in flight or within credit
-	revoked       int64      // the part of reserved that is covered only by revoked credit
-	lastIdleCheck int64      // when the senders were last checked for idleness
+	waiting       senderList  // senders that need more credit
+	idlers        *senderList // idle senders that lost their unused credit and wait for a new one; nil until there is one
+	probes        int64       // idle senders that hold a credit again
+	reserved      int64       // messages that may still arrive, in flight or within credit
+	revoked       int64       // the part of reserved that is covered only by revoked credit
+	lastIdleCheck int64       // when the senders were last checked for idleness
 }
 
 // A Sender is the credit state of one link that sends to the queue. Its counts follow the link's delivery-count, which is a serial
@@ -230,6 +230,9 @@ func (g *Budget) addToWaitList(s *Sender) {
 	case s.waiting || !s.attached || n <= 0:
 	case s.idle && s.credit() == 0:
 		s.waiting = true
+		if g.idlers == nil {
+			g.idlers = &senderList{}
+		}
 		g.idlers.push(s)
 	case !s.idle && (2*n >= s.window || s.credit() == 0):
 		s.waiting = true
@@ -271,13 +274,18 @@ func (g *Budget) addToTotals(s *Sender, sign int64) {
 	}
 }
 
-// A senderList is a FIFO queue of senders.
+// A senderList is a FIFO queue of senders. A nil list is empty.
 type senderList struct {
 	senders []*Sender
 	first   int
 }
 
-func (l *senderList) len() int { return len(l.senders) - l.first }
+func (l *senderList) len() int {
+	if l == nil {
+		return 0
+	}
+	return len(l.senders) - l.first
+}
 
 func (l *senderList) push(s *Sender) {
 	if len(l.senders) == cap(l.senders) && l.first > len(l.senders)/2 {
@@ -299,6 +307,9 @@ func (l *senderList) pop() *Sender {
 }
 
 func (l *senderList) remove(s *Sender) {
+	if l == nil {
+		return
+	}
 	if i := slices.Index(l.senders, s); i >= 0 {
 		l.senders = slices.Delete(l.senders, i, i+1)
 	}

@@ -20,7 +20,7 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 		s := g.waiting.pop()
 		share := (room - g.issued()) / int64(n)
 		if s.active {
-			share = room / g.active
+			share = room / int64(g.active)
 		}
 		s.window = min(max(1, share), s.Capacity)
 		b = g.addCredit(b, s, s.creditWanted(), now)

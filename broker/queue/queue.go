@@ -39,9 +39,9 @@ type Queue struct {
 	consumers []*Consumer
 	active    *Consumer   // see Definition.SingleActiveConsumer; nil = none yet
 	groups    *groupTable // nil until a message has a group
-	returnLog returnLog
-	heldFrom  Seq   // see Hold
-	offers    []Seq // offered messages that may not have been acquired; see Unclaimed
+	returnLog *returnLog  // nil until a consumer has cursors
+	heldFrom  Seq         // see Hold
+	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
 }
 
 // Stats is the depth of a queue and its counters. The counters start at 0 when the process starts, except FlowStoppedCount, which
@@ -427,5 +427,8 @@ func (q *Queue) clear() {
 	for _, c := range q.consumers {
 		c.groups = nil
 	}
-	q.annotations, q.formats, q.duplicates, q.proposedIDs, q.returnLog = nil, nil, nil, nil, returnLog{}
+	q.annotations, q.formats, q.duplicates, q.proposedIDs = nil, nil, nil, nil
+	if q.returnLog != nil {
+		*q.returnLog = returnLog{}
+	}
 }
