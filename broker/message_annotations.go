@@ -17,6 +17,9 @@ const (
 	deliveryDelay = "x-opt-delivery-delay" // milliseconds after its arrival
 )
 
+// maxNumberSize is the length of the longest encoded integer, timestamp or double. A longer value may be costly to decode.
+const maxNumberSize = 9
+
 // senderAnnotations is what the broker reads from the message annotations of a new message.
 type senderAnnotations struct {
 	due    int64 // Unix milliseconds; 0 = no delay
@@ -54,7 +57,7 @@ func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err
 func parseMilliseconds(name string, value amqp.Raw) (int64, error) {
 	const latest = 1 << 52 // a float64 holds this exactly, and adding a TTL cannot overflow
 	var v any
-	if len(value) <= 9 { // no number is longer, and anything else may be costly to decode
+	if len(value) <= maxNumberSize {
 		v, _ = value.Value()
 	}
 	ms := math.NaN()
@@ -134,10 +137,10 @@ func mergeAnnotations(old, added amqp.Raw) []byte {
 	replaced := map[annotationKey]bool{} // clients control the size of both maps, so avoid a quadratic search
 	it, _ := amqp.IterMap(added)
 	for key, _, ok := it.Next(); ok; key, _, ok = it.Next() {
-		replaced[keyOf(key)] = true
+		replaced[newAnnotationKey(key)] = true
 	}
 	var w annotationWriter
-	w.add(old, func(key amqp.Raw) bool { return replaced[keyOf(key)] })
+	w.add(old, func(key amqp.Raw) bool { return replaced[newAnnotationKey(key)] })
 	w.add(added, func(amqp.Raw) bool { return false })
 	if w.count == 0 {
 		return amqp.AppendValue(nil, amqp.Map{})
@@ -151,12 +154,14 @@ type annotationKey struct {
 	number        int64
 }
 
-func keyOf(key amqp.Raw) annotationKey {
+func newAnnotationKey(key amqp.Raw) annotationKey {
 	if name, ok := key.Text(); ok {
 		return annotationKey{name: string(name)}
 	}
-	if n, ok := key.Int(); ok {
-		return annotationKey{number: n}
+	if len(key) <= maxNumberSize {
+		if n, ok := key.Int(); ok {
+			return annotationKey{number: n}
+		}
 	}
 	return annotationKey{encoded: string(key)}
 }
