@@ -72,7 +72,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		if delay, rest := queue.SplitDelay(m.Annotations); delay.Group != 0 { // in the target, its group has no reason to wait for it
 			m.Annotations = queue.Delay{Due: delay.Due}.Annotate(rest)
 		}
-		if d := target.q.Definition; m.Expires == 0 && !m.NoExpiry && (d.DefaultTTL > 0 || d.MaxTTL > 0) {
+		if d := target.q.Definition; m.Expires == 0 && m.Lacks&queue.ExpiryFields == 0 && (d.DefaultTTL > 0 || d.MaxTTL > 0) {
 			rewritePayload(m, nil) // an expiry time that no longer applies would be delivered with the new TTL
 		}
 		if e := n.moveMessage(k, target, seq, m, queue.Moved); e != nil {

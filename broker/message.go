@@ -20,7 +20,7 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 	if err != nil {
 		return err
 	}
-	*m = queue.Message{Priority: 4, Arrived: now, NoGroup: true}
+	*m = queue.Message{Priority: 4, Arrived: now, Lacks: queue.GroupField}
 	if s.Header.Present() {
 		var h amqp.Header
 		if _, err := h.Decode(payload[s.Header.Start:s.Header.End]); err != nil {
@@ -41,7 +41,9 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 			m.Duplicate = duplicateID(id)
 		}
 	}
-	m.NoExpiry = m.Expires == 0
+	if m.Expires == 0 {
+		m.Lacks |= queue.ExpiryFields
+	}
 	asked, err := parseAnnotations(s.MessageAnnotations.Value(payload), now)
 	if err != nil {
 		return err
@@ -84,8 +86,8 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 			if t := expiryTime(v); t != 0 && (m.Expires == 0 || t < m.Expires) {
 				m.Expires = t
 			}
-		case i == fieldGroupID:
-			m.NoGroup = v.IsNull()
+		case i == fieldGroupID && !v.IsNull():
+			m.Lacks &^= queue.GroupField
 		}
 	}
 	return nil
@@ -136,7 +138,7 @@ func duplicateID(id amqp.Raw) uint64 {
 func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
-	if unchanged && m.NoExpiry {
+	if unchanged && m.Lacks&queue.ExpiryFields != 0 {
 		return p
 	}
 	s, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)

@@ -181,5 +181,6 @@ func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) 
 func rewritePayload(m *queue.Message, annotations []byte) {
 	p := deliveryParts(&queue.Message{Payload: m.Payload, DeliveryCount: m.DeliveryCount, Returned: true, Annotations: annotations}, 0)
 	m.Payload = slices.Concat(p[:]...)
-	m.Size, m.NoExpiry = uint32(len(m.Payload)), true
+	m.Size = uint32(len(m.Payload))
+	m.Lacks |= queue.ExpiryFields
 }

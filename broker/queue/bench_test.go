@@ -93,7 +93,7 @@ func BenchmarkPassing(b *testing.B) {
 			s, q := backlog(b, 0)
 			c := &Consumer{}
 			q.Attach(c)
-			m := &Message{Payload: make([]byte, 100), Size: 100, Priority: 4, Arrived: 1}
+			m := &Message{Payload: make([]byte, 100), Size: 100, Priority: 4, Arrived: 1, Lacks: ExpiryFields | GroupField}
 			var ops []Op
 			for range n {
 				ops, _ = q.Propose(ops[:0], m)

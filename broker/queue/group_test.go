@@ -3,6 +3,7 @@ package queue
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"testing"
 )
 
@@ -59,7 +60,7 @@ func TestMessagesOfOtherConsumersGroupsAreNotOffered(t *testing.T) {
 	}
 }
 
-// BenchmarkGroups enqueues, acquires and dequeues one message of 997 groups, which consumers look at in turn.
+// BenchmarkGroups enqueues, acquires and dequeues one message of 1000 groups, which consumers look at in turn.
 func BenchmarkGroups(b *testing.B) {
 	for _, n := range []int{1, 10, 100} {
 		b.Run(fmt.Sprint(n, "-consumers"), func(b *testing.B) {
@@ -69,8 +70,8 @@ func BenchmarkGroups(b *testing.B) {
 				q.Attach(&consumers[i])
 			}
 			var ops []Op
-			for i, turn := 0, 0; b.Loop(); i++ {
-				put(1 + i*7919%997)
+			for turn := 0; b.Loop(); {
+				put(1 + rand.IntN(1000))
 				for ok := false; !ok; turn++ {
 					var seq Seq
 					if seq, _, ok = consumers[turn%n].Next(); ok {

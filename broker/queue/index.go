@@ -40,11 +40,12 @@ const (
 	returned                         // see Message.Returned
 	offering                         // its Offer is proposed or applied
 	offered                          // its Offer is applied
-	noExpiry                         // see Message.NoExpiry
-	noGroup                          // see Message.NoGroup
 	delayed                          // it is not due yet
 
+	lacksShift    = 8 // of Message.Lacks
 	priorityShift = 12
+
+	noGroup = entryState(GroupField) << lacksShift
 )
 
 func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing|delayed) == 0 }

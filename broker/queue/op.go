@@ -61,8 +61,7 @@ type Message struct {
 	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
 	Returned      bool   // a consumer has acquired it before; not stored
-	NoExpiry      bool   // the payload is known to state no ttl and no absolute-expiry-time; not stored
-	NoGroup       bool   // the payload is known to have no group-id; not stored
+	Lacks         Fields // what the payload is known not to have; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // Unix milliseconds; 0 = never
 	Arrived       int64  // Unix milliseconds
@@ -73,6 +72,15 @@ type Message struct {
 	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
 	Shared uint64
 }
+
+// Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the payload at each delivery.
+type Fields uint8
+
+// The fields.
+const (
+	ExpiryFields Fields = 1 << iota // ttl and absolute-expiry-time
+	GroupField                      // group-id
+)
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
 // Small fields are next to each other because an idle queue may take 2 KB in all.

@@ -333,12 +333,7 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
 		st |= durable
 	}
-	if m.NoExpiry {
-		st |= noExpiry
-	}
-	if m.NoGroup {
-		st |= noGroup
-	}
+	st |= entryState(m.Lacks&(ExpiryFields|GroupField)) << lacksShift
 	b, i := q.index.insert(s, entry{
 		expires: m.Expires, size: m.Size, deliveryCount: m.DeliveryCount, state: st | entryState(min(m.Priority, priorities-1))<<priorityShift,
 		arrivedLow: uint32(m.Arrived), arrivedHigh: uint16(m.Arrived >> 32),
@@ -408,7 +403,7 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	m := Message{
 		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: uint8(e.priority()), Durable: e.state&durable != 0,
 		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Format: q.formats[s],
-		NoExpiry: e.state&noExpiry != 0, NoGroup: e.state&noGroup != 0,
+		Lacks: Fields(e.state>>lacksShift) & (ExpiryFields | GroupField),
 	}
 	if q.annotations != nil {
 		m.Annotations = q.annotations[s]
