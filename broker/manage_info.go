@@ -20,6 +20,12 @@ type QueueInfo struct {
 	StoppedSince  int64 // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
 }
 
+// DeadLettered returns how many messages were rejected or reached the limit of delivery attempts.
+func (i *QueueInfo) DeadLettered() uint64 { return i.Dequeued[queue.DeadLettered] }
+
+// Expired returns how many messages were dequeued because their TTL had passed.
+func (i *QueueInfo) Expired() uint64 { return i.Dequeued[queue.Expired] }
+
 // Info is the statistics of a broker, for management.
 type Info struct {
 	Store                             store.Stats

@@ -6,7 +6,6 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
-	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/web"
 )
@@ -32,8 +31,8 @@ var queueMetrics = []struct {
 	}},
 	{"qdr_queue_flow_stops_total", "times that flow control paused the queue's senders", true, func(q *broker.QueueInfo) float64 { return float64(q.FlowStoppedCount) }},
 	{"qdr_queue_enqueued_total", "messages enqueued", true, func(q *broker.QueueInfo) float64 { return float64(q.Enqueued) }},
-	{"qdr_queue_dead_lettered_total", "messages that were rejected or reached maxDeliveryAttempts", true, func(q *broker.QueueInfo) float64 { return float64(q.Dequeued[queue.DeadLettered]) }},
-	{"qdr_queue_expired_total", "messages whose TTL expired", true, func(q *broker.QueueInfo) float64 { return float64(q.Dequeued[queue.Expired]) }},
+	{"qdr_queue_dead_lettered_total", "messages that were rejected or reached maxDeliveryAttempts", true, func(q *broker.QueueInfo) float64 { return float64(q.DeadLettered()) }},
+	{"qdr_queue_expired_total", "messages whose TTL expired", true, func(q *broker.QueueInfo) float64 { return float64(q.Expired()) }},
 	{"qdr_queue_dequeued_total", "messages dequeued, for any reason", true, func(q *broker.QueueInfo) float64 {
 		n := uint64(0)
 		for _, of := range q.Dequeued {
