@@ -3,6 +3,7 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/fnv"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -19,7 +20,7 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 	if err != nil {
 		return err
 	}
-	*m = queue.Message{Priority: 4, Arrived: now}
+	*m = queue.Message{Priority: 4, Arrived: now, Lacks: queue.GroupField}
 	if s.Header.Present() {
 		var h amqp.Header
 		if _, err := h.Decode(payload[s.Header.Start:s.Header.End]); err != nil {
@@ -40,9 +41,20 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 			m.Duplicate = duplicateID(id)
 		}
 	}
-	m.NoExpiry = m.Expires == 0
+	if m.Expires == 0 {
+		m.Lacks |= queue.ExpiryFields
+	}
+	asked, err := parseAnnotations(s.MessageAnnotations.Value(payload), now)
+	if err != nil {
+		return err
+	}
+	if asked.due > now {
+		m.Annotations = queue.Delay{Due: asked.due}.Annotate(nil)
+	}
 	d := s.DeliveryAnnotations
 	switch {
+	case asked.origin: // REPLAY trusts this annotation, so a sender must not be able to set it
+		m.Payload = withoutAnnotations(payload, &s, func(key []byte) bool { return string(key) == DeadLetterQueue })
 	case d.Present() && own && d.End-d.Start < len(payload)/64: // the header moves instead of the body
 		copy(payload[d.End-d.Start:], payload[:d.Start])
 		m.Payload = payload[d.End-d.Start:]
@@ -62,7 +74,7 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 	if err != nil {
 		return err
 	}
-	for i := 0; i <= fieldExpiryTime; i++ {
+	for i := 0; i <= fieldGroupID; i++ {
 		v, ok := it.Next()
 		if !ok {
 			return nil
@@ -74,9 +86,27 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 			if t := expiryTime(v); t != 0 && (m.Expires == 0 || t < m.Expires) {
 				m.Expires = t
 			}
+		case i == fieldGroupID && !v.IsNull():
+			m.Lacks &^= queue.GroupField
 		}
 	}
 	return nil
+}
+
+// groupOf is the [queue.State.GroupOf] of brokers. The result is stored, so the hash must not change between releases. Groups whose
+// hashes collide only share a consumer.
+func groupOf(payload []byte) uint64 {
+	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
+	if err != nil {
+		return 0
+	}
+	id, _ := listField(payload, s.Properties, fieldGroupID).Text()
+	if len(id) == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write(id)
+	return max(1, h.Sum64())
 }
 
 // duplicateProperty is the application property that overrides message-id for duplicate detection.
@@ -108,7 +138,7 @@ func duplicateID(id amqp.Raw) uint64 {
 func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
-	if unchanged && m.NoExpiry && m.Expires == 0 {
+	if unchanged && m.Lacks&queue.ExpiryFields != 0 {
 		return p
 	}
 	s, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
@@ -151,31 +181,4 @@ func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	}
 	p[2] = m.Payload[rest:]
 	return p
-}
-
-// mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
-func mergeAnnotations(old, added amqp.Raw) []byte {
-	v, _ := added.Value()
-	more, _ := v.(amqp.Map)
-	v, _ = old.Value()
-	all, _ := v.(amqp.Map)
-	replaced := make(map[string]bool, len(more)) // clients control the size of both maps, so avoid a quadratic search
-	for _, e := range more {
-		replaced[annotationKey(e.Key)] = true
-	}
-	merged := amqp.Map{}
-	for _, e := range all {
-		if !replaced[annotationKey(e.Key)] {
-			merged = append(merged, e)
-		}
-	}
-	return amqp.AppendValue(nil, append(merged, more...))
-}
-
-// annotationKey returns a string that is the same for equal keys. Some clients send strings in place of symbols.
-func annotationKey(key any) string {
-	if s, ok := key.(string); ok {
-		key = amqp.Symbol(s)
-	}
-	return string(amqp.AppendValue(nil, key))
 }

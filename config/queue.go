@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -78,18 +79,26 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 // another.
 func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
-		Name:                e.Str("name"),
-		Durable:             broker.Has("dataDir"),
-		Ring:                e.Str("limitPolicy") == "ring",
-		ByOutcome:           e.Str("flowMode") == "completion",
-		Priorities:          int(e.Int("priorities")),
-		DeadLetterAddress:   e.Str("deadLetterAddress"),
-		ExpiryAddress:       e.Str("expiryAddress"),
-		MaxDeliveryAttempts: uint32(e.Int("maxDeliveryAttempts")),
-		DuplicateWindow:     int(e.Int("duplicateWindow")),
-		Lifetime:            queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
-		Waypoint:            e.Bool("waypoint"),
-		Events:              queue.Events(e.Int("generateQueueEvents")),
+		Name:                 e.Str("name"),
+		Durable:              broker.Has("dataDir"),
+		Ring:                 e.Str("limitPolicy") == "ring",
+		ByOutcome:            e.Str("flowMode") == "completion",
+		Priorities:           int(e.Int("priorities")),
+		DeadLetterAddress:    e.Str("deadLetterAddress"),
+		ExpiryAddress:        e.Str("expiryAddress"),
+		MaxDeliveryAttempts:  uint32(e.Int("maxDeliveryAttempts")),
+		DuplicateWindow:      int(e.Int("duplicateWindow")),
+		Lifetime:             queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
+		Waypoint:             e.Bool("waypoint"),
+		Events:               queue.Events(e.Int("generateQueueEvents")),
+		DefaultTTL:           e.Int("defaultTtl"),
+		MaxTTL:               e.Int("maxTtl"),
+		Backoff:              queue.Backoff{Delay: uint32(e.Int("redeliveryDelay")), Max: uint32(e.Int("maxRedeliveryDelay"))},
+		PersistAll:           e.Bool("persistAll"),
+		SingleActiveConsumer: e.Bool("singleActiveConsumer"),
+	}
+	if n := e.Int("redeliveryDelayMultiplier"); n > 1 { // the default is left out, so that older releases can read the definition
+		d.Backoff.Multiplier = uint32(n)
 	}
 	if !d.Ring {
 		d.Refusal = queue.Refusal(slices.Index(limitPolicies, e.Str("limitPolicy")))
@@ -114,7 +123,41 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	if len(ignored) > 0 {
 		return nil, attrErrorf(e.Type, ignored[0], "a resume threshold has no effect without a stop threshold: set %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
 	}
+	if err := checkDelivery(e, d); err != nil {
+		return nil, err
+	}
 	return d, nil
+}
+
+// checkDelivery refuses TTL, redelivery and persistence settings that are out of range, conflict, or would have no effect.
+func checkDelivery(e *Entity, d *queue.Definition) error {
+	refuse := func(attr, format string, args ...any) error {
+		return toAttrError(e, fmt.Errorf("%s: %s", attr, fmt.Sprintf(format, args...)))
+	}
+	for _, r := range []struct {
+		attr        string
+		least, most int64
+	}{
+		{"defaultTtl", 0, queue.LongestTTL}, {"maxTtl", 0, queue.LongestTTL},
+		{"redeliveryDelay", 0, math.MaxUint32}, {"maxRedeliveryDelay", 0, math.MaxUint32}, {"redeliveryDelayMultiplier", 1, math.MaxUint32},
+	} {
+		if n := e.Int(r.attr); e.Has(r.attr) && (n < r.least || n > r.most) {
+			return refuse(r.attr, "%d is not between %d and %d", n, r.least, r.most)
+		}
+	}
+	switch b := d.Backoff; {
+	case d.MaxTTL > 0 && d.DefaultTTL > d.MaxTTL:
+		return refuse("defaultTtl", "%d is more than maxTtl, which is %d", d.DefaultTTL, d.MaxTTL)
+	case b.Delay == 0 && b.Multiplier > 1:
+		return refuse("redeliveryDelayMultiplier", "it has no effect without a delay: set redeliveryDelay too")
+	case b.Delay == 0 && b.Max > 0:
+		return refuse("maxRedeliveryDelay", "it has no effect without a delay: set redeliveryDelay too")
+	case b.Max > 0 && b.Max < b.Delay:
+		return refuse("maxRedeliveryDelay", "%d is less than redeliveryDelay, which is %d", b.Max, b.Delay)
+	case d.PersistAll && !d.Durable:
+		return refuse("persistAll", "only a durable queue can store messages: give its broker a dataDir, and do not set durable to false")
+	}
+	return nil
 }
 
 func queueDefaults(broker *Entity) queue.Defaults {
@@ -186,6 +229,8 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 		"name": d.Name, "broker": broker.Str("name"), "waypoint": d.Waypoint, "durable": d.Durable, "maxCount": d.MaxCount,
 		"limitPolicy": LimitPolicy(d), "flowMode": FlowMode(d), "priorities": int64(max(1, d.Priorities)), "maxDeliveryAttempts": int64(d.MaxDeliveryAttempts),
 		"duplicateWindow": int64(d.DuplicateWindow), "generateQueueEvents": int64(d.Events),
+		"defaultTtl": d.DefaultTTL, "maxTtl": d.MaxTTL, "persistAll": d.PersistAll, "singleActiveConsumer": d.SingleActiveConsumer,
+		"redeliveryDelay": int64(d.Backoff.Delay), "redeliveryDelayMultiplier": int64(max(1, d.Backoff.Multiplier)), "maxRedeliveryDelay": int64(d.Backoff.Max),
 	}
 	for name, value := range map[string]string{"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress} {
 		if value != "" {

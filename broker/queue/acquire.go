@@ -35,6 +35,9 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 			c.exclude(s)
 		}
 	}
+	if q.groups != nil {
+		q.returnToGroup(&b.entries[i], s, c != nil && notHere)
+	}
 	q.makeAvailable(b, i, s)
 	q.returnLog.add(q, s)
 	q.maybeEvict(b, i)
@@ -42,7 +45,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 
 // Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
 // the hold.
-func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, q.levelOf(s) }
+func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, int8(q.levelOf(s)) }
 
 // Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
 func (q *Queue) Precedes(a, b Seq) bool {
@@ -57,14 +60,14 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 	if q.heldFrom == 0 {
 		return false
 	}
-	level := q.Definition.level(priority)
+	level := int8(q.Definition.level(priority))
 	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
 }
 
 // levelOf returns the priority level of a message. One that is gone has the level of the default priority.
 func (q *Queue) levelOf(s Seq) int {
 	if b, i := q.index.find(s); b != nil {
-		return q.Definition.level(int(b.entries[i].priority))
+		return q.Definition.level(b.entries[i].priority())
 	}
 	return q.Definition.level(4)
 }

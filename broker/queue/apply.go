@@ -17,7 +17,7 @@ func (q *Queue) withdrawFlow(stopped bool) {
 }
 
 func (q *Queue) applySet(d *Definition) {
-	q.duplicates.resize(d.DuplicateWindow)
+	q.duplicates = q.duplicates.resized(d.DuplicateWindow)
 	if q.pendingSetOps > 0 {
 		q.pendingSetOps--
 		return
@@ -29,7 +29,7 @@ func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
 	if b, i := q.index.find(s); b != nil {
 		b.entries[i].deliveryCount = count
 		b.entries[i].state &^= offering | offered
-		q.setAnnotations(s, annotations)
+		q.annotate(b, i, s, annotations)
 	}
 }
 

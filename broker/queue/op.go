@@ -61,41 +61,57 @@ type Message struct {
 	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
 	Returned      bool   // a consumer has acquired it before; not stored
-	NoExpiry      bool   // the payload is known to state no ttl and no absolute-expiry-time; not stored
+	Lacks         Fields // what the payload is known not to have; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // Unix milliseconds; 0 = never
 	Arrived       int64  // Unix milliseconds
 	Duplicate     uint64 // hash of the id for duplicate detection; 0 = none
-	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed; nil = none
+	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
 	// Shared, unless 0, marks the copies of one published message, which have the same Payload. They are enqueued by one batch, and
 	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
 	Shared uint64
 }
 
+// Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the payload at each delivery.
+type Fields uint8
+
+// The fields.
+const (
+	ExpiryFields Fields = 1 << iota // ttl and absolute-expiry-time
+	GroupField                      // group-id
+)
+
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
+// Small fields are next to each other because an idle queue may take 2 KB in all.
 type Definition struct {
-	Name                string
-	Durable             bool  // its durable messages survive a restart
-	MaxCount            int64 // messages; 0 = no limit
-	MaxSize             int64 // bytes; 0 = no limit
-	Ring                bool  // at its limit, the queue drops the oldest message instead of refusing the new one
-	Refusal             Refusal
-	ByOutcome           bool  // flow control stops senders by delaying outcomes instead of revoking credit
-	FlowStopCount       int64 // senders are stopped above this many messages; 0 = off
-	FlowResumeCount     int64 // senders resume below this many messages
-	FlowStopSize        int64 // senders are stopped above this many bytes; 0 = off
-	FlowResumeSize      int64 // senders resume below this many bytes
-	Priorities          int   // number of priority levels, 1..10
-	DeadLetterAddress   string
-	ExpiryAddress       string
-	MaxDeliveryAttempts uint32 // 0 = no limit
-	DuplicateWindow     int    // how many message ids are remembered; 0 = none
-	Lifetime            Lifetime
-	Waypoint            bool // the hosting router sends messages for the address of the queue's name to the queue
+	Name                 string
+	Durable              bool  // its durable messages survive a restart
+	MaxCount             int64 // messages; 0 = no limit
+	MaxSize              int64 // bytes; 0 = no limit
+	Ring                 bool  // at its limit, the queue drops the oldest message instead of refusing the new one
+	Refusal              Refusal
+	ByOutcome            bool  // flow control stops senders by delaying outcomes instead of revoking credit
+	PersistAll           bool  `json:",omitzero" since:"3"` // every message counts as durable
+	SingleActiveConsumer bool  `json:",omitzero" since:"3"` // one consumer at a time gets messages
+	FlowStopCount        int64 // senders are stopped above this many messages; 0 = off
+	FlowResumeCount      int64 // senders resume below this many messages
+	FlowStopSize         int64 // senders are stopped above this many bytes; 0 = off
+	FlowResumeSize       int64 // senders resume below this many bytes
+	Priorities           int   // number of priority levels, 1..10
+	DeadLetterAddress    string
+	ExpiryAddress        string
+	MaxDeliveryAttempts  uint32 // 0 = no limit
+	DuplicateWindow      int    // how many message ids are remembered; 0 = none
 
 	Topic        Topic        `json:",omitzero" since:"3"`
 	Subscription Subscription `json:",omitzero" since:"3"`
+	DefaultTTL   int64        `json:",omitzero" since:"3"` // milliseconds, for a message without an expiry time; 0 = none
+	MaxTTL       int64        `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
+	Backoff      Backoff      `json:",omitzero" since:"3"`
+
+	Lifetime Lifetime
+	Waypoint bool // the hosting router sends messages for the address of the queue's name to the queue
 
 	// Replication between sites.
 	Role   Role   `json:",omitempty"`
