@@ -61,6 +61,7 @@ func New(o Options) (*Broker, error) {
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.state.Patience, k.state.Offers = workQuantum, o.Store != nil
+	k.state.GroupOf = groupOf
 	k.readClock()
 	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, templates: map[string]int{}}
 	k.updateMemoryLimit()

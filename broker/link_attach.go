@@ -130,6 +130,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		l.grantUnboundCredit(k)
 		return nil
 	}
+	if l.n.senders == nil { // an idle queue has no maps
+		l.n.senders = map[*queue.Sender]*inLink{}
+	}
 	l.n.senders[&l.sender] = l
 	l.n.producers++
 	if l.waypoint {
@@ -190,6 +193,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	el.Owner = l
 	el.Attach(r)
 	l.n.q.Attach(&l.consumer)
+	if l.n.receivers == nil {
+		l.n.receivers = map[*outLink]struct{}{}
+	}
 	l.n.receivers[l] = struct{}{}
 	l.n.schedule(k)
 	return nil

@@ -45,6 +45,8 @@ type node struct {
 	nextConsumer   int        // round-robin index into readyConsumers
 	returning      []*outLink // detached consumers whose unsettled messages are still to be requeued
 
+	wake *wakeTimer // nil until a message is delayed
+
 	pendingReturns []pendingReturn // one for each pending store batch that requeues messages
 	firstReturning queue.Seq       // the first message, in delivery order, that is being requeued; 0 = none
 

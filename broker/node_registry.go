@@ -19,7 +19,7 @@ type Template struct {
 }
 
 func (k *core) addNode(q *queue.Queue) *node {
-	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role, unclassified: true}
+	n := &node{q: q, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
 	k.nodes[q.Definition.Name] = n
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {

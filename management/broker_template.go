@@ -46,6 +46,9 @@ func createTemplate(a *Agent, e *entity) error {
 	if err != nil {
 		return err
 	}
+	if err := a.server.Broker(name).CheckSettings(&t.Definition); err != nil {
+		return badRequest("%s", oneLine(err))
+	}
 	a.server.Broker(name).AddTemplate(t)
 	return a.addTemplateRoutes(e)
 }

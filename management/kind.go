@@ -205,6 +205,7 @@ func newKinds() []*entityKind {
 				opDelete:      queueOp(opDelete, deleteQueue),
 				"PURGE":       queueOp("PURGE", purgeQueue),
 				"MOVE":        queueOp("MOVE", moveMessages),
+				"REPLAY":      replayDeadLetters,
 				"BROWSE":      queueOp("BROWSE", browseQueue),
 				"RESUME-FLOW": queueOp("RESUME-FLOW", resumeFlow),
 				"PROMOTE":     queueOp("PROMOTE", promoteQueue),

@@ -37,7 +37,7 @@ var tenantRules = map[string]tenantRule{
 	"router.address": {owned: ownAddresses},
 	"queue": {ownedByAddress("name"), map[string]tenantCheck{
 		opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil,
-		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove,
+		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove, "REPLAY": nil,
 	}},
 	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkOwnAttributes("prefix", "pattern"), opDelete: nil}},
 	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},

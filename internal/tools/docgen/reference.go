@@ -278,6 +278,7 @@ var operationTexts = []struct{ name, text string }{
 	{"GET-LOG", "return the newest log entries, up to limit"},
 	{"PURGE", "remove messages from a queue, oldest first; returns the count in purged"},
 	{"MOVE", "move messages to the end of another queue; returns the count in moved"},
+	{"REPLAY", "return dead letters to the queues that they came from, with a delivery count of 0; returns the counts in replayed and skipped, and the reason for the first that was skipped"},
 	{"BROWSE", "return the properties and the start of the body of a queue's messages, without consuming them"},
 	{"RESUME-FLOW", "resume the paused senders of a queue without waiting for it to empty"},
 	{"PROMOTE", "make the replica of another site's queue live, or all replicas of a replicationBridge; returns state: done, or begun while the last messages are in flight"},
