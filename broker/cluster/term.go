@@ -60,6 +60,7 @@ func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended fun
 
 // Apply is like [store.Store.Apply], but replicates ops through the Raft log.
 func (t *Term) Apply(ops []queue.Op, done func(error)) {
+	ops = store.SharePayloads(ops) // so that the sizes below count a shared payload once
 	t.mu.Lock()
 	closing := t.closing
 	if !closing {

@@ -125,7 +125,7 @@ func countRecord(s *backupfile.Summary, bucket, key, record []byte) {
 	} else if k, id, ok := parseBucketName(bucket); ok {
 		if _, ok := verifyRecord(k, id, key, record); !ok {
 			s.Damaged++
-		} else if k == frameMessage {
+		} else if k == frameMessage && id != payloadQueue {
 			s.Messages++
 		}
 	}
@@ -141,8 +141,11 @@ func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
 	if len(name) != len(bucketName{}) {
 		return 0, 0, false
 	}
-	k = kind(name[0])
-	return k, queue.ID(binary.BigEndian.Uint32(name[1:])), k == frameMessage || k == framePiece || k == frameChange || k == recordID
+	k, id = kind(name[0]), queue.ID(binary.BigEndian.Uint32(name[1:]))
+	if id == payloadQueue {
+		return k, id, k == frameMessage || k == framePiece || k == recordCopies
+	}
+	return k, id, k == frameMessage || k == framePiece || k == frameChange || k == recordID
 }
 
 // parseQueueRecord decodes a record of the bucket "queues".

@@ -135,7 +135,7 @@ func (c *committer) commit(batches []batch) error {
 	b := append(c.buffer[:0], zeros[:commitHeaderSize]...)
 	s.journalMu.Lock()
 	for _, batch := range batches {
-		b = c.trackAppended(b, appendVersion(b, queue.Version(batch.ops)))
+		b = c.trackAppended(b, appendVersion(b, versionOf(batch.ops)))
 		for i := range batch.ops {
 			b = c.spill(c.appendTracked(b, &batch.ops[i]))
 		}
@@ -264,7 +264,7 @@ func (c *committer) sync() error {
 // appendTracked appends the frames of op to b and tracks their effect. It skips operations on queues that are not durable.
 func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	q := c.queues[op.Queue]
-	if q == nil && (op.Kind != queue.Declare || !op.Definition.Durable) {
+	if q == nil && op.Queue != payloadQueue && (op.Kind != queue.Declare || !op.Definition.Durable) {
 		return b
 	}
 	switch op.Kind {
@@ -321,6 +321,10 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 		}
 		c.queues[id] = q
 		j.changes.forQueue(id)
+		return nil
+	}
+	if id == payloadQueue && f.kind() == frameMessage {
+		j.changes.forQueue(id).add(seq, at)
 		return nil
 	}
 	q := c.queues[id]

@@ -62,6 +62,9 @@ func modelOf(t *testing.T, dir string) string {
 	if err := s.Load(func(ops []queue.Op) error { m.apply(ops); return nil }); err != nil {
 		t.Fatal(err)
 	}
+	if flush(t, s); s.Stats().Damaged == 0 {
+		storedPayloads(t, s)
+	}
 	return m.String()
 }
 
@@ -78,11 +81,21 @@ func copyDir(t *testing.T, from string) string {
 func randomOps(r *rand.Rand, m model, next map[queue.ID]queue.Seq) []queue.Op {
 	var ops []queue.Op
 	for range 1 + r.IntN(20) {
-		q := queue.ID(1 + r.IntN(3))
+		ids := slices.Sorted(maps.Keys(m))
+		q := ids[r.IntN(len(ids))]
 		seqs := slices.Sorted(maps.Keys(m[q]))
 		var op queue.Op
 		switch n := r.IntN(100); {
-		case n < 50 || len(seqs) == 0:
+		case n == 99 && r.IntN(4) == 0:
+			ops = append(ops, queue.Op{Kind: queue.Delete, Queue: q})
+			m.apply(ops[len(ops)-1:])
+			op = declare(slices.Max(ids)+1, fmt.Sprint("after ", q), true)
+		case n >= 40 && n < 48:
+			copies := randomPublish(r, ids, next, uint64(1+len(ops)))
+			m.apply(copies)
+			ops = append(ops, copies...)
+			continue
+		case n < 35 || len(seqs) == 0:
 			next[q]++
 			msg := durable(fmt.Sprintf("%08d%s", r.IntN(1e8), strings.Repeat("x", r.IntN(300))))
 			if n == 0 {
@@ -96,6 +109,23 @@ func randomOps(r *rand.Rand, m model, next map[queue.ID]queue.Seq) []queue.Op {
 		}
 		m.apply([]queue.Op{op})
 		ops = append(ops, op)
+	}
+	return ops
+}
+
+// randomPublish returns the copies of one message for most of the queues. Its payload may be too short to be shared, or in pieces.
+func randomPublish(r *rand.Rand, ids []queue.ID, next map[queue.ID]queue.Seq, shared uint64) (ops []queue.Op) {
+	size := r.IntN(4 * minSharedSize)
+	if r.IntN(40) == 0 {
+		size += pieceSize
+	}
+	msg := durable(fmt.Sprintf("%08d%s", r.IntN(1e8), strings.Repeat("s", size)))
+	msg.Shared = shared
+	for _, q := range ids {
+		if r.IntN(5) > 0 {
+			next[q]++
+			ops = append(ops, enqueue(q, next[q], msg))
+		}
 	}
 	return ops
 }

@@ -28,6 +28,8 @@
 //	c+id     sequence, number: a piece of a message above 256 KiB
 //	r+id     sequence: the duplicate-detection id of a message, for each message in the queue's duplicate window
 //	s+id     sequence: the summary of a block of messages, which makes Load faster; see summary.go
+//	m+0, c+0 payload id: a payload that the copies of a published message share, and its pieces; see shared.go
+//	n+0      payload id: the number of those copies
 //	damaged  queue id, sequence: quarantined messages, whose checksum was wrong
 //
 // The journals and the file use the same records. Each record has a CRC-32C over its kind, queue, sequence and content. A damaged

@@ -43,11 +43,18 @@ func (s *Store) flushAtomically(j *journal, last uint64) error {
 			if err := dropStaleSummaries(tx); err != nil {
 				return err
 			}
+			payloads := s.payloadFlusher(tx, data)
 			for id, qc := range j.changes {
-				c := queueFlusher{store: s, tx: tx, queue: id, data: data}
+				if id == payloadQueue {
+					continue
+				}
+				c := payloads.forQueue(id)
 				if err := c.withSummaries(func() error { return c.flush(qc) }); err != nil {
 					return err
 				}
+			}
+			if err := payloads.flushPayloads(j.changes[payloadQueue]); err != nil {
+				return err
 			}
 			if j.mark != nil {
 				if err := tx.Bucket(bucketMeta).Put(keyMark, j.mark); err != nil {
@@ -66,12 +73,26 @@ func (s *Store) flushRemovals(j *journal) error {
 	s.spaceWaiters.Add(1)
 	defer s.spaceWaiters.Add(-1)
 	for id, qc := range j.changes {
+		if qc.deleted { // to rewrite the counts of all its shared payloads at once could take too much space
+			qc.removed = nil
+			err := s.file.view(func(tx *bbolt.Tx) error {
+				forEachCopy(tx, id, func(seq, _ queue.Seq) { qc.removed = append(qc.removed, seq) })
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
 		slices.Sort(qc.removed)
 		for step := 256; len(qc.removed) > 0; {
 			some := qc.removed[:min(step, len(qc.removed))]
 			err := s.file.update(func(tx *bbolt.Tx) error {
-				c := queueFlusher{store: s, tx: tx, queue: id}
-				return c.withSummaries(func() error { return c.removeMessages(some) })
+				payloads := s.payloadFlusher(tx, nil)
+				c := payloads.forQueue(id)
+				if err := c.withSummaries(func() error { return c.removeMessages(some) }); err != nil {
+					return err
+				}
+				return payloads.flushPayloads(nil)
 			})
 			switch {
 			case err == nil:
@@ -93,7 +114,17 @@ type queueFlusher struct {
 	queue queue.ID
 	data  []byte // contents of the journal
 
-	summary summary // scratch buffer
+	copies  copyChanges // of all flushers of the transaction
+	summary summary     // scratch buffer
+}
+
+// payloadFlusher returns the flusher of payloadQueue, from which the other flushers of a transaction are derived.
+func (s *Store) payloadFlusher(tx *bbolt.Tx, data []byte) queueFlusher {
+	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
+}
+
+func (c *queueFlusher) forQueue(id queue.ID) queueFlusher {
+	return queueFlusher{store: c.store, tx: c.tx, queue: id, data: c.data, copies: c.copies}
 }
 
 func (c *queueFlusher) flush(qc *queueChanges) error {
@@ -146,6 +177,7 @@ func (c *queueFlusher) makeBucket(k kind) (*bbolt.Bucket, error) {
 }
 
 func (c *queueFlusher) deleteQueue() error {
+	forEachCopy(c.tx, c.queue, func(_, id queue.Seq) { c.copies[id]-- })
 	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
 		if err := c.deleteBucket(k); err != nil {
 			return err
@@ -190,6 +222,7 @@ func (c *queueFlusher) addMessages(all []addedMessage) error {
 			return err
 		}
 		sum += digest(c.queue, a.seq)
+		c.copies.count(f.record(), c.queue, a.seq, 1)
 		if f.inPieces() {
 			if err := c.addPieces(a.seq, rest); err != nil {
 				return err
@@ -230,7 +263,8 @@ func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	sum, at := messages.Sequence(), messages.Cursor()
 	for _, seq := range gone {
 		key := keyOf(seq)
-		if found, _ := at.Seek(key); bytes.Equal(found, key) { // a message that is not durable was never stored
+		if found, record := at.Seek(key); bytes.Equal(found, key) { // a message that is not durable was never stored
+			c.copies.count(record, c.queue, seq, -1)
 			if err := at.Delete(); err != nil {
 				return err
 			}
@@ -316,6 +350,7 @@ func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 	if err := c.quarantineRecord(seq, record); err != nil {
 		return err
 	}
+	c.copies.count(record, c.queue, seq, -1) // the record is intact if the damage is in its shared payload
 	if err := errors.Join(messages.Delete(keyOf(seq)), c.summarizeRemovals([]queue.Seq{seq})); err != nil {
 		return err
 	}
@@ -324,7 +359,11 @@ func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 
 // quarantineRecord reports a damaged message and copies its record to the bucket "damaged".
 func (c *queueFlusher) quarantineRecord(seq queue.Seq, record []byte) error {
-	c.store.reportDamage("message %d of queue %d is damaged and was quarantined", seq, c.queue)
+	if c.queue == payloadQueue {
+		c.store.reportDamage("shared payload %d is damaged and was quarantined", seq)
+	} else {
+		c.store.reportDamage("message %d of queue %d is damaged and was quarantined", seq, c.queue)
+	}
 	return c.tx.Bucket(bucketDamaged).Put(append(queueKey(c.queue), keyOf(seq)...), slices.Clone(record))
 }
 

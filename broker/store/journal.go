@@ -160,7 +160,7 @@ func (j *journal) view(length int64, f func(data []byte) error) error {
 	return errors.Join(Guarded(func() error { return f(data) }), syscall.Munmap(data))
 }
 
-// readPayload reads the payload of the message whose frame is at that offset.
+// readPayload reads the payload of the message whose frame is at that offset. The caller holds the journals' lock.
 func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, error) {
 	f, err := j.readFrame(at)
 	if err != nil {
@@ -169,6 +169,15 @@ func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, erro
 	var m queue.Message
 	if err := parseMessage(f.content(), &m); err != nil {
 		return nil, err
+	}
+	if isReference(&m) && q != payloadQueue {
+		return sharedPayloadOf(&m, func(id queue.Seq) ([]byte, error) {
+			at, ok := j.changes.offsetOf(payloadQueue, id)
+			if !ok {
+				return nil, ErrDamaged
+			}
+			return j.readPayload(at, payloadQueue, id)
+		})
 	}
 	return payloadOf(&m, func(uint32) []byte {
 		at += int64(len(f))

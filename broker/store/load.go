@@ -23,8 +23,9 @@ const (
 // [Store.Checkpoint]. apply may keep payloads, annotations and definitions; all other memory is reused.
 //
 // Payloads are omitted once [Options.Memory] is used up, and are then available from Read. Damaged messages are quarantined.
+// Copies of a shared payload get the same slice. Each counts against the limit, as it does in the cache of its queue.
 func (s *Store) Load(apply func([]queue.Op) error) error {
-	l := loader{store: s, apply: apply, memory: s.opt.Memory, batchSize: loadBatch, headOnly: true}
+	l := loader{store: s, apply: apply, memory: s.opt.Memory, batchSize: loadBatch, headOnly: true, shared: map[uint64][]byte{}}
 	err := l.loadAhead()
 	s.skipped.Store(int64(len(l.damaged)))
 	s.quarantine(l.damaged)
@@ -49,8 +50,9 @@ type loader struct {
 	batchSize int   // operations per call of apply
 	damaged   []messageRef
 
-	headOnly bool    // only the first messages of each queue get their payloads
-	summary  summary // of the current block
+	headOnly bool              // only the first messages of each queue get their payloads
+	summary  summary           // of the current block
+	shared   map[uint64][]byte // the shared payloads that were read, by id; nil = do not keep them
 
 	// The buffers are a ring of batches. The batch that is being filled runs from start to n.
 	ops      [loadBuffers * loadBatch]queue.Op
@@ -251,11 +253,27 @@ func (l *loader) loadRecord(r *queueReader, seq queue.Seq) error {
 		l.memory -= int64(m.Size)
 	}
 	if wanted && l.memory >= 0 {
-		m.Payload, err = payloadOf(m, func(i uint32) []byte { return pieceOf(r.tx, r.id, seq, i) }, r.id, seq)
+		m.Payload, err = l.readPayload(r, seq, m)
 	} else {
 		m.Payload = nil
 	}
+	m.Shared = 0
 	return l.finishMessage(r, seq, err)
+}
+
+// readPayload returns the payload of m, and reads a shared one only once.
+func (l *loader) readPayload(r *queueReader, seq queue.Seq, m *queue.Message) ([]byte, error) {
+	if !isReference(m) || l.shared == nil {
+		return filePayload(r.tx, m, r.id, seq)
+	}
+	if payload, ok := l.shared[m.Shared]; ok {
+		return payload, nil
+	}
+	payload, err := filePayload(r.tx, m, r.id, seq)
+	if err == nil {
+		l.shared[m.Shared] = payload
+	}
+	return payload, err
 }
 
 // finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error, if any, from reading the

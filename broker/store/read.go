@@ -24,6 +24,24 @@ func pieceOf(tx *bbolt.Tx, q queue.ID, seq queue.Seq, i uint32) []byte {
 	return nil
 }
 
+// filePayload returns a copy of the payload of a message of the file, which parseMessage has decoded into m.
+func filePayload(tx *bbolt.Tx, m *queue.Message, q queue.ID, seq queue.Seq) ([]byte, error) {
+	if !isReference(m) || q == payloadQueue {
+		return payloadOf(m, func(i uint32) []byte { return pieceOf(tx, q, seq, i) }, q, seq)
+	}
+	return sharedPayloadOf(m, func(id queue.Seq) ([]byte, error) {
+		var shared queue.Message
+		payloads := bucketOf(tx, frameMessage, payloadQueue)
+		if payloads == nil {
+			return nil, ErrDamaged
+		}
+		if err := parseRecord(payloads.Get(keyOf(id)), payloadQueue, id, &shared); err != nil {
+			return nil, err
+		}
+		return filePayload(tx, &shared, payloadQueue, id)
+	})
+}
+
 // payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the record of a piece.
 func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queue.Seq) ([]byte, error) {
 	if m.Payload != nil {
@@ -70,7 +88,7 @@ func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) er
 				err := parseRecord(record, q, seq, &m)
 				var payload []byte
 				if err == nil {
-					payload, err = payloadOf(&m, func(i uint32) []byte { return pieceOf(tx, q, seq, i) }, q, seq)
+					payload, err = filePayload(tx, &m, q, seq)
 				}
 				keep(i, payload, err)
 			}

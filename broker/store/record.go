@@ -117,7 +117,8 @@ const (
 	hasAnnotations
 	inPieces // the payload is in records of its own
 	hasFormat
-	knownFlags = 1<<iota - 1
+	hasSharedPayload // the record has the id of a shared payload instead of a payload
+	knownFlags       = 1<<iota - 1
 )
 
 // appendMessage appends the frames of a message.
@@ -134,7 +135,7 @@ func isPieced(op *queue.Op) bool {
 }
 
 // appendHead appends the first frame of a message. Its content is flags and priority; delivery-count, arrival time and size as
-// varints; the optional fields; and the payload, unless that is in pieces.
+// varints; the optional fields; and the payload, unless that is in pieces or shared.
 func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	at := len(b)
 	b = beginFrame(b, frameMessage, q, seq)
@@ -154,10 +155,15 @@ func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	if m.Format != 0 {
 		flags |= hasFormat
 	}
+	size := uint64(len(m.Payload))
+	if isReference(m) {
+		flags |= hasSharedPayload
+		size = uint64(m.Size)
+	}
 	b = append(b, flags, m.Priority)
 	b = binary.AppendUvarint(b, uint64(m.DeliveryCount))
 	b = binary.AppendVarint(b, m.Arrived)
-	b = binary.AppendUvarint(b, uint64(len(m.Payload)))
+	b = binary.AppendUvarint(b, size)
 	if flags&hasExpiry != 0 {
 		b = binary.AppendVarint(b, m.Expires)
 	}
@@ -171,7 +177,9 @@ func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	if flags&hasFormat != 0 {
 		b = binary.BigEndian.AppendUint32(b, m.Format)
 	}
-	if flags&inPieces == 0 {
+	if flags&hasSharedPayload != 0 {
+		b = binary.BigEndian.AppendUint64(b, m.Shared)
+	} else if flags&inPieces == 0 {
 		b = append(b, m.Payload...)
 	}
 	return finishFrame(b, at)
@@ -187,7 +195,8 @@ func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill fun
 	return b
 }
 
-// parseMessage decodes the content of a message record. Payload and Annotations alias b; Payload is nil if it is in pieces.
+// parseMessage decodes the content of a message record. Payload and Annotations alias b; Payload is nil if it is in pieces, or
+// if it is shared; Shared is then its id.
 func parseMessage(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	flags := r.readByte()
@@ -213,7 +222,9 @@ func parseMessage(b []byte, m *queue.Message) error {
 	if flags&hasFormat != 0 {
 		m.Format = binary.BigEndian.Uint32(r.readBytes(4))
 	}
-	if flags&inPieces == 0 {
+	if flags&hasSharedPayload != 0 {
+		m.Shared = binary.BigEndian.Uint64(r.readBytes(8))
+	} else if flags&inPieces == 0 {
 		m.Payload = r.readBytes(uint64(m.Size))
 	}
 	return r.end()

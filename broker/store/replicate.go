@@ -18,9 +18,10 @@ import (
 )
 
 // AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most frames go to the receiving store's
-// journal unchanged. The encoding has the lowest version that can express ops; see [queue.Version].
+// journal unchanged. The encoding has the lowest version that can express ops.
 func AppendOps(b []byte, ops []queue.Op) []byte {
-	b = appendVersion(slices.Grow(b, int(demandOf(ops).journal)), queue.Version(ops))
+	ops = SharePayloads(ops)
+	b = appendVersion(slices.Grow(b, int(demandOf(ops).journal)), versionOf(ops))
 	for i := range ops {
 		b = appendPortable(b, &ops[i])
 	}
@@ -30,6 +31,7 @@ func AppendOps(b []byte, ops []queue.Op) []byte {
 // EncodeOps yields what [AppendOps] would append, in chunks of whole frames of about 256 to 512 KiB. A chunk is valid
 // until the next one is requested.
 func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
+	ops = SharePayloads(ops)
 	return func(yield func([]byte) bool) {
 		wanted := true
 		spill := func(b []byte) []byte {
@@ -39,7 +41,7 @@ func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
 			wanted = wanted && yield(b)
 			return b[:0]
 		}
-		b := appendVersion(make([]byte, 0, min(demandOf(ops).journal, 2*pieceSize)), queue.Version(ops))
+		b := appendVersion(make([]byte, 0, min(demandOf(ops).journal, 2*pieceSize)), versionOf(ops))
 		for i := 0; i < len(ops) && wanted; i++ {
 			if op := &ops[i]; isPieced(op) {
 				b = appendPieces(appendHead(b, op.Queue, op.Seq, op.Message), op.Queue, op.Seq, op.Message.Payload, spill)
@@ -132,7 +134,7 @@ func (c *committer) appendFrames(b, frames []byte) []byte {
 		}
 		if op, _ := f.op(); op.Kind != 0 {
 			b = c.appendTracked(b, &op)
-		} else if f.kind() == frameVersion || c.queues[f.queue()] != nil {
+		} else if f.kind() == frameVersion || f.queue() == payloadQueue || c.queues[f.queue()] != nil {
 			b = c.trackAppended(b, append(b, f...))
 		}
 		b, frames = c.spill(b), rest

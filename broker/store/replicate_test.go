@@ -24,7 +24,7 @@ func replicate(t *testing.T, s *Store, mark string, ops ...queue.Op) {
 	}
 }
 
-// A replica that receives the encoding of any operations has the same state as the original.
+// A replica that receives the encoding of any operations has the same state as the original, whenever each flushes its journals.
 func TestReplicasAreEqual(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	dir := t.TempDir()
@@ -50,14 +50,21 @@ func TestReplicasAreEqual(t *testing.T) {
 		done += len(ops)
 		apply(t, original, ops...)
 		replicate(t, replica, "m", ops...)
+		if n := r.IntN(40); n < 4 {
+			flush(t, []*Store{original, replica}[min(n, 1)])
+		}
+	}
+	if a, b := storedPayloads(t, original), storedPayloads(t, replica); a != b || a == 0 {
+		t.Errorf("the original has %d shared payloads, the replica %d", a, b)
 	}
 	replica.Close()
 	if got := modelOf(t, dir); got != m.String() {
 		t.Errorf("the replica has\n%s\nwant\n%s", got, m)
 	}
 	replica = open(t, dir, Options{Memory: 1 << 20})
-	long := enqueue(9, 1, durable(strings.Repeat("long", pieceSize)))
-	for _, ops := range [][]queue.Op{{declare(9, "nine", true), long}, {{Kind: queue.SetFlow, Queue: 9, Stopped: true, StoppedCount: 3}}} {
+	const last = 1 << 20 // above the ids of randomOps
+	long := enqueue(last, 1, durable(strings.Repeat("long", pieceSize)))
+	for _, ops := range [][]queue.Op{{declare(last, "last", true), long}, {{Kind: queue.SetFlow, Queue: last, Stopped: true, StoppedCount: 3}}} {
 		apply(t, original, ops...)
 		replicate(t, replica, "m", ops...)
 	}
@@ -72,7 +79,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	digests := [3]uint64{}
 	digests[0], _ = original.Digest()
 	digests[1], _ = replica.Digest()
-	replicate(t, replica, "m", queue.Op{Kind: queue.Dequeue, Queue: 9, Seq: 1})
+	replicate(t, replica, "m", queue.Op{Kind: queue.Dequeue, Queue: last, Seq: 1})
 	replica.Checkpoint()
 	digests[2], _ = replica.Digest()
 	if digests[0] != digests[1] || digests[1] == digests[2] {

@@ -106,6 +106,10 @@ type scanner struct {
 	damage  int   // damaged places
 	newer   error // the first intact record of a newer release
 
+	// Set by resolvePayloads.
+	payloads *scannedQueue
+	copies   map[queue.Seq]int // by id of the payload
+
 	// From the bucket "meta".
 	version     int
 	salt, mark  []byte
@@ -137,6 +141,7 @@ type scannedQueue struct {
 // A location is where an intact record is.
 type location struct {
 	at        int64
+	payload   queue.Seq // the id of a message's shared payload; 0 = none
 	size      uint32
 	checksum  uint32
 	source    uint8 // index of scanner.sources
@@ -245,6 +250,7 @@ func (s *scanner) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
 // finish drops incomplete messages, gives every queue a definition with a name of its own, and returns the report.
 func (s *scanner) finish() SalvageReport {
 	r := &s.report
+	s.resolvePayloads()
 	names := map[string]bool{}
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(s.queues))) { // of two with one name, the newer keeps it
 		q := s.queues[id]
@@ -315,7 +321,13 @@ func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 
 // write fills a new store.
 func (s *scanner) write(b *builder) error {
+	if len(s.copies) > 0 {
+		s.version = max(s.version, sharedVersion) // the stored version may be lost
+	}
 	if err := putVersion(b.tx, s.version); err != nil {
+		return err
+	}
+	if err := s.writePayloads(b); err != nil {
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.queues)) {
@@ -395,5 +407,6 @@ func (s *scanner) locate(k kind, record []byte, source uint8, at int64) (l locat
 	}
 	ok = s.usable(parseMessage(record[checksumSize:], &m))
 	l.inPieces = ok && record[checksumSize]&inPieces != 0
+	l.payload = queue.Seq(m.Shared)
 	return l, m, ok
 }

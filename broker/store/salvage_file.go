@@ -100,7 +100,7 @@ func (s *scanner) readFile() {
 
 	for name, b := range root.buckets {
 		if k, id, ok := parseBucketName([]byte(name)); ok {
-			if s.queue(id).record == nil {
+			if s.queue(id).record == nil && id != payloadQueue {
 				damaged(nil)
 				s.rootMissing = true // the name of the bucket may be damaged instead
 			}

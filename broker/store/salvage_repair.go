@@ -49,9 +49,13 @@ func (s *scanner) repairFile(old []journalCommit) {
 			s.queue(id + 1)
 		}
 	}
+	s.queue(payloadQueue) // so that its spares are found even if its buckets are lost
 	s.findSpares(old)
 	recovered := 0
 	for id, q := range s.queues {
+		if id == payloadQueue {
+			continue // see resolvePayloads
+		}
 		before := len(q.messages)
 		s.fillGaps(id, q)
 		recovered += len(q.messages) - before

@@ -60,11 +60,14 @@ type specimen struct {
 	waiting         map[messageRef]bool
 }
 
-var specimenQueues = map[queue.ID]string{1: "fifo", 2: "selected", 3: "large"}
+var specimenQueues = map[queue.ID]string{1: "fifo", 2: "selected", 3: "large", 4: "subscription a", 5: "subscription b"}
 
 func specimenPayload(p messageRef) string {
 	n := 20
-	if p.queue == 3 && p.seq == 2 {
+	if p.queue >= 4 { // the subscriptions share their payloads
+		p.queue, n = 4, 40
+	}
+	if (p.queue == 3 && p.seq == 2) || (p.queue == 4 && p.seq == 30) {
 		n = pieceSize / 16
 	}
 	return strings.Repeat(fmt.Sprintf("<message %d.%06d>", p.queue, p.seq), n)
@@ -85,7 +88,11 @@ func newSpecimen(t *testing.T) *specimen {
 		for range n {
 			last[id]++
 			sp.waiting[messageRef{id, last[id]}] = true
-			ops = append(ops, enqueue(id, last[id], durable(specimenPayload(messageRef{id, last[id]}))))
+			m := durable(specimenPayload(messageRef{id, last[id]}))
+			if id >= 4 {
+				m.Shared = uint64(last[id])
+			}
+			ops = append(ops, enqueue(id, last[id], m))
 		}
 		return ops
 	}
@@ -99,9 +106,11 @@ func newSpecimen(t *testing.T) *specimen {
 		return ops
 	}
 	round := func() []queue.Op {
-		return slices.Concat(consume(1, 25, func() bool { return false }), send(1, 50), consume(2, 10, func() bool { return r.IntN(3) > 0 }), send(2, 20))
+		return slices.Concat(consume(1, 25, func() bool { return false }), send(1, 50), consume(2, 10, func() bool { return r.IntN(3) > 0 }), send(2, 20),
+			consume(4, 5, func() bool { return false }), consume(5, 3, func() bool { return false }), send(4, 6), send(5, 6))
 	}
-	apply(t, s, declare(1, "fifo", true), declare(2, "selected", true), declare(3, "large", true))
+	apply(t, s, declare(1, "fifo", true), declare(2, "selected", true), declare(3, "large", true),
+		declare(4, specimenQueues[4], true), declare(5, specimenQueues[5], true))
 	checkpointed(t, s, send(3, 3)...)
 	for range 4 {
 		checkpointed(t, s, round()...)
@@ -156,6 +165,7 @@ func (sp *specimen) salvage(t *testing.T, damaged files) (report SalvageReport, 
 	if err != nil || s.Skipped() > 0 {
 		t.Fatalf("the new store loads with %v and %d damaged messages", err, s.Skipped())
 	}
+	storedPayloads(t, s)
 	for id, name := range specimenQueues {
 		var truth SalvagedQueue
 		for p := range got {
@@ -235,6 +245,8 @@ func TestSalvage(t *testing.T) {
 		}, false, all, "Name:fifo Messages:200 MaybeConsumed:0 Lost:0 MoreLost:false"},
 		{"one message", sp.stopped, func(f files) { overwrite(f, "<message 1.000200>") }, false, all - 1, "Name:fifo Messages:199 MaybeConsumed:0 Lost:1 MoreLost:false"},
 		{"a large message", sp.stopped, func(f files) { overwrite(f, "<message 3.000002>") }, false, all - 1, "Name:large Messages:2 MaybeConsumed:0 Lost:1 MoreLost:false"},
+		{"a shared payload", sp.stopped, func(f files) { overwrite(f, "<message 4.000040>") }, false, all - 2, "Name:subscription b Messages:23 MaybeConsumed:0 Lost:1 MoreLost:false"},
+		{"a large shared payload", sp.stopped, func(f files) { overwrite(f, "<message 4.000030>") }, false, all - 1, "Name:subscription b Messages:23 MaybeConsumed:0 Lost:1 MoreLost:false"},
 		{"a definition", sp.stopped, func(f files) { overwrite(f, `"fifo"`) }, false, all, "Name:salvaged-1 Messages:200 MaybeConsumed:0 Lost:0"},
 		{"both meta pages", sp.stopped, func(f files) { clear(f["queues.db"][:2*pageSize]) }, false, all, "may not be the latest"},
 		{"both meta pages after a kill", sp.killed, func(f files) { clear(f["queues.db"][:2*pageSize]) }, true, all, ""},

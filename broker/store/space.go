@@ -97,16 +97,19 @@ func (d *spaceDemand) addFrames(frames []byte) {
 	}
 }
 
+// messageOverhead is the size of a message's frame with all optional fields, apart from its payload and annotations.
+const messageOverhead = 80
+
 func demandOf(ops []queue.Op) (d spaceDemand) {
-	const overhead, definition = 72, 1024 // of a frame with all optional fields; of a usual definition as JSON
+	const definition = 1024 // a usual one, as JSON
 	for i := range ops {
 		switch op := &ops[i]; op.Kind {
 		case queue.Enqueue:
 			if m := op.Message; m.Durable {
-				d.add(frameMessage, overhead*(1+len(m.Payload)/pieceSize)+len(m.Payload)+len(m.Annotations))
+				d.add(frameMessage, messageOverhead*(1+len(m.Payload)/pieceSize)+len(m.Payload)+len(m.Annotations))
 			}
 		case queue.Redeliver, queue.Offer:
-			d.add(frameChange, overhead+len(op.Annotations))
+			d.add(frameChange, messageOverhead+len(op.Annotations))
 		case queue.Declare, queue.Set:
 			d.add(frameQueue, definition)
 		case queue.SetFlow:

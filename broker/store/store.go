@@ -202,12 +202,14 @@ func (s *Store) closeFiles() error {
 // functions are called from one goroutine, in the order of the calls of Apply; until then, ops and the data that they point to must
 // not change. After Close, done gets [ErrClosed].
 func (s *Store) Apply(ops []queue.Op, done func(error)) {
+	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), done: done})
 }
 
 // ApplyLazily is Apply for operations whose durability is not promised to a client. done is called after the write, so they survive
 // a crash of the process. They are synced with the next commit, or after lazySyncDelay.
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
+	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
 }
 

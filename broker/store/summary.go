@@ -173,6 +173,9 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 
 // summarizeAdditions puts messages of the journal into their summaries. It is called before they are in the file.
 func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMessage) error {
+	if c.queue == payloadQueue {
+		return nil // Load does not list it
+	}
 	first := all[0].seq
 	if key, _ := messages.Cursor().First(); key != nil {
 		first = min(first, seqOf(key))

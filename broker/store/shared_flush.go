@@ -1,0 +1,101 @@
+package store
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"qdrouter/broker/queue"
+)
+
+// recordCopies is the number of copies in the file that refer to a shared payload, as a varint. It is in the file only, under
+// payloadQueue.
+const recordCopies kind = 'n'
+
+func copiesRecord(id queue.Seq, n int) []byte {
+	return frame(finishFrame(binary.AppendUvarint(beginFrame(nil, recordCopies, payloadQueue, id), uint64(n)), 0)).record()
+}
+
+// copyChanges holds, for each shared payload, the copies that one transaction adds to the file minus those that it removes.
+//
+// Damage can only leave a count too high, which keeps a payload that is no longer needed until a salvage. It never frees the payload
+// of an intact copy.
+type copyChanges map[queue.Seq]int
+
+// count adds n to the payload that the record of a message refers to, if it is an intact copy.
+func (c copyChanges) count(record []byte, q queue.ID, seq queue.Seq, n int) {
+	if id := referenceIn(record, q, seq); id != 0 {
+		c[id] += n
+	}
+}
+
+// referenceIn returns the id of the shared payload in the record of a message, or 0. It reads only one byte of other messages.
+func referenceIn(record []byte, q queue.ID, seq queue.Seq) queue.Seq {
+	if len(record) <= checksumSize || record[checksumSize]&hasSharedPayload == 0 {
+		return 0
+	}
+	var m queue.Message
+	if parseRecord(record, q, seq, &m) != nil {
+		return 0
+	}
+	return queue.Seq(m.Shared)
+}
+
+// forEachCopy calls f with each message of a queue that refers to a shared payload, and the id of that payload.
+func forEachCopy(tx *bbolt.Tx, q queue.ID, f func(seq, id queue.Seq)) {
+	if newCursor(bucketOf(tx, recordCopies, payloadQueue)).key == nil {
+		return
+	}
+	for at := newCursor(bucketOf(tx, frameMessage, q)); at.key != nil; at.next() {
+		if len(at.key) != 8 {
+			continue // damaged
+		}
+		if id := referenceIn(at.record, q, seqOf(at.key)); id != 0 {
+			f(seqOf(at.key), id)
+		}
+	}
+}
+
+// flushPayloads ends a transaction: it stores the new counts, deletes the payloads without copies, and adds those payloads of the
+// journal that still have copies. c is the flusher of payloadQueue; journal is nil if the journal has no payloads.
+func (c *queueFlusher) flushPayloads(journal *queueChanges) error {
+	if len(c.copies) == 0 {
+		return nil
+	}
+	counts, err := c.makeBucket(recordCopies)
+	if err != nil {
+		return err
+	}
+	var added []addedMessage
+	var unused []queue.Seq
+	for _, id := range slices.Sorted(maps.Keys(c.copies)) {
+		n := c.copies[id]
+		if n < 0 { // copies are only added together with their payload, which has no count yet
+			content, err := contentOf(counts.Get(keyOf(id)), recordCopies, payloadQueue, id)
+			if err != nil {
+				c.store.reportDamage("the count of shared payload %d is damaged; the payload is kept", id)
+				continue
+			}
+			before, _ := binary.Uvarint(content)
+			n += int(before)
+		} else if journal != nil {
+			if i, found := journal.find(id); found {
+				added = append(added, journal.added[i])
+			}
+		}
+		if n > 0 {
+			err = counts.Put(keyOf(id), copiesRecord(id, n))
+		} else {
+			unused, err = append(unused, id), counts.Delete(keyOf(id))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := c.removeMessages(unused); err != nil {
+		return err
+	}
+	return c.addMessages(added)
+}
