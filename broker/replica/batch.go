@@ -108,8 +108,8 @@ func (b *Batch) Add(e *Event) error {
 				return errMalformed
 			}
 			continue
-		case kindDefine:
-			c.flags = r.readByte()
+		case kindDefine, kindDefine3:
+			c.kind, c.flags = kindDefine, r.readByte()
 			c.id, c.seq, c.definition = queue.ID(r.uvarint()), queue.Seq(r.uvarint()), new(queue.Definition)
 			err := json.Unmarshal(r.readBytes(r.uvarint()), c.definition)
 			if errors.Is(err, format.ErrNewer) {

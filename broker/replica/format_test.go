@@ -45,6 +45,26 @@ func TestEventsOfRelease7557758(t *testing.T) {
 	}
 }
 
+// Release 7557758 would take a topic for a plain queue. It stops at a kind of record that it does not know, and only there.
+func TestADefinitionOfVersion3HasItsOwnKindOfRecord(t *testing.T) {
+	for want, d := range map[recordKind]queue.Definition{
+		kindDefine:  {Name: "a"},
+		kindDefine3: {Name: "a", Topic: queue.Topic{Enabled: true}},
+	} {
+		var r Recorder
+		r.Define(&queue.Queue{ID: 1, Definition: &d}, false)
+		encoded := (&Event{Seq: 1, Origin: "o", Records: r.Take()[0]}).Append(nil)
+		e, err := Parse(encoded)
+		if err != nil || encoded[0] != 2 || !bytes.HasPrefix(e.Records, []byte{'q', 1, 'a', byte(want)}) {
+			t.Fatalf("%+v: got %q and %v, want an event of version 2 with a record %q", d, encoded, err, want)
+		}
+		var b Batch
+		if err := b.Add(&e); err != nil || b.records[0].kind != kindDefine || *b.records[0].definition != d {
+			t.Errorf("%+v is decoded as %+v, %v", d, b.records, err)
+		}
+	}
+}
+
 func TestNewerEventsAreNotDamage(t *testing.T) {
 	event := func(records string) []byte {
 		return (&Event{Seq: 1, Origin: "o", Records: []byte("q\x01a" + records)}).Append(nil)

@@ -138,7 +138,13 @@ func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {
 	if err != nil {
 		panic(err) // a definition has only strings and numbers
 	}
-	r.b = binary.AppendUvarint(append(r.b, byte(kindDefine), flags), uint64(q.ID))
+	// Release 7557758 drops the fields of a definition that it does not know, and rejects an event of a later version, which deletes
+	// it at the source. An unknown kind of record is the one thing at which it stops and leaves the event there.
+	kind := kindDefine
+	if q.Definition.Version() >= 3 {
+		kind = kindDefine3
+	}
+	r.b = binary.AppendUvarint(append(r.b, byte(kind), flags), uint64(q.ID))
 	r.b = binary.AppendUvarint(r.b, uint64(q.Next()))
 	r.b = append(binary.AppendUvarint(r.b, uint64(len(text))), text...)
 }
