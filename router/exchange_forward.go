@@ -78,14 +78,28 @@ type exchangeWalk struct {
 	hasSubject bool        // the message has a subject
 	path       []*exchange // the exchanges on the current path, which are not entered again
 	legs       []leg       // the result: the copies to send
+
+	d         *delivery // of the sender; nil if the message is presettled
+	queueLegs []leg     // the copies whose outcomes the sender waits for
+	queueDown bool      // one of the destinations is an embedded queue that cannot be reached
 }
 
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
-// accepted (RT X5).
+// accepted (RT X5), unless it goes to embedded queues. While one of those is down, nothing is sent, so that the sender can repeat
+// the message without causing duplicates.
 func (r *Router) routeThroughExchange(m *message, legs []leg, at uint32) []leg {
-	p := exchangeWalk{r: r, at: at, legs: legs}
+	p := exchangeWalk{r: r, at: at, legs: legs, d: m.d}
 	p.readSubject(m)
-	m.viaExchange = p.enterExchange(m, m.to, m.fwd)
+	sent := p.enterExchange(m, m.to, m.fwd)
+	switch {
+	case p.queueDown:
+		clear(p.legs[len(legs):])
+		return legs
+	case len(p.queueLegs) > 0:
+		p.awaitQueues(len(p.legs) > len(legs))
+		return append(p.legs, p.queueLegs...)
+	}
+	m.viaExchange = sent
 	return p.legs
 }
 
@@ -117,8 +131,9 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		x.dropped.Add(1)
 		return false
 	}
-	sent := false
-	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
+	wasDown := p.queueDown
+	isQueue, sent := p.addQueueLegs(m, a, f)
+	if !isQueue && f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
 		direct := *m
 		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
 			direct.d = &delivery{arrivedAt: p.at}
@@ -132,11 +147,16 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 			}
 		}
 	}
-	if !sent && v.alternate != nil && p.sendToHop(m, v.alternate) {
-		sent = true
-		x.diverted.Add(1)
+	if !sent && v.alternate != nil {
+		down := p.queueDown
+		p.queueDown = wasDown // the alternate stands in for a queue that is down
+		if sent = p.sendToHop(m, v.alternate); !sent {
+			p.queueDown = p.queueDown || down
+		} else if !p.queueDown {
+			x.diverted.Add(1)
+		}
 	}
-	if sent {
+	if sent && !p.queueDown {
 		x.forwarded.Add(1)
 	} else {
 		x.dropped.Add(1)
@@ -145,8 +165,8 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	return sent
 }
 
-// sendToHop sends a presettled copy to a next hop, as a message that originates at this router (RT X2, X5). It reports whether the
-// hop has a destination.
+// sendToHop sends a copy to a next hop, as a message that originates at this router (RT X2, X5). It is presettled unless the hop is
+// an embedded queue. sendToHop reports whether the hop has a destination.
 func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next := *m
 	next.d, next.settled, next.excludedConn = nil, true, nil
@@ -159,6 +179,9 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	f := h.addr.fwd.Load()
 	if f.exchange != nil {
 		return p.enterExchange(&next, h.addr, f)
+	}
+	if isQueue, sent := p.addQueueLegs(&next, h.addr, f); isQueue {
+		return sent
 	}
 	return f.paths() > 0 && p.addLegs(&next, h.addr, f)
 }

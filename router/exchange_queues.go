@@ -1,0 +1,88 @@
+package router
+
+import (
+	"slices"
+	"sync"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A sender takes "accepted" to mean that a queue has stored its message. So the copies that an exchange sends to embedded queues are
+// unsettled, and the sender waits for their outcomes (RT X5a).
+
+// queueAt reports whether an address belongs to an embedded queue or template, and whether it is a queue that should be taking
+// messages now. Any goroutine may call it.
+func (d *queueDirectory) queueAt(key address.Key) (embedded, live bool) {
+	if !d.inUse.Load() || key.Class() != address.Mobile {
+		return false, false
+	}
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if q := d.queues[key.Text()]; q != nil && q.hosted() {
+		return true, slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.Live })
+	}
+	_, embedded = d.templates.Match(key.Text())
+	return embedded, false
+}
+
+// addQueueLegs adds the legs of m to the destinations of a, if that is an embedded queue whose outcome the sender waits for.
+func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) (isQueue, sent bool) {
+	if p.d == nil {
+		return false, false
+	}
+	isQueue, live := p.r.core.queues.queueAt(a.key)
+	if !isQueue {
+		return false, false
+	}
+	n := len(p.queueLegs)
+	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
+		next := *m
+		next.d = nil // awaitQueues registers the copies of all queues together
+		p.queueLegs = p.r.distribute(&next, a, f, p.queueLegs)
+		next.d, next.settled = p.d, false
+	}
+	sent = len(p.queueLegs) > n
+	p.queueDown = p.queueDown || (live && !sent)
+	return true, sent
+}
+
+// awaitQueues makes the outcome of the delivery depend on p.queueLegs. others means that it also has other destinations.
+func (p *exchangeWalk) awaitQueues(others bool) {
+	p.d.initMulticast(p.queueLegs)
+	p.d.multicast.queues = &queueOutcomes{delivered: others}
+}
+
+// queueOutcomes combines the outcomes of the copies that an exchange has sent to queues. Unlike in a multicast, one refusal decides.
+type queueOutcomes struct {
+	mu        sync.Mutex
+	rejection amqp.Raw // the first one, with the queue's reason
+	refused   bool     // a copy has an outcome other than accepted
+	delivered bool     // a destination has the message, or may have it
+}
+
+func (o *queueOutcomes) add(state amqp.Raw) {
+	code, _ := amqp.StateCode(state)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if code == amqp.CodeRejected && o.rejection == nil {
+		o.rejection = state
+	}
+	o.refused = o.refused || code != amqp.CodeAccepted
+	o.delivered = o.delivered || code != amqp.CodeReleased
+}
+
+func (o *queueOutcomes) outcome() amqp.Raw {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case o.rejection != nil:
+		return o.rejection
+	case !o.refused:
+		return amqp.StateAccepted
+	case o.delivered: // "released" would promise that sending it again causes no duplicate
+		return stateModifiedFailed
+	}
+	return amqp.StateReleased
+}
