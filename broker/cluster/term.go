@@ -230,7 +230,7 @@ func (t *Term) completeLoop() {
 	}
 }
 
-// RequireVersion is [Member.RequireVersion].
+// RequireVersion is [Member.RequireVersion]. It waits for neither the disk nor Raft, so the broker may call it under its lock.
 func (t *Term) RequireVersion(version int, feature string) error {
 	return t.member.RequireVersion(version, feature)
 }

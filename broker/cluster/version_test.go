@@ -98,7 +98,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 		t.Errorf("an old member gets %s", got)
 	}
 
-	answer.Store(`{"Version":3,"MinVersion":2,"Status":{"Member":"n1","State":"STARTING"}}`)
+	answer.Store(fmt.Sprintf(`{"Version":%d,"MinVersion":2,"Status":{"Member":"n1","State":"STARTING"}}`, Version+1))
 	eventually(t, "the common version", func() bool { return m.CommonVersion() == Version })
 	answer.Store("")
 	m.Close()
@@ -106,6 +106,15 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 	if err := m.RequireVersion(2, "a feature"); err != nil {
 		t.Errorf("after a restart, the absent member does not count at its last known version: %v", err)
 	}
+	term := &Term{member: m}
+	if err := term.RequireVersion(Version, "a feature"); err != nil {
+		t.Errorf("the newest version is refused: %v", err)
+	}
+	m.versions.saving.Lock() // as during a write to a hanging disk: the broker asks for each message, under its lock
+	if n := testing.AllocsPerRun(1000, func() { term.RequireVersion(Version, "a feature") }); n > 0 {
+		t.Errorf("a repeated RequireVersion allocates %v times", n)
+	}
+	m.versions.saving.Unlock()
 	if got := exchange(t, m, oldHello); !strings.Contains(got, "upgrade member n1") {
 		t.Errorf("a downgraded member gets %s", got)
 	}
