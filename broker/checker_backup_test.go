@@ -86,6 +86,8 @@ func (s *checkerSite) restoreMember() (heal func()) {
 func (s *checkerSite) restoreCluster() (heal func()) {
 	from, seed := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)]
 	s.drain()
+	s.pauseFeatures() // the subscriptions are restored, and have no message that must arrive
+	s.followUps = append(s.followUps, s.resumeFeatures)
 	restored := s.awaitBackup(from)
 	s.kill(s.all[3])
 	s.each("destroyed", s.all[:3], s.wipe)

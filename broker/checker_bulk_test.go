@@ -60,11 +60,12 @@ func bulkBody(id uint64, size int) []byte {
 // bulkTimeout is how long a client waits for a stalled router before it tries another.
 const bulkTimeout = 30 * time.Second
 
-// withSessions calls use with sessions to random routers, until ctx ends or use returns nil.
-func (s *checkerSite) withSessions(ctx context.Context, use func(*goamqp.Session) error) {
+// withSessions calls use with sessions to random routers, until ctx ends or use returns nil. An empty container is a random one.
+func (s *checkerSite) withSessions(ctx context.Context, container string, use func(*goamqp.Session) error) {
 	for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 		err := withTimeout(ctx, func(setup context.Context) error {
-			c, err := goamqp.Dial(setup, "amqp://"+s.all[rand.IntN(len(s.all))].address(), &goamqp.ConnOptions{WriteTimeout: bulkTimeout})
+			options := &goamqp.ConnOptions{ContainerID: container, WriteTimeout: bulkTimeout}
+			c, err := goamqp.Dial(setup, "amqp://"+s.all[rand.IntN(len(s.all))].address(), options)
 			if err != nil {
 				return err
 			}
@@ -78,7 +79,7 @@ func (s *checkerSite) withSessions(ctx context.Context, use func(*goamqp.Session
 		if err == nil {
 			return
 		}
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && err != errConsumerLeaves {
 			s.bulk.lastError.Store(&err)
 		}
 	}
@@ -93,30 +94,33 @@ func withTimeout(ctx context.Context, do func(context.Context) error) error {
 // sendBulk sends messages of the sizes that next returns, each until it is accepted. It returns when next returns 0 or ctx ends.
 func (s *checkerSite) sendBulk(ctx context.Context, next func() int) {
 	size := next()
-	s.withSessions(ctx, func(session *goamqp.Session) error {
+	s.withSessions(ctx, "", func(session *goamqp.Session) error {
 		var sender *goamqp.Sender
 		err := withTimeout(ctx, func(ctx context.Context) (err error) {
 			sender, err = session.NewSender(ctx, bulkQueue, nil)
 			return err
 		})
 		for err == nil && size > 0 {
-			err = withTimeout(ctx, func(ctx context.Context) error {
-				id := s.bulk.last.Add(1)
-				receipt, err := sender.SendWithReceipt(ctx, goamqp.NewMessage(bulkBody(id, size)), nil)
-				if err != nil {
-					return err
-				}
-				outcome, err := receipt.Wait(ctx)
-				if err != nil {
-					return err
-				}
-				if _, accepted := outcome.(*goamqp.StateAccepted); !accepted {
-					return fmt.Errorf("a message of %d bytes has the outcome %v", size, outcome)
-				}
+			id := s.bulk.last.Add(1)
+			if err = sendAccepted(ctx, sender, goamqp.NewMessage(bulkBody(id, size))); err == nil {
 				s.bulk.note(id, true)
 				size = next()
-				return nil
-			})
+			}
+		}
+		return err
+	})
+}
+
+// sendAccepted sends a message, and returns an error unless it is accepted in time.
+func sendAccepted(ctx context.Context, sender *goamqp.Sender, m *goamqp.Message) error {
+	return withTimeout(ctx, func(ctx context.Context) error {
+		receipt, err := sender.SendWithReceipt(ctx, m, nil)
+		if err != nil {
+			return err
+		}
+		outcome, err := receipt.Wait(ctx)
+		if _, accepted := outcome.(*goamqp.StateAccepted); err == nil && !accepted {
+			return fmt.Errorf("a message of %d bytes to %s has the outcome %v", len(m.GetData()), sender.Address(), outcome)
 		}
 		return err
 	})
@@ -158,7 +162,7 @@ func (s *checkerSite) drain() {
 	defer cancel()
 	var last atomic.Int64 // when a message last arrived, in Unix milliseconds
 	receiving.Go(func() {
-		s.withSessions(ctx, func(session *goamqp.Session) error {
+		s.withSessions(ctx, "", func(session *goamqp.Session) error {
 			receiver, err := session.NewReceiver(ctx, bulkQueue, &goamqp.ReceiverOptions{Credit: 32})
 			for err == nil {
 				err = withTimeout(ctx, func(ctx context.Context) error {

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -68,9 +69,13 @@ func (s *checkerSite) rollingUpgrade() {
 		for _, i := range s.rand.Perm(3) {
 			s.qdcluster(s.all[i], "--transfer", s.all[i].id())
 			s.awaitMessageFlow()
+			s.expectRefusals(s.all[i])
 		}
 		s.afterRandomDelay(3*time.Second, s.killSome())
 		s.awaitRecovery()
+	}
+	if s.refusals == 0 {
+		s.t.Error("no upgraded member was the leader beside an old one")
 	}
 }
 
@@ -131,12 +136,27 @@ func (s *checkerSite) cutOneWay() (heal func()) {
 func (s *checkerSite) setClocks() (heal func()) {
 	limit := []int64{60, 30 * 24 * 3600}[s.rand.IntN(2)]
 	ahead := s.rand.Int64N(2*limit) - limit
-	s.each(fmt.Sprintf("clock set by %ds", ahead), s.pickOneOrTwo(), func(m *machine) {
+	s.skewedInRound = s.rounds
+	s.features.clocksRightSince.Store(math.MaxInt64)
+	s.setClocksOf(s.pickOneOrTwo(), ahead)
+	return func() {}
+}
+
+func (s *checkerSite) setClocksOf(some []*machine, ahead int64) {
+	s.each(fmt.Sprintf("clock set by %ds", ahead), some, func(m *machine) {
 		if err := os.WriteFile(m.clock(), fmt.Append(nil, ahead, "\n"), 0o600); err != nil {
 			s.t.Fatal(err)
 		}
 	})
-	return func() {}
+}
+
+// resetClocks makes all clocks right. The routers take a moment to notice.
+func (s *checkerSite) resetClocks() {
+	if s.skewedInRound > 0 {
+		s.skewedInRound = 0
+		s.setClocksOf(s.all[:], 0)
+		s.features.clocksRightSince.Store(time.Now().Add(5 * time.Second).UnixMilli())
+	}
 }
 
 // transferOrRemove transfers the leadership or removes a member, which [checkerSite.awaitHealthy] adds again.

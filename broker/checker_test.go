@@ -28,7 +28,8 @@ import (
 // TestClusterUnderRandomFaults is a Jepsen-style checker that runs for as long as QDROUTER_CHECK says ("make chaos"). Three cluster
 // members and a fourth router run as processes, each with its own network namespace, disk and clock. They start as the previous
 // release and are upgraded under load. Then they suffer the [faults], on a random schedule that QDROUTER_SEED repeats. No accepted
-// message may be lost, and the cluster must recover without help whenever the faults end. It needs only a user namespace.
+// message may be lost, and the cluster must recover without help whenever the faults end. After the upgrade the load includes durable
+// subscriptions, delayed messages and message groups; see [featureLoad]. It needs only a user namespace.
 func TestClusterUnderRandomFaults(t *testing.T) {
 	length, err := time.ParseDuration(os.Getenv("QDROUTER_CHECK"))
 	if err != nil {
@@ -39,6 +40,7 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 		end := time.Now().Add(length)
 		if upgrade {
 			s.rollingUpgrade()
+			s.startFeatures()
 		}
 		for len(chosen) > 0 && time.Now().Before(end) && !t.Failed() {
 			s.rand.Shuffle(len(chosen), func(i, j int) { chosen[i], chosen[j] = chosen[j], chosen[i] })
@@ -59,7 +61,9 @@ func (s *checkerSite) runRound(together ...fault) {
 	if together[0].alone {
 		s.awaitRecovery()
 	}
-	s.rounds++
+	if s.rounds++; s.rounds > s.skewedInRound+1 { // a delay can be checked only while the clocks are right
+		s.resetClocks()
+	}
 	var heal []func()
 	for _, f := range together {
 		s.logf("round %d: %s", s.rounds, f.name)
@@ -109,8 +113,12 @@ func runChecker(t *testing.T, old bool, schedule func(*checkerSite)) {
 	s := newCheckerSite(t, rand.New(rand.NewPCG(seed, 0)), old)
 	finish := startLoad(t, s.ledger, s.attach, 3, 3, 20)
 	s.awaitRecovery()
+	if !old {
+		s.startFeatures()
+	}
 	schedule(s)
 	s.awaitRecovery()
+	s.pauseFeatures()
 	finish()
 	s.logf("%d rounds: %v; %d copies came late", s.rounds, s.injected, s.ledger.late)
 
@@ -121,13 +129,17 @@ func runChecker(t *testing.T, old bool, schedule func(*checkerSite)) {
 	defer p.nc.Close()
 	go produce(p, backlog, 20)
 	until(t, "a backlog", func() bool { return backlog.count() > 100 })
+	published := s.features.topic.accepted.Load()
+	stop := s.runClients([]func(context.Context){func(ctx context.Context) { s.produceSeries(ctx, s.features.topic) }})
+	s.await("a backlog of shared payloads", func() bool { return s.features.topic.accepted.Load() >= published+10 })
+	stop()
 	s.awaitHealthy()
 	s.qdcluster(s.all[0], "--all-stop")
 	for _, m := range s.all {
 		s.kill(m)
 	}
 	r := requireCleanEqualStores(t, s.all[0].dir, s.all[1].dir, s.all[2].dir)
-	if t.Logf("the stores:\n%v", r); r.Messages < backlog.count() {
+	if t.Logf("the stores:\n%v", r); r.Messages < backlog.count()+10*checkedSubscriptions {
 		t.Errorf("%d messages were accepted", backlog.count())
 	}
 }
@@ -244,7 +256,7 @@ func buildPreviousRelease(t *testing.T) string {
 	return filepath.Join(dir, "bin/qdrouterd")
 }
 
-// buildWithClock builds qdcluster, and qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
+// buildWithClock builds qdcluster, qdmanage, and qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
 func buildWithClock(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -302,7 +314,7 @@ func init() {
 		t.Fatal(err)
 	}
 	program := filepath.Join(dir, "qdrouterd")
-	build := exec.Command("go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "./cmd/qdrouterd", "./cmd/qdcluster")
+	build := exec.Command("go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "./cmd/qdrouterd", "./cmd/qdcluster", "./cmd/qdmanage")
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -325,6 +337,10 @@ type checkerSite struct {
 	followUps []func() // run when the faults of a round have ended
 	rounds    int
 	injected  map[string]int // by name of the fault
+
+	features      *featureLoad // nil until all routers are upgraded
+	refusals      int          // see expectRefusals
+	skewedInRound int          // the last round that has set a clock; 0 = all clocks are right
 }
 
 type machine struct {
@@ -552,7 +568,7 @@ func (s *checkerSite) logDiagnostics() {
 	s.logf("failed in round %d; accepted and not received: %d messages of q %v, and %d of %s",
 		s.rounds, len(missing), missing[:min(len(missing), 20)], s.bulk.missing(), bulkQueue)
 	if err := s.bulk.lastError.Load(); err != nil {
-		s.logf("last error of a client of %s: %v", bulkQueue, *err)
+		s.logf("last error of a go-amqp client: %v", *err)
 	}
 	for _, m := range s.all {
 		disk, _ := exec.Command("sh", "-c", `df -h "$0" | tail -1; du -sh "$0"/*`, m.dir).CombinedOutput()
