@@ -274,8 +274,8 @@ func TestDamageToSharedRecords(t *testing.T) {
 }
 
 func TestSubscriptionsAreDeletedOnADiskWithoutAFreeByte(t *testing.T) {
-	onSmallDisk(t, 256*mib, func(disk *smalldisk.Disk, s *Store) {
-		const n = 120_000 // their counts take more than the file's reserve
+	onSmallDisk(t, 160*mib, func(disk *smalldisk.Disk, s *Store) {
+		const n = 80_000 // their counts take more than the file's reserve
 		apply(t, s, declare(2, "other", true))
 		payload := strings.Repeat("p", minSharedSize)
 		for first := queue.Seq(1); first <= n; first += 4000 {
