@@ -83,7 +83,6 @@ func exchange(t *testing.T, m *Member, line string) string {
 }
 
 func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
-	t.Parallel()
 	const oldHello = `{"Name":"c","Member":"n1","Want":"status"}`
 	var answer atomic.Value
 	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
