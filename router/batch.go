@@ -360,10 +360,10 @@ func (b *batch) reportOutcome(st *deliveryCopy, state amqp.Raw, settled bool) {
 		decided = m.addOutcome(state)
 	}
 	if decided && (!settled || m.unsettled.Load() > 1) {
-		b.addInDisposition(d, strengthState[m.strongest.Load()], false, false)
+		b.addInDisposition(d, m.outcome(), false, false)
 	}
 	if settled && m.unsettled.Add(-1) == 0 { // d cannot be recycled before the last copy is settled
-		b.addInDisposition(d, strengthState[m.strongest.Load()], true, false)
+		b.addInDisposition(d, m.outcome(), true, false)
 	}
 }
 

@@ -15,6 +15,16 @@ type multicast struct {
 	undecided, unsettled atomic.Int32
 	unresponsive         atomic.Int32  // unsettled copies whose consumers are unresponsive
 	strongest            atomic.Uint32 // a strength constant
+
+	queues *queueOutcomes // replaces strongest for the copies that an exchange sends to queues; usually nil
+}
+
+// outcome returns the sender's outcome, once all copies have one.
+func (m *multicast) outcome() amqp.Raw {
+	if m.queues != nil {
+		return m.queues.outcome()
+	}
+	return strengthState[m.strongest.Load()]
 }
 
 // initMulticast gives d one copy for each destination.
@@ -34,6 +44,7 @@ func (d *delivery) initMulticast(legs []leg) {
 		m.copies[i].d = d
 		legs[i].copy = &m.copies[i]
 	}
+	m.queues = nil
 	m.strongest.Store(strengthNone)
 	m.undecided.Store(int32(n))
 	m.unsettled.Store(int32(n))
@@ -70,6 +81,10 @@ func strengthOf(state amqp.Raw) uint32 {
 
 // addOutcome records the outcome of one copy and reports whether all copies now have one.
 func (m *multicast) addOutcome(state amqp.Raw) bool {
+	if m.queues != nil {
+		m.queues.add(state)
+		return m.undecided.Add(-1) == 0
+	}
 	s := strengthOf(state)
 	for {
 		w := m.strongest.Load()
