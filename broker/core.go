@@ -33,6 +33,7 @@ type core struct {
 	nameCounter     uint64 // counter for the names of dynamic queues and bridge links
 	conns           map[*conn]struct{}
 	quotas          quotas
+	topics          topicIndex
 
 	discardReads discardReads
 

@@ -18,7 +18,20 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
+	a = e.resumeSubscription(k, a)
+	var denial *amqp.Error
+	if e.guard != nil {
+		denial = e.guard.Attach(a)
+	}
+	s.answerAttach(k, el, a, denial)
+	return e.chargeLinks()
+}
+
+// answerAttach attaches or refuses a link. denial is the guard's verdict.
+func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *amqp.Error) {
+	e := s.c
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
+	r.OfferedCapabilities = queuelink.OfferedOnLink(a)
 	if el.Role == amqp.RoleSender { // as a receiver, the broker always settles first
 		r.RcvSettleMode = a.RcvSettleMode
 	}
@@ -27,10 +40,7 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if e.uplink && k.opts.Router != "" {
 		r.Properties = queuelink.Properties(k.host(), nil)
 	}
-	var denial, refusal *amqp.Error
-	if e.guard != nil {
-		denial = e.guard.Attach(a)
-	}
+	var refusal *amqp.Error
 	switch {
 	case denial != nil:
 		refusal = denial
@@ -53,7 +63,6 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 			e.notifyGuardDetach(a.Role)
 		}
 	}
-	return e.chargeLinks()
 }
 
 // notifyGuardDetach reports the end of a link to the connection's guard.
@@ -83,6 +92,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		return refusal
 	}
 	defer l.linkAccount.closeIfRefused(k, &refusal)
+	client := s.c.topicClient(k, a)
+	l.container = client.Container
 	l.sender.Capacity = int64(s.c.linkCapacity)
 	switch {
 	case a.Coordinator != nil:
@@ -101,7 +112,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
 			break
 		}
-		n, err := s.c.resolveTerminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		n, err := s.c.resolveTerminus(k, &user, a, client.Action)
 		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
 			l.uncreatedQueue = to.Queue
 			break
@@ -115,7 +126,11 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		if err != nil {
 			return err
 		}
-		l.n, l.createdQueue, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
+		l.n, l.createdQueue, l.forClient, l.waypoint = n, t.Dynamic || client.Action == queuelink.Create, forClient, s.c.isWaypoint(a)
+		if n.topic != nil {
+			t = queuelink.TopicTargetInForce(a.Target)
+			r.Target = t
+		}
 		if t.Dynamic {
 			t.Address = amqp.Some(strings.TrimPrefix(n.q.Definition.Name, string(s.c.tenant)))
 		}
@@ -142,7 +157,12 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 // attachOut attaches a link on which the peer receives. a is the peer's attach, and r the response to complete.
 func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	if a.Source == nil {
-		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
+		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
+	}
+	from, forClient := s.c.brokerAddress(k, a)
+	client := s.c.topicClient(k, a)
+	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe {
+		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)
 	}
 	src := queuelink.SourceInForce(a.Source)
 	if !src.Dynamic && src.Address.V == "" {
@@ -165,8 +185,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		return err
 	}
 	defer l.linkAccount.closeIfRefused(k, &refusal)
-	from, forClient := s.c.brokerAddress(k, a)
-	if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
+	if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, ""); err != nil {
 		return err
 	}
 	l.createdQueue, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
@@ -176,12 +195,25 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.logPeer, err = s.c.admitToLog(l.n, a, forClient); err != nil {
 		return err
 	}
-	l.consumer.Browse = src.DistributionMode == "copy"
+	l.consumer.Browse = src.DistributionMode == "copy" && l.n.topic == nil
 	if err = l.n.checkRole(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
 		return asTemporary(err, forClient)
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
 		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
+	}
+	if topic := l.n; topic.topic != nil {
+		if l.n, err = topic.subscribe(k, s.c, a, &l.linkAccount); err != nil {
+			return err
+		}
+		if l.n.subscription.storing {
+			l.linkAccount.close(k)
+			s.attachAfterCommit(k, el, a, l.n)
+			return nil
+		}
+		address := src.Address
+		src = queuelink.TopicSourceInForce(a.Source)
+		src.Address, l.filter, l.consumer.Match, l.createdQueue = address, nil, nil, false // the topic applies the selector
 	}
 	r.Source = src
 	if l.waypoint {
@@ -199,15 +231,27 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // resolveTerminus returns the queue for a link's source or target. It creates a dynamic queue, or one that a template covers.
-func (c *conn) resolveTerminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
-	if forClient {
-		return k.findForClient(address, creator)
+func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action queuelink.Action) (*node, *amqp.Error) {
+	var dynamic bool
+	var properties, capabilities amqp.Raw
+	if a.Role == amqp.RoleSender {
+		dynamic, properties, capabilities = a.Target.Dynamic, a.Target.DynamicNodeProperties, a.Target.Capabilities
+	} else {
+		dynamic, properties, capabilities = a.Source.Dynamic, a.Source.DynamicNodeProperties, a.Source.Capabilities
 	}
-	if !dynamic {
-		return k.findOrCreate(c.queueName(address), creator)
+	switch at, forClient := c.brokerAddress(k, a); {
+	case forClient && action == queuelink.Create:
+		return k.createTemporary(at.Queue, creator)
+	case forClient:
+		return k.findForClient(at.Queue, creator)
+	case !dynamic:
+		return k.findOrCreate(c.queueName(at.Queue), creator)
 	}
 	d := k.opts.Dynamic
-	d.Durable, d.Lifetime = false, parseLifetime(properties)
+	d.Durable, d.Lifetime, d.Topic.Enabled = false, parseLifetime(properties), capabilities.HasSymbol(queuelink.TemporaryTopic)
+	if d.Topic.Enabled && (a.Role == amqp.RoleReceiver || d.Lifetime != queue.WithLink) {
+		d.Lifetime = queue.WithoutLinks // a receiver's link belongs to its subscription, which counts as a link of the topic
+	}
 	d.Name = c.queueName(k.uniqueName(d.Name))
 	return k.createOnDemand(&d, nil, creator)
 }
@@ -247,13 +291,22 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if own, ok := el.Owner.(brokerInitiatedLink); ok {
 		own.remoteDetached(k, d.Error)
 	}
-	if l, ok := el.Owner.(*outLink); ok && !l.detached {
-		l.orderly = d.Error == nil
+	if w, ok := el.Owner.(*waitingAttach); ok && !w.ended {
+		el.Attach(&amqp.Attach{}) // the broker's detach must follow an attach
+	}
+	consumer, consumed := el.Owner.(*outLink)
+	consumed = consumed && !consumer.detached
+	if consumed {
+		consumer.orderly = d.Error == nil
 	}
 	if l, ok := el.Owner.(linkOwner); ok {
 		l.cleanUp(k)
 	}
-	el.Detach(d.Closed, nil)
+	var failure *amqp.Error
+	if consumed && d.Closed && d.Error == nil {
+		failure = consumer.unsubscribe(k)
+	}
+	el.Detach(d.Closed, failure)
 	e.chargeLinks()
 }
 

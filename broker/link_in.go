@@ -25,6 +25,7 @@ type inLink struct {
 	declared       int        // open transactions that were declared on this link
 	ownAccount     account    // see payer
 	linkAccount    account    // see chargeLink
+	container      string     // of the client, for the no-local filter of subscriptions
 	logPeer        *logPeer   // nil unless the link leads to a replicationSource
 
 	id     uint64 // management identity; 0 = not listed
@@ -188,6 +189,8 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 			refusal = unknown
 		} else if tx != nil {
 			refusal = l.sendInTxn(k, n, id, t.Settled.V, tx, payload, own)
+		} else if n.topic != nil {
+			refusal = l.publishOrPark(k, n, id, t.Settled.V, payload, own)
 		} else {
 			refusal = l.enqueueOrPark(k, n, id, t.Settled.V, payload, own)
 		}
@@ -225,7 +228,7 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 			return nil, e
 		}
 	}
-	if n := k.nodes[string(to)]; n != nil && c.tenant == "" {
+	if n := k.nodes[string(to)]; n != nil && c.tenant == "" && n.subscription == nil {
 		return n, nil
 	}
 	return k.findOrCreate(c.queueName(string(to)), &l.ownAccount)

@@ -54,6 +54,12 @@ func isAnonymousSender(a *amqp.Attach) bool {
 
 // findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises.
 func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
+	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary {
+		if n := k.lookup(name); n != nil {
+			return n, nil
+		}
+		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the temporary queue or topic %q no longer exists", name)}
+	}
 	t, templated := k.templates.Match(address.Plain(name))
 	if n := k.lookup(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}

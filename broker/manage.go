@@ -95,34 +95,47 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 // Update changes the definition of a queue. The queue keeps its messages, and its durability cannot change.
 func (b *Broker) Update(d queue.Definition) error {
 	return b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
-		was := n.q.Definition // an update keeps the replication state
-		d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
-		d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
-		if d.Role == queue.Live {
-			d.Role = was.Role
-		}
-		if d.Role != was.Role {
+		was := n.q.Definition
+		switch {
+		case n.subscription != nil:
+			return false, fmt.Errorf("cannot update %q: a subscription has the settings of its topic", d.Name)
+		case d.Topic.Enabled != was.Topic.Enabled || (d.Role != queue.Live && d.Role != was.Role):
 			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}
+		if e := k.requireFormatOf(&d); e != nil {
+			return false, e
+		}
 		n.stopMetering(k)
-		if d == *n.q.Definition {
-			return true, nil
+		if done, err = n.update(k, d); !done || err != nil || n.topic == nil {
+			return done, err
 		}
-		k.proposeOps(n, d.Durable, func(ops []queue.Op) []queue.Op {
-			if ops, done = n.q.Trim(ops, &d, chunkMessages); done {
-				ops, err = n.q.Set(ops, &d)
-			}
-			return ops
-		})
-		if n.bridge != nil && (d.Bridge.Source != was.Bridge.Source || d.Bridge.Connector != was.Bridge.Connector) {
-			n.bridge.retryLater(k, "")
-		}
-		if n.log != nil {
-			n.expelUnauthorized(k)
-		}
-		n.announceEvents(k, was.Events)
-		return done, err
+		return n.updateSubscriptions(k, &d)
 	})
+}
+
+// update proposes a new definition. It must be called until it is done.
+func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
+	was := n.q.Definition // an update keeps the replication state
+	d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
+	d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
+	d.Role = was.Role
+	if d == *n.q.Definition {
+		return true, nil
+	}
+	k.proposeOps(n, d.Durable, func(ops []queue.Op) []queue.Op {
+		if ops, done = n.q.Trim(ops, &d, chunkMessages); done {
+			ops, err = n.q.Set(ops, &d)
+		}
+		return ops
+	})
+	if n.bridge != nil && (d.Bridge.Source != was.Bridge.Source || d.Bridge.Connector != was.Bridge.Connector) {
+		n.bridge.retryLater(k, "")
+	}
+	if n.log != nil {
+		n.expelUnauthorized(k)
+	}
+	n.announceEvents(k, was.Events)
+	return done, err
 }
 
 // chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
@@ -146,6 +159,14 @@ func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, e
 // Delete deletes a queue and its messages. With ifEmpty the queue must have no messages, and with ifUnused no links.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
+		if n.topic != nil {
+			for _, s := range n.topic.subscriptions {
+				if count := s.q.Stats().Count; ifUnused || (ifEmpty && count > 0) {
+					return fmt.Errorf("the topic %q has the subscription %q, with %d messages", name, s.q.Definition.Name, count)
+				}
+			}
+			ifUnused = false // publishers do not count
+		}
 		if s := n.q.Stats(); ifEmpty && s.Count > 0 {
 			return fmt.Errorf("the queue %q has %d messages", name, s.Count)
 		}

@@ -29,6 +29,9 @@ type node struct {
 
 	onDemand *onDemand // nil unless a client has created the queue
 
+	topic        *topic        // nil unless the node is a topic
+	subscription *subscription // nil unless the queue is a subscription
+
 	producers     int
 	budget        queue.Budget
 	parked        parkedMessages
@@ -95,6 +98,9 @@ func (n *node) service(k *core) {
 	n.retractOffers(k)
 	n.updateCharge(k)
 	n.applyLifetimePolicy(k)
+	if n.subscription != nil {
+		n.serviceSubscription(k)
+	}
 	if !n.timed && n.needsTicks() {
 		n.timed = true
 		k.timedNodes = append(k.timedNodes, n)

@@ -3,16 +3,16 @@ package broker
 import "slices"
 
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, a replication log is backlogged, or
-// a handover is in progress.
+// a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0
+	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0 || (n.topic != nil && n.topic.stopped > 0)
 }
 
 // balanceCredit issues and revokes the credit of the queue's senders.
 func (n *node) balanceCredit(k *core) {
 	d := n.q.Definition
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
-	k.creditChanges = n.budget.Balance(k.creditChanges[:0], n.q.Room()-int64(len(n.parked.messages)), stopped, k.elapsed)
+	k.creditChanges = n.budget.Balance(k.creditChanges[:0], n.room()-int64(len(n.parked.messages)), stopped, k.elapsed)
 	for _, s := range k.creditChanges {
 		l := n.senders[s]
 		l.sendCredit(k, s.Credit() == 0)

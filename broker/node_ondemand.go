@@ -56,7 +56,11 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	case q.UserQueues > 0 && q.usageOf(user).queues >= q.UserQueues:
 		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
 	case t != nil && t.MaxQueues > 0 && q.templates[t.Prefix] >= t.MaxQueues:
-		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, "maxQueues of the queueTemplate")
+		setting := "maxQueues of the queueTemplate"
+		if t.Definition.Topic.Enabled {
+			setting = "maxTopics of the topicTemplate"
+		}
+		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, setting)
 	case q.Queues > 0 && q.usage.Queues >= q.Queues:
 		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
 	}
@@ -93,7 +97,11 @@ func (n *node) stopMetering(k *core) {
 // updateCharge brings the memory charge of an on-demand queue up to date.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
-		d.charge(k, emptyQueueSize(n.q.Definition.Name)+n.q.Resident()-d.charged)
+		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident()
+		if s := n.subscription; s != nil && s.selector != nil {
+			size += int64(s.selector.Size())
+		}
+		d.charge(k, size-d.charged)
 	}
 }
 
@@ -122,6 +130,11 @@ func (k *core) classifyQueues() {
 	for name, n := range k.nodes {
 		d := n.onDemand
 		candidate := n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint
+		if candidate && n.subscription != nil {
+			n.unclassified = false
+			n.startMetering(k, fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), nil)
+			continue
+		}
 		if !candidate && (d == nil || d.dynamic) {
 			continue
 		}

@@ -32,7 +32,7 @@ func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 }
 
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
-func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.q.Room() == 0 }
+func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.room() == 0 }
 
 func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
@@ -51,7 +51,7 @@ func (n *node) unpark(k *core) {
 	p := &n.parked
 	for len(p.messages) > 0 {
 		refusal := n.closedToSenders(k)
-		if refusal == nil && (n.q.Room() == 0 || (k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
+		if refusal == nil && (n.room() == 0 || (k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
 			return
 		}
 		a := p.messages[0]
@@ -62,7 +62,9 @@ func (n *node) unpark(k *core) {
 		}
 		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
 		k.work++
-		if refusal == nil {
+		if refusal == nil && n.topic != nil {
+			refusal = n.publish(k, &a)
+		} else if refusal == nil {
 			refusal = n.enqueue(k, &a)
 		}
 		if refusal != nil && !a.l.detached {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -21,7 +22,11 @@ type Template struct {
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
+	if old := k.nodes[q.Definition.Name]; old != nil { // a bridge has replaced the queue
+		k.topics.remove(k, old)
+	}
 	k.nodes[q.Definition.Name] = n
+	k.topics.add(n)
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
 		k.aliases[plain] = n
 	}
@@ -39,6 +44,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 // removeNode unregisters the node of a deleted queue.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
+	k.topics.remove(k, n)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
 	}
@@ -63,24 +69,46 @@ func (k *core) lookup(name string) *node {
 
 // findOrCreate returns the node of an address, and creates it if a template matches. See createOnDemand for creator.
 func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) {
-	if n := k.lookup(name); n != nil && n.storeFailed(k) {
+	switch n := k.lookup(name); {
+	case n == nil:
+	case n.storeFailed(k):
 		return nil, k.errStoreFailed()
-	} else if n != nil {
+	case n.subscription != nil && creator != nil:
+		return nil, errNotAllowed("%q is the queue of a subscription: attach to its topic instead", name)
+	case n.topic != nil && creator == nil:
+		return nil, errIsTopic(name)
+	default:
 		return n, nil
 	}
 	t, ok := k.templates.Match(address.Plain(name))
-	if !ok {
+	if !ok || strings.Contains(name, subscriptionMark) {
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
 	d := t.Definition
 	d.Name = name
+	if d.Topic.Enabled {
+		if creator == nil {
+			return nil, errIsTopic(name)
+		}
+		d.Name = address.Plain(name)
+	}
 	return k.createOnDemand(&d, t, creator)
 }
+
+func errIsTopic(name string) *amqp.Error { return errNotAllowed("%q is a topic, not a queue", name) }
 
 // declare creates a queue. It can be used at once, before the store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	if k.storeErr != nil && d.Durable {
 		return nil, k.errStoreFailed()
+	}
+	if e := k.requireFormatOf(d); e != nil {
+		return nil, e
+	}
+	if d.Durable && (d.Topic.Enabled || d.Subscription.Topic != "") {
+		if e := k.requireFormat(3, "topics"); e != nil {
+			return nil, e
+		}
 	}
 	ops, q, err := k.state.Declare(nil, d)
 	if err != nil {
@@ -97,6 +125,9 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 
 // delete deletes the queue and detaches its links.
 func (n *node) delete(k *core) {
+	if n.topic != nil {
+		n.deleteSubscriptions(k)
+	}
 	k.proposeOps(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
 	n.notifyDeleted(k)
@@ -107,11 +138,20 @@ func (n *node) notifyDeleted(k *core) {
 	n.signalGone()
 	n.unpark(k)
 	n.sendWithheld(k)
-	n.detachLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
+	kind := "queue"
+	if n.topic != nil {
+		kind = "topic"
+	} else if n.subscription != nil {
+		kind = "subscription"
+	}
+	n.detachLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the %s %q was deleted", kind, n.q.Definition.Name)})
 }
 
-// signalGone closes the channel that [Broker.Gone] has returned.
+// signalGone closes the channel that [Broker.Gone] has returned, and stops the node's timer.
 func (n *node) signalGone() {
+	if n.subscription != nil {
+		n.subscription.stopExpiry()
+	}
 	if n.gone != nil {
 		close(n.gone)
 		n.gone = nil
@@ -144,6 +184,9 @@ func (n *node) applyLifetimePolicy(k *core) {
 		return
 	}
 	links := n.producers + len(n.receivers)
+	if n.topic != nil {
+		links += len(n.topic.subscriptions) + len(n.parked.messages)
+	}
 	over := false
 	switch n.q.Definition.Lifetime {
 	case queue.WithoutLinks:

@@ -122,7 +122,7 @@ func (b *Broker) ResumeBridge(name string) error {
 // returns. Without force, incomplete and stale replicas are left as they are, and the error names them.
 func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	err = b.executeOnQueue(name, func(k *core, n *node) error {
-		copies := []*node{n}
+		copies := append(n.subscriptionReplicas(), n) // a topic comes last, so its subscriptions miss no message
 		if n.bridge != nil {
 			copies = nil
 			for _, q := range k.state.All() {

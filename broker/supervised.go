@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/queuelink"
 )
 
 // settings returns the connection's settings: those of its listener, or else the broker's options.
@@ -27,7 +28,7 @@ func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 		ContainerID: name, MaxFrameSize: s.MaxFrameSize, ChannelMax: uint16(s.MaxSessions - 1), HandleMax: 65535,
 		SessionFrames:       s.SessionFrames,
 		IdleTimeout:         uint32(min(s.IdleTimeout.Milliseconds()/2, math.MaxUint32)),
-		OfferedCapabilities: amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY"}),
+		OfferedCapabilities: amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", queuelink.SharedSubscriptions, queuelink.DelayedDelivery}),
 		Properties:          amqp.AppendValue(nil, append(amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter-broker"}}, s.Properties...)),
 	}
 }

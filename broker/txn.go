@@ -22,10 +22,11 @@ type txn struct {
 	pendingCommit *commitRequest
 	discharging   bool
 
-	messages []*txnMessage
-	queues   map[*node]*txnQueue
-	acks     map[deliveryKey]txnAck
-	size     int64 // bytes charged to payer
+	messages  []*txnMessage
+	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
+	queues    map[*node]*txnQueue
+	acks      map[deliveryKey]txnAck
+	size      int64 // bytes charged to payer
 }
 
 // A txnQueue sums up a transaction's work on one queue.
@@ -50,8 +51,9 @@ func (t *txn) useQueue(n *node, durable bool) *txnQueue {
 
 // A txnMessage is a message that is enqueued in n when the transaction commits.
 type txnMessage struct {
-	n *node
-	m queue.Message
+	n         *node
+	m         queue.Message
+	publisher string // the sender's container id
 }
 
 // A deliveryKey identifies a delivery to a consumer.
@@ -133,6 +135,10 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	if !fail && t.failure != nil {
 		fail, err = true, t.failure
 	}
+	if !fail {
+		err = t.fanOut(k)
+		fail = err != nil
+	}
 	if !fail && t.client != nil {
 		t.useQueue(k.nodes[journalName], true)
 	}
@@ -164,6 +170,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	case t.isLarge() && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
 		b = t.commitLarge(k, deliveries, room)
 		t.addJournalEntry(k, b)
+		t.countPublished()
 		return b, nil
 	default:
 		b = t.selectBatch(k)
@@ -172,6 +179,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 				t.finishAck(k, at, false)
 			}
 			t.addJournalEntry(k, b)
+			t.countPublished()
 			return b, nil
 		}
 	}

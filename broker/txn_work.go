@@ -42,7 +42,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	t.payer.assignUser(k, l.ownAccount.user)
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
-		if err := t.addMessage(k, n, l.format, payload, own, l.inCredit); err != nil {
+		if err := t.addMessage(k, n, l, payload, own); err != nil {
 			return err
 		}
 	}
@@ -55,16 +55,19 @@ func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *tx
 }
 
 // addMessage checks a message against the limits, and keeps it for the commit.
-func (t *txn) addMessage(k *core, n *node, format uint32, payload []byte, own, inCredit bool) *amqp.Error {
+func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own bool) *amqp.Error {
 	var m queue.Message
 	if err := parseMessage(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
-	m.Format, m.Durable = format, m.Durable || k.forcesDurable(n)
+	m.Format = from.format
+	if e := n.prepareMessage(k, &m); e != nil {
+		return e
+	}
 	if e := k.errStorage(n, &m); e != nil {
 		return e
 	}
-	if n.q.Room() == 0 && !inCredit { // otherwise there may be space by the commit
+	if n.q.Room() == 0 && !from.inCredit { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
 	if e := n.errUncommitted(t.payer.user, m.Size); e != nil {
@@ -78,7 +81,7 @@ func (t *txn) addMessage(k *core, n *node, format uint32, payload []byte, own, i
 	}
 	n.addUncommitted(t.payer.user, int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
-	t.messages = append(t.messages, &txnMessage{n, m})
+	t.messages = append(t.messages, &txnMessage{n, m, from.container})
 	s := t.useQueue(n, m.Durable)
 	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	return nil

@@ -13,7 +13,7 @@ func (a *Agent) configureBroker(section *config.Entity, without *entity) error {
 	name := section.Str("name")
 	var templates []broker.Template
 	for e := range a.entities.list.All() {
-		if e.kind.Name != "queueTemplate" || e == without || e.config.Str("broker") != name {
+		if !e.config.IsTemplate() || e == without || e.config.Str("broker") != name {
 			continue
 		}
 		t, err := templateOf(e.config, section)

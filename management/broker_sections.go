@@ -69,8 +69,13 @@ func sectionType(d *queue.Definition) string {
 	case queue.Bridging:
 		return "replicationBridge"
 	}
+	if d.Topic.Enabled {
+		return "topic"
+	}
 	return "queue"
 }
+
+func isQueueOrTopic(typeName string) bool { return typeName == "queue" || typeName == "topic" }
 
 // storedQueues returns a broker's queues, sources and bridges by name.
 func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
@@ -92,6 +97,9 @@ func definitionValue(d *queue.Definition, attribute string) any {
 		return sourceColumns[attribute](row)
 	case queue.Bridging:
 		return bridgeColumns[attribute](&bridgeRow{BridgeInfo: broker.BridgeInfo{Definition: *d}})
+	}
+	if d.Topic.Enabled {
+		return topicColumns[attribute](&topicRow{queueRow: *row})
 	}
 	return queueColumns[attribute](row)
 }
@@ -128,7 +136,7 @@ func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 // applyFile applies the file to a broker that has started, or whose cluster this router now leads.
 func (a *Agent) applyFile(name string) {
 	b := a.server.Broker(name)
-	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), a.currentConfig.Of("queue")),
+	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), a.currentConfig.Of("queue"), a.currentConfig.Of("topic")),
 		func(e *config.Entity) bool { return e.Str("broker") != name })
 	if b.Where() != nil {
 		a.applySections(sections) // only their addresses are needed here
@@ -185,7 +193,7 @@ func (a *Agent) applyFile(name string) {
 		if wasInFile {
 			digests[missing] = digest
 		}
-		if t := sectionType(&stored[missing].Definition); wasInFile || t != "queue" {
+		if t := sectionType(&stored[missing].Definition); wasInFile || !isQueueOrTopic(t) {
 			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[3]s",
 				t, name, missing)
 		}
@@ -233,7 +241,7 @@ func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entit
 
 // applySection applies one section. notApplied describes a setting that the stored queue cannot take.
 func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
-	if e.Type.Name == "queue" {
+	if isQueueOrTopic(e.Type.Name) {
 		return a.applyQueue(e)
 	}
 	return "", a.applyReplication(e)
@@ -280,12 +288,12 @@ func (a *Agent) LoadQueues() error {
 		a.setLimits(e.config)
 	}
 	for e := range a.entities.list.All() { // before their link routes, as the router reviews its address table for each
-		if e.kind.Name == "queueTemplate" && e.config.Bool("linkRoute") {
-			a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
+		if e.config.IsTemplate() && e.config.Bool("linkRoute") {
+			a.advertiseTemplate(e.config, true)
 		}
 	}
 	for _, e := range slices.Collect(a.entities.list.All()) {
-		if e.kind.Name == "queueTemplate" {
+		if e.config.IsTemplate() {
 			if err := createTemplate(a, e); err != nil {
 				return asLoadError(e.config.Problem("prefix", "CError", oneLine(err)))
 			}
@@ -306,7 +314,7 @@ func (a *Agent) declareNewQueues(entities []*config.Entity) {
 	for _, e := range entities {
 		name := e.Str("broker")
 		owner := a.entities.byIdentity["broker/"+name]
-		if e.Type.Name != "queue" || a.server.Broker(name).Where() != nil {
+		if !isQueueOrTopic(e.Type.Name) || a.server.Broker(name).Where() != nil {
 			continue
 		}
 		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
@@ -343,9 +351,12 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 		return "", a.declareQueue(e)
 	}
 	q := &queueRow{broker: name, QueueInfo: info}
+	if q.Definition.Topic.Enabled != d.Topic.Enabled {
+		return "", badRequest("a %s has that name; delete it first", sectionType(&q.Definition))
+	}
 	if is := q.Definition.Durable; is != d.Durable {
-		notApplied = fmt.Sprintf("queue %s keeps durable=%t, and has the other settings of its section: "+
-			"to change durable, delete the queue when it is empty, then reload", q.identity(), is)
+		notApplied = fmt.Sprintf("%s %s keeps durable=%t, and has the other settings of its section: "+
+			"to change durable, delete the %[1]s when it is empty, then reload", e.Type.Name, q.identity(), is)
 		e = withDurable(e, is)
 	}
 	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain

@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/queuelink"
 )
 
 // addTemplateRoutes advertises a template. Its link routes serve the clients of routers that have no queue directory.
@@ -13,8 +14,20 @@ func (a *Agent) addTemplateRoutes(e *entity) error {
 	if !e.config.Bool("linkRoute") {
 		return nil
 	}
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
+	a.advertiseTemplate(e.config, true)
 	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
+}
+
+// advertiseTemplate enters a template in the directory, or withdraws it. A topic template never appears as one for queues.
+func (a *Agent) advertiseTemplate(e *config.Entity, has bool) {
+	broker, prefix, topics := e.Str("broker"), e.Str("prefix"), e.Type.Name == "topicTemplate"
+	if topics && has {
+		a.advertiseTopic(broker, prefix, queuelink.TopicTemplate, true)
+	}
+	a.directory.AdvertiseTemplate(broker, prefix, has)
+	if topics && !has {
+		a.advertiseTopic(broker, prefix, queuelink.TopicTemplate, false)
+	}
 }
 
 // addRoutes creates a link route in each direction, owned by the entity with the given identity.
@@ -42,6 +55,11 @@ func createTemplate(a *Agent, e *entity) error {
 	if err != nil {
 		return err
 	}
+	for other := range a.entities.list.All() {
+		if err := config.CheckTemplatePrefix(e.config, other.config); err != nil {
+			return badRequest("%s", oneLine(err))
+		}
+	}
 	t, err := templateOf(e.config, owner)
 	if err != nil {
 		return err
@@ -52,14 +70,14 @@ func createTemplate(a *Agent, e *entity) error {
 
 func deleteTemplate(a *Agent, e *entity) error {
 	a.deleteRoutes(e.identity)
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
+	a.advertiseTemplate(e.config, false)
 	return a.reconfigureBroker(e.config.Str("broker"), e)
 }
 
 func templateOf(e, owner *config.Entity) (broker.Template, error) {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
-		return broker.Template{}, badRequest("queueTemplate '%s': %s", e.Str("prefix"), oneLine(err))
+		return broker.Template{}, badRequest("%s '%s': %s", e.Type.Name, e.Str("prefix"), oneLine(err))
 	}
-	return broker.Template{Prefix: e.Str("prefix"), Definition: *d, MaxQueues: int(e.Int("maxQueues")), Unlisted: !e.Bool("linkRoute")}, nil
+	return broker.Template{Prefix: e.Str("prefix"), Definition: *d, MaxQueues: int(max(e.Int("maxQueues"), e.Int("maxTopics"))), Unlisted: !e.Bool("linkRoute")}, nil
 }

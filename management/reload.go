@@ -59,7 +59,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 			vhosts = append(vhosts, a.diffSections(file, k)...)
 		case k.Name == "broker":
 			brokers = a.diffSections(file, k)
-		case k.Name == "queue", k.Name == "replicationSource", k.Name == "replicationBridge":
+		case isQueueOrTopic(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
 			stored = append(stored, a.diffSections(file, k)...)
 		case !k.hasObjects() && k.isReloadable():
 			entities = append(entities, a.diffSections(file, k)...)
@@ -110,7 +110,7 @@ func removalsFirst(changes []change) []change {
 // isReloadable reports whether the sections of a type can change while the router runs.
 func (k *entityKind) isReloadable() bool {
 	switch {
-	case k.Name == "log", k.Name == "policy", k.Name == "queue", k.Name == "replicationSource", k.Name == "replicationBridge":
+	case k.Name == "log", k.Name == "policy", isQueueOrTopic(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
 		return true
 	case isStored(k.EntityType):
 		return k.Allows(opCreate) && k.Allows(opDelete)

@@ -211,7 +211,7 @@ func differsExceptDurable(before, after *config.Entity) bool {
 // removeQueueSection deletes a source, a bridge or an empty queue. A queue with messages drains first.
 func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
 	name := c.before.Str("name")
-	if c.kind.Name != "queue" {
+	if !isQueueOrTopic(c.kind.Name) {
 		if !a.hasReplication(c.before) {
 			return nil
 		}
@@ -227,6 +227,13 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 		return nil
 	}
 	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}
+	if q.Definition.Topic.Enabled { // a subscription cannot drain, because its consumer needs the topic to attach
+		if _, err := deleteTopic(a, b, &topicRow{queueRow: *q}, map[string]any{"ifEmpty": true}); err != nil {
+			return fmt.Errorf("%w; reload when it is empty, or delete the topic with qdmanage", err)
+		}
+		r.addDone(c)
+		return nil
+	}
 	if q.Count > 0 {
 		if err := a.drainQueue(q); err != nil {
 			return err

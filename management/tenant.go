@@ -39,6 +39,8 @@ var tenantRules = map[string]tenantRule{
 		opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil,
 		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove,
 	}},
+	"topic":                   {ownedByAddress("name"), map[string]tenantCheck{opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil}},
+	"subscription":            {ownedByAddress("topic"), map[string]tenantCheck{opDelete: nil}},
 	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkOwnAttributes("prefix", "pattern"), opDelete: nil}},
 	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},
 	"router.config.autoLink":  {owned: ownedByAddress("address")},
@@ -101,8 +103,8 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return successResponse(StatusOK, columnMap(k, rows, row))
-	case op == opDelete && k.Name == "queue" && a.hasOperatorSettings(rows, row): // recreating it would drop them
-		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a queue that has one of these settings: " +
+	case op == opDelete && isQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
+		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
 	}
 	return a.handleCore(k, op, req)
@@ -225,7 +227,7 @@ func checkTenantQueue(k *entityKind, req *Request) *Error {
 	return checkBody(req, func(name string, value any) *Error {
 		switch {
 		case !slices.ContainsFunc(k.Attributes, func(a config.Attribute) bool { return a.Name == name }) && name != "name" && name != "type" && name != "identity":
-			return badRequest("A queue has no attribute '%s'", name) // it might be another spelling of one below
+			return badRequest("A %s has no attribute '%s'", k.Name, name) // it might be another spelling of one below
 		case slices.Contains(sharedQueueSettings, name):
 			return &Error{StatusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
 		case name == "name", name == "deadLetterAddress", name == "expiryAddress":

@@ -16,6 +16,17 @@ type queueDirectory interface {
 	AdvertiseTemplate(broker, prefix string, has bool)
 }
 
+// topicDirectory is the optional part of a [Core] that marks this router's topics in the queue directory.
+type topicDirectory interface {
+	AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool)
+}
+
+func (a *Agent) advertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
+	if d, ok := a.directory.(topicDirectory); ok {
+		d.AdvertiseTopic(broker, name, kind, has)
+	}
+}
+
 // noDirectory is the queueDirectory for a Core that has none. Clients then reach queues through their waypoints.
 type noDirectory struct{}
 
@@ -30,7 +41,7 @@ type waypoint struct {
 
 // addWaypoint routes messages for the address with a queue's name into the queue, and from the queue to the address's receivers. It
 // creates an address object and two autoLinks, as requests would. An existing address section with distinct phases is used as it
-// is. A draining queue gets no autoLink for new messages.
+// is. A draining queue gets no autoLink for new messages, and a topic none for receivers.
 func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 	name := d.Name
 	w := a.waypoints[name]
@@ -57,7 +68,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		direction string
 		phase     int
 	}{{"out", c.IngressPhase}, {"in", c.EgressPhase}} {
-		if links[link.direction] != "" || (link.direction == "out" && isDraining(d)) {
+		if links[link.direction] != "" || (link.direction == "out" && isDraining(d)) || (link.direction == "in" && d.Topic.Enabled) {
 			continue
 		}
 		made, err := a.createInternal("router.config.autoLink", "queue/"+broker+"/"+name+"/"+link.direction, amqp.Map{
@@ -79,6 +90,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 // deleteWaypoint undoes addWaypoint. Messages in flight to the queue still arrive.
 func (a *Agent) deleteWaypoint(broker, name string) {
 	a.directory.AdvertiseQueue(broker, name, 0)
+	a.advertiseTopic(broker, name, queuelink.Topic, false)
 	a.deleteAutoLinks(broker, name)
 }
 
@@ -95,7 +107,13 @@ func (a *Agent) advertiseQueue(broker string, d *queue.Definition) {
 	default:
 		kind = queuelink.Live
 	}
+	if d.Topic.Enabled && kind != 0 {
+		a.advertiseTopic(broker, d.Name, queuelink.Topic, true)
+	}
 	a.directory.AdvertiseQueue(broker, d.Name, kind)
+	if d.Topic.Enabled && kind == 0 {
+		a.advertiseTopic(broker, d.Name, queuelink.Topic, false)
+	}
 }
 
 // syncWaypoint updates a queue's waypoint and directory record to match its definition.

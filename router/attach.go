@@ -109,6 +109,13 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
 		r.attachCoordinator(l, a)
 		return
 	}
+	if l.conn.resumesSubscription(a) {
+		r.resumeSubscription(l, a)
+		return
+	}
+	if r.createTemporary(l, a) {
+		return
+	}
 	v := r.resolver.resolve(a, &p)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
@@ -151,6 +158,12 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		return
 	}
 	reply := r.attachReply(a)
+	if at != nil && l.conn.servesClients() && (at.dist == Multicast || at.exchange != nil) {
+		disclaimDurability(l, reply)
+	}
+	if l.out != nil && l.conn.servesClients() {
+		l.out.ignored = ignoredRequests(a.Source)
+	}
 	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
 		refusal = errReplyTooLarge
 	}

@@ -96,7 +96,11 @@ func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 		return attachDecision{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, dynamicAddress: j.home.Own(name)}
 	case t.dynamic: // RT E34
 		name := address.Temporary + j.newName()
-		return attachDecision{key: address.MobileKey('0', name), dist: Balanced, priority: -1, dynamicAddress: "amqp:/" + name}
+		v := attachDecision{key: address.MobileKey('0', name), dist: Balanced, priority: -1, dynamicAddress: "amqp:/" + name}
+		if t.isBrokerlessTopic() {
+			v.dist = Multicast
+		}
+		return v
 	case t.address == "" && receiver:
 		return refusalDecision(errNoRoute)
 	case t.address == "": // RT E32
@@ -124,6 +128,9 @@ func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver boo
 		if receiver {
 			phase = byte(cfg.EgressPhase)
 		}
+	}
+	if t.isBrokerlessTopic() && v.dist != Unavailable {
+		v.dist = Multicast
 	}
 	if n, ok := waypointPhase(t.capabilities, receiver); ok {
 		phase = n

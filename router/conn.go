@@ -78,6 +78,7 @@ type remotePeer struct {
 	maxSessions       uint32   // limit from policy; 0 = the listener's limit
 	tenant            address.Space
 	cost              uint32 // the larger of the two ends' costs (RT E3)
+	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
 }
 
@@ -273,6 +274,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
 	if !c.out.eng.OpenSent() {
+		peer.expectsDelays = c.out.offerBrokerCapabilities(o)
 		c.out.ensureOutputBuffer()
 		c.out.eng.Open()
 	}

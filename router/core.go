@@ -202,6 +202,9 @@ func (r *core) handleEvent(ev *event) {
 			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
 			return
 		}
+		if ev.closed && ev.err == nil && r.unsubscribeOnClose(ev.link) {
+			return
+		}
 		c.lock()
 		ev.link.l.Detach(ev.closed, nil) // RT E65
 		c.unlock()

@@ -119,6 +119,7 @@ type outLink struct {
 	lastOld           *deliveryCopy // the newest copy known to be old
 	oldCount          int           // number of sent copies known to be old; the queue counts its own
 	queue             linkQueue
+	ignored           []string // see ignoredRequests
 	ingressCounts     []uint64 // delivery counts by index of the ingress router; the remainder entered here
 	drainAnswered     bool     // the peer's latest drain has been answered
 	waitingToSend     bool     // in lockedConn.blockedLinks

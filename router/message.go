@@ -19,6 +19,7 @@ type message struct {
 	incomplete  bool // more frames will follow
 	owned       bool // payload is not in a read buffer
 	redirected  bool // forwarded to another address than it was sent to; notes has that address
+	delayed     bool // asks for a delay that the router has offered, and so needs a broker
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
@@ -53,6 +54,9 @@ func (m *message) lookUpForwarding() {
 	m.fwd, m.excludedConn = noForwarding, m.in.edgeConn
 	if m.route != nil {
 		return
+	}
+	if m.delayed && m.in.direct == nil && m.refusal == nil {
+		m.refusal = rejectDelayed
 	}
 	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
 		m.fwd = m.to.fwd.Load()
@@ -90,7 +94,7 @@ func (m *message) reuseParse(before *message) bool {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
-	m.route = before.route
+	m.route, m.delayed = before.route, before.delayed
 	return true
 }
 
@@ -138,6 +142,7 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 			}
 			return true
 		}
+		m.delayed = c.remote.Load().expectsDelays && asksForDelay(m.sections.Value(m.payload))
 		if m.notes.Hops > c.r.radius()+1 && !m.in.control { // RT E57
 			m.refusal = amqp.StateReleased
 			return true

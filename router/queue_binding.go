@@ -24,14 +24,20 @@ type queueBinding struct {
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
 	pendingAttach *amqp.Attach // nil once it has been answered
-	sourceOptions *amqp.Source // a consumer's filter, distribution mode and default outcome; may be nil
+	requested     *amqp.Source // see queueSourceOptions; may be nil
 
-	links    []*brokerLink
-	retry    *Timer
-	backoff  time.Duration // the most recent retry delay
-	template bool          // a queue template has served the name
-	waypoint bool          // the link is bound to the address table
-	closed   bool
+	links     []*brokerLink
+	retry     *Timer
+	backoff   time.Duration // the most recent retry delay
+	template  bool          // a queue template has served the name
+	wasLinked bool          // a broker link has been attached
+	waypoint  bool          // the link is bound to the address table
+	closed    bool
+
+	topic   bool // a topic has served the name
+	search  subscriptionSearch
+	resumed bool           // the attach had no source
+	creates queuelink.Host // set for the link that keeps a temporary node in existence at this host
 
 	relay     queuelink.Host  // set for a relay
 	anonymous *anonymousRoute // set for one address of an anonymous sender
@@ -54,12 +60,23 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 	return l.conn.servesClients() && t.address != "" && !t.dynamic && !phased && !l.fallback
 }
 
-// queueSourceOptions returns the fields of a source that a queue applies, or nil if none is set.
+// queueSourceOptions returns the fields of a source that a queue or topic may apply, or nil if none is set.
 func queueSourceOptions(s *amqp.Source) *amqp.Source {
-	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() {
+	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() && !queuelink.IsDurable(s) && !queuelink.IsShared(s) {
 		return nil
 	}
-	return &amqp.Source{Filter: s.Filter.Clone(), DistributionMode: s.DistributionMode, DefaultOutcome: s.DefaultOutcome.Clone()}
+	return &amqp.Source{
+		Filter: s.Filter.Clone(), DistributionMode: s.DistributionMode, DefaultOutcome: s.DefaultOutcome.Clone(),
+		Durable: s.Durable, Capabilities: s.Capabilities.Clone(),
+	}
+}
+
+// sourceInForce returns the parts of a source that the queue or topic honours.
+func (b *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
+	if b.topic {
+		return queuelink.TopicSourceInForce(asked)
+	}
+	return queuelink.SourceInForce(asked)
 }
 
 func (r *core) newBinding(near *link, name string) *queueBinding {
@@ -70,24 +87,32 @@ func (r *core) newBinding(near *link, name string) *queueBinding {
 
 // bindToQueue handles an attach to an address that is in the queue directory.
 func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
+	r.newClientBinding(l, a, name).reconcile()
+}
+
+// newClientBinding returns the binding of a client's link whose attach has not been answered.
+func (r *core) newClientBinding(l *link, a *amqp.Attach, name string) *queueBinding {
 	b := r.newBinding(l, name)
 	l.binding, b.pendingAttach = b, a.Clone()
 	l.conn.lock()
 	l.l.KeepCopies(routedCopies) // for the broker link and the attach
 	l.conn.unlock()
 	if l.out != nil {
-		b.sourceOptions = queueSourceOptions(queuelink.SourceInForce(b.pendingAttach.Source))
+		if a.Source != nil {
+			b.requested = queueSourceOptions(a.Source)
+		}
 	} else if l.conn.remote.Load().tenant != "" { // RT E43
 		l.in.targetAddress = []byte(name)
 	} else {
 		l.in.targetAddress = []byte(a.Target.Address.V)
 	}
-	b.reconcile()
+	return b
 }
 
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (d *queueDirectory) adoptLinks(name string) (count int) {
-	if d.lookup(name) == nil {
+	q := d.lookup(name)
+	if q == nil {
 		return 0
 	}
 	var links []*link
@@ -109,8 +134,8 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 		b := d.r.newBinding(l, name)
 		l.binding = b
 		if l.out != nil && l.out.requestedSource != nil {
-			b.sourceOptions = l.out.requestedSource
-			if _, _, others := queuelink.SplitFilters(b.sourceOptions.Filter); others {
+			b.requested = l.out.requestedSource
+			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.isTopic()) {
 				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
 				continue
@@ -125,17 +150,21 @@ func (b *queueBinding) isSender() bool { return b.client.in != nil }
 
 // isSelective reports whether the link browses or has a selector, which the waypoint does not support.
 func (b *queueBinding) isSelective() bool {
-	if b.sourceOptions == nil {
+	if b.requested == nil {
 		return false
 	}
-	_, selector, _ := queuelink.SplitFilters(b.sourceOptions.Filter)
-	return selector != "" || b.sourceOptions.DistributionMode == "copy"
+	_, selector, _ := queuelink.SplitFilters(b.requested.Filter)
+	return selector != "" || b.requested.DistributionMode == "copy"
 }
 
 // reconcile updates the binding to match the directory: it uses broker links or the waypoint, or fails the link.
 func (b *queueBinding) reconcile() {
 	d := &b.r.queues
-	if b.closed {
+	if b.closed || b.search == searchRunning {
+		return
+	}
+	if b.creates != "" {
+		b.reconcileCreator()
 		return
 	}
 	if b.relay != "" {
@@ -146,8 +175,13 @@ func (b *queueBinding) reconcile() {
 	}
 	q := d.lookup(b.name)
 	switch {
+	case q != nil && (q.isTopic() || isTemporaryTopic(b.name)):
+		b.template, b.topic = q.template, true
+		b.reconcileTopic(d.onlineHosts(q, b.isSender()))
+	case q != nil && b.isSubscriber() && !b.template:
+		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("%q is no longer a topic", b.name)})
 	case q != nil && !q.shared():
-		b.template = q.template
+		b.template, b.topic = q.template, b.topic && len(b.links) > 0
 		b.useBrokerLinks(d.onlineHosts(q, b.isSender()))
 	case b.anonymous != nil:
 		b.close()
@@ -155,6 +189,8 @@ func (b *queueBinding) reconcile() {
 		if len(b.links) == 0 {
 			b.fail(errNoRoute)
 		}
+	case b.isSubscriber():
+		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted", b.name)})
 	case !b.isSelective():
 		b.useWaypoint()
 	case q == nil:
@@ -212,7 +248,14 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 			b.attachBrokerLink(host, b.brokerAttach(host))
 		}
 	}
-	if len(b.links) == 0 { // the client need not wait for a queue that is unavailable
+	b.replyIfUnavailable()
+}
+
+// replyIfUnavailable answers the attach if there is no broker link, because the client need not wait for a queue that is
+// unavailable. A subscriber waits for all online hosts instead: it must get every message that is published after the answer.
+func (b *queueBinding) replyIfUnavailable() {
+	attaching := slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
+	if (len(b.links) == 0 && !b.isSubscriber()) || (len(b.links) > 0 && b.isSubscriber() && !attaching && b.retry == nil) {
 		b.replyToAttach(nil)
 	}
 }
@@ -231,8 +274,8 @@ func (b *queueBinding) leaveWaypoint() {
 		return
 	}
 	end := &directEnd{relay: b.relay != "", consumer: l.out != nil, entry: a}
-	if b.sourceOptions != nil {
-		end.defaultOutcome = b.sourceOptions.DefaultOutcome
+	if b.requested != nil {
+		end.defaultOutcome = b.requested.DefaultOutcome
 	}
 	var was *addressEntry
 	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
@@ -245,7 +288,7 @@ func (b *queueBinding) leaveWaypoint() {
 			in.pendingCredit, in.l.Revocable = 0, true
 			s.updateCredit(in)
 		} else {
-			was, l.out.addr = l.out.addr, a
+			was, l.out.addr, l.out.ignored = l.out.addr, a, nil
 		}
 	})
 	if a != nil && l.out != nil {
@@ -311,6 +354,11 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
 	user := queuelink.UserProperties(b.client.conn.quotaUser())
 	if b.isSender() {
+		if b.creates != "" {
+			user = b.client.topicClient(nil, queuelink.Create).Properties(b.client.conn.quotaUser())
+		} else if b.topic {
+			user = b.client.topicClient(nil, "").Properties(b.client.conn.quotaUser())
+		}
 		source := &amqp.Source{}
 		if b.anonymous != nil {
 			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
@@ -318,8 +366,11 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: user}
 	}
 	source := &amqp.Source{}
-	if b.sourceOptions != nil {
-		*source = *b.sourceOptions
+	if b.requested != nil {
+		source = b.sourceInForce(b.requested)
+	}
+	if b.topic {
+		user = b.client.topicClient(source, "").Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
@@ -333,13 +384,19 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 		return
 	}
 	reply := r.attachReply(a)
+	reply.OfferedCapabilities = queuelink.OfferedOnLink(a)
 	switch {
 	case b.relay != "":
 		reply.Source, reply.Target, reply.Properties = far.Source, far.Target, far.Properties
+	case l.in != nil && b.topic:
+		reply.Target = queuelink.TopicTargetInForce(a.Target)
 	case l.in != nil:
 		reply.Target = queuelink.TargetInForce(a.Target)
 	default:
-		reply.Source = queuelink.SourceInForce(a.Source)
+		reply.Source = b.sourceInForce(a.Source)
+		if b.topic && far != nil { // a stored queue may have a name that a topic template covers
+			reply.Source.Durable, reply.Source.ExpiryPolicy = far.Source.Durable, far.Source.ExpiryPolicy
+		}
 		reply.RcvSettleMode.V = a.RcvSettleMode.Or(amqp.RcvSettleModeFirst) // the queue settles once the receiver has sent its outcome
 		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
 	}
@@ -383,9 +440,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 		})
 		fallthrough
 	default:
-		if len(b.links) == 0 {
-			b.replyToAttach(nil)
-		}
+		b.replyIfUnavailable()
 	}
 }
 
@@ -393,7 +448,11 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 func (b *queueBinding) survives(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
-		return !b.template // another attach would create the queue again
+		return !b.template && !b.isSubscriber() && !isTemporaryNode(b.name) // another attach would create the queue again
+	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription
+		return b.isSubscriber() && (b.backoff < lockedPatience || b.wasLinked)
+	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
+		return isTemporaryNode(b.name) && b.pendingAttach == nil && b.anonymous == nil && b.backoff < maxBrokerLinkBackoff
 	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
 		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced:
 		return true
@@ -474,7 +533,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 	} else {
-		b.sourceOptions = queueSourceOptions(b.pendingAttach.Source)
+		b.requested = queueSourceOptions(b.pendingAttach.Source)
 	}
 	if q := r.queues.lookup(to.Queue); q != nil {
 		b.template = q.template

@@ -29,10 +29,12 @@ type brokerLink struct {
 	// Owned by the core.
 	binding *queueBinding
 	link    *Link
-	up      bool        // the broker has answered
-	retired bool        // it gets no new deliveries, and is detached when it is idle
-	ended   bool        // it is detached or lost
-	failure *amqp.Error // why it ended, unless it was retired first
+	up      bool            // the broker has answered
+	retired bool            // it gets no new deliveries, and is detached when it is idle
+	ended   bool            // it is detached or lost
+	creates bool            // it keeps a temporary node of this router's broker in existence
+	inlet   *temporaryInlet // set while that node exists
+	failure *amqp.Error     // why it ended, unless it was retired first
 }
 
 // brokerLinkPrefix starts the names of broker links and control links.
@@ -48,6 +50,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	r := b.r
 	to, cost := r.queues.routeAndCost(host)
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
+	x.creates = to.o.Broker != "" && isTemporaryNode(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	link, err := r.attachToBroker(to, b.client.sess, a, x)
 	if err != nil {
 		b.linkFailed(err)
@@ -151,7 +154,10 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
-	x.up, b.backoff = true, 0
+	x.up, b.backoff, b.wasLinked = true, 0, true
+	if x.creates && b.isSender() {
+		x.inlet = b.r.openInlet(x)
+	}
 	b.r.withConnLocked(x.link.conn, func(s *lockedConn, work *batch) {
 		x.link.up = !x.link.closed
 		s.recordTermini(x.link.link, a)
@@ -159,7 +165,9 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	})
 	if !x.retired {
 		b.publishLinks()
-		b.replyToAttach(a)
+		if !b.isSubscriber() || !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return !y.up }) { // every shard has the subscription
+			b.replyToAttach(a)
+		}
 	}
 	b.r.resumeCommits(b.client.conn)
 }
@@ -237,6 +245,9 @@ func (x *brokerLink) detach() {
 	}
 	x.ended = true
 	r, l := x.binding.r, x.link
+	if x.inlet != nil {
+		x.inlet.close()
+	}
 	l.Detach(true, nil)
 	r.releaseSession(l.sess)
 }

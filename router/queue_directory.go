@@ -26,9 +26,11 @@ type queueDirectory struct {
 	version   atomic.Uint32 // changes with every record
 	inUse     atomic.Bool   // there is at least one record
 
-	bindings map[string]map[*queueBinding]struct{} // by queue name
-	controls map[*controlLink]struct{}
-	stale    map[queuelink.Host]*Timer // hosts with stale records, and when these are purged
+	bindings       map[string]map[*queueBinding]struct{} // by queue name
+	controls       map[*controlLink]struct{}
+	topicHosts     map[queuelink.Host]int      // the number of topic records, by host
+	temporaryHosts map[queuelink.Host]struct{} // the hosts that create temporary nodes
+	stale          map[queuelink.Host]*Timer   // hosts with stale records, and when these are purged
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -79,6 +81,7 @@ const (
 
 func (d *queueDirectory) init(r *core) {
 	d.r, d.controls = r, map[*controlLink]struct{}{}
+	d.topicHosts, d.temporaryHosts = map[queuelink.Host]int{}, map[queuelink.Host]struct{}{}
 	d.records, d.queues = map[queuelink.Record]*recordState{}, map[string]*queueInfo{}
 	d.bindings, d.stale, d.changed = map[string]map[*queueBinding]struct{}{}, map[queuelink.Host]*Timer{}, map[string]struct{}{}
 }
@@ -107,7 +110,9 @@ func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 
 // brokerChanged advertises or withdraws a local broker whose connection has opened or closed.
 func (d *queueDirectory) brokerChanged(c *Conn, open bool) {
-	d.setOrigin(queuelink.Record{Kind: queuelink.Online, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, recordOrigin{conn: c}, open)
+	for _, kind := range []queuelink.Kind{queuelink.Temporaries, queuelink.Online} {
+		d.setOrigin(queuelink.Record{Kind: kind, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, recordOrigin{conn: c}, open)
+	}
 }
 
 // learnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
@@ -157,7 +162,7 @@ func (d *queueDirectory) originLost(from recordOrigin) {
 		if !slices.Contains(s.origins, from) {
 			continue
 		}
-		if rec.Kind != queuelink.Online && rec.Kind != queuelink.External && (len(s.origins) == 1 || from.kind == originEdge) {
+		if !rec.Kind.OfHost() && rec.Kind != queuelink.External && (len(s.origins) == 1 || from.kind == originEdge) {
 			d.setOrigin(rec, recordOrigin{kind: originStale}, true)
 			d.purgeAfter(rec.Host, staleLifetime, false)
 		}
@@ -214,7 +219,7 @@ func (d *queueDirectory) reachabilityChanged(n *node) {
 }
 
 func (d *queueDirectory) infoOf(rec queuelink.Record) *queueInfo {
-	if rec.Kind == queuelink.Template {
+	if rec.Kind.OfTemplate() {
 		q, _ := d.templates.Get(rec.Name)
 		return q
 	}
@@ -223,14 +228,15 @@ func (d *queueDirectory) infoOf(rec queuelink.Record) *queueInfo {
 
 // indexRecord adds a record to the index by name, or removes it.
 func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
-	if rec.Kind == queuelink.Online {
+	d.indexHost(rec, has)
+	if rec.Kind.OfHost() {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	q := d.infoOf(rec)
 	if q == nil {
-		q = &queueInfo{template: rec.Kind == queuelink.Template}
+		q = &queueInfo{template: rec.Kind.OfTemplate()}
 	}
 	if has {
 		q.records = append(q.records, rec)
@@ -246,6 +252,22 @@ func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
 		delete(d.queues, rec.Name)
 	default:
 		d.queues[rec.Name] = q
+	}
+}
+
+// indexHost keeps track of the hosts that have topics, and of those that create temporary nodes.
+func (d *queueDirectory) indexHost(rec queuelink.Record, has bool) {
+	switch topic := rec.Kind == queuelink.Topic || rec.Kind == queuelink.TopicTemplate; {
+	case topic && has:
+		d.topicHosts[rec.Host]++
+	case topic && d.topicHosts[rec.Host] > 1:
+		d.topicHosts[rec.Host]--
+	case topic:
+		delete(d.topicHosts, rec.Host)
+	case rec.Kind == queuelink.Temporaries && has:
+		d.temporaryHosts[rec.Host] = struct{}{}
+	case rec.Kind == queuelink.Temporaries:
+		delete(d.temporaryHosts, rec.Host)
 	}
 }
 
@@ -284,7 +306,7 @@ func (d *queueDirectory) recordChanged(rec queuelink.Record) {
 	case queuelink.Online:
 		d.hostChanged(rec.Host)
 		d.changedAll = true
-	case queuelink.Template:
+	case queuelink.Template, queuelink.TopicTemplate, queuelink.Temporaries:
 		d.changedAll = true
 	default:
 		d.changed[rec.Name] = struct{}{}
@@ -345,6 +367,9 @@ func (d *queueDirectory) reconcileNames(names []string) {
 func (d *queueDirectory) lookup(name string) *queueInfo {
 	q := d.queues[name]
 	if q == nil || !q.hosted() {
+		if temporary := temporaryInfo(name); temporary != nil {
+			return temporary
+		}
 		q, _ = d.templates.Match(name)
 	}
 	if q == nil || name == "" || name == "$management" || isEdgeService(name) {
@@ -361,7 +386,7 @@ func (d *queueDirectory) mayServe(name string) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	_, templated := d.templates.Match(name)
-	return templated || d.queues[name] != nil
+	return templated || d.queues[name] != nil || isTemporaryNode(name)
 }
 
 // hosted reports whether an embedded broker has the queue, in any state.
@@ -369,9 +394,10 @@ func (q *queueInfo) hosted() bool {
 	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind != queuelink.External })
 }
 
-// shared reports whether something other than embedded queues serves the name too.
+// shared reports whether something other than embedded queues serves the name too. A topic's waypoint cannot keep
+// subscriptions, so a topic never counts as shared.
 func (q *queueInfo) shared() bool {
-	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.External })
+	return !q.isTopic() && slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.External })
 }
 
 // onlineHosts returns the reachable hosts to which a sender or a receiver of the queue must be connected.

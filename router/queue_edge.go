@@ -58,6 +58,8 @@ func (d *queueDirectory) applyUpdate(body any, from recordOrigin) {
 			foreign := from.kind == originEdge && rec.Host != "" && owner != from.conn.ContainerID()
 			switch {
 			case !ok, owner == d.r.opts.ID, foreign: // an edge router may announce only its own brokers
+			case rec.Kind == queuelink.Temporaries && from.kind == originEdge && from.conn.remote.Load().rights != nil:
+				// A restricted edge router must not keep the temporary queues of other routers' clients.
 			case i == 0 && from.kind == originEdge && !from.conn.mayHost(rec):
 				c := from.conn
 				d.r.NoteFailure(Failure{
@@ -78,7 +80,7 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	switch {
 	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.External:
 		return true
-	case rec.Kind == queuelink.Template: // test a name that the template matches, with either separator
+	case rec.Kind.OfTemplate(): // test a name that the template matches, with either separator
 		below := rec.Name + "/" + RandomName()
 		return rights.Sources.Has(below, c.o.User) || rights.Sources.Has(strings.ReplaceAll(below, ".", "/"), c.o.User) ||
 			rights.Sources.Has(strings.ReplaceAll(below, "/", "."), c.o.User)

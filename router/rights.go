@@ -185,6 +185,9 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 	if p.rights != nil {
 		d = p.rights.checkAttach(a, c.o.User, *n)
 	}
+	if d != nil && d.err == errUnauthorized && c.resumesSubscription(a) {
+		d = nil // the topic is checked when the subscription has been found
+	}
 	if d == nil {
 		d = c.checkReservedAddress(a)
 	}

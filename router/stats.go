@@ -230,6 +230,7 @@ type LinkInfo struct {
 	CreditAvailable   uint32
 	ZeroCreditSeconds uint32
 	Up                bool
+	IgnoredRequests   []string // what the receiver has asked for that has no effect at its address
 
 	diagnosis *diagnosis // for Blocked
 	link      *link
@@ -283,6 +284,7 @@ func (l *link) info(now int64) LinkInfo {
 		s.fillInLinkInfo(l.in, &i)
 	} else {
 		s.fillOutLinkInfo(l.out, &i)
+		i.IgnoredRequests = l.out.ignored
 	}
 	if i.CreditAvailable == 0 && l.noCreditSince != 0 {
 		i.ZeroCreditSeconds = uint32((now - l.noCreditSince) / 1e9)

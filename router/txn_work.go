@@ -114,6 +114,11 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 		t.fail("a message of the transaction was refused: %s", reason)
 		return
 	case t.failure != nil:
+	case m.via != nil && t.host != "" && t.host != m.via.host && isTemporaryNode(m.via.queue) && !m.delayed:
+		// A client cannot choose the broker of a temporary node, so its reply must not fail the transaction (QUEUE 8.4).
+		m.via, m.fwd = nil, m.to.fwd.Load()
+		c.deferMessage(t, m)
+		m.fwd = noForwarding
 	case m.via != nil:
 		c.addWork(t, m.via.host, m.via, b)
 	case toQueue:

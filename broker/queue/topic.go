@@ -1,11 +1,34 @@
 package queue
 
-// Topic is the part of a definition that makes it a topic. A topic holds no messages: it copies them to its subscriptions.
+// Topic is the part of a definition that makes it a topic. A topic holds no messages: it copies them to its subscriptions, which
+// have the other settings of its definition.
 type Topic struct {
-	Enabled bool
+	Enabled       bool
+	Drop          bool  `json:",omitempty"` // a full subscription loses messages instead of blocking publishers
+	ExpirySeconds int64 `json:",omitempty"` // how long a durable subscription may be without a consumer; 0 = no limit
 }
 
 // Subscription is the part of a definition that makes the queue a subscription to a topic.
 type Subscription struct {
-	Topic string // the topic's name
+	Topic    string // the topic's name
+	Tenant   string `json:",omitempty"` // the subscriber's address space
+	Client   string `json:",omitempty"` // the subscriber's container id; "" for a global subscription
+	Name     string `json:",omitempty"` // "" unless it is durable or shared
+	Durable  bool   `json:",omitempty"` // it outlives its consumers
+	Shared   bool   `json:",omitempty"` // it may have several consumers
+	Selector string `json:",omitempty"`
+	NoLocal  bool   `json:",omitempty"` // it gets no messages that Client has published
+}
+
+// ForSubscription returns the definition of the queue that holds a subscription to the topic d.
+func (d Definition) ForSubscription(name string, s Subscription) Definition {
+	if d.Topic.Drop {
+		d.FlowStopCount, d.FlowResumeCount, d.FlowStopSize, d.FlowResumeSize = 0, 0, 0, 0
+	}
+	d.Name, d.Topic, d.Subscription, d.Waypoint, d.Lifetime = name, Topic{}, s, false, Manual
+	d.Role, d.Feed, d.Claims, d.Missing, d.Until = Live, Feed{}, false, 0, 0
+	if !s.Durable {
+		d.Durable, d.Events, d.Lifetime = false, NoEvents, WithoutLinks
+	}
+	return d
 }

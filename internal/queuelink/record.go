@@ -13,7 +13,18 @@ const (
 	Standby  Kind = 's' // the host has a replica of the queue, which clients cannot use
 	Template Kind = 't' // the host creates queues for the names that match this prefix
 	External Kind = 'x' // something other than an embedded queue also serves the name; the record has no host
+
+	// A router that does not know the following kinds ignores them, and treats a topic as a queue.
+	Topic         Kind = 'o' // the host's queue of this name is a topic
+	TopicTemplate Kind = 'p' // the host's template with this prefix creates topics
+	Temporaries   Kind = 'm' // the host is online and creates temporary queues and topics; the record has no name
 )
+
+// OfTemplate reports whether the name in such a record is a prefix.
+func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate }
+
+// OfHost reports whether such a record has no name, and holds only while its host is online.
+func (k Kind) OfHost() bool { return k == Online || k == Temporaries }
 
 // A Record is one statement in the queue directory.
 type Record struct {
@@ -38,11 +49,11 @@ func ParseRecord(s string) (r Record, ok bool) {
 	host, name, ok := strings.Cut(rest[2:], "/")
 	r = Record{Kind(rest[0]), Host(host), name}
 	switch r.Kind {
-	case Online:
+	case Online, Temporaries:
 		return r, ok && host != "" && name == ""
 	case External:
 		return r, host == "" && name != ""
-	case Live, Draining, Standby, Template:
+	case Live, Draining, Standby, Template, Topic, TopicTemplate:
 		return r, host != "" && name != ""
 	}
 	return r, false

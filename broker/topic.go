@@ -1,0 +1,292 @@
+package broker
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
+)
+
+// A topic is a node that holds no messages. Each subscription is an ordinary queue, whose definition names the topic (QUEUE 7).
+
+// A topic is the set of subscriptions to one name. It can exist without its node, because a store or a bridge brings queues in any
+// order.
+type topic struct {
+	name          string
+	node          *node // nil = none
+	subscriptions []*node
+	stopped       int    // subscriptions whose flow control has stopped publishers
+	published     uint64 // messages
+}
+
+// A subscription is the extra state of a node whose queue is a subscription.
+type subscription struct {
+	topic     *topic
+	index     int                // in topic.subscriptions; -1 once it is removed
+	selector  *selector.Selector // nil = every message matches
+	stopped   bool               // counted in topic.stopped
+	storing   bool               // its declaration is not committed yet
+	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has one
+	expiry    *time.Timer        // nil unless it is idle and can expire
+}
+
+// A subscriptionKey identifies a durable or shared subscription, whatever its topic.
+type subscriptionKey struct {
+	tenant, client, name string
+	durable              bool
+}
+
+func keyOf(s *queue.Subscription) subscriptionKey {
+	return subscriptionKey{s.Tenant, s.Client, s.Name, s.Durable}
+}
+
+// topicIndex finds a broker's topics and subscriptions.
+type topicIndex struct {
+	byName     map[string]*topic
+	named      map[subscriptionKey]*node
+	lastShared uint64  // the last queue.Message.Shared
+	matched    []*node // reusable buffer for the result of node.match
+}
+
+func (x *topicIndex) ensure(name string) *topic {
+	if x.byName == nil {
+		x.byName, x.named = map[string]*topic{}, map[subscriptionKey]*node{}
+	}
+	t := x.byName[name]
+	if t == nil {
+		t = &topic{name: name}
+		x.byName[name] = t
+	}
+	return t
+}
+
+// add registers a new node if it is a topic or a subscription.
+func (x *topicIndex) add(n *node) {
+	d := n.q.Definition
+	if d.Topic.Enabled {
+		n.topic = x.ensure(d.Name)
+		n.topic.node = n
+	}
+	if s := &d.Subscription; s.Topic != "" {
+		t := x.ensure(s.Topic)
+		n.subscription = &subscription{topic: t, index: len(t.subscriptions)}
+		t.subscriptions = append(t.subscriptions, n)
+		if s.Selector != "" {
+			n.subscription.selector, _ = selector.Parse(s.Selector) // it was checked when the client subscribed
+		}
+		if s.Name != "" {
+			x.named[keyOf(s)] = n
+		}
+	}
+}
+
+// remove undoes add.
+func (x *topicIndex) remove(k *core, n *node) {
+	t := n.topic
+	if t != nil && t.node == n {
+		t.node = nil
+	}
+	if s := n.subscription; s != nil && s.index >= 0 {
+		t = s.topic
+		last := len(t.subscriptions) - 1
+		t.subscriptions[s.index] = t.subscriptions[last]
+		t.subscriptions[s.index].subscription.index = s.index
+		t.subscriptions[last], t.subscriptions, s.index = nil, t.subscriptions[:last], -1
+		s.setStopped(false)
+		s.stopExpiry()
+		if key := keyOf(&n.q.Definition.Subscription); x.named[key] == n {
+			delete(x.named, key)
+		}
+		if t.node != nil {
+			t.node.schedule(k)
+		}
+	}
+	if t != nil && t.node == nil && len(t.subscriptions) == 0 && x.byName[t.name] == t {
+		delete(x.byName, t.name)
+	}
+}
+
+func (s *subscription) setStopped(stopped bool) {
+	if stopped && !s.stopped {
+		s.topic.stopped++
+	} else if !stopped && s.stopped {
+		s.topic.stopped--
+	}
+	s.stopped = stopped
+}
+
+func (s *subscription) stopExpiry() {
+	if s.expiry != nil {
+		s.expiry.Stop()
+		s.expiry = nil
+	}
+}
+
+// serviceSubscription passes a subscription's flow state on to its topic, and deletes the subscription if it has ended.
+func (n *node) serviceSubscription(k *core) {
+	s := n.subscription
+	if s.index < 0 {
+		return
+	}
+	if k.replicaState(n.q) == ReplicaOrphaned { // a promotion must not bring back a subscription that its client has ended
+		n.delete(k)
+		return
+	}
+	t := s.topic.node
+	stopped := n.q.Stopped() && n.role == queue.Live
+	if t != nil && (stopped != s.stopped || t.hasCountLimit()) {
+		t.schedule(k)
+	}
+	s.setStopped(stopped)
+	if len(n.receivers) > 0 || n.role != queue.Live {
+		s.idleSince = 0
+		s.stopExpiry()
+		return
+	}
+	if s.idleSince == 0 {
+		s.idleSince = k.elapsed + 1
+	}
+	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || s.expiry != nil || k.closed || n.storeFailed(k) {
+		return
+	}
+	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow
+	seconds := min(t.q.Definition.Topic.ExpirySeconds, century)
+	if left := s.idleSince - 1 + 1000*seconds - k.elapsed; left > 0 {
+		n.serviceAfter(k, time.Duration(left)*time.Millisecond)
+	} else if n.transactions == 0 && n.suspended == 0 {
+		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
+			n.q.Definition.Name, seconds, n.q.Stats().Count)
+		n.delete(k)
+	}
+}
+
+// serviceAfter sets a subscription's expiry timer.
+func (n *node) serviceAfter(k *core, delay time.Duration) {
+	b := k.Broker
+	n.subscription.expiry = time.AfterFunc(delay, func() {
+		k := b.lock()
+		defer k.unlock()
+		n.subscription.stopExpiry()
+		if !k.closed {
+			n.schedule(k)
+		}
+	})
+}
+
+// hasCountLimit reports whether the topic's publishers must wait while a subscription is at maxCount.
+func (n *node) hasCountLimit() bool {
+	d := n.q.Definition
+	return d.MaxCount > 0 && !d.Ring && !d.Topic.Drop
+}
+
+// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription.
+func (n *node) room() int64 {
+	if n.topic == nil {
+		return n.q.Room()
+	}
+	if !n.hasCountLimit() {
+		return math.MaxInt64
+	}
+	room := n.q.Room()
+	for _, s := range n.topic.subscriptions {
+		if s.role == queue.Live {
+			room = min(room, s.q.Room())
+		}
+	}
+	return room
+}
+
+// deleteSubscriptions deletes the subscriptions of a topic that is being deleted.
+func (n *node) deleteSubscriptions(k *core) {
+	for _, s := range slices.Clone(n.topic.subscriptions) {
+		s.delete(k)
+	}
+}
+
+// updateSubscriptions gives a topic's subscriptions the settings of its new definition d. It must be called until it is done.
+func (n *node) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
+	for _, s := range n.topic.subscriptions {
+		s.subscription.stopExpiry()
+		s.schedule(k)
+		was := s.q.Definition
+		next := d.ForSubscription(was.Name, was.Subscription)
+		next.Durable = was.Durable
+		if done, err := s.update(k, next); !done || err != nil {
+			return done, err
+		}
+	}
+	return true, nil
+}
+
+// subscriptionReplicas returns the subscriptions that are promoted together with n, which need not be a topic.
+func (n *node) subscriptionReplicas() (replicas []*node) {
+	if n.topic == nil {
+		return nil
+	}
+	for _, s := range n.topic.subscriptions {
+		if s.role == n.role {
+			replicas = append(replicas, s)
+		}
+	}
+	return replicas
+}
+
+// TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.
+type TopicInfo struct {
+	QueueInfo
+	Subscriptions int
+	Published     uint64 // messages
+}
+
+// SubscriptionInfo is the definition and statistics of a subscription, for management.
+type SubscriptionInfo struct {
+	QueueInfo
+	Idle time.Duration // how long it has had no consumer, at most since the broker started
+}
+
+// Topics returns all topics, sorted by name.
+func (b *Broker) Topics() (list []TopicInfo) {
+	b.eachNode(func(k *core, n *node) {
+		if n.topic == nil {
+			return
+		}
+		i := TopicInfo{QueueInfo: n.info(k), Subscriptions: len(n.topic.subscriptions), Published: n.topic.published}
+		i.FlowStopped = n.flowStopped
+		for _, s := range n.topic.subscriptions {
+			stats := s.q.Stats()
+			i.Count, i.Size = i.Count+stats.Count, i.Size+stats.Size
+		}
+		list = append(list, i)
+	})
+	return list
+}
+
+// Subscriptions returns all subscriptions, sorted by the names of their queues.
+func (b *Broker) Subscriptions() (list []SubscriptionInfo) {
+	b.eachNode(func(k *core, n *node) {
+		if n.subscription == nil {
+			return
+		}
+		i := SubscriptionInfo{QueueInfo: n.info(k)}
+		if since := n.subscription.idleSince; since != 0 {
+			i.Idle = time.Duration(k.elapsed+1-since) * time.Millisecond
+		}
+		list = append(list, i)
+	})
+	return list
+}
+
+// eachNode calls f for the nodes in the order of their names, and yields the lock at intervals.
+func (b *Broker) eachNode(f func(*core, *node)) {
+	k := b.lock()
+	defer k.unlock()
+	for _, q := range k.state.All() {
+		if n := k.nodes[q.Definition.Name]; n != nil && n.q == q {
+			f(k, n)
+		}
+		k.work++
+		k.maybeYield()
+	}
+}

@@ -1,0 +1,209 @@
+package broker
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+	"qdrouter/internal/queuelink"
+)
+
+// publishOrPark is enqueueOrPark for a topic.
+func (l *inLink) publishOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
+	in := incomingMessage{l: l, id: id, settled: settled}
+	if err := parseMessage(&in.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+		return asRefusal(err)
+	}
+	in.m.Format = l.format
+	if e := n.prepareMessage(k, &in.m); e != nil {
+		return e
+	}
+	n.unpark(k)
+	if l.inCredit && n.mustPark() {
+		return n.park(k, &in)
+	}
+	return n.publish(k, &in)
+}
+
+// publish proposes a message to all the topic's matching subscriptions in one batch, or to none.
+func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
+	if e := k.errStorage(n, &in.m); e != nil {
+		return e
+	}
+	matched := n.match(k, &in.m, in.l.container)
+	defer clear(matched)
+	takers, stored := matched[:0], 0
+	for _, s := range matched {
+		e := s.errNoSpace(k, &in.m, 1, int64(in.m.Size))
+		if e == nil {
+			takers = append(takers, s)
+			if in.m.Durable && s.q.Definition.Durable {
+				stored++
+			}
+			continue
+		}
+		s.q.CountRefusal()
+		if !n.q.Definition.Topic.Drop {
+			return e
+		}
+	}
+	if stored > 1 {
+		if e := k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)); e != nil {
+			return e
+		}
+	}
+	b := k.batchForAll(takers, in.m.Durable)
+	k.markShared(&in.m, len(takers))
+	for _, s := range takers {
+		m := b.newMessage()
+		*m = in.m
+		b.ops, _ = s.q.Propose(b.ops, m) // errNoSpace leaves only OK and Duplicate
+		s.schedule(k)
+	}
+	n.topic.published++
+	n.schedule(k)
+	a := pendingAccept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
+	if in.settled {
+		a.state = nil
+	}
+	b.addAccept(a)
+	return nil
+}
+
+// match returns the subscriptions that want a message from the given container. The result is valid until the next call.
+func (n *node) match(k *core, m *queue.Message, publisher string) []*node {
+	matched := k.topics.matched[:0]
+	for _, s := range n.topic.subscriptions {
+		k.work++
+		if d := &s.q.Definition.Subscription; s.role != queue.Live || (d.NoLocal && d.Client == publisher) {
+			continue
+		}
+		if s.subscription.selector == nil || s.selects(k, m) {
+			matched = append(matched, s)
+		}
+	}
+	k.topics.matched = matched
+	return matched
+}
+
+// selects applies a subscription's selector. A message on which the selector exceeds its step budget counts as refused.
+func (n *node) selects(k *core, m *queue.Message) bool {
+	s := n.subscription.selector
+	matches := s.MatchQueued(m.Payload, m.DeliveryCount, m.Expires)
+	steps, budget := s.Cost()
+	k.work += steps / stepsPerMessage
+	if steps > budget {
+		n.q.CountRefusal()
+		return false
+	}
+	return matches
+}
+
+// errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
+func (n *node) errNoSpace(k *core, m *queue.Message, count, size int64) *amqp.Error {
+	if m.Duplicate != 0 && n.q.Remembers(m.Duplicate) {
+		return nil
+	}
+	if v := n.q.Fits(count, size, m.Size); v != queue.OK {
+		return errFull(n, v)
+	}
+	return n.admitMessage(k, m)
+}
+
+// batchForAll is batchFor for an atomic change to several queues.
+func (k *core) batchForAll(nodes []*node, durable bool) *batch {
+	for _, n := range nodes {
+		if k.batchFor(n, durable) == k.storeBatch {
+			for _, n := range nodes {
+				k.joinStoreBatch(n)
+			}
+			return k.storeBatch
+		}
+	}
+	return k.memoryBatch
+}
+
+// markShared lets the store keep the payload of a message once for all its copies.
+func (k *core) markShared(m *queue.Message, copies int) {
+	if copies > 1 {
+		k.topics.lastShared++
+		m.Shared = k.topics.lastShared
+	}
+}
+
+// copyOverhead is the memory that one subscription's copy of a message takes during a commit, in bytes.
+const copyOverhead = 256
+
+// fanOut replaces each of the transaction's messages to a topic by its copies, so the subscriptions that exist at the commit get
+// them. It may yield the lock. After an error the transaction must roll back.
+func (t *txn) fanOut(k *core) *amqp.Error {
+	publishes := false
+	for n, s := range t.queues {
+		if n.topic != nil && s.count > 0 {
+			publishes, s.count, s.size = true, 0, 0
+		}
+	}
+	if !publishes {
+		return nil
+	}
+	sent, charged := t.messages, int64(0)
+	t.messages = make([]*txnMessage, 0, len(sent))
+	defer func() { t.payer.charge(k, -charged) }()
+	for _, p := range sent {
+		if p.n.topic == nil {
+			t.messages = append(t.messages, p)
+			continue
+		}
+		k.maybeYield()
+		before := len(t.messages)
+		e := t.addCopies(k, p)
+		size := int64(len(t.messages)-before) * copyOverhead
+		if e == nil {
+			e = k.checkMemory(t.payer, size)
+		}
+		if e != nil {
+			return &amqp.Error{Condition: queuelink.Rollback, Description: e.Description, Info: e.Info}
+		}
+		t.payer.charge(k, size)
+		charged += size
+	}
+	t.published = sent
+	return nil
+}
+
+// addCopies adds a published message's copies to the transaction.
+func (t *txn) addCopies(k *core, p *txnMessage) *amqp.Error {
+	if p.n.q.Gone() {
+		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
+	}
+	matched := p.n.match(k, &p.m, p.publisher)
+	defer clear(matched)
+	k.markShared(&p.m, len(matched))
+	for _, n := range matched {
+		count, size := int64(1), int64(p.m.Size)
+		if s := t.queues[n]; s != nil {
+			count, size = count+s.count, size+s.size
+		}
+		if e := n.errNoSpace(k, &p.m, count, size); e != nil {
+			n.q.CountRefusal()
+			if p.n.q.Definition.Topic.Drop {
+				continue
+			}
+			return e
+		}
+		s := t.useQueue(n, p.m.Durable)
+		s.count, s.size, s.longest = count, size, max(s.longest, p.m.Size)
+		t.messages = append(t.messages, &txnMessage{n: n, m: p.m})
+	}
+	return nil
+}
+
+// countPublished counts the messages of a committed transaction in their topics.
+func (t *txn) countPublished() {
+	for _, p := range t.published {
+		if p.n.topic != nil {
+			p.n.topic.published++
+		}
+	}
+}

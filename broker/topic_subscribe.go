@@ -1,0 +1,246 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// subscriptionMark follows the topic in the name of a subscription's queue. Clients cannot create a queue with such a name.
+const subscriptionMark = "/$sub/"
+
+var escapeNamePart = strings.NewReplacer("%", "%25", "/", "%2F").Replace
+
+// subscriptionQueueName returns the name for the queue of a new subscription. A durable one has the same name at every site.
+func (k *core) subscriptionQueueName(s *queue.Subscription) string {
+	name := s.Topic + subscriptionMark + escapeNamePart(s.Client) + "/"
+	if !s.Durable {
+		return k.uniqueName(name + escapeNamePart(s.Name) + "/")
+	}
+	name += escapeNamePart(s.Name)
+	if k.nodes[name] != nil {
+		name += "/" + escapeNamePart(s.Tenant) + "~" // a client of another address space has the same container id and name
+	}
+	return name
+}
+
+// topicClient identifies the client of a link.
+func (c *conn) topicClient(k *core, a *amqp.Attach) queuelink.TopicClient {
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		return queuelink.ParseTopicClient(a.Properties)
+	}
+	name, container := a.Name, c.e.Remote.ContainerID
+	if i := strings.LastIndexAny(name, "@|"); c.uplink && i >= 0 { // a link route appends its client's container id
+		name, container = name[:i], name[i+1:]
+	}
+	client := queuelink.TopicClient{Tenant: string(c.tenant), Container: queuelink.Identifier(container)}
+	if a.Role == amqp.RoleReceiver && a.Source != nil {
+		client.Name = queuelink.SubscriptionName(name, a.Source)
+	}
+	return client
+}
+
+// requestedSubscription returns the subscription that a client asks for with a source, without its topic.
+func requestedSubscription(client queuelink.TopicClient, src *amqp.Source) queue.Subscription {
+	s := queue.Subscription{Tenant: client.Tenant, Client: client.Container, Durable: queuelink.IsDurable(src), Shared: queuelink.IsShared(src)}
+	_, s.Selector, s.NoLocal, _ = queuelink.TopicFilters(src.Filter)
+	if strings.TrimSpace(s.Selector) == "" {
+		s.Selector = ""
+	}
+	if s.Durable || s.Shared {
+		s.Name = client.Name
+	}
+	if queuelink.IsGlobal(src) {
+		s.Client = ""
+	}
+	return s
+}
+
+// findDurable returns the durable subscription that a client's source names, or nil.
+func (k *core) findDurable(client queuelink.TopicClient, src *amqp.Source) *node {
+	s := requestedSubscription(client, src)
+	if !s.Durable {
+		return nil
+	}
+	return k.topics.named[keyOf(&s)]
+}
+
+// durableSource returns the source of a durable subscription, with the given address.
+func (n *node) durableSource(address string) *amqp.Source {
+	s := &n.q.Definition.Subscription
+	src := queuelink.DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client == "")
+	src.Address = amqp.Some(address)
+	return src
+}
+
+// subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary.
+func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
+	s := requestedSubscription(c.topicClient(k, a), a.Source)
+	s.Topic = n.q.Definition.Name
+	switch {
+	case n.handoverDeadline != 0:
+		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the topic %q is moving to another site", s.Topic)}
+	case (s.Durable || s.Shared) && s.Name == "":
+		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a durable or shared subscription needs a link name"}
+	case s.Shared && s.NoLocal:
+		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a shared subscription cannot have the no-local filter"}
+	}
+	if old := k.topics.named[keyOf(&s)]; old != nil {
+		if old.q.Definition.Subscription == s && old.role == queue.Live && (s.Shared || len(old.receivers) == 0) {
+			return old, nil
+		}
+		if e := old.checkReplacement(c, a, &s); e != nil {
+			return nil, e
+		}
+		old.delete(k)
+	}
+	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s), s)
+	made, e := k.createOnDemand(&d, nil, creator)
+	if e == nil && d.Durable && k.store != nil {
+		made.subscription.storing = true
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { made.subscription.storing = false })
+	}
+	return made, e
+}
+
+// checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
+func (n *node) checkReplacement(c *conn, a *amqp.Attach, s *queue.Subscription) *amqp.Error {
+	old := &n.q.Definition.Subscription
+	switch {
+	case n.role != queue.Live:
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", s.Name)}
+	case len(n.receivers) > 0:
+		return errSubscriptionInUse(s.Name)
+	case !old.Durable:
+	case old.Shared != s.Shared:
+		return errNotAllowed("a shared and an unshared durable subscription cannot both have the name %q: unsubscribe first", s.Name)
+	case old.Topic != s.Topic && !c.mayReceive(a, old.Topic):
+		return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
+			"the durable subscription %q is to another topic, and this link may not replace it", s.Name)}
+	}
+	return nil
+}
+
+func errSubscriptionInUse(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the subscription %q has an active consumer", name)}
+}
+
+// mayReceive reports whether policy would let the peer attach a to another topic. The broker does not know the policy of a router's
+// client, whose router ends the old subscription itself.
+func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
+	if c.uplink || c.guard == nil {
+		return !c.uplink
+	}
+	other := &amqp.Attach{Name: a.Name, Role: a.Role, Source: &amqp.Source{Address: amqp.Some(strings.TrimPrefix(topic, string(c.tenant)))}}
+	c.guard.Detach(a.Role) // so that a itself does not count against the limit on links
+	allowed := c.guard.Attach(other) == nil
+	if !allowed {
+		c.guard.Attach(a)
+	}
+	return allowed
+}
+
+// resumeSubscription gives a direct client's attach without a source that of its durable subscription. It returns a if there is none.
+func (c *conn) resumeSubscription(k *core, a *amqp.Attach) *amqp.Attach {
+	if a.Role != amqp.RoleReceiver || a.Source != nil || c.uplink {
+		return a
+	}
+	resumed := *a
+	resumed.Source = queuelink.ResumingSource(a)
+	n := k.findDurable(c.topicClient(k, &resumed), resumed.Source)
+	if n == nil {
+		return a
+	}
+	resumed.Source = n.durableSource(strings.TrimPrefix(n.subscription.topic.name, string(c.tenant)))
+	return &resumed
+}
+
+func errNoSubscription(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no durable subscription %q", name)}
+}
+
+// answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). r is the response.
+func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
+	n := k.findDurable(client, a.Source)
+	switch {
+	case n == nil || n.role != queue.Live || (client.Action == queuelink.Unsubscribe && n.subscription.topic.name != topic):
+		if k.storeErr != nil {
+			return k.errStoreFailed()
+		}
+		return errNoSubscription(client.Name)
+	case client.Action == queuelink.Find:
+		r.Source = n.durableSource(n.subscription.topic.name)
+		el.Attach(r)
+		return nil
+	case n.storeFailed(k):
+		return k.errStoreFailed()
+	case len(n.receivers) > 0:
+		return errSubscriptionInUse(client.Name)
+	}
+	n.delete(k)
+	s.attachAfterCommit(k, el, a, n)
+	return nil
+}
+
+// unsubscribe deletes the durable subscription of a link that its client has closed. It fails while other consumers use it. A
+// router's client unsubscribes by a separate request, because routers close broker links for other reasons too.
+func (l *outLink) unsubscribe(k *core) *amqp.Error {
+	n := l.n
+	if l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live || n.storeFailed(k) {
+		return nil
+	}
+	if len(n.receivers) > 0 {
+		return errSubscriptionInUse(n.q.Definition.Subscription.Name)
+	}
+	n.delete(k)
+	return nil
+}
+
+// A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
+type waitingAttach struct {
+	s     *session
+	ended bool
+}
+
+// attachAfterCommit handles the attach a again when the pending operations on n are applied.
+func (s *session) attachAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node) {
+	w, a := &waitingAttach{s: s}, a.Clone()
+	el.Owner = w
+	b := k.batchFor(n, true)
+	b.callbacks = append(b.callbacks, func(err error) {
+		if w.ended || s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
+			return
+		}
+		el.Owner = nil
+		s.c.markDirty(k)
+		s.answerAttach(k, el, a, nil)
+		if l, ok := el.Owner.(*outLink); ok && !l.detached {
+			l.newCredit = true // the peer may have sent a flow meanwhile
+			l.markReady(k)
+		}
+	})
+}
+
+func (w *waitingAttach) cleanUp(*core) {
+	if !w.ended {
+		w.ended = true
+		w.s.c.notifyGuardDetach(amqp.RoleReceiver)
+	}
+}
+
+// createTemporary creates a temporary queue or topic under the name that the client's router has chosen (QUEUE 8).
+func (k *core) createTemporary(name string, creator *account) (*node, *amqp.Error) {
+	_, topic, ok := queuelink.ParseTemporaryName(name)
+	if !ok {
+		return nil, errNotAllowed("%q is not the name of a temporary queue or topic", name)
+	}
+	if k.lookup(name) != nil { // the creator's earlier link has not ended yet
+		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
+	}
+	d := k.opts.Dynamic
+	d.Name, d.Durable, d.Lifetime, d.Topic.Enabled = name, false, queue.WithLink, topic
+	return k.createOnDemand(&d, nil, creator)
+}

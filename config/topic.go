@@ -1,0 +1,71 @@
+package config
+
+import (
+	"maps"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/broker/queue"
+)
+
+// IsTemplate reports whether the entity is a queueTemplate or a topicTemplate.
+func (e *Entity) IsTemplate() bool {
+	return e.Type.Name == "queueTemplate" || e.Type.Name == "topicTemplate"
+}
+
+func (e *Entity) isTopic() bool { return e.Type.Name == "topic" || e.Type.Name == "topicTemplate" }
+
+// setTopic adds the settings of a topic or topicTemplate to its definition. It does nothing for other entities.
+func setTopic(d *queue.Definition, e *Entity) error {
+	if !e.isTopic() {
+		return nil
+	}
+	d.Topic = queue.Topic{Enabled: true, Drop: e.Str("slowSubscriberPolicy") == "drop", ExpirySeconds: e.Int("subscriptionExpirySeconds")}
+	d.Lifetime = queue.Manual
+	if e.IsTemplate() {
+		d.Lifetime = queue.WithoutLinks
+	}
+	for _, name := range []string{"flowStopCount", "flowResumeCount", "flowStopSize", "flowResumeSize"} {
+		if d.Topic.Drop && e.IsGiven(name) && e.Int(name) != 0 {
+			return attrErrorf(e.Type, name, "%s has no effect with slowSubscriberPolicy drop, which never pauses publishers", name)
+		}
+	}
+	return nil
+}
+
+// TopicAttributes returns the attributes that define a topic, without those that have their defaults.
+func TopicAttributes(d *queue.Definition, broker *Entity) map[string]any {
+	e := QueueEntity(d, broker)
+	attrs := maps.Clone(e.Attrs)
+	maps.DeleteFunc(attrs, func(name string, _ any) bool { return !e.IsGiven(name) })
+	attrs["slowSubscriberPolicy"], attrs["subscriptionExpirySeconds"] = SlowSubscriberPolicy(d), d.Topic.ExpirySeconds
+	return attrs
+}
+
+// SlowSubscriberPolicy returns the value of the slowSubscriberPolicy attribute for d.
+func SlowSubscriberPolicy(d *queue.Definition) string {
+	if d.Topic.Drop {
+		return "drop"
+	}
+	return "block"
+}
+
+// CheckTemplatePrefix returns an error if a template of the other kind among entities has the same prefix as e.
+func CheckTemplatePrefix(e *Entity, entities ...*Entity) error {
+	words := func(e *Entity) string {
+		return strings.ReplaceAll(address.Trim(address.Plain(e.Str("prefix"))), "/", ".")
+	}
+	for _, other := range entities {
+		if e.IsTemplate() && other.IsTemplate() && other.Type != e.Type && words(other) == words(e) {
+			return attrErrorf(e.Type, "prefix", "a %s has the prefix '%s' too: an address is either a queue or a topic", other.Type.Name, other.Str("prefix"))
+		}
+	}
+	return nil
+}
+
+// topicMinimums returns the lower bounds of the attributes of topic and topicTemplate.
+func topicMinimums() map[string]int64 {
+	m := maps.Clone(queueMinimums)
+	m["maxTopics"], m["subscriptionExpirySeconds"] = 0, 0
+	return m
+}

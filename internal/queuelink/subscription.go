@@ -1,0 +1,185 @@
+package queuelink
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/selector"
+)
+
+// The capabilities of the AMQP JMS mapping.
+const (
+	SharedSubscriptions amqp.Symbol = "SHARED-SUBS"      // of a connection or link
+	DelayedDelivery     amqp.Symbol = "DELAYED_DELIVERY" // of a connection or link
+
+	capTopic  amqp.Symbol = "topic"
+	capShared amqp.Symbol = "shared"
+	capGlobal amqp.Symbol = "global"
+)
+
+// A TopicClient describes the client of a broker link to a topic or a temporary node (QUEUE 7.2).
+type TopicClient struct {
+	Tenant    string
+	Container string
+	Name      string // of the subscription; see [SubscriptionName]
+	Action    Action
+}
+
+// An Action is what a broker link asks for besides the transfer of messages.
+type Action string
+
+// The actions.
+const (
+	Find        Action = "find"        // answer with the source of a durable subscription
+	Unsubscribe Action = "unsubscribe" // delete a durable subscription; the answer is always a refusal, not-found on success
+	Create      Action = "create"      // create the temporary node, which ends with the link
+)
+
+// AnyTopic is the name in the address of a link with the action [Find].
+const AnyTopic = "$subscription"
+
+const propertyTopicClient amqp.Symbol = "qd.topic-client"
+
+// Properties returns the properties of a broker link's attach. They include those of [UserProperties].
+func (c TopicClient) Properties(user string) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Map{
+		{Key: propertyUser, Value: user},
+		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action)}},
+	})
+}
+
+// ParseTopicClient reads the result of [TopicClient.Properties]. Missing fields are empty.
+func ParseTopicClient(properties amqp.Raw) TopicClient {
+	v, _ := properties.Value()
+	m, _ := v.(amqp.Map)
+	v, _ = m.Get(propertyTopicClient)
+	list, _ := v.(amqp.List)
+	var fields [4]string
+	for i := range min(len(list), len(fields)) {
+		fields[i], _ = list[i].(string)
+	}
+	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3])}
+}
+
+// maxIdentifier bounds the container ids and subscription names that brokers keep, in bytes.
+const maxIdentifier = 256
+
+// Identifier returns a client's container id or subscription name as brokers keep it. One that is too long, or is not UTF-8, ends in
+// a hash instead.
+func Identifier(text string) string {
+	if len(text) <= maxIdentifier && utf8.ValidString(text) {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(text[:min(len(text), maxIdentifier-35)], ""), sum[:16])
+}
+
+// SubscriptionName returns the name of the subscription that a link asks for. The links of a shared subscription differ after a '|'.
+func SubscriptionName(linkName string, s *amqp.Source) string {
+	if IsShared(s) {
+		linkName, _, _ = strings.Cut(linkName, "|")
+	}
+	return Identifier(linkName)
+}
+
+// IsDurable reports whether a source asks for a subscription that outlives its link.
+func IsDurable(s *amqp.Source) bool { return s.Durable.V != 0 }
+
+// IsShared reports whether a source asks for a subscription that may have several consumers.
+func IsShared(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capShared) }
+
+// IsGlobal reports whether a source asks for a shared subscription that belongs to no container.
+func IsGlobal(s *amqp.Source) bool { return IsShared(s) && s.Capabilities.HasSymbol(capGlobal) }
+
+// ResumingSource returns the source by which to find the durable subscription of an attach without a source. Such an attach has
+// the capabilities shared and global on the link.
+func ResumingSource(a *amqp.Attach) *amqp.Source {
+	return &amqp.Source{Durable: amqp.Some(durableUnsettledState), Capabilities: keepSymbols(a.DesiredCapabilities, capShared, capGlobal)}
+}
+
+const durableUnsettledState uint32 = 2
+
+// The descriptors of the filters that a subscription applies besides a selector.
+const (
+	noLocalFilter     amqp.Symbol = "apache.org:no-local-filter:list"
+	noLocalFilterCode uint64      = 0x468C00000003
+)
+
+// TopicFilters returns the filters that a subscription applies from a source's filter set, as a set of their own: one selector,
+// and no-local. others reports whether the set had more.
+func TopicFilters(set amqp.Raw) (applied amqp.Raw, text string, noLocal, others bool) {
+	if set.IsNull() {
+		return nil, "", false, false
+	}
+	v, _ := set.Value()
+	all, _ := v.(amqp.Map)
+	var kept, rest amqp.Map
+	for _, e := range all {
+		if filter, _ := e.Value.(amqp.Described); !noLocal && (filter.Descriptor == any(noLocalFilter) || filter.Descriptor == any(noLocalFilterCode)) {
+			kept, noLocal = append(kept, e), true
+		} else {
+			rest = append(rest, e)
+		}
+	}
+	one, text, others := SplitFilters(amqp.AppendValue(nil, rest))
+	if one != nil {
+		v, _ = one.Value()
+		m, _ := v.(amqp.Map)
+		kept = append(kept, m...)
+	}
+	if kept != nil {
+		applied = amqp.AppendValue(nil, kept)
+	}
+	return applied, text, noLocal, others
+}
+
+// TopicSourceInForce returns the parts of a requested source that a topic honours.
+func TopicSourceInForce(asked *amqp.Source) *amqp.Source {
+	s := SourceInForce(asked)
+	s.DistributionMode = "copy"
+	s.Filter, _, _, _ = TopicFilters(asked.Filter)
+	s.Capabilities = keepSymbols(asked.Capabilities, capTopic, TemporaryTopic, capShared, capGlobal)
+	if IsDurable(asked) {
+		s.Durable, s.ExpiryPolicy = asked.Durable, "never"
+	}
+	return s
+}
+
+// TopicTargetInForce returns the parts of a requested target that a topic honours.
+func TopicTargetInForce(asked *amqp.Target) *amqp.Target {
+	t := TargetInForce(asked)
+	t.Capabilities = keepSymbols(asked.Capabilities, capTopic, TemporaryTopic)
+	return t
+}
+
+// DurableSource returns the source of an existing durable subscription, without an address.
+func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Source {
+	capabilities := []amqp.Symbol{capTopic}
+	if shared {
+		capabilities = append(capabilities, capShared)
+	}
+	if global {
+		capabilities = append(capabilities, capGlobal)
+	}
+	var filters amqp.Map
+	if selectorText != "" {
+		filters = append(filters, amqp.MapEntry{Key: amqp.Symbol("jms-selector"), Value: amqp.Described{Descriptor: selector.FilterCode, Value: selectorText}})
+	}
+	if noLocal {
+		filters = append(filters, amqp.MapEntry{Key: amqp.Symbol("no-local"), Value: amqp.Described{Descriptor: noLocalFilterCode, Value: amqp.List{}}})
+	}
+	s := &amqp.Source{Durable: amqp.Some(durableUnsettledState), Capabilities: amqp.AppendValue(nil, capabilities)}
+	if filters != nil {
+		s.Filter = amqp.AppendValue(nil, filters)
+	}
+	return s
+}
+
+// OfferedOnLink returns the capabilities that an attach desires and that queues and topics have, or nil. A client asks on the link
+// if the connection has not offered them.
+func OfferedOnLink(a *amqp.Attach) amqp.Raw {
+	return keepSymbols(a.DesiredCapabilities, SharedSubscriptions, DelayedDelivery)
+}

@@ -1,0 +1,246 @@
+package management
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/config"
+)
+
+// A broker keeps a topic as a queue without messages, so topics share the code that declares, stores and advertises queues.
+
+var longTopic, longSubscription = config.LongName("topic"), config.LongName("subscription")
+
+// A topicRow is a topic with the name of its broker.
+type topicRow struct {
+	queueRow
+	subscriptions int
+	published     uint64
+}
+
+var topicColumns = withQueueColumns(func(t *topicRow) *queueRow { return &t.queueRow }, columns[topicRow]{
+	"type":                      func(*topicRow) any { return longTopic },
+	"slowSubscriberPolicy":      func(t *topicRow) any { return config.SlowSubscriberPolicy(&t.Definition) },
+	"subscriptionExpirySeconds": func(t *topicRow) any { return t.Definition.Topic.ExpirySeconds },
+	"subscriptionCount":         func(t *topicRow) any { return uint32(t.subscriptions) },
+	"msgTotalPublished":         func(t *topicRow) any { return t.published },
+}, "topic")
+
+// A subscriptionRow is a subscription with the name of its broker.
+type subscriptionRow struct {
+	queueRow
+	idle time.Duration
+}
+
+var subscriptionColumns = withQueueColumns(func(s *subscriptionRow) *queueRow { return &s.queueRow }, columns[subscriptionRow]{
+	"type":             func(*subscriptionRow) any { return longSubscription },
+	"topic":            func(s *subscriptionRow) any { return s.Definition.Subscription.Topic },
+	"queue":            func(s *subscriptionRow) any { return s.Definition.Name },
+	"clientId":         func(s *subscriptionRow) any { return orNull(s.Definition.Subscription.Client) },
+	"subscriptionName": func(s *subscriptionRow) any { return orNull(s.Definition.Subscription.Name) },
+	"durable":          func(s *subscriptionRow) any { return s.Definition.Subscription.Durable },
+	"shared":           func(s *subscriptionRow) any { return s.Definition.Subscription.Shared },
+	"selector":         func(s *subscriptionRow) any { return orNull(s.Definition.Subscription.Selector) },
+	"noLocal":          func(s *subscriptionRow) any { return s.Definition.Subscription.NoLocal },
+	"idleSeconds":      func(s *subscriptionRow) any { return uint64(s.idle / time.Second) },
+}, "subscription")
+
+// withQueueColumns completes the columns of an entity type with those that it has in common with queues.
+func withQueueColumns[T any](queueOf func(*T) *queueRow, own columns[T], typeName string) columns[T] {
+	attributes := config.TypeByName(typeName).Attributes
+	for name, column := range queueColumns {
+		has := name == "name" || name == "identity" || slices.ContainsFunc(attributes, func(a config.Attribute) bool { return a.Name == name })
+		if has && own[name] == nil {
+			own[name] = func(row *T) any { return column(queueOf(row)) }
+		}
+	}
+	return own
+}
+
+func topicRows(a *Agent, _ Asker) table {
+	t := &snapshot[topicRow]{columns: topicColumns}
+	for _, b := range a.brokers() {
+		for _, i := range a.server.Broker(b.Str("name")).Topics() {
+			t.rows = append(t.rows, topicRow{queueRow{b.Str("name"), i.QueueInfo, a.now()}, i.Subscriptions, i.Published})
+		}
+	}
+	return t
+}
+
+func subscriptionRows(a *Agent, _ Asker) table {
+	t := &snapshot[subscriptionRow]{columns: subscriptionColumns}
+	for _, b := range a.brokers() {
+		for _, i := range a.server.Broker(b.Str("name")).Subscriptions() {
+			t.rows = append(t.rows, subscriptionRow{queueRow{b.Str("name"), i.QueueInfo, a.now()}, i.Idle})
+		}
+	}
+	return t
+}
+
+// withoutTopics removes the topics from a function's table of queues.
+func withoutTopics[A any](rows func(*Agent, A) table) func(*Agent, A) table {
+	return func(a *Agent, argument A) table {
+		t := rows(a, argument).(*snapshot[queueRow])
+		t.rows = slices.DeleteFunc(t.rows, isTopicRow)
+		return t
+	}
+}
+
+func isTopicRow(q queueRow) bool { return q.Definition.Topic.Enabled }
+
+// selectRow returns the index of the topic or subscription that a request selects. A name must be unique across the brokers.
+func selectRow(k *entityKind, rows table, req *Request) (int, error) {
+	key, err := selectorKey(req)
+	if err != nil {
+		return 0, err
+	}
+	var identities []string
+	row, column := 0, rows.Column(key)
+	for i := range rows.Len() {
+		if column(i) == req.text(key) {
+			row, identities = i, append(identities, scalarText(rows.Value(i, "identity")))
+		}
+	}
+	switch len(identities) {
+	case 0:
+		return 0, notFound("There is no %s '%s'", k.Name, req.text(key))
+	case 1:
+		return row, nil
+	}
+	return 0, badRequest("Several brokers have a %s '%s': give the identity, one of %s", k.Name, req.text(key), strings.Join(identities, ", "))
+}
+
+// readSelected answers READ of a topic or subscription.
+func readSelected(a *Agent, k *entityKind, req *Request) (any, error) {
+	rows := k.rows(a, req.From)
+	row, err := selectRow(k, rows, req)
+	if err != nil {
+		return nil, err
+	}
+	return columnMap(k, rows, row), nil
+}
+
+func (a *Agent) findTopic(k *entityKind, req *Request) (*topicRow, *broker.Broker, error) {
+	rows := topicRows(a, req.From).(*snapshot[topicRow])
+	row, err := selectRow(k, rows, req)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &rows.rows[row], a.server.Broker(rows.rows[row].broker), nil
+}
+
+func (a *Agent) readTopic(k *entityKind, identity string) (any, error) {
+	return readSelected(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
+}
+
+// createTopic answers CREATE.
+func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := a.requestedEntity(k, req)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := a.assignBroker(e); err != nil {
+		return nil, err
+	}
+	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
+		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
+	}
+	a.mu.unwatch()
+	if err := a.declareQueue(e); err != nil {
+		return nil, err
+	}
+	return a.readTopic(k, e.Str("broker")+"/"+e.Str("name"))
+}
+
+// updateTopic answers UPDATE. The topic's subscriptions get the new settings too.
+func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
+	changes, err := req.bodyMap(true)
+	if err != nil {
+		return nil, err
+	}
+	t, b, err := a.findTopic(k, req)
+	if err != nil {
+		return nil, err
+	}
+	owner := a.entity("broker/" + t.broker).config
+	delete(changes, "type")
+	delete(changes, "identity")
+	attrs := config.TopicAttributes(&t.Definition, owner)
+	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
+	if err != nil {
+		return nil, err
+	}
+	if err := config.CheckUpdate(was, changes); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	maps.Copy(attrs, changes)
+	e, err := a.normalize(k.EntityType, attrs)
+	if err != nil {
+		return nil, err
+	}
+	a.mu.unwatch()
+	if err := a.changeQueue(b, &t.queueRow, e, owner); err != nil {
+		return nil, err
+	}
+	return a.readTopic(k, t.identity())
+}
+
+// topicOp is queueOp for a topic.
+func topicOp(op string, do func(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (any, error)) coreOp {
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		args, err := parseArguments(k, op, req)
+		if err != nil {
+			return nil, err
+		}
+		t, b, err := a.findTopic(k, req)
+		if err != nil {
+			return nil, err
+		}
+		a.mu.unwatch()
+		return do(a, b, t, args)
+	}
+}
+
+// deleteTopic deletes a topic with its subscriptions.
+func deleteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (any, error) {
+	if err := b.Delete(t.Definition.Name, args["ifEmpty"] == true, args["ifUnused"] == true); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	a.deleteWaypoint(t.broker, t.Definition.Name)
+	return nil, nil
+}
+
+// promoteTopic promotes the replicas of a topic and of its durable subscriptions.
+func promoteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (any, error) {
+	return promoteQueue(a, b, &t.queueRow, args)
+}
+
+// deleteSubscription answers DELETE.
+func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
+	rows := subscriptionRows(a, req.From).(*snapshot[subscriptionRow])
+	row, err := selectRow(k, rows, req)
+	if err != nil {
+		return nil, err
+	}
+	s := &rows.rows[row]
+	a.mu.unwatch()
+	if err := a.server.Broker(s.broker).Delete(s.Definition.Name, false, false); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	return nil, nil
+}
+
+// exceptSubscriptions refuses an operation on the queue of a subscription.
+func exceptSubscriptions(op coreOp) coreOp {
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		if q, _, err := a.findQueue(req); err == nil && q.Definition.Subscription.Topic != "" {
+			return nil, badRequest("The queue '%s' is a subscription, and has the settings of its topic: update the topic '%s'",
+				q.Definition.Name, q.Definition.Subscription.Topic)
+		}
+		return op(a, k, req)
+	}
+}

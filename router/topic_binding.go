@@ -1,0 +1,253 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A client's link to a topic has a queueBinding, as a link to a queue has. The broker keeps the subscription. This file has what the
+// client's router adds: the client's identity, and finding and ending durable subscriptions under the client's policy (QUEUE 7).
+
+// A subscriptionSearch is how far a binding has got in looking for the client's durable subscription.
+type subscriptionSearch uint8
+
+const (
+	searchNotStarted subscriptionSearch = iota
+	searchRunning
+	searchDone
+)
+
+// lockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
+// still be on its way to the broker.
+const lockedPatience = 8 * minBrokerLinkBackoff
+
+// topicClient identifies a client's link to the broker. src is nil for a sender.
+func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.TopicClient {
+	p := l.conn.remote.Load()
+	c := queuelink.TopicClient{Tenant: string(p.tenant), Container: queuelink.Identifier(p.container), Action: action}
+	if src != nil {
+		c.Name = queuelink.SubscriptionName(l.l.Name, src)
+	}
+	return c
+}
+
+// isSubscriber reports whether the link receives from a topic.
+func (b *queueBinding) isSubscriber() bool { return b.topic && !b.isSender() && b.relay == "" }
+
+func (b *queueBinding) isDurableSubscriber() bool {
+	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
+}
+
+// reconcileTopic is reconcile for a topic with the given online hosts.
+func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
+	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
+		b.replaceOtherTopic()
+	} else {
+		b.useBrokerLinks(hosts)
+	}
+}
+
+// replaceOtherTopic ends the client's durable subscription of the same name to another topic, if there is one, and then continues
+// to attach. The old topic may be at another broker, and only this router knows whether the client may use it.
+func (b *queueBinding) replaceOtherTopic() {
+	b.search = searchRunning
+	resume := func(err *amqp.Error) {
+		switch {
+		case b.closed:
+		case err != nil:
+			b.fail(err)
+		default:
+			b.search = searchDone
+			b.reconcile()
+		}
+	}
+	b.r.askBrokers(b.client, b.requested, queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, _ *amqp.Error) {
+		switch {
+		case b.closed || found == nil || address.Plain(found.Address.V) == b.name:
+			resume(nil)
+		case !b.client.conn.mayReceive(found.Address.V):
+			resume(errUnauthorized)
+		default:
+			b.r.askBrokers(b.client, b.requested, queuelink.Unsubscribe, found.Address.V, func(_ *amqp.Source, err *amqp.Error) { resume(err) })
+		}
+	})
+}
+
+// mayReceive reports whether policy lets the client receive from an address, given with its tenant prefix.
+func (c *Conn) mayReceive(full string) bool {
+	p := c.remote.Load()
+	return p.rights == nil || p.rights.Sources.Has(strings.TrimPrefix(full, string(p.tenant)), c.o.User)
+}
+
+// resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
+func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
+	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.queues.inUse.Load()
+}
+
+// resumeSubscription handles an attach without a source. JMS clients unsubscribe by such an attach and a closing detach.
+func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
+	b := r.newClientBinding(l, a, "")
+	b.topic, b.resumed, b.search = true, true, searchRunning
+	r.askBrokers(l, queuelink.ResumingSource(a), queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, err *amqp.Error) {
+		switch {
+		case b.closed:
+		case found == nil:
+			b.fail(cmp.Or(err, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}))
+		case !l.conn.mayReceive(found.Address.V):
+			b.fail(errUnauthorized)
+		default:
+			removeFromSet(r.queues.bindings, b.name, b)
+			b.name, b.search, b.requested = address.Plain(found.Address.V), searchDone, found
+			addToSet(r.queues.bindings, b.name, b, struct{}{})
+			found.Address.V = strings.TrimPrefix(b.name, string(l.conn.remote.Load().tenant))
+			b.pendingAttach.Source = found
+			b.reconcile()
+		}
+	})
+}
+
+// unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and reports whether it did. The detach
+// is answered when the brokers have stored the deletion.
+func (r *core) unsubscribeOnClose(l *link) bool {
+	b := l.binding
+	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
+		return false
+	}
+	r.unbindLink(l, "Link detached", nil)
+	r.askBrokers(l, b.requested, queuelink.Unsubscribe, b.name, func(_ *amqp.Source, err *amqp.Error) {
+		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
+			err = nil // one of several consumers has left
+		}
+		r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
+			if !s.dead && !l.l.Session.Ended() {
+				l.l.Detach(true, err)
+			}
+		})
+	})
+	return true
+}
+
+// A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
+type brokerRequest struct {
+	r       *core
+	client  *link
+	host    queuelink.Host
+	attach  amqp.Attach
+	link    *Link
+	timeout *Timer
+	backoff time.Duration
+	done    func(*amqp.Source, *amqp.Error)
+}
+
+// brokerRequestTimeout bounds the wait for a broker's answer.
+const brokerRequestTimeout = 10 * time.Second
+
+// askBrokers sends an action to the online hosts of a topic, or of all topics. When all have answered, done gets a source that
+// one of them has found, and an error other than not-found.
+func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Action, topic string, done func(*amqp.Source, *amqp.Error)) {
+	d := &r.queues
+	var hosts []queuelink.Host
+	if q := d.lookup(topic); action != queuelink.Find && q != nil {
+		hosts = d.onlineHosts(q, false)
+	}
+	for host := range d.topicHosts {
+		if action == queuelink.Find && d.route(host) != nil {
+			hosts = append(hosts, host)
+		}
+	}
+	if len(hosts) == 0 {
+		var err *amqp.Error
+		if len(d.topicHosts) > 0 {
+			err = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
+		}
+		done(nil, err)
+		return
+	}
+	var found *amqp.Source
+	var failure *amqp.Error
+	waiting := len(hosts)
+	for _, host := range hosts {
+		source := queuelink.TopicSourceInForce(src)
+		source.Address, source.Filter = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String()), nil
+		x := &brokerRequest{r: r, client: client, host: host, backoff: minBrokerLinkBackoff}
+		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
+			Properties: client.topicClient(src, action).Properties(client.conn.quotaUser())}
+		x.done = func(s *amqp.Source, err *amqp.Error) {
+			found = cmp.Or(found, s)
+			if err != nil && err.Condition != amqp.ErrCondNotFound {
+				failure = err
+			}
+			waiting--
+			if waiting == 0 {
+				done(found, failure)
+			}
+		}
+		x.send()
+	}
+}
+
+func (x *brokerRequest) send() {
+	to := x.r.queues.route(x.host)
+	if to == nil {
+		x.done(nil, errNoRoute)
+		return
+	}
+	link, err := x.r.attachToBroker(to, x.client.sess, &x.attach, x)
+	if err != nil {
+		x.done(nil, err)
+		return
+	}
+	x.link = link
+	x.timeout = x.r.after(brokerRequestTimeout, func() {
+		x.finish(nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
+	})
+}
+
+// Attached implements LinkOwner.
+func (x *brokerRequest) Attached(a *amqp.Attach) {
+	if !x.link.isRefusal(a) {
+		x.finish(a.Source, nil)
+	}
+}
+
+// Detached implements LinkOwner.
+func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or(err, errLinkLost)) }
+
+// Lost implements LinkOwner.
+func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
+
+func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
+	x.timeout.Stop()
+	x.link.Detach(true, nil)
+	x.r.releaseSession(x.link.sess)
+	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < lockedPatience {
+		x.r.after(x.backoff, x.send)
+		x.backoff *= 2
+		return
+	}
+	x.done(found, err)
+}
+
+// isTopic reports whether the name or prefix is that of topics.
+func (q *queueInfo) isTopic() bool {
+	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool {
+		return rec.Kind == queuelink.Topic || rec.Kind == queuelink.TopicTemplate
+	})
+}
+
+// AdvertiseTopic states or withdraws that a name of one of this router's brokers is a topic; kind is Topic or TopicTemplate. The
+// statement must precede that of [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
+func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
+	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
+	if kind.OfTemplate() {
+		rec.Name = queuelink.TemplatePrefix(name)
+	}
+	r.callCore(func(r *core) { r.queues.setOrigin(rec, recordOrigin{}, has) })
+}

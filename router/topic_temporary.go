@@ -1,0 +1,139 @@
+package router
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A temporary queue or topic is a node at an embedded broker that ends with the client's link that created it (QUEUE 8). Its name
+// states its first host, so it needs no directory record.
+
+// temporaryInfo returns what the name of a temporary node says about it, or nil for any other name.
+func temporaryInfo(name string) *queueInfo {
+	host, topic, ok := queuelink.ParseTemporaryName(name)
+	if !ok {
+		return nil
+	}
+	q := &queueInfo{records: []queuelink.Record{{Kind: queuelink.Live, Host: host, Name: name}}}
+	if topic {
+		q.records = append(q.records, queuelink.Record{Kind: queuelink.Topic, Host: host, Name: name})
+	}
+	return q
+}
+
+func isTemporaryNode(name string) bool {
+	_, _, ok := queuelink.ParseTemporaryName(name)
+	return ok
+}
+
+func isTemporaryTopic(name string) bool {
+	_, topic, _ := queuelink.ParseTemporaryName(name)
+	return topic
+}
+
+// nearestHost returns the closest online host that creates temporary nodes, or "".
+func (d *queueDirectory) nearestHost() (best queuelink.Host) {
+	var least int32
+	for host := range d.temporaryHosts {
+		if c, cost := d.routeAndCost(host); c != nil && (best == "" || cmp.Or(cmp.Compare(cost, least), cmp.Compare(host, best)) < 0) {
+			best, least = host, cost
+		}
+	}
+	return best
+}
+
+// createTemporary handles a client's attach if it asks for a temporary node and a broker is online, and reports whether it did.
+func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
+	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
+		return false
+	}
+	topic := a.Target.Capabilities.HasSymbol(queuelink.TemporaryTopic)
+	if !topic && !a.Target.Capabilities.HasSymbol(queuelink.TemporaryQueue) {
+		return false
+	}
+	host := r.queues.nearestHost()
+	if host == "" {
+		return false
+	}
+	name := queuelink.TemporaryName(RandomName(), topic, host)
+	a.Target.Address = amqp.Some("amqp:/" + name)
+	b := r.newClientBinding(l, a, name)
+	b.creates, b.topic = host, topic
+	b.reconcile()
+	return true
+}
+
+// reconcileCreator keeps a temporary node in existence. If its host is lost, as in a cluster's failover, it is created again, empty,
+// at the nearest one.
+func (b *queueBinding) reconcileCreator() {
+	d := &b.r.queues
+	if d.route(b.creates) == nil {
+		b.creates = cmp.Or(d.nearestHost(), b.creates)
+	}
+	if d.route(b.creates) == nil {
+		b.useBrokerLinks(nil)
+	} else {
+		b.useBrokerLinks([]queuelink.Host{b.creates})
+	}
+}
+
+// A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of
+// its address, like the autolink of a waypoint. It serves routers without a directory, and messages that a transaction has deferred.
+type temporaryInlet struct {
+	r      *core
+	record queuelink.Record // advertised if the node is not at the host that its name states
+	hold   *AddressHold
+	link   *Link // nil once it has ended
+}
+
+// openInlet is called at the host's router when a temporary node has been created through x.
+func (r *core) openInlet(x *brokerLink) *temporaryInlet {
+	t := &temporaryInlet{r: r, record: queuelink.Record{Kind: queuelink.Live, Host: x.host, Name: x.queue}}
+	if first, _, _ := queuelink.ParseTemporaryName(x.queue); first != x.host {
+		r.queues.setOrigin(t.record, recordOrigin{}, true)
+	}
+	k := &Core{r}
+	t.hold = k.HoldAddress(x.queue, 0, false)
+	t.link, _ = k.Attach(x.link.conn, RoutedSession, &amqp.Attach{ // without it, broker links still reach the node
+		Name: brokerLinkPrefix + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{},
+		Target:              &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Queue: x.queue}.String())},
+		DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Waypoint}),
+	}, t)
+	return t
+}
+
+// Attached implements LinkOwner.
+func (t *temporaryInlet) Attached(a *amqp.Attach) {
+	if !t.link.isRefusal(a) {
+		t.link.Bind(t.hold, a, false)
+	}
+}
+
+// Detached implements LinkOwner.
+func (t *temporaryInlet) Detached(bool, *amqp.Error) { t.detach() }
+
+// Lost implements LinkOwner.
+func (t *temporaryInlet) Lost(bool) { t.detach() }
+
+func (t *temporaryInlet) detach() {
+	if t.link != nil {
+		t.link.Detach(true, nil)
+		t.link = nil
+	}
+}
+
+func (t *temporaryInlet) close() {
+	t.detach()
+	t.hold.Release()
+	t.r.queues.setOrigin(t.record, recordOrigin{}, false)
+}
+
+// isBrokerlessTopic reports whether a terminus is a temporary topic that no broker keeps. Its address is multicast.
+func (t *terminus) isBrokerlessTopic() bool {
+	return slices.Contains(t.capabilities, queuelink.TemporaryTopic) && (t.dynamic || strings.HasPrefix(address.Plain(t.address), address.Temporary))
+}
