@@ -99,11 +99,11 @@ func errIsTopic(name string) *amqp.Error { return errNotAllowed("%q is a topic, 
 
 // declare creates a queue. It can be used at once, before the store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
-	if k.storeErr != nil && d.Durable {
-		return nil, k.errStoreFailed()
-	}
 	if e := k.requireFormatOf(d); e != nil {
 		return nil, e
+	}
+	if k.storeErr != nil && d.Durable {
+		return nil, k.errStoreFailed()
 	}
 	if d.Durable && (d.Topic.Enabled || d.Subscription.Topic != "") {
 		if e := k.requireFormat(3, "topics"); e != nil {

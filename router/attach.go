@@ -158,12 +158,6 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		return
 	}
 	reply := r.attachReply(a)
-	if at != nil && l.conn.servesClients() && (at.dist == Multicast || at.exchange != nil) {
-		disclaimDurability(l, reply)
-	}
-	if l.out != nil && l.conn.servesClients() {
-		l.out.ignored = ignoredRequests(a.Source)
-	}
 	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
 		refusal = errReplyTooLarge
 	}
@@ -174,6 +168,9 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 	}
 	s.ensureOutputBuffer()
 	reply.MaxMessageSize.V = l.maxMessageSize()
+	if at != nil && l.conn.servesClients() {
+		s.noteBrokerless(l, at, reply)
+	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
 		reply.OfferedCapabilities = directoryCapability
 		r.offerDirectory(l.conn)

@@ -30,8 +30,15 @@ func ignoredRequests(s *amqp.Source) (list []string) {
 	return list
 }
 
-// disclaimDurability removes durability from the router's terminus in the reply to a link at a multicast address or an exchange.
-func disclaimDurability(l *link, reply *amqp.Attach) {
+// noteBrokerless records the ignored requests of a client's link. At a multicast address or an exchange, it also removes durability
+// from the router's terminus in the reply.
+func (c *lockedConn) noteBrokerless(l *link, at *addressEntry, reply *amqp.Attach) {
+	if l.out != nil {
+		l.out.ignored = ignoredRequests(reply.Source)
+	}
+	if at.dist != Multicast && at.exchange == nil {
+		return
+	}
 	disclaim := func(durable *amqp.Opt[uint32], expiry *amqp.Symbol) {
 		if durable.V != 0 || *expiry == "never" {
 			*durable, *expiry = amqp.Opt[uint32]{}, amqp.ExpiryLinkDetach
