@@ -1,0 +1,27 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestBadTopicSettingsAreRefusedWithTheirLine(t *testing.T) {
+	for _, tt := range []struct{ text, line, want string }{
+		{"topic {\n name: a\n subscriptionExpirySeconds: -1\n}", ":3", "subscriptionExpirySeconds"},
+		{"topic {\n name: a\n slowSubscriberPolicy: wait\n}", ":3", "slowSubscriberPolicy"},
+		{"topic {\n name: a\n slowSubscriberPolicy: drop\n flowStopCount: 5\n}", ":4", "flowStopCount has no effect"},
+		{"topic {\n name: a.*\n}", ":2", "cannot be the address"},
+		{"queue {\n name: a\n}\ntopic {\n name: a\n}", ":5", "name"},
+		{"queueTemplate {\n prefix: a.b\n}\ntopicTemplate {\n prefix: a/b\n}", ":5", "either a queue or a topic"},
+	} {
+		path := filepath.Join(t.TempDir(), "router.conf")
+		if err := os.WriteFile(path, []byte(tt.text+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Load(path); err == nil || !strings.Contains(err.Error(), "router.conf"+tt.line) || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s\ngot %v, want line %s and %q", tt.text, err, tt.line, tt.want)
+		}
+	}
+}

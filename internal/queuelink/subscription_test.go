@@ -1,0 +1,31 @@
+package queuelink
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+func TestIdentifierIsBoundedAndDistinct(t *testing.T) {
+	long := strings.Repeat("注", 200)
+	seen := map[string]bool{}
+	for _, text := range []string{"app", long + "a", long + "b", "a\xff", "a\xfe"} {
+		got := Identifier(text)
+		if len(got) > maxIdentifier || !utf8.ValidString(got) || seen[got] || Identifier(got) != got {
+			t.Errorf("Identifier(%q) = %q", text, got)
+		}
+		seen[got] = true
+	}
+}
+
+func TestTemporaryNameStatesItsHost(t *testing.T) {
+	want := NewHost("r.1~q~", "b/2")
+	if host, topic, ok := ParseTemporaryName(TemporaryName("abc", true, want)); host != want || !topic || !ok {
+		t.Errorf("got %q, %t, %t; want the topic at %q", host, topic, ok, want)
+	}
+	for _, name := range []string{"_$temp.abc", "abc~q~r:b", "_$temp.abc~q~", TemporaryName("abc", true, want) + "/$sub/c/n"} {
+		if _, _, ok := ParseTemporaryName(name); ok {
+			t.Errorf("%q counts as a temporary node", name)
+		}
+	}
+}

@@ -1,0 +1,425 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+)
+
+// A topicClient is a client connection with one session.
+type topicClient struct {
+	t       *testing.T
+	ctx     context.Context
+	conn    *goamqp.Conn
+	session *goamqp.Session
+}
+
+func newTopicClient(t *testing.T, r *testServer, listener, container string) *topicClient {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	t.Cleanup(cancel)
+	conn := must(r.client(listener, &goamqp.ConnOptions{ContainerID: container}))(t)
+	return &topicClient{t, ctx, conn, must(conn.NewSession(ctx, nil))(t)}
+}
+
+func (c *topicClient) subscribe(topic string, o *goamqp.ReceiverOptions) *goamqp.Receiver {
+	c.t.Helper()
+	return must(c.session.NewReceiver(c.ctx, topic, o))(c.t)
+}
+
+func (c *topicClient) publish(topic string, numbers ...int64) {
+	c.t.Helper()
+	sender := must(c.session.NewSender(c.ctx, topic, nil))(c.t)
+	for _, n := range numbers {
+		if err := sender.Send(c.ctx, numberedMessage(n), nil); err != nil {
+			c.t.Fatalf("publishing %d to %s: %v", n, topic, err)
+		}
+	}
+	sender.Close(c.ctx)
+}
+
+func numberedMessage(n int64) *goamqp.Message {
+	return &goamqp.Message{Header: &goamqp.MessageHeader{Durable: true}, ApplicationProperties: map[string]any{"n": n}, Value: n}
+}
+
+// expect receives and accepts the given messages, in that order.
+func (c *topicClient) expect(r *goamqp.Receiver, numbers ...int64) {
+	c.t.Helper()
+	for _, want := range numbers {
+		m := must(r.Receive(c.ctx, nil))(c.t)
+		if m.Value != want {
+			c.t.Fatalf("received %v, want %d of %v", m.Value, want, numbers)
+		}
+		r.AcceptMessage(c.ctx, m)
+	}
+}
+
+func durableSubscription(name string, filters ...goamqp.LinkFilter) *goamqp.ReceiverOptions {
+	return &goamqp.ReceiverOptions{Name: name, SourceDurability: goamqp.DurabilityUnsettledState, SourceExpiryPolicy: goamqp.ExpiryPolicyNever, Filters: filters}
+}
+
+func wantCondition(t *testing.T, what string, err error, want goamqp.ErrCond) {
+	t.Helper()
+	var e *goamqp.Error
+	if !errors.As(err, &e) || e.Condition != want {
+		t.Errorf("%s: got %v, want %s", what, err, want)
+	}
+}
+
+// awaitSubscriptions waits until the broker's subscriptions are the given ones, each as "topic name consumers messages".
+func (r *testServer) awaitSubscriptions(want ...string) {
+	r.t.Helper()
+	var got []string
+	defer func() {
+		if r.t.Failed() {
+			r.t.Logf("the subscriptions are %q", got)
+		}
+	}()
+	eventually(r.t, fmt.Sprintf("the subscriptions %q", want), func() bool {
+		got = nil
+		for _, s := range r.Broker("broker").Subscriptions() {
+			got = append(got, fmt.Sprintf("%s %s %d %d", s.Definition.Subscription.Topic, s.Definition.Subscription.Name, s.Consumers, s.Count))
+		}
+		return slices.Equal(got, want)
+	})
+}
+
+// atEachListener runs a test at an edge router, at the broker's own router and at a listener of role broker.
+func atEachListener(t *testing.T, sections string, test func(t *testing.T, host *testServer, connect func(container string) *topicClient)) {
+	for _, way := range []string{"edge", "router", "broker"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			host := start(t, section("router", "mode: interior", "id: A")+listenerL+brokerListener()+loopback("edges", "role: edge")+
+				section("broker", "dataDir: "+t.TempDir())+section("queue", "name: ready")+sections)
+			at, listener := host, "l"
+			switch way {
+			case "edge":
+				at = start(t, section("router", "mode: edge", "id: E")+listenerL+connectorTo(host, "edges", "role: edge"))
+			case "broker":
+				listener = "b"
+			}
+			newTopicClient(t, at, listener, "probe").subscribe("ready", nil)
+			eventually(t, "the router to know the directory", func() bool { return host.storedQueue("ready").Consumers == 1 })
+			test(t, host, func(container string) *topicClient { return newTopicClient(t, at, listener, container) })
+		})
+	}
+}
+
+var newsTopics = section("topic", "name: news") + section("topicTemplate", "prefix: t")
+
+func TestTopicCopiesToMatchingSubscribers(t *testing.T) {
+	atEachListener(t, newsTopics, func(t *testing.T, host *testServer, connect func(string) *topicClient) {
+		a, b := connect("a"), connect("b")
+		for _, topic := range []string{"news", "t.x"} {
+			a.publish(topic, 0) // accepted without a subscriber
+			all := a.subscribe(topic, nil)
+			even := b.subscribe(topic, &goamqp.ReceiverOptions{Filters: []goamqp.LinkFilter{goamqp.NewSelectorFilter("n = 2 OR n = 4")}})
+			foreign := a.subscribe(topic, &goamqp.ReceiverOptions{Filters: []goamqp.LinkFilter{goamqp.NewLinkFilter("no-local", 0x468C00000003, []any{})}})
+			a.publish(topic, 1, 2)
+			b.publish(topic, 3, 4)
+			a.expect(all, 1, 2, 3, 4)
+			b.expect(even, 2, 4)
+			a.expect(foreign, 3, 4)
+			for _, r := range []*goamqp.Receiver{all, even, foreign} {
+				r.Close(a.ctx)
+			}
+			host.awaitSubscriptions()
+		}
+		eventually(t, "the unused template topic to be deleted", func() bool { return len(host.Broker("broker").Topics()) == 1 })
+	})
+}
+
+func TestDurableSubscriptionLifecycle(t *testing.T) {
+	atEachListener(t, newsTopics, func(t *testing.T, host *testServer, connect func(string) *topicClient) {
+		publisher, c := connect("publisher"), connect("app")
+		c.subscribe("news", durableSubscription("s"))
+		_, err := connect("app").session.NewReceiver(c.ctx, "news", durableSubscription("s"))
+		wantCondition(t, "a second consumer", err, goamqp.ErrCondResourceLocked)
+		leave := func(want string) {
+			t.Helper()
+			c.conn.Close()
+			host.awaitSubscriptions(want)
+			c = connect("app")
+		}
+		leave("news s 0 0")
+		publisher.publish("news", 1, 2)
+		c.expect(c.subscribe("news", durableSubscription("s")), 1)
+		leave("news s 0 1")
+
+		c.subscribe("news", durableSubscription("s", goamqp.NewSelectorFilter("n > 5"))) // another selector starts afresh
+		publisher.publish("news", 3, 7)
+		leave("news s 0 1")
+		r := c.subscribe("t.other", durableSubscription("s"))
+		host.awaitSubscriptions("t.other s 1 0")
+		if err := r.Close(c.ctx); err != nil {
+			t.Fatal(err)
+		}
+		host.awaitSubscriptions()
+	})
+}
+
+func TestSharedSubscriptionEndsWithItsLastConsumer(t *testing.T) {
+	atEachListener(t, newsTopics, func(t *testing.T, host *testServer, connect func(string) *topicClient) {
+		a, b := connect("a"), connect("b")
+		shared := func(name string) *goamqp.ReceiverOptions {
+			return &goamqp.ReceiverOptions{Name: name, Credit: -1, SourceCapabilities: []string{"topic", "shared", "global"}}
+		}
+		first, second := a.subscribe("news", shared("work|1")), b.subscribe("news", shared("work|2"))
+		a.publish("news", 1, 2)
+		host.awaitSubscriptions("news work 2 2")
+		first.IssueCredit(1)
+		a.expect(first, 1)
+		first.Close(a.ctx)
+		second.IssueCredit(1)
+		b.expect(second, 2)
+		second.Close(b.ctx)
+		host.awaitSubscriptions()
+	})
+}
+
+// unsubscribeByName does what a JMS client does: it attaches without a source, and closes the link. It returns the address of the
+// source in the answer, and the error of the detach.
+func unsubscribeByName(t *testing.T, r *testServer, listener, container, name string) (topic string, err *amqp.Error) {
+	t.Helper()
+	nc := r.dialTo(listener)
+	out := slices.Clone(amqp.HeaderAMQP[:])
+	for _, p := range []amqp.Performative{
+		&amqp.Open{ContainerID: container}, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9},
+		&amqp.Attach{Name: name, Role: amqp.RoleReceiver, Target: &amqp.Target{}},
+	} {
+		out = amqp.AppendFrame(out, amqp.FrameAMQP, 0, p)
+	}
+	must(nc.Write(out))(t)
+	must(io.ReadFull(nc, make([]byte, len(amqp.HeaderAMQP))))(t)
+	for {
+		switch p := readFrame(t, nc).(type) {
+		case *amqp.Attach:
+			if p.Source != nil {
+				topic = p.Source.Address.V
+				must(nc.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Detach{Closed: true})))(t)
+			}
+		case *amqp.Detach:
+			return topic, p.Error
+		}
+	}
+}
+
+func TestSubscriptionSurvivesRestartAndObeysPolicy(t *testing.T) {
+	for _, listener := range []string{"l", "b"} {
+		conf := listenerL + brokerListener() + section("broker", "dataDir: "+t.TempDir()) + newsTopics
+		r := start(t, conf)
+		c := newTopicClient(t, r, listener, "app")
+		c.subscribe("news", durableSubscription("open"))
+		c.subscribe("t.secret", durableSubscription("closed"))
+		c.conn.Close()
+		newTopicClient(t, r, listener, "publisher").publish("t.secret", 1)
+		r.Close()
+
+		r = start(t, conf+section("policy", "enableVhostPolicy: yes")+
+			section("vhost", "hostname: $default", `groups: {`+"\n"+`"all": {"users": "*", "remoteHosts": "*", "sources": "news"}`+"\n}"))
+		r.awaitSubscriptions("news open 0 0", "t.secret closed 0 1")
+		c = newTopicClient(t, r, listener, "app")
+		c.subscribe("news", nil).Close(c.ctx) // the broker is online
+		_, err := c.session.NewReceiver(c.ctx, "news", durableSubscription("closed"))
+		wantCondition(t, "replacing a subscription to a denied topic", err, goamqp.ErrCondUnauthorizedAccess)
+		if _, e := unsubscribeByName(t, r, listener, "app", "closed"); e == nil || e.Condition != amqp.ErrCondUnauthorizedAccess {
+			t.Errorf("unsubscribing from a denied topic at %s: %v", listener, e)
+		}
+		if topic, e := unsubscribeByName(t, r, listener, "another", "open"); topic != "" || e == nil {
+			t.Errorf("another container found the subscription at %s: %q, %v", listener, topic, e)
+		}
+		if topic, e := unsubscribeByName(t, r, listener, "app", "open"); topic != "news" || e != nil {
+			t.Errorf("unsubscribing at %s: %q, %v", listener, topic, e)
+		}
+		r.awaitSubscriptions("t.secret closed 0 1")
+	}
+}
+
+func TestFullSubscriptionBlocksOrDrops(t *testing.T) {
+	r := start(t, listenerL+section("topic", "name: block", "maxSize: 100", "flowStopSize: 0")+
+		section("topic", "name: drop", "maxCount: 2", "slowSubscriberPolicy: drop")+section("topic", "name: wait", "maxCount: 2"))
+	c := newTopicClient(t, r, "l", "c")
+	idle := func(topic, name string, filters ...goamqp.LinkFilter) *goamqp.Receiver {
+		o := durableSubscription(name, filters...)
+		o.Credit = -1
+		return c.subscribe(topic, o)
+	}
+	idle("block", "b1", goamqp.NewSelectorFilter("n = 2"))
+	idle("block", "b2")
+	sender := must(c.session.NewSender(c.ctx, "block", nil))(t)
+	large := func(n int64) error {
+		m := numberedMessage(n)
+		m.Value = strings.Repeat("x", 50)
+		return sender.Send(c.ctx, m, nil)
+	}
+	if err := large(1); err != nil {
+		t.Fatal(err)
+	}
+	wantCondition(t, "a message that fits one of two subscriptions", large(2), goamqp.ErrCondResourceLimitExceeded)
+
+	idle("drop", "d")
+	c.publish("drop", 1, 2, 3, 4, 5)
+	if lost := r.storedQueue("drop/$sub/c/d").Refused; lost != 3 {
+		t.Errorf("the full subscription counts %d lost messages, want 3", lost)
+	}
+
+	slow := idle("wait", "w")
+	sender = must(c.session.NewSender(c.ctx, "wait", nil))(t)
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		for n := range int64(5) {
+			err = errors.Join(err, sender.Send(c.ctx, numberedMessage(n), nil))
+		}
+		done <- err
+	}()
+	r.awaitSubscriptions("block b1 1 0", "block b2 1 1", "drop d 1 2", "wait w 1 2")
+	slow.IssueCredit(5)
+	c.expect(slow, 0, 1, 2, 3, 4)
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTemporaryNodesEndWithTheirCreator(t *testing.T) {
+	atEachListener(t, "", func(t *testing.T, host *testServer, connect func(string) *topicClient) {
+		owner, other := connect("owner"), connect("other")
+		create := func(capability string) string {
+			return must(owner.session.NewSender(owner.ctx, "", &goamqp.SenderOptions{DynamicAddress: true, TargetCapabilities: []string{capability}}))(t).Address()
+		}
+		queue, topic := create("temporary-queue"), create("temporary-topic")
+		other.publish(queue, 1) // there is no consumer yet
+		m := numberedMessage(2)
+		m.Properties = &goamqp.MessageProperties{To: &queue}
+		if err := must(other.session.NewSender(other.ctx, "", nil))(t).Send(other.ctx, m, nil); err != nil {
+			t.Fatal(err)
+		}
+		owner.expect(owner.subscribe(queue, nil), 1, 2)
+		first, second := owner.subscribe(topic, nil), other.subscribe(topic, nil)
+		other.publish(topic, 3, 4)
+		owner.expect(first, 3, 4)
+		other.expect(second, 3, 4)
+		owner.conn.Close()
+		_, err := second.Receive(other.ctx, nil)
+		wantCondition(t, "a subscriber after the creator has left", err, goamqp.ErrCondResourceDeleted)
+		eventually(t, "only the configured queue to remain", func() bool { return len(host.Broker("broker").Queues()) == 1 })
+		_, err = other.session.NewReceiver(other.ctx, queue, nil)
+		wantCondition(t, "a receiver of the deleted queue", err, goamqp.ErrCondNotFound)
+	})
+}
+
+func TestTopicManagement(t *testing.T) {
+	r := start(t, listenerL+section("queue", "name: q"))
+	check := func(args, want string) {
+		t.Helper()
+		if got := r.manage(args); !strings.Contains(got, want) {
+			t.Errorf("%s:\n%s\nwant %s", args, got, want)
+		}
+	}
+	check("create --type topic --name news maxCount=10", `"slowSubscriberPolicy": "block"`)
+	check("create --type topic --name q", "already exists")
+	check("read --type queue --name news", "There is no queue")
+	c := newTopicClient(t, r, "l", "app")
+	c.subscribe("news", durableSubscription("kept"))
+	c.subscribe("news", durableSubscription("deleted"))
+	c.conn.Close()
+	newTopicClient(t, r, "l", "publisher").publish("news", 1)
+	check("read --type topic --name news", `"msgDepth": 2`)
+	check("read --type subscription --name news/$sub/app/kept", `"subscriptionName": "kept"`)
+	check("update --type queue --name news/$sub/app/kept maxCount=1", "update the topic")
+	check("update --type topic --name news maxCount=20", `"flowStopCount": 16`)
+	check("read --type queue --name news/$sub/app/kept", `"maxCount": 20`)
+	check("delete --type topic --name news ifEmpty=true", "has the subscription")
+	r.manage("delete --type subscription --name news/$sub/app/deleted")
+	r.awaitSubscriptions("news kept 0 1")
+	check("update --type topic --name news slowSubscriberPolicy=drop subscriptionExpirySeconds=1", `"drop"`)
+	r.awaitSubscriptions()
+	c = newTopicClient(t, r, "l", "app")
+	subscriber := c.subscribe("news", nil)
+	r.manage("delete --type topic --name news")
+	_, err := subscriber.Receive(c.ctx, nil)
+	wantCondition(t, "a subscriber of a deleted topic", err, goamqp.ErrCondResourceDeleted)
+}
+
+func TestReloadKeepsTopicWithMessages(t *testing.T) {
+	conf := listenerL + section("broker")
+	r := start(t, conf)
+	r.mustReload(conf + section("topic", "name: news"))
+	c := newTopicClient(t, r, "l", "app")
+	c.subscribe("news", &goamqp.ReceiverOptions{Credit: -1})
+	c.publish("news", 1)
+	r.Reload(parse(t, conf))
+	r.awaitLog("reload when it is empty")
+	r.awaitSubscriptions("news  1 1")
+	c.conn.Close()
+	r.awaitSubscriptions()
+	r.mustReload(conf)
+	if topics := r.Broker("broker").Topics(); len(topics) != 0 {
+		t.Errorf("the topics are %v after their section was removed", topics)
+	}
+}
+
+func TestPromotionDoesNotRestoreEndedSubscription(t *testing.T) {
+	a := start(t, section("router", "id: A")+listenerL+section("replicationSource", "name: events")+section("topic", "name: news", "generateQueueEvents: 2"))
+	b := start(t, bridgeOverConnector(a, "l"))
+	c := newTopicClient(t, a, "l", "app")
+	ended := c.subscribe("news", durableSubscription("ended"))
+	c.subscribe("news", durableSubscription("kept"))
+	b.awaitSubscriptions("news ended 0 0", "news kept 0 0")
+	ended.Close(c.ctx)
+	c.conn.Close()
+	newTopicClient(t, a, "l", "publisher").publish("news", 1)
+	b.awaitSubscriptions("news kept 0 1")
+	eventually(t, "the topic's replica", func() bool { return b.storedQueue("news").Replica == broker.ReplicaFollowing })
+	must(b.Broker("broker").Promote("news", false))(t)
+	eventually(t, "the promotion", func() bool { return b.storedQueue("news").Replica == "" })
+	c = newTopicClient(t, b, "l", "app")
+	c.publish("news", 2)
+	c.expect(c.subscribe("news", durableSubscription("kept")), 1, 2)
+}
+
+func TestBrokerlessAddressesPromiseNothing(t *testing.T) {
+	r := start(t, listenerL+section("address", "prefix: plain", "distribution: multicast"))
+	nc := r.dialTo("l")
+	open(t, nc)
+	out := amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9})
+	must(nc.Write(amqp.AppendFrame(out, amqp.FrameAMQP, 0, &amqp.Attach{Name: "s", Role: amqp.RoleReceiver, Target: &amqp.Target{},
+		Source: &amqp.Source{Address: amqp.Some("plain.a"), Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}})))(t)
+	readFrame(t, nc)
+	readFrame(t, nc)
+	if s := readFrame(t, nc).(*amqp.Attach).Source; s.Durable.V != 0 || s.ExpiryPolicy == "never" {
+		t.Errorf("the source of a multicast address is %+v", s)
+	}
+	if got := r.manage("query --type router.link ignoredRequests"); !strings.Contains(got, "durable subscription") {
+		t.Errorf("the links have the ignored requests %s", got)
+	}
+
+	c := newTopicClient(t, r, "l", "c")
+	topic := must(c.session.NewSender(c.ctx, "", &goamqp.SenderOptions{DynamicAddress: true, TargetCapabilities: []string{"temporary-topic"}}))(t).Address()
+	first, second := c.subscribe(topic, &goamqp.ReceiverOptions{Credit: 9}), c.subscribe(topic, &goamqp.ReceiverOptions{Credit: 9})
+	sender := must(c.session.NewSender(c.ctx, topic, nil))(t)
+	must(sender.SendWithReceipt(c.ctx, numberedMessage(1), nil))(t)
+	c.expect(first, 1)
+	c.expect(second, 1)
+}
+
+func TestOfferedDelayIsRefusedWithoutBroker(t *testing.T) {
+	r := start(t, listenerL+section("queue", "name: q")+section("address", "prefix: plain", "distribution: multicast"))
+	ctx := t.Context()
+	s := r.sessionAs(ctx, t, &goamqp.ConnOptions{DesiredCapabilities: []string{"DELAYED_DELIVERY"}})
+	must(s.NewReceiver(ctx, "plain.a", nil))(t)
+	m := &goamqp.Message{Annotations: goamqp.Annotations{"x-opt-delivery-delay": int64(60_000)}, Value: "m"}
+	wantCondition(t, "a delayed message to a multicast address", must(s.NewSender(ctx, "plain.a", nil))(t).Send(ctx, m, nil), goamqp.ErrCondNotImplemented)
+	if err := must(s.NewSender(ctx, "q", nil))(t).Send(ctx, m, nil); err != nil {
+		t.Errorf("a delayed message to a queue: %v", err)
+	}
+}
