@@ -18,7 +18,7 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
-	a = e.resumeSubscription(k, a)
+	a = e.resumeSubscription(k, el, a)
 	var denial *amqp.Error
 	if e.guard != nil {
 		denial = e.guard.Attach(a)

@@ -61,5 +61,6 @@ func (n *node) applyRoleChange(k *core) {
 			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}
+	n.detachSubscribers(k)
 	k.opts.Moved(n.q.Definition.Name)
 }

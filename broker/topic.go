@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 )
@@ -29,6 +30,7 @@ type subscription struct {
 	stopped   bool               // counted in topic.stopped
 	storing   bool               // its declaration is not committed yet
 	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has one
+	resumedBy *amqp.Link         // the latest direct link that attached without a source, until the subscription is idle
 	expiry    *time.Timer        // nil unless it is idle and can expire
 }
 
@@ -146,7 +148,7 @@ func (n *node) serviceSubscription(k *core) {
 		return
 	}
 	if s.idleSince == 0 {
-		s.idleSince = k.elapsed + 1
+		s.idleSince, s.resumedBy = k.elapsed+1, nil
 	}
 	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || s.expiry != nil || k.closed || n.storeFailed(k) {
 		return
@@ -218,6 +220,22 @@ func (n *node) updateSubscriptions(k *core, d *queue.Definition) (done bool, err
 		}
 	}
 	return true, nil
+}
+
+// detachSubscribers ends the non-durable subscriptions of a topic that has moved to another site. The durable ones move with it.
+func (n *node) detachSubscribers(k *core) {
+	e := n.checkRole(amqp.RoleReceiver, false)
+	if n.topic == nil || e == nil {
+		return
+	}
+	for _, s := range slices.Clone(n.topic.subscriptions) {
+		if s.q.Definition.Subscription.Durable {
+			continue
+		}
+		for l := range s.receivers {
+			l.detachWithError(k, asTemporary(e, l.forClient))
+		}
+	}
 }
 
 // subscriptionReplicas returns the subscriptions that are promoted together with n, which need not be a topic.

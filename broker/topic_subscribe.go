@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -69,10 +70,10 @@ func (k *core) findDurable(client queuelink.TopicClient, src *amqp.Source) *node
 }
 
 // durableSource returns the source of a durable subscription, with the given address.
-func (n *node) durableSource(address string) *amqp.Source {
+func (n *node) durableSource(written string) *amqp.Source {
 	s := &n.q.Definition.Subscription
 	src := queuelink.DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client == "")
-	src.Address = amqp.Some(address)
+	src.Address = amqp.Some(written)
 	return src
 }
 
@@ -144,7 +145,7 @@ func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
 }
 
 // resumeSubscription gives a direct client's attach without a source that of its durable subscription. It returns a if there is none.
-func (c *conn) resumeSubscription(k *core, a *amqp.Attach) *amqp.Attach {
+func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.Attach {
 	if a.Role != amqp.RoleReceiver || a.Source != nil || c.uplink {
 		return a
 	}
@@ -155,6 +156,7 @@ func (c *conn) resumeSubscription(k *core, a *amqp.Attach) *amqp.Attach {
 		return a
 	}
 	resumed.Source = n.durableSource(strings.TrimPrefix(n.subscription.topic.name, string(c.tenant)))
+	n.subscription.resumedBy = el
 	return &resumed
 }
 
@@ -166,13 +168,13 @@ func errNoSubscription(name string) *amqp.Error {
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
 	switch {
-	case n == nil || n.role != queue.Live || (client.Action == queuelink.Unsubscribe && n.subscription.topic.name != topic):
+	case n == nil || n.role != queue.Live || (client.Action == queuelink.Unsubscribe && address.Plain(n.subscription.topic.name) != topic):
 		if k.storeErr != nil {
 			return k.errStoreFailed()
 		}
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
-		r.Source = n.durableSource(n.subscription.topic.name)
+		r.Source = n.durableSource(address.Plain(n.subscription.topic.name))
 		el.Attach(r)
 		return nil
 	case n.storeFailed(k):
@@ -185,17 +187,19 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	return nil
 }
 
-// unsubscribe deletes the durable subscription of a link that its client has closed. It fails while other consumers use it. A
-// router's client unsubscribes by a separate request, because routers close broker links for other reasons too.
+// unsubscribe deletes the durable subscription of a link that its client has closed. While other consumers use it, it stays,
+// which is an error for a link that attached by name alone. A router's client unsubscribes by a separate request, because routers
+// close broker links for other reasons too.
 func (l *outLink) unsubscribe(k *core) *amqp.Error {
 	n := l.n
 	if l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live || n.storeFailed(k) {
 		return nil
 	}
-	if len(n.receivers) > 0 {
+	if len(n.receivers) == 0 {
+		n.delete(k)
+	} else if n.subscription.resumedBy == l.e {
 		return errSubscriptionInUse(n.q.Definition.Subscription.Name)
 	}
-	n.delete(k)
 	return nil
 }
 

@@ -2,9 +2,11 @@ package server
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -186,20 +188,25 @@ func TestSharedSubscriptionEndsWithItsLastConsumer(t *testing.T) {
 	})
 }
 
-// unsubscribeByName does what a JMS client does: it attaches without a source, and closes the link. It returns the address of the
-// source in the answer, and the error of the detach.
-func unsubscribeByName(t *testing.T, r *testServer, listener, container, name string) (topic string, err *amqp.Error) {
+// dialWithFrames connects, exchanges protocol headers and sends the frames.
+func dialWithFrames(t *testing.T, r *testServer, listener string, frames ...amqp.Performative) net.Conn {
 	t.Helper()
 	nc := r.dialTo(listener)
 	out := slices.Clone(amqp.HeaderAMQP[:])
-	for _, p := range []amqp.Performative{
-		&amqp.Open{ContainerID: container}, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9},
-		&amqp.Attach{Name: name, Role: amqp.RoleReceiver, Target: &amqp.Target{}},
-	} {
+	for _, p := range frames {
 		out = amqp.AppendFrame(out, amqp.FrameAMQP, 0, p)
 	}
 	must(nc.Write(out))(t)
 	must(io.ReadFull(nc, make([]byte, len(amqp.HeaderAMQP))))(t)
+	return nc
+}
+
+// unsubscribeByName does what a JMS client does: it attaches without a source, and closes the link. It returns the address of the
+// source in the answer, and the error of the detach.
+func unsubscribeByName(t *testing.T, r *testServer, listener, container, name string) (topic string, err *amqp.Error) {
+	t.Helper()
+	nc := dialWithFrames(t, r, listener, &amqp.Open{ContainerID: container}, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9},
+		&amqp.Attach{Name: name, Role: amqp.RoleReceiver, Target: &amqp.Target{}})
 	for {
 		switch p := readFrame(t, nc).(type) {
 		case *amqp.Attach:
@@ -389,11 +396,9 @@ func TestPromotionDoesNotRestoreEndedSubscription(t *testing.T) {
 
 func TestBrokerlessAddressesPromiseNothing(t *testing.T) {
 	r := start(t, listenerL+section("address", "prefix: plain", "distribution: multicast"))
-	nc := r.dialTo("l")
-	open(t, nc)
-	out := amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9})
-	must(nc.Write(amqp.AppendFrame(out, amqp.FrameAMQP, 0, &amqp.Attach{Name: "s", Role: amqp.RoleReceiver, Target: &amqp.Target{},
-		Source: &amqp.Source{Address: amqp.Some("plain.a"), Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}})))(t)
+	nc := dialWithFrames(t, r, "l", &amqp.Open{ContainerID: "raw"}, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9},
+		&amqp.Attach{Name: "s", Role: amqp.RoleReceiver, Target: &amqp.Target{},
+			Source: &amqp.Source{Address: amqp.Some("plain.a"), Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}})
 	readFrame(t, nc)
 	readFrame(t, nc)
 	if s := readFrame(t, nc).(*amqp.Attach).Source; s.Durable.V != 0 || s.ExpiryPolicy == "never" {
@@ -414,12 +419,31 @@ func TestBrokerlessAddressesPromiseNothing(t *testing.T) {
 
 func TestOfferedDelayIsRefusedWithoutBroker(t *testing.T) {
 	r := start(t, listenerL+section("queue", "name: q")+section("address", "prefix: plain", "distribution: multicast"))
-	ctx := t.Context()
-	s := r.sessionAs(ctx, t, &goamqp.ConnOptions{DesiredCapabilities: []string{"DELAYED_DELIVERY"}})
-	must(s.NewReceiver(ctx, "plain.a", nil))(t)
-	m := &goamqp.Message{Annotations: goamqp.Annotations{"x-opt-delivery-delay": int64(60_000)}, Value: "m"}
-	wantCondition(t, "a delayed message to a multicast address", must(s.NewSender(ctx, "plain.a", nil))(t).Send(ctx, m, nil), goamqp.ErrCondNotImplemented)
-	if err := must(s.NewSender(ctx, "q", nil))(t).Send(ctx, m, nil); err != nil {
-		t.Errorf("a delayed message to a queue: %v", err)
+	c := newTopicClient(t, r, "l", "c")
+	c.publish("q", 1) // the broker is online
+	c.subscribe("plain.a", nil)
+	delayed := must((&goamqp.Message{Annotations: goamqp.Annotations{"x-opt-delivery-delay": int64(60_000)}, Value: "m"}).MarshalBinary())(t)
+	for to, want := range map[string]uint64{"plain.a": amqp.CodeRejected, "q": amqp.CodeAccepted} {
+		nc := dialWithFrames(t, r, "l",
+			&amqp.Open{ContainerID: "jms", DesiredCapabilities: amqp.AppendSymbol(nil, "DELAYED_DELIVERY")}, &amqp.Begin{IncomingWindow: 9, OutgoingWindow: 9},
+			&amqp.Attach{Name: "s", Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(to)}, InitialDeliveryCount: amqp.Some[uint32](0)})
+		if o := readFrame(t, nc).(*amqp.Open); !o.OfferedCapabilities.HasSymbol("DELAYED_DELIVERY") || !o.OfferedCapabilities.HasSymbol("SHARED-SUBS") {
+			t.Fatalf("the router offers %v", o.OfferedCapabilities.Symbols())
+		}
+		for credit := uint32(0); credit == 0; {
+			if f, ok := readFrame(t, nc).(*amqp.Flow); ok {
+				credit = f.LinkCredit.V
+			}
+		}
+		frame := append(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{1}, MessageFormat: amqp.Some[uint32](0)}), delayed...)
+		binary.BigEndian.PutUint32(frame, uint32(len(frame)))
+		must(nc.Write(frame))(t)
+		var outcome *amqp.Disposition
+		for outcome == nil {
+			outcome, _ = readFrame(t, nc).(*amqp.Disposition)
+		}
+		if got, _ := amqp.StateCode(outcome.State); got != want {
+			t.Errorf("a delayed message to %s has the outcome %#x, want %#x", to, got, want)
+		}
 	}
 }
