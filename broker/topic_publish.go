@@ -20,7 +20,7 @@ func (l *inLink) publishOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 		return e
 	}
 	n.unpark(k)
-	if l.inCredit && n.mustPark() {
+	if (l.inCredit || l.n == nil) && n.mustPark() { // the credit of an anonymous link does not follow the topic
 		return n.park(k, &in)
 	}
 	return n.publish(k, &in)

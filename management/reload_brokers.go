@@ -229,7 +229,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}
 	if q.Definition.Topic.Enabled { // a subscription cannot drain, because its consumer needs the topic to attach
 		if _, err := deleteTopic(a, b, &topicRow{queueRow: *q}, map[string]any{"ifEmpty": true}); err != nil {
-			return fmt.Errorf("%w; reload when it is empty, or delete the topic with qdmanage", err)
+			return fmt.Errorf("%w, so the topic is kept: to remove it, run qdmanage delete --type topic --identity %s", err, c.key)
 		}
 		r.addDone(c)
 		return nil

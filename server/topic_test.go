@@ -360,18 +360,15 @@ func TestTopicManagement(t *testing.T) {
 func TestReloadKeepsTopicWithMessages(t *testing.T) {
 	conf := listenerL + section("broker")
 	r := start(t, conf)
-	r.mustReload(conf + section("topic", "name: news"))
+	r.mustReload(conf + section("topic", "name: news") + section("topic", "name: empty"))
 	c := newTopicClient(t, r, "l", "app")
 	c.subscribe("news", &goamqp.ReceiverOptions{Credit: -1})
 	c.publish("news", 1)
 	r.Reload(parse(t, conf))
-	r.awaitLog("reload when it is empty")
+	r.awaitLog("so the topic is kept")
 	r.awaitSubscriptions("news  1 1")
-	c.conn.Close()
-	r.awaitSubscriptions()
-	r.mustReload(conf)
-	if topics := r.Broker("broker").Topics(); len(topics) != 0 {
-		t.Errorf("the topics are %v after their section was removed", topics)
+	if topics := r.Broker("broker").Topics(); len(topics) != 1 {
+		t.Errorf("%d topics remain after their sections were removed, want only the one with a message", len(topics))
 	}
 }
 
