@@ -63,9 +63,11 @@ func CheckTemplatePrefix(e *Entity, entities ...*Entity) error {
 	return nil
 }
 
-// topicMinimums returns the lower bounds of the attributes of topic and topicTemplate.
-func topicMinimums() map[string]int64 {
+// topicMinimums returns the lower bounds of the attributes of a topic, and of more attributes that cannot be negative.
+func topicMinimums(more ...string) map[string]int64 {
 	m := maps.Clone(queueMinimums)
-	m["maxTopics"], m["subscriptionExpirySeconds"] = 0, 0
+	for _, name := range append(more, "subscriptionExpirySeconds") {
+		m[name] = 0
+	}
 	return m
 }
