@@ -156,6 +156,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 
 // attachOut attaches a link on which the peer receives. a is the peer's attach, and r the response to complete.
 func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
+	if a.Source == nil && len(k.topics.byName) == 0 && k.templates.Len() == 0 { // it cannot be meant to resume a subscription
+		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
+	}
 	if a.Source == nil {
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
 	}
