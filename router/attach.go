@@ -109,6 +109,13 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
 		r.attachCoordinator(l, a)
 		return
 	}
+	if l.conn.resumesSubscription(a) {
+		r.resumeSubscription(l, a)
+		return
+	}
+	if r.createTemporary(l, a) {
+		return
+	}
 	v := r.resolver.resolve(a, &p)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
@@ -161,6 +168,9 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 	}
 	s.ensureOutputBuffer()
 	reply.MaxMessageSize.V = l.maxMessageSize()
+	if at != nil && l.conn.servesClients() {
+		s.noteBrokerless(l, at, reply)
+	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
 		reply.OfferedCapabilities = directoryCapability
 		r.offerDirectory(l.conn)
