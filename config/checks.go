@@ -47,6 +47,8 @@ var minimums = map[string]map[string]int64{
 	"replicationSource": {"maxSize": 0},
 	"replicationBridge": {"ack": 1},
 	"queueTemplate":     templateMinimums(),
+	"topic":             topicMinimums(),
+	"topicTemplate":     topicMinimums("maxTopics"),
 	"console":           {"wsport": 0},
 	"reconnect":         {"perSecond": 1},
 	"policy":            {"maxMessageSize": 0},
@@ -99,7 +101,7 @@ func checkEntity(e *Entity) []error {
 		return append(checkOpenProperties(e), checkAlternateURLs(e)...)
 	case "broker":
 		return checkBroker(e)
-	case "queue", "queueTemplate":
+	case "queue", "queueTemplate", "topic", "topicTemplate":
 		return checkQueue(e)
 	case "policy":
 		if e.Int("maxConnections") < 0 {

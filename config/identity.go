@@ -54,9 +54,9 @@ func Identity(e *Entity, counter func() int64) (identity, name string) {
 		if name != "" {
 			identity += ":" + name
 		}
-	case "queue", "replicationSource", "replicationBridge":
+	case "queue", "topic", "replicationSource", "replicationBridge":
 		return queueIdentity(e), name
-	case "queueTemplate":
+	case "queueTemplate", "topicTemplate":
 		identity = short + "/" + e.Str("broker") + "/" + e.Str("prefix")
 	case "sslProfile", "authServicePlugin", "broker", "brokerCluster":
 		identity = short + "/" + name

@@ -125,7 +125,7 @@ var defaultLog = map[string]any{
 
 // nameRequired reports whether entities of the type must have a name (CFG B27, CFG D4).
 func nameRequired(t *EntityType) bool {
-	return t.Name == "sslProfile" || t.Name == "authServicePlugin" || t.Name == "queue" || t.Name == "replicationSource" || t.Name == "replicationBridge" || t.Name == "brokerCluster"
+	return t.Name == "sslProfile" || t.Name == "authServicePlugin" || t.Name == "queue" || t.Name == "topic" || t.Name == "replicationSource" || t.Name == "replicationBridge" || t.Name == "brokerCluster"
 }
 
 func unknownAttribute(t *EntityType, name string) *AttrError {

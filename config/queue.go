@@ -63,8 +63,11 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 		broker, err := AssignBroker(e, brokers)
 		if err == nil {
 			switch e.Type.Name {
-			case "queue", "queueTemplate":
+			case "queue", "queueTemplate", "topic", "topicTemplate":
 				_, err = QueueDefinition(e, broker)
+				if err == nil && e.Type.Name == "topicTemplate" {
+					err = CheckTemplatePrefix(e, entities...)
+				}
 			case "replicationSource":
 				_, err = SourceDefinition(e, broker)
 			}
@@ -119,6 +122,9 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	ignored, err := limits.Resolve(d, queueDefaults(broker))
 	if err != nil {
 		return nil, toAttrError(e, err)
+	}
+	if err := setTopic(d, e); err != nil {
+		return nil, err
 	}
 	if len(ignored) > 0 {
 		return nil, attrErrorf(e.Type, ignored[0], "a resume threshold has no effect without a stop threshold: set %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
@@ -189,7 +195,7 @@ func checkQueue(e *Entity) (errs []error) {
 	if n := e.Int("generateQueueEvents"); n > int64(queue.AllEvents) {
 		errs = append(errs, attrErrorf(e.Type, "generateQueueEvents", "%d is not 0, 1 or 2", n))
 	}
-	if e.Type.Name != "queue" || !e.Bool("waypoint") || !e.Has("name") {
+	if e.IsTemplate() || !e.Bool("waypoint") || !e.Has("name") {
 		return errs
 	}
 	name := e.Str("name")

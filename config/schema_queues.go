@@ -21,6 +21,8 @@ var queueTypes = []EntityType{
 		}, queueSettings, []Attribute{
 			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimePolicies, Wire: "string", Default: "manual",
 				Description: "when the queue is deleted automatically. manual: never. Only template queues and dynamic queues have other policies"},
+			{Name: "topic", Type: String, Wire: "string", Nullable: true,
+				Description: "name of the topic if the queue is a subscription, and otherwise null"},
 			{Name: "site", Type: String, Wire: "string", Head: "site",
 				Description: "role in replication between sites. live: serves clients; copy: a replica of another site's queue, until PROMOTE; incomplete: a replica that has not yet received all messages; former: demoted after another site's replica was promoted, and refuses clients; log: the event log of a replicationSource"},
 			{Name: "replicaState", Type: String, Wire: "string", Nullable: true,

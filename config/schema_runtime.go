@@ -62,6 +62,8 @@ var runtimeTypes = []EntityType{
 				Description: "message priority that an inter-router link carries"},
 			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true, New: true,
 				Description: "why the link is blocked, as a map with the keys code, text, connection and router. The last two identify the cause. Null if the link is not blocked"},
+			{Name: "ignoredRequests", Type: List, Wire: "list<string>", Nullable: true, New: true,
+				Description: "what a receiver has asked for that has no effect, because its address is not an embedded queue or topic: selector, durable subscription, shared subscription or no-local. Null if there is nothing"},
 		},
 		Unlisted: []Attribute{
 			{Name: "connectionId", Type: String, Wire: "string", Head: "conn id",

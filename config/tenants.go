@@ -29,7 +29,7 @@ func (c *Config) tenantWarnings(vhosts *Vhosts) []*Problem {
 	}
 	t.checkNesting()
 	t.checkPlainListeners()
-	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate")) {
+	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate"), c.Of("topic"), c.Of("topicTemplate")) {
 		t.checkQueue(e)
 	}
 	return t.problems
@@ -97,7 +97,7 @@ func (t *tenantCheck) checkPlainListeners() {
 		return
 	}
 	spaces := map[string]bool{}
-	for _, e := range slices.Concat(t.Of("queue"), t.Of("queueTemplate")) {
+	for _, e := range slices.Concat(t.Of("queue"), t.Of("queueTemplate"), t.Of("topic"), t.Of("topicTemplate")) {
 		space, _, _ := strings.Cut(queueOrPrefix(e), "/")
 		spaces[space] = true
 	}
@@ -110,7 +110,7 @@ func (t *tenantCheck) checkPlainListeners() {
 }
 
 func queueOrPrefix(e *Entity) string {
-	if e.Type.Name == "queueTemplate" {
+	if e.IsTemplate() {
 		return address.Plain(e.Str("prefix"))
 	}
 	return address.Plain(e.Str("name"))

@@ -201,7 +201,7 @@ func (a *Agent) BrokerOpened(name string) {
 }
 
 func (a *Agent) queuesInFile(broker string) []*config.Entity {
-	return slices.DeleteFunc(slices.Clone(a.currentConfig.Of("queue")), func(e *config.Entity) bool { return e.Str("broker") != broker })
+	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("queue"), a.currentConfig.Of("topic")), func(e *config.Entity) bool { return e.Str("broker") != broker })
 }
 
 // BrokerFollows updates the waypoints of a clustered broker whose queues are on another member, so that this router's clients can

@@ -199,9 +199,9 @@ func newKinds() []*entityKind {
 			},
 		},
 		"queue": {
-			rows: queueRows, byIdentity: queuesByIdentity, live: true,
+			rows: withoutTopics(queueRows), byIdentity: withoutTopics(queuesByIdentity), live: true,
 			coreOps: map[string]coreOp{
-				opQuery: coreQuery, opRead: readQueue, opCreate: createQueue, opUpdate: updateQueue,
+				opQuery: coreQuery, opRead: readQueue, opCreate: createQueue, opUpdate: exceptSubscriptions(updateQueue),
 				opDelete:      queueOp(opDelete, deleteQueue),
 				"PURGE":       queueOp("PURGE", purgeQueue),
 				"MOVE":        queueOp("MOVE", moveMessages),
@@ -224,6 +224,18 @@ func newKinds() []*entityKind {
 		},
 		"tracing":       {onCreate: setTracing, onUpdate: setTracing, onDelete: stopTracing, refresh: refreshTracing},
 		"queueTemplate": {onCreate: createTemplate, onDelete: deleteTemplate},
+		"topicTemplate": {onCreate: createTemplate, onDelete: deleteTemplate},
+		"topic": {
+			rows: topicRows, live: true,
+			coreOps: map[string]coreOp{
+				opQuery: coreQuery, opRead: readSelected, opCreate: createTopic, opUpdate: updateTopic,
+				opDelete: topicOp(opDelete, deleteTopic), "PROMOTE": topicOp("PROMOTE", promoteTopic),
+			},
+		},
+		"subscription": {
+			rows: subscriptionRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readSelected, opDelete: deleteSubscription},
+		},
 		"console": {
 			coreOps: map[string]coreOp{opQuery: forbidden, opRead: forbidden, opCreate: forbidden, opUpdate: forbidden, opDelete: forbidden},
 		},
@@ -243,7 +255,7 @@ func newKinds() []*entityKind {
 // isStored reports whether the agent's own store holds the entities of a type.
 func isStored(t *config.EntityType) bool {
 	switch t.Name {
-	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "tracing":
+	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "topicTemplate", "tracing":
 		return true
 	}
 	return false

@@ -37,6 +37,7 @@ var linkColumns = columns[router.LinkInfo]{
 	"settleRate":             func(l *router.LinkInfo) any { return l.SettleRate },
 	"creditAvailable":        func(l *router.LinkInfo) any { return l.CreditAvailable },
 	"zeroCreditSeconds":      func(l *router.LinkInfo) any { return l.ZeroCreditSeconds },
+	"ignoredRequests":        func(l *router.LinkInfo) any { return textList(l.IgnoredRequests) },
 	"blockedReason":          func(l *router.LinkInfo) any { return blockedReason(l.Blocked()) },
 }
 
@@ -50,6 +51,18 @@ func blockedReason(b *router.Blocked) any {
 		reason = append(reason, amqp.MapEntry{Key: "connection", Value: strconv.FormatUint(b.Connection, 10)})
 	}
 	return appendIfSet(reason, "router", b.Router)
+}
+
+// textList returns a list of strings, or nil if there are none.
+func textList(texts []string) any {
+	if len(texts) == 0 {
+		return nil
+	}
+	list := make(amqp.List, len(texts))
+	for i, text := range texts {
+		list[i] = text
+	}
+	return list
 }
 
 // identityOrNull returns an identity as text, or nil for 0, which is never a valid identity.

@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/linkroute"
 	"qdrouter/router"
@@ -318,6 +319,11 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 	b.want(t, 201, "Created", attrs("name", "events", "linkRoute", false), "operation=CREATE", "type=replicationSource")
 	b.want(t, 201, "Created", attrs("name", "bridge", "source", "elsewhere"), "operation=CREATE", "type=replicationBridge")
 	defer b.server.Broker(config.BrokerName).Close()
+	b.want(t, 201, "Created", attrs("name", "news", "waypoint", false), "operation=CREATE", "type=topic")
+	subscription := queue.Definition{Name: "news/$sub/c/s", Subscription: queue.Subscription{Topic: "news", Client: "c", Name: "s", Durable: true}}
+	if err := b.server.Broker(config.BrokerName).Declare(subscription); err != nil {
+		t.Fatal(err)
+	}
 	for _, k := range b.kinds {
 		if len(k.Columns) == 0 {
 			continue

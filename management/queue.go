@@ -35,6 +35,7 @@ var queueColumns = columns[queueRow]{
 	"identity":            func(q *queueRow) any { return q.identity() },
 	"type":                func(*queueRow) any { return longQueue },
 	"broker":              func(q *queueRow) any { return q.broker },
+	"topic":               func(q *queueRow) any { return orNull(q.Definition.Subscription.Topic) },
 	"waypoint":            func(q *queueRow) any { return q.Definition.Waypoint },
 	"durable":             func(q *queueRow) any { return q.Definition.Durable },
 	"maxCount":            func(q *queueRow) any { return q.Definition.MaxCount },
@@ -154,7 +155,7 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 			identities = append(identities, b.Str("name")+"/"+req.text(key))
 		}
 	}
-	found := queuesByIdentity(a, identities).(*snapshot[queueRow]).rows
+	found := withoutTopics(queuesByIdentity)(a, identities).(*snapshot[queueRow]).rows
 	switch len(found) {
 	case 0:
 		return nil, nil, notFound("There is no queue '%s'", req.text(key))

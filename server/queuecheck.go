@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 
 	"qdrouter/address"
 	"qdrouter/config"
@@ -31,7 +32,7 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 		}
 		queues[key] = e
 	}
-	for _, e := range cfg.Of("queue") {
+	for _, e := range slices.Concat(cfg.Of("queue"), cfg.Of("topic")) {
 		broker := e.Str("broker")
 		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
 			warn(e, "durable", "the queue is durable, but its broker has no dataDir: its messages are lost when the router stops")

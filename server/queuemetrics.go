@@ -87,7 +87,7 @@ func (s *Server) brokerSamples() (samples []web.Sample) {
 		samples = append(samples, usageSamples(name, brokers[name].Usage())...)
 		samples = append(samples, bridgeSamples(name, brokers[name])...)
 		for _, q := range brokers[name].Queues() {
-			if len(queues) < maxQueuesWithMetrics {
+			if len(queues) < maxQueuesWithMetrics && !q.Definition.Topic.Enabled {
 				queues = append(queues, measured{[][2]string{{"broker", name}, {"queue", q.Definition.Name}}, q})
 			}
 		}
