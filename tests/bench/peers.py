@@ -1,7 +1,7 @@
 """Compare the embedded queues with RabbitMQ 4, ActiveMQ Artemis and NATS JetStream.
 
-This is the part "compare" of queues.py. It installs the peers in bin/peers on first use
-and leaves out those that cannot be installed. docs/performance.md describes the method.
+These are the parts "compare" and "fanout" of queues.py. They install the peers in bin/peers
+on first use. "compare" leaves out those that cannot be installed. docs/performance.md describes the method.
 """
 
 import base64
@@ -18,7 +18,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -34,6 +34,8 @@ RECEIVER_CREDIT = 1000
 SIZES = (100, 4096)
 RUN_SECONDS = 2.0
 KINDS = ("durable", "transient")
+SUBSCRIPTIONS = 10
+TOPIC_PREFIX = "topic."
 
 
 class PeerError(Exception):
@@ -51,6 +53,7 @@ class Broker:
     prefix: str = ""  # of a queue's address
     kinds: tuple[str, ...] = KINDS
     warm_ups: int = 1  # unmeasured runs of each case; a JVM needs several
+    copies: int = 1  # deliveries of each message
 
 
 @dataclass(frozen=True)
@@ -156,6 +159,7 @@ def start_qdrouter(host: Host) -> Broker:
         ("broker", {"name": "b", "dataDir": host.folder / "data"}),
     ]
     sections += [("queue", {"name": kind, "maxSize": 0}) for kind in KINDS]
+    sections.append(("topic", {"name": TOPIC_PREFIX + "durable", "maxSize": 0}))
     text = "".join(
         name + " {\n" + "".join(f"  {k}: {v}\n" for k, v in values.items()) + "}\n"
         for name, values in sections
@@ -299,7 +303,7 @@ def measure(case: Case, count: int) -> float:
     result = json.loads(output)
     if result["status"] != "complete" or result["accepted"] != count:
         raise PeerError(f"the run did not complete: {output.strip()}")
-    return float(result["msgs_per_s"])
+    return float(result["msgs_per_s"]) / broker.copies
 
 
 def warm_up(case: Case, seconds: float) -> float:
@@ -397,5 +401,41 @@ def compare(runs: int, scale: float) -> None:
         ]
         rates = measure_all(cases, runs, seconds)
     report(ours, rates)
+    if len(rates) < len(cases):
+        raise SystemExit("Some runs did not complete; see above.")
+
+
+def as_topic(broker: Broker) -> Broker:
+    """Return the same broker with a load that publishes to durable subscriptions."""
+    load = (*broker.load, "-subscribe", f"-receivers={SUBSCRIPTIONS}")
+    return replace(broker, load=load, prefix=TOPIC_PREFIX, copies=SUBSCRIPTIONS)
+
+
+def fan_out(runs: int, scale: float) -> None:
+    """Measure durable publishes to a topic with durable subscriptions, beside Artemis."""
+    if runs < 1 or scale <= 0:
+        raise SystemExit("--runs and --scale must be positive")
+    seconds = RUN_SECONDS * scale
+    with ExitStack() as cleanup:
+        root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="peers")))
+        try:
+            brokers = [
+                as_topic(start(Host(Path(tempfile.mkdtemp(dir=root)), cleanup)))
+                for start in (start_qdrouter, start_artemis)
+            ]
+        except PeerError as error:
+            raise SystemExit(str(error)) from error
+        print(
+            f"Durable fan-out to {SUBSCRIPTIONS} subscriptions, in published messages a second "
+            "(target: 5 times the rate of Artemis).\n"
+            f"One publisher with at most {UNSETTLED} unsettled messages; "
+            f"each subscriber has credit {RECEIVER_CREDIT}.\n"
+            f"Medians of {runs} alternating runs of about {seconds:g} s each. "
+            f"fdatasync takes {sync_seconds(root) * 1e3:.2f} ms in {root.parent}.",
+            flush=True,
+        )
+        cases = [Case(broker, "durable", size) for size in SIZES for broker in brokers]
+        rates = measure_all(cases, runs, seconds)
+    report(brokers[0], rates)
     if len(rates) < len(cases):
         raise SystemExit("Some runs did not complete; see above.")

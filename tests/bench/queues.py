@@ -1,9 +1,9 @@
 #!/usr/bin/python3
 """Measure the router's own queues and print the results.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
+usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [fanout] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
 
-"make bench-queues" builds what it needs. The part compare measures the queues beside other brokers; see peers.py.
+"make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, and fanout a topic; see peers.py.
 Then the router alone: one message at a time; a million waiting messages, a restart with
 them, 10,000 queues; a cluster of three, the death of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take. Without the name of a part, all are measured.
@@ -120,6 +120,10 @@ def resident(p, field='VmRSS'):
 
 def compare(a):
     peers.compare(a.runs, a.scale)
+
+
+def fanout(a):
+    peers.fan_out(a.runs, a.scale)
 
 
 def latency(a):
@@ -301,7 +305,7 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, latency, alone, network, cluster, failover, joining, sites, size)}
+    parts = {part.__name__: part for part in (compare, fanout, latency, alone, network, cluster, failover, joining, sites, size)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')

@@ -240,23 +240,27 @@ func TestPage(t *testing.T) {
 
 // The first program of docs/clients.md works as described, with the queue that it needs.
 func TestHelloOfThePage(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(rig.Root(), "docs", "clients.md"))
-	if err != nil {
-		t.Fatal(err)
+	expectProgramOfPage(t, "clients.md", section("queue", "name: orders"), "hello\n")
+}
+
+// expectProgramOfPage runs the first Java program of a page against a router with the given sections, and checks its output.
+func expectProgramOfPage(t *testing.T, page, sections, want string) {
+	t.Helper()
+	programs := rig.FencedBlocks(rig.ReadFile(t, "docs/"+page), "java")
+	if len(programs) == 0 {
+		t.Fatalf("docs/%s has no Java program", page)
 	}
-	program := regexp.MustCompile("(?ms)^```java\n(.*?)^```$").FindSubmatch(text)
-	if program == nil {
-		t.Fatal("docs/clients.md has no Java program")
-	}
-	r := rig.Start(t, rig.Config{Extra: "queue {\n    name: orders\n}\n"})
-	path := filepath.Join(t.TempDir(), "Hello.java")
-	if err := os.WriteFile(path, []byte(strings.ReplaceAll(string(program[1]), "amqp://127.0.0.1:5672", r.URL(t))), 0o644); err != nil {
+	r := rig.Start(t, rig.Config{Extra: sections})
+	path := filepath.Join(t.TempDir(), "Main.java")
+	if err := os.WriteFile(path, []byte(strings.ReplaceAll(programs[0], "amqp://127.0.0.1:5672", r.URL(t))), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "java", "-cp", filepath.Join("target", "lib", "*"), path).Output()
-	if err != nil || string(out) != "hello\n" {
-		t.Errorf("it prints %q, %v", out, err)
+	cmd := exec.CommandContext(ctx, "java", "-cp", filepath.Join("target", "lib", "*"), path)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	if out, err := cmd.Output(); err != nil || string(out) != want {
+		t.Errorf("the program of docs/%s prints %q, want %q; %v\n%s", page, out, want, err, &stderr)
 	}
 }

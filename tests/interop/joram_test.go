@@ -13,18 +13,9 @@ import (
 	"time"
 )
 
-const joramTests, joramMinimum = 196, 191
+const joramTests = 196
 
-// joramKnownFailures lists the tests that may fail, with the reason.
-var joramKnownFailures = map[string]string{
-	"TemporaryQueueTest.testTemporaryQueue":        "needs a temporary queue: on a dynamic address, send blocks until the receiver settles",
-	"TemporaryTopicTest.testTemporaryTopic":        "needs a temporary topic: on a dynamic address, publish blocks until the subscriber settles",
-	"TopicSessionTest.testDurableSubscriber":       "needs durable subscriptions, which a multicast address does not have",
-	"TopicSessionTest.testUnsubscribe":             "needs durable subscriptions, which a multicast address does not have",
-	"TopicSessionTest.testRollbackReceivedMessage": "needs a topic subscription that redelivers a message after a rollback",
-}
-
-// The JORAM JMS conformance suite passes against plain queues on another router, with multicast addresses as its topics.
+// The whole JORAM JMS conformance suite passes against queues and a topic template on another router.
 func TestJORAM(t *testing.T) {
 	t.Parallel()
 	var queues strings.Builder
@@ -38,18 +29,14 @@ func TestJORAM(t *testing.T) {
 	results := runJORAM(t, access.URL(t))
 	passed := 0
 	for name, result := range results {
-		reason, known := joramKnownFailures[name]
-		switch {
-		case result == "ok":
+		if result == "ok" {
 			passed++
-		case known:
-			t.Logf("%s %s: %s", name, reason, result)
-		default:
+		} else {
 			t.Errorf("%s: %s", name, result)
 		}
 	}
-	if len(results) != joramTests || passed < joramMinimum {
-		t.Errorf("%d of %d tests passed, want at least %d of %d", passed, len(results), joramMinimum, joramTests)
+	if passed != joramTests {
+		t.Errorf("%d of %d tests passed, want %d", passed, len(results), joramTests)
 	}
 	t.Logf("%d of %d tests passed", passed, len(results))
 }

@@ -32,20 +32,18 @@ func interRouterConnector(port int) string {
 	return section("connector", "role: inter-router", "host: 127.0.0.1", fmt.Sprint("port: ", port))
 }
 
-// multicastTopics makes the addresses "topic.*" multicast.
-var multicastTopics = section("address", "prefix: topic", "distribution: multicast")
-
-// startQueueNetwork starts two connected routers. The host has the given queue and queueTemplate sections.
-// The access router, which is for the clients, has no queue, waypoint or link route configuration.
+// startQueueNetwork starts two connected routers. The host has the given sections, and topics at the addresses "topic.*".
+// The access router, which is for the clients, has no queue, topic, waypoint or link route configuration.
 func startQueueNetwork(t *testing.T, queues string) (host, access *rig.Router) {
 	t.Helper()
-	host = rig.StartText(t, interiorRouter("A")+interRouterListener(0)+multicastTopics+queues)
-	access = rig.StartText(t, interiorRouter("B")+interRouterConnector(host.Port(t, "routers"))+multicastTopics)
+	host = rig.StartText(t, interiorRouter("A")+interRouterListener(0)+section("topicTemplate", "prefix: topic")+queues)
+	access = rig.StartText(t, interiorRouter("B")+interRouterConnector(host.Port(t, "routers")))
 	var names []string
 	for _, row := range host.Query(t, "queue", "name") {
 		names = append(names, fmt.Sprint(row["name"]))
 	}
 	waitAdvertised(t, access, names...)
+	rig.SendAccepted(t, access.URL(t), "topic.probe", 1)
 	return host, access
 }
 

@@ -25,8 +25,8 @@ type queueClient struct {
 	url  string
 
 	// The case's own queues. Dead letters of queue go to deadLetters and its expired messages to expired.
-	// The queue named templated does not exist until a client uses it.
-	queue, output, deadLetters, expired, templated string
+	// The queue named templated does not exist until a client uses it, nor does the topic.
+	queue, output, deadLetters, expired, templated, topic string
 }
 
 // runQueueCases runs the cases in turn, with one Java process and one pair of routers.
@@ -36,7 +36,7 @@ func runQueueCases(t *testing.T, cases []queueCase) {
 	for i, test := range cases {
 		name := fmt.Sprint("queue.", i)
 		c := queueClient{queue: name, output: name + ".output", deadLetters: name + ".dead", expired: name + ".expired",
-			templated: fmt.Sprint("templated.", i)}
+			templated: fmt.Sprint("templated.", i), topic: fmt.Sprint("topic.", i)}
 		attributes := []string{"name: " + c.queue, "deadLetterAddress: " + c.deadLetters, "expiryAddress: " + c.expired}
 		conf += section("queue", append(attributes, test.attributes...)...)
 		for _, other := range []string{c.output, c.deadLetters, c.expired} {

@@ -27,6 +27,13 @@ func TestQpidJMSQueues(t *testing.T) {
 			c.expect("0:1 1:1", "delivery-counts", c.queue, 2, 3)
 			c.expect("0:2 1:2 2:1 3:1 4:1", "delivery-counts", c.queue, 5, 0)
 		}},
+		{name: "setDeliveryDelay", run: func(c queueClient) {
+			c.expect("plain soon | early: false", "delivery-delay", "queue", c.queue)
+			c.waitDepth(c.queue, 1)
+		}},
+		{name: "JMSXGroupID", run: func(c queueClient) {
+			c.expect("a1 a2 | b1 b2 b3 | a3 a4", "groups", c.queue)
+		}},
 		// By default Qpid JMS discards a message whose expiry time has passed.
 		{name: "expiry queue is readable with default settings", run: func(c queueClient) {
 			c.do("send-expiring", c.queue, 1)

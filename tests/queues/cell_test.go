@@ -15,6 +15,7 @@ type feature struct {
 	// run attaches its links, calls [cell.ready] and then exercises the feature.
 	run func(c *cell)
 
+	topic       bool       // the main queue is a topic
 	queue       attributes // settings of the main queue
 	sideQueue   bool       // the cell has a second queue, with default settings
 	sideSetting string     // the setting of the main queue that names the second queue, if any
@@ -26,6 +27,7 @@ type cell struct {
 	*testing.T
 	kind        senderKind
 	queue, side string // addresses that clients use
+	topic       bool   // queue is the address of a topic
 
 	run     *wayRun
 	links   []*link // attached before ready
@@ -58,12 +60,13 @@ func (w way) hostName(address string) string {
 	return address
 }
 
-// declare returns the section that provides the queue with the given base name.
-func (w way) declare(base string, settings attributes) string {
-	kind, all := "queue", attributes{"name": w.hostName(base)}
+// declare returns the section that provides the queue or topic with the given base name.
+func (w way) declare(kind, base string, settings attributes) string {
+	all := attributes{"name": w.hostName(base)}
 	if w.template {
-		kind, all = "queueTemplate", attributes{"prefix": w.hostName(base)}
+		kind, all = kind+"Template", attributes{"prefix": w.hostName(base)}
 	}
+	maps.Copy(all, w.settings)
 	maps.Copy(all, settings)
 	return section(kind, all)
 }
@@ -80,8 +83,8 @@ func runFeatures(t *testing.T, w way, features []feature) {
 	}
 	var plan []planned
 	// The probe queues are first and last both in the file and by name. When both are reachable, all queues are.
-	const firstProbe, lastProbe = "0-probe", "z-probe"
-	sections := []string{w.declare(firstProbe, nil)}
+	const firstProbe, topicProbe, lastProbe = "0-probe", "y-probe", "z-probe"
+	sections := []string{w.declare("queue", firstProbe, nil)}
 	for _, f := range features {
 		for _, kind := range senderKinds {
 			base := f.name + "." + string(kind)
@@ -97,19 +100,24 @@ func runFeatures(t *testing.T, w way, features []feature) {
 			if f.sideSetting != "" {
 				settings[f.sideSetting] = w.hostName(w.address(p.side))
 			}
-			sections = append(sections, w.declare(p.main, settings))
+			mainKind := "queue"
+			if f.topic {
+				mainKind = "topic"
+			}
+			sections = append(sections, w.declare(mainKind, p.main, settings))
 			if f.sideQueue || f.sideSetting != "" {
-				sections = append(sections, w.declare(p.side, nil))
+				sections = append(sections, w.declare("queue", p.side, nil))
 			}
 			plan = append(plan, p)
 		}
 	}
-	sections = append(sections, w.declare(lastProbe, nil))
+	sections = append(sections, w.declare("topic", topicProbe, nil), w.declare("queue", lastProbe, nil))
 
 	run := &wayRun{way: w, deployment: w.deploy(t, sections), recovered: make(chan struct{})}
 	probe := func() {
 		awaitQueue(t, run.port, w.address(firstProbe))
 		awaitQueue(t, run.port, w.address(lastProbe))
+		awaitTopic(t, run.port, w.address(topicProbe))
 	}
 	probe()
 
@@ -121,7 +129,7 @@ func runFeatures(t *testing.T, w way, features []feature) {
 			arrive := sync.OnceFunc(run.attached.Done)
 			defer arrive() // The cell may fail early, or -run may exclude it.
 			t.Run(p.name, func(t *testing.T) {
-				p.feature.run(&cell{T: t, kind: p.kind, queue: w.address(p.main), side: w.address(p.side), run: run, arrive: arrive})
+				p.feature.run(&cell{T: t, kind: p.kind, queue: w.address(p.main), side: w.address(p.side), topic: p.feature.topic, run: run, arrive: arrive})
 			})
 		})
 	}
@@ -158,11 +166,16 @@ func (c *cell) awaitLinks() {
 	for _, address := range []string{c.queue, c.side} {
 		count := map[amqp.Role]int{}
 		for _, l := range c.links {
-			if l.address == address && !l.refused() {
+			if l.address == address && !l.refused() && locked(l.conn, func() bool { return l.peerDetach == nil && l.conn.err == nil }) {
 				count[l.role]++
 			}
 		}
-		if len(count) > 0 {
+		switch {
+		case len(count) == 0:
+		case c.topic && address == c.queue:
+			c.agent().await("topic", c.run.hostName(address), attributes{"producerCount": count[amqp.RoleSender]})
+			c.awaitSubscriptions(attributes{"consumerCount": count[amqp.RoleReceiver]})
+		default:
 			c.awaitStats(address, attributes{"producerCount": count[amqp.RoleSender], "consumerCount": count[amqp.RoleReceiver]})
 		}
 	}
@@ -171,10 +184,22 @@ func (c *cell) awaitLinks() {
 // awaitStats waits until management at the hosting router shows the given attributes for a queue.
 func (c *cell) awaitStats(address string, want attributes) {
 	c.Helper()
+	c.agent().await("queue", c.run.hostName(address), want)
+}
+
+// awaitSubscriptions waits until the subscriptions of the cell's topic have the given totals.
+func (c *cell) awaitSubscriptions(want attributes) {
+	c.Helper()
+	c.agent().awaitSubscriptions(c.run.hostName(c.queue), want)
+}
+
+// agent returns the cell's connection to the management agent of the hosting router.
+func (c *cell) agent() *agent {
+	c.Helper()
 	if c.manager == nil {
 		c.manager = c.run.host.agent(c.T)
 	}
-	c.manager.await("queue", c.run.hostName(address), want)
+	return c.manager
 }
 
 // connect returns a session on a new client connection.
@@ -182,6 +207,15 @@ func (c *cell) connect() *session {
 	c.Helper()
 	return dial(c.T, c.run.port).session()
 }
+
+// connectAs is connect with a client id. The id is private to the cell.
+func (c *cell) connectAs(clientID string) *session {
+	c.Helper()
+	return dialAs(c.T, c.run.port, c.private(clientID)).session()
+}
+
+// private returns a client id or subscription name that no other cell uses.
+func (c *cell) private(name string) string { return name + "-" + c.queue }
 
 // producer attaches a sender of the cell's kind to the main queue, on a connection of its own.
 func (c *cell) producer(options ...linkOption) *sender {

@@ -49,11 +49,17 @@ var connections atomic.Int64
 // dial opens a connection without SASL to a local port. The connection is cut when the test ends.
 func dial(t testing.TB, port int) *conn {
 	t.Helper()
+	return dialAs(t, port, fmt.Sprint("client-", connections.Add(1)))
+}
+
+// dialAs is dial with a container id, which JMS calls the client id.
+func dialAs(t testing.TB, port int, container string) *conn {
+	t.Helper()
 	socket, err := net.DialTimeout("tcp", fmt.Sprint("127.0.0.1:", port), patience)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &conn{t: t, socket: socket, container: fmt.Sprint("client-", connections.Add(1)), patience: patience, remote: map[uint16]*session{}}
+	c := &conn{t: t, socket: socket, container: container, patience: patience, remote: map[uint16]*session{}}
 	c.changed = sync.NewCond(&c.mu)
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
 	c.write(0, &amqp.Open{ContainerID: c.container, MaxFrameSize: amqp.Some[uint32](maxFrameSize)})

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"cmp"
 	"fmt"
 	"testing"
 
@@ -67,7 +68,7 @@ func (s *session) attach(address string, a *amqp.Attach, options []linkOption) *
 	l := &link{t: c.t, conn: c, session: s, role: a.Role, address: address}
 	c.do(func() {
 		l.handle = uint32(len(s.links))
-		l.name = fmt.Sprintf("%s-%d-%d", c.container, s.channel, l.handle)
+		l.name = cmp.Or(a.Name, fmt.Sprintf("%s-%d-%d", c.container, s.channel, l.handle))
 		s.links = append(s.links, l)
 		a.Name, a.Handle = l.name, l.handle
 		c.write(s.channel, a)
@@ -144,6 +145,16 @@ func (l *link) detach() {
 	l.t.Helper()
 	l.sendDetach()
 	l.await("the peer's detach", func() bool { return l.peerDetach != nil })
+}
+
+// suspend detaches the link without closing it, which keeps a durable subscription.
+func (l *link) suspend() {
+	l.t.Helper()
+	l.conn.do(func() { l.conn.write(l.session.channel, &amqp.Detach{Handle: l.handle}) })
+	l.await("the peer's detach", func() bool { return l.peerDetach != nil })
+	if d := l.peerDetach; d.Closed || d.Error != nil {
+		l.t.Fatalf("%s for %q: the peer's detach has closed %v and error %v, want neither", l.role, l.address, d.Closed, d.Error)
+	}
 }
 
 func (l *link) handleFlow(f *amqp.Flow) error {

@@ -56,7 +56,47 @@ var features = slices.Concat([]feature{
 	{name: "answer-terminus", run: answerPromisesNoUnsupportedTerminus, noSender: true},
 	{name: "sender-settle-modes", run: senderSettleModesAreInForce},
 	{name: "consumer-settle-modes", run: consumerSettleModesAreInForce},
-}, transactionFeatures)
+}, transactionFeatures, topicFeatures, deliveryFeatures)
+
+var topicFeatures = []feature{
+	{name: "topic-fan-out", topic: true, run: everySubscriberGetsEveryMessage},
+	{name: "topic-no-subscriber", topic: true, run: publishWithoutSubscriberIsAccepted},
+	{name: "topic-non-durable", topic: true, run: nonDurableSubscriptionEndsWithItsLink},
+	{name: "topic-durable", topic: true, run: durableSubscriptionKeepsMessages},
+	{name: "topic-durable-in-use", topic: true, run: durableSubscriptionHasOneConsumer},
+	{name: "topic-durable-changed", topic: true, run: changedSelectorReplacesSubscription},
+	{name: "topic-shared", topic: true, run: sharedSubscriptionDividesMessages(false)},
+	{name: "topic-shared-durable", topic: true, run: sharedSubscriptionDividesMessages(true)},
+	{name: "topic-unsubscribe", topic: true, run: unsubscribeDeletesSubscription},
+	{name: "topic-operator-delete", topic: true, run: operatorDeletesSubscription},
+	{name: "topic-expiry", topic: true, run: abandonedSubscriptionExpires, queue: attributes{"subscriptionExpirySeconds": 1}, noSender: true},
+	{name: "topic-selector", topic: true, run: subscriptionStoresSelectedMessages},
+	{name: "topic-no-local", topic: true, run: noLocalSkipsOwnConnection},
+	{name: "topic-txn", topic: true, run: publishIsPartOfTransaction, sideQueue: true},
+	{name: "topic-block", topic: true, run: fullSubscriptionBlocksPublisher, queue: attributes{"maxCount": subscriptionLimit}},
+	{name: "topic-drop", topic: true, run: fullSubscriptionLosesMessages, queue: attributes{"maxCount": subscriptionLimit, "slowSubscriberPolicy": "drop"}},
+	{name: "topic-atomic", topic: true, run: refusedPublishReachesNoSubscription, queue: attributes{"maxSize": smallQueueSize}},
+	{name: "topic-large-message", topic: true, run: largePublishOutlivesOtherSubscriptions},
+	{name: "topic-delay", topic: true, run: delayedMessagesWait},
+	{name: "topic-dead-letters", topic: true, run: replayReachesOneSubscription, sideSetting: "deadLetterAddress"},
+	{name: "temporary-queue", run: temporaryQueueKeepsMessages},
+	{name: "temporary-topic", run: temporaryTopicReachesAllSubscribers},
+}
+
+var deliveryFeatures = []feature{
+	{name: "delay", run: delayedMessagesWait},
+	{name: "delay-txn", run: delayAppliesInTransaction},
+	{name: "redelivery-delay", run: redeliveryBacksOff, queue: backOff},
+	{name: "redelivery-delay-others", run: delayedRedeliveryBlocksNoMessage, queue: attributes{"redeliveryDelay": hour}},
+	{name: "dead-letter-replay", run: deadLettersAreExplainedAndReplayed, queue: attributes{"maxDeliveryAttempts": maxAttempts}, sideSetting: "deadLetterAddress"},
+	{name: "groups", run: groupStaysWithOneConsumer},
+	{name: "single-active-consumer", run: onlyOneConsumerIsActive, queue: attributes{"singleActiveConsumer": true}},
+	{name: "default-ttl", run: queueLimitsTTL(0), queue: attributes{"defaultTtl": shortDelay}, sideSetting: "expiryAddress"},
+	{name: "max-ttl", run: queueLimitsTTL(hour), queue: attributes{"maxTtl": shortDelay}, sideSetting: "expiryAddress"},
+	{name: "own-ttl", run: ownTTLOverridesDefault, queue: attributes{"defaultTtl": shortDelay}, sideSetting: "expiryAddress"},
+	// TestStateSurvivesOutages shows that the messages are stored.
+	{name: "persist-all", run: transientMessagesAreDelivered, queue: attributes{"persistAll": true}},
+}
 
 var transactionFeatures = []feature{
 	{name: "txn-commit", run: commitPublishesPosts},

@@ -136,6 +136,14 @@ func (r *router) connect(t testing.TB) *session {
 	return dial(t, r.clients).session()
 }
 
+// awaitTopic waits until clients at a port can publish to a topic.
+func awaitTopic(t testing.TB, port int, address string) {
+	t.Helper()
+	s := dial(t, port).session()
+	s.sender(anonymous, address).putWithRetry(text("probe"))
+	s.conn.close()
+}
+
 // awaitQueue waits until clients at a port can reach an empty queue, and leaves the queue empty.
 func awaitQueue(t testing.TB, port int, address string) {
 	t.Helper()

@@ -5,8 +5,9 @@ import "testing"
 // A way is one arrangement of routers between the clients and their queues.
 type way struct {
 	name     string
-	template bool   // the queues come from queueTemplate sections
-	tenant   string // the vhost whose name prefixes the queue names at the hosting router
+	template bool       // the queues and topics come from templates
+	settings attributes // of every queue and topic
+	tenant   string     // the vhost whose name prefixes the queue names at the hosting router
 
 	// deploy starts the routers. Only the hosting router gets the queue sections.
 	deploy func(t *testing.T, queues []string) deployment

@@ -7,6 +7,7 @@
 //	amqpload -ws ...                                        # or websockets
 //	amqpload -rate 5000 -count 50000 127.0.0.1:5672 addr    # latency at a fixed rate
 //	amqpload -single -durable -count 2000 ...               # how long a queue takes to accept a message
+//	amqpload -subscribe -receivers 10 -durable ...          # fan-out to durable subscriptions of a topic
 //	amqpload -recv-at 127.0.0.1:5673 ...                    # receivers attach to another router
 //	amqpload -idle 1000 -links 10 127.0.0.1:5672 addr       # attach rate, then hold for -hold seconds
 package main
@@ -42,6 +43,7 @@ var (
 	single     = flag.Bool("single", false, "one sender, no receiver, one message at a time; the latency is that of its accept")
 	traced     = flag.Int("traced", -1, "send the context of a trace with every message, which is sampled in so many per cent of them; -1: none")
 	multicast  = flag.Bool("multicast", false, "every receiver gets every message")
+	subscribe  = flag.Bool("subscribe", false, "the address is a topic, and each receiver has a durable subscription for the length of the run")
 	rate       = flag.Float64("rate", 0, "messages a second over all senders; 0: as fast as credit allows")
 	recvAt     = flag.String("recv-at", "", "host:port for the receivers, when not the senders'")
 	credit     = flag.Int("credit", 1000, "link credit of a receiver")
@@ -429,7 +431,7 @@ func main() {
 	}
 	var t tally
 	want := int64(*count)
-	if *multicast {
+	if *multicast || *subscribe {
 		want *= int64(*receivers)
 	}
 	if *receivers == 0 { // the messages stay in the queue
@@ -520,6 +522,12 @@ func main() {
 	for _, s := range ss {
 		s.c.closing.Store(true)
 		s.c.Close()
+	}
+	if *subscribe {
+		for _, c := range rconns {
+			unsubscribe(c)
+		}
+		rwg.Wait()
 	}
 	for _, c := range rconns {
 		c.Close()

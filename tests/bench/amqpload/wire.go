@@ -333,6 +333,9 @@ func terminus(code byte, address string) []byte {
 		l.null()
 	} else {
 		l.str(address)
+		if *subscribe {
+			appendTopicFields(&l, code)
+		}
 	}
 	return described(code, &l)
 }

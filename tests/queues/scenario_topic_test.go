@@ -1,0 +1,159 @@
+package queues
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+func topicSection(name string) string { return section("topic", attributes{"name": name}) }
+
+func expectCondition(l *link, want amqp.Symbol) {
+	l.t.Helper()
+	if err := l.expectRefusal(); err.Condition != want {
+		l.t.Errorf("%s for %q: refused with %v, want %s", l.role, l.address, err, want)
+	}
+}
+
+// TestPolicyAppliesToTopics has a client that may use only the topic "open", and takes the client id of one that may use all.
+func TestPolicyAppliesToTopics(t *testing.T) {
+	t.Parallel()
+	vhost := func(name, rights string) string {
+		return section("vhost", attributes{"hostname": name, "allowUnknownUser": "yes", "groups": `{
+        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, ` + rights + `}
+    }`})
+	}
+	policy := []string{
+		section("policy", attributes{"enableVhostPolicy": "yes"}),
+		vhost("$default", `"sources": "*", "targets": "*", "allowDynamicSource": true`),
+		vhost("limited", `"sources": "open", "targets": "open"`),
+	}
+	host := interior(t, "A", append(policy, storeSection(t), topicSection("open"), topicSection("secret"))...)
+	access := interior(t, "B", policy...).join(host)
+	ports := map[string]int{
+		"same-router":     host.listen(attributes{"policyVhost": "limited"}),
+		"broker-listener": host.listen(attributes{"policyVhost": "limited", "role": "broker"}),
+		"second-router":   access.listen(attributes{"policyVhost": "limited"}),
+	}
+	start(host, access)
+	awaitTopic(t, access.clients, "open")
+	awaitTopic(t, access.clients, "secret")
+	dialAs(t, host.clients, "alice").session().receiver("secret", durableSubscriber("sub")).suspend()
+	host.connect(t).sender(named, "secret").put(durable("confidential"))
+	queue := fmt.Sprint(host.agent(t).subscriptions("secret", "queue")[0]["queue"])
+
+	for name, port := range ports {
+		t.Run(name, func(t *testing.T) {
+			s := dialAs(t, port, "alice").session()
+			allowed := s.receiver("open", durableSubscriber(name))
+			s.sender(anonymous, "open").put(durable("public"))
+			allowed.fetch("public")
+			allowed.suspend()
+			s.unsubscribe(name)
+
+			expectCondition(s.receiver("secret", subscriber).link, amqp.ErrCondUnauthorizedAccess)
+			expectCondition(s.sender(named, "secret").link, amqp.ErrCondUnauthorizedAccess)
+			s.sender(anonymous, "secret").send(durable("forged")).expectOutcome(amqp.CodeRejected)
+			s.receiver(queue).expectRefusal()
+			s.findSubscription("sub").expectRefusal()
+			// Moving the subscription to an allowed topic would delete its messages.
+			dialAs(t, port, "alice").session().receiver("open", durableSubscriber("sub")).conn.close()
+			host.agent(t).awaitSubscriptions("secret", attributes{"count": 1, "consumerCount": 0, "msgDepth": 1})
+		})
+	}
+}
+
+// TestTenantsHaveTheirOwnSubscriptions uses the same topic, client id and subscription names in two tenants.
+func TestTenantsHaveTheirOwnSubscriptions(t *testing.T) {
+	t.Parallel()
+	host := interior(t, "A", storeSection(t), topicSection("acme/news"), topicSection("globex/news"))
+	access := interior(t, "B").join(host)
+	ports := map[string]int{}
+	for _, tenant := range []string{"acme", "globex"} {
+		ports[tenant] = access.listen(attributes{"multiTenant": "yes", "policyVhost": tenant})
+	}
+	start(host, access)
+	connect := func(tenant string) *session { return dialAs(t, ports[tenant], "app").session() }
+	subscriptions := []linkOption{durableSubscriber("sub"), sharedSubscriber("workers", true)}
+	for tenant, port := range ports {
+		awaitTopic(t, port, "news")
+		for _, subscription := range subscriptions {
+			connect(tenant).receiver("news", subscription).suspend()
+		}
+	}
+	for tenant := range ports {
+		connect(tenant).sender(anonymous, "news").put(durable(tenant))
+	}
+
+	acme := connect("acme")
+	acme.unsubscribe("sub")
+	acme.unsubscribe("workers|global", globally)
+	expectCondition(acme.findSubscription("sub").link, amqp.ErrCondNotFound)
+	host.agent(t).awaitSubscriptions("acme/news", attributes{"count": 0})
+	for _, subscription := range subscriptions {
+		connect("globex").receiver("news", subscription).expectOnly("globex")
+	}
+
+	owner := connect("globex")
+	address := owner.temporary("temporary-queue")
+	if got := acme.sender(anonymous, address).send(text("foreign")).outcome(); got.code == amqp.CodeAccepted {
+		t.Errorf("a message to the temporary queue of another tenant was %v", got)
+	}
+	connect("globex").sender(anonymous, address).put(text("own"))
+	owner.receiver(address).expectOnly("own")
+}
+
+// TestMemoryLimitAppliesToClientsOfTopics fills each kind of destination that a client can create until the broker refuses.
+func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
+	t.Parallel()
+	const maxMemory, messageSize = 8 << 20, 64 << 10
+	// Each case returns the address to fill. Closing the connection must free the memory.
+	for name, create := range map[string]func(*session) string{
+		"subscription":          func(s *session) string { return s.receiver("news", subscriber).address },
+		"template-subscription": func(s *session) string { return s.receiver("events.a", subscriber).address },
+		"temporary-queue":       func(s *session) string { return s.temporary("temporary-queue") },
+		"temporary-topic":       func(s *session) string { return s.receiver(s.temporary("temporary-topic")).address },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": maxMemory}),
+				topicSection("news"), section("topicTemplate", attributes{"prefix": "events"}))
+			start(r)
+			awaitTopic(t, r.clients, "news")
+			owner := r.connect(t)
+			producer := r.connect(t).sender(named, create(owner))
+			var last outcome
+			for range 2 * maxMemory / messageSize {
+				if last = producer.send(delayed(strings.Repeat("x", messageSize), hour)).outcome(); last.code != amqp.CodeAccepted {
+					break
+				}
+			}
+			if !last.rejectedWith(amqp.ErrCondResourceLimitExceeded) || !strings.Contains(last.err.Description, "maxMemory") {
+				t.Fatalf("the last outcome is %v, want a rejection that names maxMemory", last)
+			}
+			manager := r.agent(t)
+			manager.await("broker", "broker", attributes{"memoryUsed": atMost(maxMemory)})
+			owner.conn.close()
+			manager.await("broker", "broker", attributes{"memoryUsed": atMost(messageSize)})
+		})
+	}
+}
+
+func TestQueueQuotaLimitsSubscriptions(t *testing.T) {
+	t.Parallel()
+	const quota = 3
+	host := interior(t, "A", section("broker", attributes{"name": "broker", "maxQueuesPerUser": quota}), topicSection("news"))
+	access := interior(t, "B").join(host)
+	start(host, access)
+	awaitTopic(t, access.clients, "news")
+	s := access.connect(t)
+	for n := range quota {
+		s.receiver("news", durableSubscriber(fmt.Sprint(n))).suspend()
+	}
+	expectCondition(s.receiver("news", subscriber).link, amqp.ErrCondResourceLimitExceeded)
+	expectCondition(s.requestTemporary("temporary-queue").link, amqp.ErrCondResourceLimitExceeded)
+	s.unsubscribe("0")
+	s.receiver("news", subscriber).expectAttached()
+}
