@@ -68,6 +68,14 @@ func (l *link) expectAttached() {
 	}
 }
 
+// expectOffered checks for a capability without which Qpid JMS refuses to use a feature.
+func (l *link) expectOffered(capability amqp.Symbol) {
+	l.t.Helper()
+	if !l.conn.peerOpen.OfferedCapabilities.HasSymbol(capability) && !l.answer.OfferedCapabilities.HasSymbol(capability) {
+		l.t.Errorf("%s for %q: neither the open nor the attach offers %s", l.role, l.address, capability)
+	}
+}
+
 // temporary creates a destination with the capability "temporary-queue" or "temporary-topic" and returns its address.
 func (s *session) temporary(capability amqp.Symbol) string {
 	s.conn.t.Helper()

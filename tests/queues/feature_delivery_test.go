@@ -33,8 +33,10 @@ func expectNotBefore(d *delivery, since time.Time, milliseconds int64) {
 }
 
 func delayedMessagesWait(c *cell) {
-	producer, consumer := c.producer(), c.consumer()
+	const capability = "DELAYED_DELIVERY"
+	producer, consumer := c.producer(func(a *amqp.Attach) { a.DesiredCapabilities = symbols(capability) }), c.consumer()
 	c.ready()
+	producer.expectOffered(capability)
 	const deliveryTime = "x-opt-delivery-time"
 	now := time.Now().UnixMilli()
 	producer.put(delayed("later", hour), annotated("later", deliveryTime, now+hour), annotated("overdue", deliveryTime, now-hour), durable("plain"))

@@ -93,9 +93,7 @@ func sharedSubscriptionDividesMessages(isDurable bool) func(*cell) {
 		producer, first, second := c.producer(), c.consumer(shared), c.consumer(shared)
 		other := c.consumer(sharedSubscriber(c.private("auditors"), isDurable))
 		c.ready()
-		if !first.conn.peerOpen.OfferedCapabilities.HasSymbol("SHARED-SUBS") && !first.answer.OfferedCapabilities.HasSymbol("SHARED-SUBS") {
-			c.Error("neither the open nor the attach offers SHARED-SUBS, so Qpid JMS would close the link")
-		}
+		first.expectOffered("SHARED-SUBS")
 		leave := (*link).detach
 		if isDurable {
 			leave = (*link).suspend

@@ -153,8 +153,9 @@ final class TopicCases {
             Destination destination = isTopic ? peer.session.createTopic(name) : peer.session.createQueue(name);
             MessageConsumer consumer = peer.session.createConsumer(destination);
             MessageProducer producer = peer.session.createProducer(destination);
-            producer.setDeliveryDelay(3_600_000);
-            producer.send(peer.session.createTextMessage("later"));
+            MessageProducer anonymous = peer.session.createProducer(null);
+            anonymous.setDeliveryDelay(3_600_000);
+            anonymous.send(destination, peer.session.createTextMessage("later"));
             peer.send(destination, "plain");
             producer.setDeliveryDelay(300);
             Message soon = peer.session.createTextMessage("soon");
