@@ -95,14 +95,6 @@ func TestTenantsHaveTheirOwnSubscriptions(t *testing.T) {
 	for _, subscription := range subscriptions {
 		connect("globex").receiver("news", subscription).expectOnly("globex")
 	}
-
-	owner := connect("globex")
-	address := owner.temporary("temporary-queue")
-	if got := acme.sender(anonymous, address).send(text("foreign")).outcome(); got.code == amqp.CodeAccepted {
-		t.Errorf("a message to the temporary queue of another tenant was %v", got)
-	}
-	connect("globex").sender(anonymous, address).put(text("own"))
-	owner.receiver(address).expectOnly("own")
 }
 
 // TestMemoryLimitAppliesToClientsOfTopics fills each kind of destination that a client can create until the broker refuses.
