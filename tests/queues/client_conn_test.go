@@ -62,7 +62,10 @@ func dialAs(t testing.TB, port int, container string) *conn {
 	c := &conn{t: t, socket: socket, container: container, patience: patience, remote: map[uint16]*session{}}
 	c.changed = sync.NewCond(&c.mu)
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
-	c.write(0, &amqp.Open{ContainerID: c.container, MaxFrameSize: amqp.Some[uint32](maxFrameSize)})
+	c.write(0, &amqp.Open{
+		ContainerID: c.container, MaxFrameSize: amqp.Some[uint32](maxFrameSize),
+		DesiredCapabilities: symbols("DELAYED_DELIVERY", "SHARED-SUBS"), // as Qpid JMS does
+	})
 
 	var running sync.WaitGroup
 	stopped := make(chan struct{})

@@ -112,6 +112,15 @@ func expectDeadLetter(d *delivery, since time.Time, want attributes) {
 	}
 }
 
+// replay returns the dead letters of the side queue to their origin, and checks how many there were.
+func (c *cell) replay(want int) {
+	c.Helper()
+	result, err := c.agent().call("REPLAY", "queue", c.run.hostName(c.side), nil)
+	if got, _ := result.Get("replayed"); err != nil || !matches(got, want) {
+		c.Fatalf("REPLAY returned %v, %v; want %d replayed", result, err, want)
+	}
+}
+
 func deadLettersAreExplainedAndReplayed(c *cell) {
 	producer, consumer := c.producer(), c.consumer()
 	c.ready()
@@ -128,7 +137,7 @@ func deadLettersAreExplainedAndReplayed(c *cell) {
 	expectDeadLetter(dead[0], began, attributes{"queue": origin, "reason": "delivery-limit", "attempts": maxAttempts})
 	expectDeadLetter(dead[1], began, attributes{"queue": origin, "reason": "rejected", "description": containing("no such customer")})
 
-	c.agent().must("REPLAY", "queue", c.run.hostName(c.side), nil)
+	c.replay(2)
 	c.awaitStats(c.side, attributes{"msgDepth": 0})
 	replayed := consumer.expectOnly("poison", "invalid")[0]
 	expectDeliveryCount(replayed, 0)

@@ -300,7 +300,7 @@ func replayReachesOneSubscription(c *cell) {
 	accept(healthy.fetch("order"))
 	failing.fetch("order").settle(stateRejected)
 	c.awaitStats(c.side, attributes{"msgDepth": 1})
-	c.agent().must("REPLAY", "queue", c.run.hostName(c.side), nil)
+	c.replay(1)
 	failing.fetch("order")
 	healthy.expectOnly()
 }

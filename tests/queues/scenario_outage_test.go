@@ -174,7 +174,7 @@ func deadLettersSurvive(c *cell) {
 	producer.put(durable("next")) // It is stored after the dead letter.
 	c.ready()
 	expectDeadLetter(c.connect().receiver(c.side, browsing).fetch("invalid"), began, attributes{"queue": c.queue, "reason": "rejected"})
-	c.agent().must("REPLAY", "queue", c.side, nil)
+	c.replay(1)
 	consumer.expectOnly("next", "invalid")
 }
 
