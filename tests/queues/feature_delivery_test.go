@@ -112,6 +112,17 @@ func expectDeadLetter(d *delivery, since time.Time, want attributes) {
 	}
 }
 
+// browseDeadLetters waits until the side queue has stored the given messages. Its msgDepth would not show that, because it
+// also counts messages whose write is still in flight.
+func (c *cell) browseDeadLetters(want ...string) []*delivery {
+	c.Helper()
+	browser := c.connect().receiver(c.side, browsing)
+	browser.grant(len(want))
+	got := browser.expect(want...)
+	browser.detach()
+	return got
+}
+
 // replay returns the dead letters of the side queue to their origin, and checks how many there were.
 func (c *cell) replay(want int) {
 	c.Helper()
@@ -130,9 +141,8 @@ func deadLettersAreExplainedAndReplayed(c *cell) {
 		failDelivery(consumer.fetch("poison"))
 	}
 	consumer.fetch("invalid").settle(amqp.AppendRejected(nil, &amqp.Error{Condition: "app:invalid", Description: "no such customer"}))
-	c.awaitStats(c.side, attributes{"msgDepth": 2})
 
-	dead := c.connect().receiver(c.side, browsing).expectOnly("poison", "invalid")
+	dead := c.browseDeadLetters("poison", "invalid")
 	origin := c.run.hostName(c.queue)
 	expectDeadLetter(dead[0], began, attributes{"queue": origin, "reason": "delivery-limit", "attempts": maxAttempts})
 	expectDeadLetter(dead[1], began, attributes{"queue": origin, "reason": "rejected", "description": containing("no such customer")})

@@ -299,7 +299,7 @@ func replayReachesOneSubscription(c *cell) {
 	producer.put(durable("order"))
 	accept(healthy.fetch("order"))
 	failing.fetch("order").settle(stateRejected)
-	c.awaitStats(c.side, attributes{"msgDepth": 1})
+	c.browseDeadLetters("order")
 	c.replay(1)
 	failing.fetch("order")
 	healthy.expectOnly()

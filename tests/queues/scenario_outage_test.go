@@ -173,8 +173,9 @@ func deadLettersSurvive(c *cell) {
 	c.awaitStats(c.side, attributes{"msgDepth": 1})
 	producer.put(durable("next")) // It is stored after the dead letter.
 	c.ready()
-	expectDeadLetter(c.connect().receiver(c.side, browsing).fetch("invalid"), began, attributes{"queue": c.queue, "reason": "rejected"})
+	expectDeadLetter(c.browseDeadLetters("invalid")[0], began, attributes{"queue": c.queue, "reason": "rejected"})
 	c.replay(1)
+	c.awaitStats(c.side, attributes{"msgDepth": 0})
 	consumer.expectOnly("next", "invalid")
 }
 
