@@ -34,7 +34,7 @@ func TestTutorial(t *testing.T) {
 var guides = []string{
 	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "edge",
 	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "salvage", "tls", "tools", "tracing",
-	"transactions", "troubleshooting", "websocket",
+	"topics", "transactions", "troubleshooting", "websocket",
 }
 
 // Each guide works from top to bottom in an empty directory, and leaves no process running.
@@ -57,7 +57,10 @@ func TestGuides(t *testing.T) {
 				rig.NeedProton(t)
 			}
 			dir := t.TempDir() // before the reader, so that its processes are killed before dir is removed
-			r := newReader(t)
+			if strings.Contains(text, `require("rhea")`) {
+				rig.Rhea(t) // skips the test if rhea is not installed
+			}
+			r := newReader(t, "NODE_PATH="+filepath.Join(rig.Root(), "tests/clients/node/node_modules"))
 			r.exec(fmt.Sprintf("cd %q; PATH=%q:$PATH", dir, clients))
 			r.useFreePorts(text)
 			r.followPage(text)
