@@ -66,6 +66,13 @@ network() {
     done
 }
 
+# doctor PORT: the last step of a demo; it fails unless the network becomes healthy
+doctor() {
+    say "qdstat --doctor checks the network"
+    (until_true 30 "$bin/qdstat" -b "127.0.0.1:$1" --doctor) || :
+    "$bin/qdstat" -b "127.0.0.1:$1" --doctor
+}
+
 # send ten messages until each is accepted: send PORT ADDRESS. sending begins it,
 # and sent waits for its end.
 send() { sending "$@" && sent; }

@@ -41,6 +41,12 @@ func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 		Code: router.BlockedBrokerDown, Router: s.cfg.Router().Str("id"),
 		Text: fmt.Sprintf("The broker %s, which has %s, is not connected", cmp.Or(al.Connection, al.ContainerID), al.Address),
 	}
+	if m := s.Cluster(al.ContainerID); m != nil { // an embedded broker has no connector that could be down
+		status := m.Status()
+		b.Text = fmt.Sprintf("The cluster member %s, which has a replica of %s, is %s: %s",
+			status.Member, al.Address, status.State, cmp.Or(status.Why, "it does not serve its queues yet"))
+		return b
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.connectors.All() {

@@ -88,16 +88,16 @@ func TestShardedQueueExample(t *testing.T) {
 	wantRows(t, out, "my_queue", autoIn, autoOut, autoIn, autoOut, empty, out5, empty, out5, in, out5, in, out5)
 }
 
-// In the link route example, clients on Router.A use the broker behind Router.C, and are refused once it has stopped.
+// In the link route example, clients on Router.A use the broker behind Router.C, and are refused until it has started.
 func TestLinkRouteExample(t *testing.T) {
 	rig.NeedRabbit(t)
 	t.Parallel()
 	out := runDemo(t, "link-route")
 	checkTenMessages(t, out, 1)
 	wantRows(t, out, "b2",
+		`b2 in linkBalanced inactive /queue/`, `b2 out linkBalanced inactive /queue/`,
 		`b2 in linkBalanced active /queue/`, `b2 out linkBalanced active /queue/`,
-		`link-in b2 linkBalanced - 0 1 0 0 0 0`, `link-out b2 linkBalanced - 0 1 0 0 0 0`,
-		`b2 in linkBalanced inactive /queue/`, `b2 out linkBalanced inactive /queue/`)
+		`link-in b2 linkBalanced - 0 1 0 0 0 0`, `link-out b2 linkBalanced - 0 1 0 0 0 0`)
 	if want := "refused: No route to the destination node"; !strings.Contains(out, "\n"+want+"\n") {
 		t.Errorf("no line %q\n%s", want, out)
 	}

@@ -134,6 +134,7 @@ func TestBrokerSoak(t *testing.T) {
 	if sent == 0 {
 		t.Error("no load")
 	}
+	n.waitHealthy("A")
 }
 
 // resourceUsage is a router's use of resources.

@@ -78,6 +78,7 @@ func TestCrowdSoak(t *testing.T) {
 	if 10*memoryAfter > 11*memoryBefore {
 		t.Errorf("the routers take %d octets together, and took %d before", memoryAfter, memoryBefore)
 	}
+	s.n.waitHealthy("A")
 }
 
 // atRest is how long a router stays idle before its memory is measured, so that it has returned all it can (FC U30). Management

@@ -81,4 +81,5 @@ func TestEdgeSoak(t *testing.T) {
 	if after := atRest("after the return"); after > 2*before+1 {
 		t.Errorf("A takes %.1f %% of a processor, and took %.1f %%", after, before)
 	}
+	n.waitHealthy("B")
 }

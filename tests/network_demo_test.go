@@ -21,6 +21,9 @@ func runDemo(t *testing.T, name string) string {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	if lines := strings.Split(strings.TrimSpace(string(out)), "\n"); !strings.HasPrefix(lines[len(lines)-1], "ok      routers checked") {
+		t.Errorf("the demo does not end with qdstat --doctor\n%s", out)
+	}
 	return string(out)
 }
 

@@ -58,6 +58,7 @@ func TestNetworkSoak(t *testing.T) {
 			s.startFlows(tt.flows...)
 			s.injectFaults(each, s.faults())
 			s.end()
+			s.n.waitHealthy("A")
 		})
 	}
 }

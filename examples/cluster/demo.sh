@@ -46,3 +46,5 @@ say "it is started again, and gets what it has missed"
 start "$first"
 until_true 20 whole "$po"
 status "$po"
+
+doctor "$po"

@@ -34,8 +34,8 @@ until_true 20 up
 say "a site with two uplinks; it uses one of them"
 uplinks | sed 1,2d
 case $(uplink) in
-a) first=$a name=Router.A second=b ;;
-*) first=$b name=Router.B second=a ;;
+a) first=$a name=Router.A lost=a second=b ;;
+*) first=$b name=Router.B lost=b second=a ;;
 esac
 
 say "sender at the site, receiver at the router that the site does not use"
@@ -46,3 +46,8 @@ kill -KILL "$first"
 until_true 20 up_by $second
 uplinks | sed 1,2d
 ten "$(port $second)"
+
+say "$name is restarted, and becomes the standby uplink"
+start $lost
+network a b
+doctor "$site"

@@ -13,14 +13,19 @@ conf=${1:-$here}
 . "$here/../lib.sh"
 address=b2.event-queue
 
-say "RabbitMQ and three routers start"
-rabbitmq "$(broker_port "$conf/router-c/qdrouterd.conf" broker)"
-broker=$!
+say "three routers start"
 start c
 start b
 start a
 network a b c
 pa=$(port a) pb=$(port b) pc=$(port c)
+
+say "without the broker its link routes are not active, and Router.A refuses links"
+"$bin/qdstat" -b "127.0.0.1:$pc" --linkroutes
+if "$python/receiver.py" "amqp://127.0.0.1:$pa/$address" 10 2>&1; then exit 1; fi
+
+say "RabbitMQ starts"
+rabbitmq "$(broker_port "$conf/router-c/qdrouterd.conf" broker)"
 until_true 120 shows "$pc" --linkroutes "b2 in linkBalanced active"
 "$bin/qdstat" -b "127.0.0.1:$pc" --linkroutes
 say "Router.A knows where they lead"
@@ -32,9 +37,4 @@ send "$pa" "$address"
 say "a receiver on Router.A"
 receive "$pa" "$address"
 
-say "the broker is killed: its link routes are not active, and Router.A refuses links"
-kill -KILL "$broker"
-until_true 20 shows "$pc" --linkroutes "b2 in linkBalanced inactive"
-"$bin/qdstat" -b "127.0.0.1:$pc" --linkroutes
-until_true 20 shows "$pa" -a "link-out b2 linkBalanced - 0 0"
-! "$python/receiver.py" "amqp://127.0.0.1:$pa/$address" 10 2>&1
+doctor "$pa"

@@ -51,3 +51,5 @@ say "the old queue is empty, and has gone"
 moved() { active "$pa" 2 && ! shows "$pa" --queues "$address"; }
 until_true 20 moved
 "$bin/qdstat" -b "127.0.0.1:$pa" --autolinks
+
+doctor "$pa"

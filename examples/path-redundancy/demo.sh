@@ -33,3 +33,8 @@ ten "$pa" "$pb"
 say "Router.B is killed; the receiver moves to Router.C"
 kill -KILL "$b"
 ten "$pa" "$pc"
+
+say "Router.B is restarted"
+start b
+network a b c
+doctor "$pa"

@@ -30,3 +30,5 @@ say "a receiver"
 receive "$pa" "$address"
 say "five came from each broker"
 table "$pa" -l "$address"
+
+doctor "$pa"

@@ -55,3 +55,8 @@ say "as Router.C sees it"
 until_true 20 shows "$pc" -a "mobile $address 1 balanced - 0 0 10 0 10"
 table "$pc" -a "$address"
 table "$pc" -l "$address"
+
+say "Router.B is restarted"
+start b
+network a b c
+doctor "$pa"

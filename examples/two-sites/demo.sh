@@ -37,3 +37,5 @@ start a
 until_true 20 listens a
 until_true 20 has "$(port a)" queue-a former 10
 "$bin/qdreplicate" "127.0.0.1:$(port a)"
+
+doctor "$pb"

@@ -28,3 +28,5 @@ say "a receiver on Router.A takes what is red"
 "$here/queue/selector.py" "amqp://127.0.0.1:$pa/$address" "colour = 'red'"
 say "the rest waits"
 "$bin/qdmanage" -b "127.0.0.1:$pc" browse --name "$address"
+
+doctor "$pa"

@@ -26,3 +26,5 @@ say "a receiver"
 receive "$pa" "$address"
 say "five came from each broker"
 "$bin/qdstat" -b "127.0.0.1:$pa" --queues
+
+doctor "$pa"

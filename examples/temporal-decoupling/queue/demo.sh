@@ -35,3 +35,5 @@ until_true 20 active "$pb" 2
 
 say "a receiver comes to Router.A"
 receive "$pa" "$address"
+
+doctor "$pa"

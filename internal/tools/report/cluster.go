@@ -24,38 +24,51 @@ func (p *routerView) printCluster(frame bool) error {
 	return nil
 }
 
-// addClusterReasons adds a reason if the address is a queue of a cluster that has no leader, or whose leader cannot store messages.
-func (q *diagnosis) addClusterReasons(p *routerView) error {
-	clusters, err := p.queryIfAllowed("brokerCluster")
-	if err != nil || clusters.Len() == 0 {
-		return err
-	}
-	members, err := p.queryIfAllowed("brokerMember")
-	if err != nil {
-		return err
-	}
-	links, err := p.queryIfAllowed("router.config.autoLink", "address", "containerId")
-	if err != nil {
-		return err
-	}
-	led, serves := map[string]bool{}, map[string]bool{}
-	for m := range members.all() {
-		led[m.text("cluster")] = led[m.text("cluster")] || isLeaderOrFollower(m.text("status"))
-	}
-	for l := range links.all() {
-		serves[l.text("containerId")] = serves[l.text("containerId")] || l.text("address") == q.address
-	}
-	for c := range clusters.all() {
-		if serves[c.text("broker")] && !led[c.text("name")] {
-			q.reasons = append(q.reasons, reason{code: "no-leader", router: p.router, option: p.targetOption(), text: fmt.Sprintf(
-				"The cluster %s has no leader to serve the queue; the member at router %s is %s: %s", c.text("name"), p.router, c.text("status"), c.text("reason"))})
-		}
-		if serves[c.text("broker")] && c.text("status") == "ACTIVE" && c.text("reason") != "" {
-			q.reasons = append(q.reasons, reason{code: "not-stored", router: p.router, option: p.targetOption(), text: fmt.Sprintf(
-				"The member at router %s is the leader of the cluster %s, but %s", p.router, c.text("name"), c.text("reason"))})
+// explainClusters adds a reason if the address is a queue or topic of a cluster that has no leader, or whose leader cannot store
+// messages. --doctor reports the cluster instead of each queue.
+func (d *diagnosis) explainClusters() {
+	for _, s := range d.net.routers {
+		for c := range s.clusters.all() {
+			broker := c.text("broker")
+			if d.waypoint[s] != broker && !hasTemplate(s.templates, d.address, broker) && !hasTemplate(s.topicTemplates, d.address, broker) {
+				continue
+			}
+			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
+			switch {
+			case !d.net.hasLeader(c.text("name")):
+				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the queue; the member at router %s is %s: %s",
+					c.text("name"), s.router, c.text("status"), c.text("reason"))
+			case c.text("status") == "ACTIVE" && c.text("reason") != "":
+				r.code, r.text = "not-stored", fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
+			default:
+				continue
+			}
+			d.add(r)
 		}
 	}
-	return nil
+}
+
+// hasLeader reports whether any router knows a member of the cluster that is its leader or follows one.
+func (n *snapshot) hasLeader(cluster string) bool {
+	for _, s := range n.routers {
+		for m := range s.members.all() {
+			if m.text("cluster") == cluster && isLeaderOrFollower(m.text("status")) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isIdleMember reports whether a router is a member of the cluster that serves the address from another router. The state of such
+// a member does not affect the address.
+func (n *snapshot) isIdleMember(router string, a *addressState) bool {
+	for s, broker := range a.waypoint {
+		if s.router == router && s.clusters.find("broker", broker).text("name") != "" {
+			return slices.ContainsFunc(a.queues, func(q *queueState) bool { return q.at != s && q.live() && q.text("broker") == broker })
+		}
+	}
+	return false
 }
 
 // isLeaderOrFollower reports whether a member with that status takes part in its cluster.
@@ -63,17 +76,19 @@ func isLeaderOrFollower(status string) bool {
 	return status == "ACTIVE" || status == "READY" || status == "CATCH-UP"
 }
 
-// checkClusters reports, once each, the members that are neither leader nor follower, or that report a problem such as a full disk.
-// Losing one more member may make the queues unavailable.
-func (x *healthCheck) checkClusters(p *routerView) error {
-	members, err := p.queryIfAllowed("brokerMember")
-	if err != nil {
-		return err
+// checkClusters reports a cluster without a leader and, once each, the members that are neither leader nor follower or that report a
+// problem such as a full disk. Losing one more member may make the queues unavailable.
+func (x *healthCheck) checkClusters(s *routerState) error {
+	next := "qdstat " + s.targetOption() + " --cluster"
+	for c := range s.clusters.all() {
+		if name := c.text("name"); !x.net.hasLeader(name) {
+			x.fail(s.router, fmt.Sprintf("The cluster %s has no leader, so its queues are unavailable: %s", name, c.text("reason")), next)
+		}
 	}
-	for m := range members.all() {
-		text := fmt.Sprintf("Member %s of the cluster %s is %s: %s", m.text("name"), m.text("cluster"), m.text("status"), cmp.Or(m.text("reason"), "it does not answer"))
-		if (!isLeaderOrFollower(m.text("status")) || m.text("reason") != "") && !slices.ContainsFunc(x.findings, func(f finding) bool { return f.text == text }) {
-			x.fail(p.router, text, "qdstat "+p.targetOption()+" --cluster")
+	for m := range s.members.all() {
+		x.applies = true
+		if !isLeaderOrFollower(m.text("status")) || m.text("reason") != "" {
+			x.fail(s.router, fmt.Sprintf("Member %s of the cluster %s is %s: %s", m.text("name"), m.text("cluster"), m.text("status"), cmp.Or(m.text("reason"), "it does not answer")), next)
 		}
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,24 +15,55 @@ import (
 
 // A finding is one line of --doctor.
 type finding struct {
-	status string // fail, unknown, ok
+	status string // one of statusOrder
 	router string // "" if the finding concerns the whole network
 	text   string
 	next   string // the suggested next step, usually a command
 }
 
+// statusOrder lists the statuses of findings in the order of the output. Only "fail" changes the exit status.
+var statusOrder = []string{"fail", "warn", "unknown", "ok"}
+
 // A healthCheck collects the findings of --doctor.
 type healthCheck struct {
+	net      *snapshot
 	now      time.Time
 	findings []finding
-	blocked  map[string]reason // by address: the most specific reason that any router reports
+	seen     map[string]bool // the texts of the findings
+	applies  bool            // the current check has found something to examine
 }
 
-// recentWindow is the maximum age of a refusal or failure that counts as a finding.
+// A routerCheck is a check that runs on each router.
+type routerCheck struct {
+	okText string
+	older  bool // it also runs on routers that report no failures
+	run    func(x *healthCheck, s *routerState) error
+}
+
+// routerChecks lists the checks from cause to symptom, which is the order of their findings.
+var routerChecks = []routerCheck{
+	{"router ids are unique", false, (*healthCheck).checkDuplicateIDs},
+	{"no edge router is lost", false, (*healthCheck).checkEdges},
+	{"connectors are connected", true, (*healthCheck).checkConnectors},
+	{"listeners are listening", false, (*healthCheck).checkListeners},
+	{"certificates are valid for at least 30 days", false, (*healthCheck).checkCertificates},
+	{"brokers accept all autolinks", true, (*healthCheck).checkAutoLinks},
+	{"brokers have disk space and can write", false, (*healthCheck).checkDisks},
+	{"brokers use less than 90% of their memory limit", false, (*healthCheck).checkBrokerMemory},
+	{"all cluster members are leaders or followers", false, (*healthCheck).checkClusters},
+	{"copies follow their source queues at other sites", false, (*healthCheck).checkReplication},
+	{"no refusals or failed connections in the last 15 minutes", false, (*healthCheck).checkFailures},
+	{"message memory is below 75% of its limit", false, (*healthCheck).checkMemory},
+}
+
+// recentWindow is the maximum age of a refusal or failure that is reported.
 const recentWindow = 15 * time.Minute
 
-// maxBlockedAddresses is how many blocked addresses are reported individually.
-const maxBlockedAddresses = 10
+// isRecent reports whether a router's timestamp is within recentWindow. An unreadable one counts as recent.
+func isRecent(timestamp string, now time.Time) bool {
+	at, err := time.Parse(time.RFC3339, timestamp)
+	return err != nil || now.Sub(at) < recentWindow
+}
 
 // Doctor runs the health checks of --doctor on the whole network, and reports whether all passed.
 func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.Writer) (healthy bool, err error) {
@@ -47,65 +77,28 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 			return false, fmt.Errorf("--doctor needs management rights for the whole router: %w", err)
 		}
 	}
-	x := &healthCheck{now: opts.Now(), blocked: map[string]reason{}}
-	for _, r := range s.unreachable {
-		x.fail("", "Router "+r.id+" is unreachable: "+r.reason, "qdstat -n")
-	}
-	newer, older := x.splitByVersion(s.routers)
-	s.routers = slices.Concat(newer, older)
-	failed := map[*routerView]bool{} // routers that did not answer are not queried again
-	for _, check := range []struct {
-		okText  string
-		routers []*routerView
-		run     func(x *healthCheck, p *routerView) error
-	}{
-		{"router ids are unique", newer, (*healthCheck).checkDuplicateIDs},
-		{"no edge router is lost", newer, func(x *healthCheck, p *routerView) error { return x.checkEdges(p, s.routers) }},
-		{"connectors are connected", s.routers, (*healthCheck).checkConnectors},
-		{"listeners are listening", newer, (*healthCheck).checkListeners},
-		{"certificates are valid for at least 30 days", newer, (*healthCheck).checkCertificates},
-		{"brokers accept all autolinks", s.routers, (*healthCheck).checkAutoLinks},
-		{"brokers have disk space and can write", newer, (*healthCheck).checkBrokers},
-		{"all cluster members are leaders or followers", newer, (*healthCheck).checkClusters},
-		{"copies follow their source queues at other sites", newer, (*healthCheck).checkReplication},
-		{"no refusals or failed connections in the last 15 minutes", newer, (*healthCheck).checkFailures},
-		{"message memory is below 75% of its limit", newer, (*healthCheck).checkMemory},
-		{"no address is blocked", newer, (*healthCheck).checkAddresses},
-	} {
-		if len(check.routers) == 0 {
-			continue
-		}
-		before := len(x.findings)
-		for _, p := range check.routers {
-			if failed[p] {
-				continue
-			}
-			if err := check.run(x, p); err != nil {
-				failed[p] = true
-				x.fail(p.router, fmt.Sprintf("Router %s does not answer: %s", p.router, err), "qdstat -n")
-			}
-		}
-		x.reportBlocked()
-		if len(check.routers) < len(s.routers) {
-			check.okText += " (older routers not checked)"
-		}
-		if len(x.findings) == before {
-			x.findings = append(x.findings, finding{status: "ok", text: check.okText})
+	x := &healthCheck{net: takeSnapshot(s), now: opts.Now(), seen: map[string]bool{}}
+	for _, r := range x.net.missing {
+		if r.forbidden {
+			x.add(finding{status: "unknown", router: r.id, text: "Router " + r.id + " was not checked: " + r.reason})
+		} else {
+			x.fail("", "Router "+r.id+" is unreachable: "+r.reason, "qdstat -n")
 		}
 	}
-	for _, p := range older {
-		x.findings = append(x.findings, finding{"unknown", p.router, fmt.Sprintf(
-			"Router %s is an older version: it reports connectors and autolinks, but not refusals, blocked addresses or certificate expiry", p.router),
-			"qdstat " + p.targetOption() + " --clients"})
+	x.runRouterChecks()
+	x.checkAddresses()
+	var ids []string
+	for _, p := range x.net.routers {
+		ids = append(ids, p.router)
+		if !p.reportsFailures() {
+			x.add(finding{"unknown", p.router, fmt.Sprintf(
+				"Router %s is an older version: it reports connectors and autolinks, but not refusals, blocked addresses or certificate expiry", p.router),
+				"qdstat " + p.targetOption() + " --clients"})
+		}
 	}
-	ids := make([]string, len(s.routers))
-	for i, p := range s.routers {
-		ids[i] = p.router
-	}
-	x.findings = append(x.findings, finding{status: "ok", text: "routers checked: " + strings.Join(ids, ", ")})
-	rank := []string{"fail", "unknown", "ok"}
+	x.add(finding{status: "ok", text: "routers checked: " + strings.Join(ids, ", ")})
 	slices.SortStableFunc(x.findings, func(a, b finding) int {
-		return cmp.Compare(slices.Index(rank, a.status), slices.Index(rank, b.status))
+		return cmp.Compare(slices.Index(statusOrder, a.status), slices.Index(statusOrder, b.status))
 	})
 	healthy = x.findings[0].status != "fail"
 	if opts.JSON {
@@ -120,92 +113,128 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	return healthy, nil
 }
 
-// splitByVersion separates the routers of 1.19 and earlier, which report less, from newer ones. A router that does not answer
-// becomes a finding and is in neither list.
-func (x *healthCheck) splitByVersion(routers []*routerView) (newer, older []*routerView) {
-	for _, p := range routers {
-		all, err := p.queryIfAllowed("router")
-		switch {
-		case err != nil:
-			x.fail(p.router, fmt.Sprintf("Router %s does not answer: %s", p.router, err), "qdstat -n")
-		case all.has("recentFailures"):
-			newer = append(newer, p)
-		default:
-			older = append(older, p)
-		}
+// reportsFailures distinguishes this router from Qpid Dispatch 1.19, which reports less.
+func (s *routerState) reportsFailures() bool { return s.self.has("recentFailures") }
+
+// runRouterChecks runs each check on every router that supports it.
+func (x *healthCheck) runRouterChecks() {
+	failed := map[*routerState]bool{} // routers that did not answer are not queried again
+	for _, check := range routerChecks {
+		x.run(func() string {
+			okText := check.okText
+			for _, s := range x.net.routers {
+				if !check.older && !s.reportsFailures() {
+					okText = check.okText + " (older routers not checked)"
+				} else if failed[s] {
+					continue
+				} else if err := check.run(x, s); err != nil {
+					failed[s] = true
+					x.fail(s.router, fmt.Sprintf("Router %s does not answer: %s", s.router, err), "qdstat -n")
+				}
+			}
+			return okText
+		})
 	}
-	return newer, older
 }
 
-func (x *healthCheck) fail(router, text, next string) {
-	f := finding{"fail", router, text, next}
-	if !slices.Contains(x.findings, f) {
+// run runs one check, which returns its text for success. That text is shown only if the check had something to examine.
+func (x *healthCheck) run(check func() (okText string)) {
+	before := len(x.findings)
+	x.applies = false
+	if okText := check(); x.applies && len(x.findings) == before {
+		x.add(finding{status: "ok", text: okText})
+	}
+}
+
+// add records a finding, unless another router has reported the same.
+func (x *healthCheck) add(f finding) {
+	if !x.seen[f.text] {
+		x.seen[f.text] = true
 		x.findings = append(x.findings, f)
 	}
 }
 
-// failuresInWindow returns the failures of a router that are newer than recentWindow.
-func (x *healthCheck) failuresInWindow(p *routerView) ([]client.Map, error) {
-	all, err := p.recentFailures()
-	var some []client.Map
-	for _, f := range all {
-		f, _ := f.(client.Map)
-		if at, err := time.Parse(time.RFC3339, f.Text("time")); err != nil || x.now.Sub(at) < recentWindow {
-			some = append(some, f)
-		}
-	}
-	return some, err
-}
+func (x *healthCheck) fail(router, text, next string) { x.add(finding{"fail", router, text, next}) }
+func (x *healthCheck) warn(router, text, next string) { x.add(finding{"warn", router, text, next}) }
 
-func (x *healthCheck) checkDuplicateIDs(p *routerView) error {
-	failures, err := x.failuresInWindow(p)
-	for _, f := range failures {
+func (x *healthCheck) checkDuplicateIDs(p *routerState) error {
+	x.applies = x.applies || len(x.net.routers) > 1
+	for _, f := range p.failures {
 		if f.Text("what") == "router id twice" {
 			// Listed first, because a duplicate id is the cause of unreachable or unresponsive routers.
 			duplicate := finding{"fail", p.router, capitalize(f.Text("reason")), "qdstat " + p.targetOption() + " --failures"}
 			x.findings = slices.Insert(x.findings, 0, duplicate)
 		}
 	}
-	return err
+	return nil
 }
 
-// checkEdges reports edge routers that recently disappeared without closing their connections, and are not among present.
-func (x *healthCheck) checkEdges(p *routerView, present []*routerView) error {
+// checkEdges reports edge routers that recently disappeared without closing their connections, and have not returned.
+func (x *healthCheck) checkEdges(p *routerState) error {
+	x.applies = x.applies || p.edge
 	events, err := p.queryIfAllowed("event", "time", "what", "reason", "container")
 	if err != nil {
 		return err
 	}
 	for e := range events.all() {
-		at, _ := time.Parse(time.RFC3339, e.text("time"))
-		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && x.now.Sub(at) < recentWindow &&
-			!slices.ContainsFunc(present, func(r *routerView) bool { return r.router == e.text("container") }) {
+		id := e.text("container")
+		returned := slices.ContainsFunc(x.net.routers, func(r *routerState) bool { return r.router == id }) ||
+			slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.id == id && r.forbidden })
+		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && isRecent(e.text("time"), x.now) && !returned {
 			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), "qdstat "+p.targetOption()+" --events")
 		}
 	}
 	return nil
 }
 
-func (x *healthCheck) checkConnectors(p *routerView) error {
-	all, err := p.queryIfAllowed("connector")
-	if err != nil {
-		return err
+func (x *healthCheck) checkConnectors(p *routerState) error {
+	for _, f := range p.failures {
+		if text := wrongListener(p, f); text != "" {
+			x.fail(p.router, capitalize(text), "qdstat "+p.targetOption()+" --failures   # point the connector at a listener of the same role")
+		}
 	}
-	for c := range all.all() {
-		if status := c.text("connectionStatus"); status == "SUCCESS" || status == "" {
-			continue
+	for c := range p.connectors.all() {
+		x.applies = true
+		if connectorIsDown(c) {
+			x.fail(p.router, capitalize(connectorProblem(p.router, c)), "qdstat "+p.targetOption()+" --failures")
 		}
-		kind := map[string]string{"route-container": "broker", "inter-router": "router", "edge": "interior router"}[c.text("role")]
-		text := fmt.Sprintf("Router %s has no connection to the %s at %s:%s (connector %s)", p.router, cmp.Or(kind, "peer"), c.text("host"), c.text("port"), c.text("name"))
-		if why := cmp.Or(c.text("lastError"), c.text("connectionMsg")); why != "" {
-			text += ": " + why
-		}
-		x.fail(p.router, text, "qdstat "+p.targetOption()+" --failures")
 	}
 	return x.checkUplinks(p)
 }
 
+func connectorIsDown(c row) bool {
+	status := c.text("connectionStatus")
+	return status != "SUCCESS" && status != ""
+}
+
+// connectorProblem describes a connector that has no connection.
+func connectorProblem(router string, c row) string {
+	kind := map[string]string{"route-container": "broker", "inter-router": "router", "edge": "interior router"}[c.text("role")]
+	text := fmt.Sprintf("router %s has no connection to the %s at %s:%s (connector %s)", router, cmp.Or(kind, "peer"), c.text("host"), c.text("port"), c.text("name"))
+	if why := cmp.Or(c.text("lastError"), c.text("connectionMsg")); why != "" {
+		text += ": " + why
+	}
+	return text
+}
+
+// wrongListener describes a failure that shows a router's connector to lead to a listener for clients, as seen from either end. It
+// returns "" for any other failure.
+func wrongListener(s *routerState, f client.Map) string {
+	if f.Text("what") != "link refused" || !strings.Contains(f.Text("reason"), "qd:forbidden") {
+		return ""
+	}
+	if _, cause, ok := strings.Cut(f.Text("reason"), "(the peer is a router"); ok {
+		return fmt.Sprintf("router %s has a connector to the wrong listener of router %s, %s (the peer is a router%s", f.Text("container"), s.router, f.Text("where"), cause)
+	}
+	if s.peers[f.Text("connectionId")].router {
+		return fmt.Sprintf("router %s has a connector to the wrong listener of router %s, %s, which refuses links between routers; it needs a listener with the connector's role",
+			s.router, f.Text("container"), f.Text("where"))
+	}
+	return ""
+}
+
 // checkListeners reports errors of the listeners themselves. Errors of single connections are left to checkFailures.
-func (x *healthCheck) checkListeners(p *routerView) error {
+func (x *healthCheck) checkListeners(p *routerState) error {
 	all, err := p.queryIfAllowed("listener")
 	if err != nil {
 		return err
@@ -215,6 +244,7 @@ func (x *healthCheck) checkListeners(p *routerView) error {
 		return err
 	}
 	for l := range all.all() {
+		x.applies = true
 		why := l.text("lastError")
 		if why == "" || slices.ContainsFunc(failures, func(f any) bool { m, _ := f.(client.Map); return m.Text("reason") == why }) {
 			continue
@@ -224,13 +254,14 @@ func (x *healthCheck) checkListeners(p *routerView) error {
 	return nil
 }
 
-func (x *healthCheck) checkCertificates(p *routerView) error {
+func (x *healthCheck) checkCertificates(p *routerState) error {
 	all, err := p.queryIfAllowed("sslProfile")
 	if err != nil {
 		return err
 	}
 	for profile := range all.all() {
 		days, ok := number(profile.get("certificateDaysLeft"))
+		x.applies = x.applies || ok
 		if !ok || days >= 30 {
 			continue
 		}
@@ -244,12 +275,13 @@ func (x *healthCheck) checkCertificates(p *routerView) error {
 }
 
 // checkAutoLinks reports autolinks that the broker refused. A broker that is not connected is left to checkConnectors.
-func (x *healthCheck) checkAutoLinks(p *routerView) error {
+func (x *healthCheck) checkAutoLinks(p *routerState) error {
 	all, err := p.queryIfAllowed("router.config.autoLink")
 	if err != nil {
 		return err
 	}
 	for al := range all.all() {
+		x.applies = x.applies || !strings.HasPrefix(al.text("name"), "queue/") // those belong to embedded queues
 		if al.text("operStatus") != "failed" {
 			continue
 		}
@@ -262,7 +294,7 @@ func (x *healthCheck) checkAutoLinks(p *routerView) error {
 
 // checkUplinks reports edge connections that are open but unusable, because the interior router refuses the edge links (EDGE 5.6).
 // The connector's status does not show this. The refusal counts for as long as the connection lasts, regardless of recentWindow.
-func (x *healthCheck) checkUplinks(p *routerView) error {
+func (x *healthCheck) checkUplinks(p *routerState) error {
 	failures, err := p.recentFailures()
 	if err != nil {
 		return err
@@ -285,61 +317,35 @@ func (x *healthCheck) checkUplinks(p *routerView) error {
 	return nil
 }
 
-// checkFailures reports recent refusals and failures of peers. Connector failures and duplicate ids have their own checks.
-func (x *healthCheck) checkFailures(p *routerView) error {
-	failures, err := x.failuresInWindow(p)
-	for _, f := range failures {
-		if what := f.Text("what"); what != "connector failed" && what != "router id twice" {
-			x.fail(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), "qdstat "+p.targetOption()+" --failures")
+// checkFailures reports recent refusals and failures of peers. Connector failures and duplicate ids have their own checks. A refusal
+// fails the check, because it recurs until the client or the configuration changes. An event that is over is a warning.
+func (x *healthCheck) checkFailures(p *routerState) error {
+	x.applies = true
+	restricted := slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.forbidden })
+	for _, f := range p.failures {
+		what, report := f.Text("what"), x.fail
+		toAgent := what == "link refused" && strings.HasPrefix(f.Text("address"), "_") && strings.HasSuffix(f.Text("address"), "/$management")
+		_, routed := p.routing.routes.Match(f.Text("address"))
+		switch {
+		case what == "connector failed" || what == "router id twice" || wrongListener(p, f) != "":
+			continue
+		case toAgent && restricted:
+			continue // caused by this command
+		case f.Text("host") == embeddedHost: // a replication bridge, whose present state has its own check
+			report = x.warn
+		case toAgent, what == "connection failed", routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
+			report = x.warn
 		}
-	}
-	return err
-}
-
-func (x *healthCheck) checkAddresses(p *routerView) error {
-	peers, err := p.peers()
-	if err != nil {
-		return err
-	}
-	all, err := p.queryIfAllowed("router.address", "name", "blockedReason")
-	if err != nil {
-		return err
-	}
-	for a := range all.all() {
-		r, ok := p.blockedReason(a, peers)
-		name := parseAddress(a.get("name")).text
-		if r.code == "no-consumer" && parseAddress(a.get("name")).phase != "0" {
-			continue // messages waiting in a queue for a consumer are normal
-		}
-		if known, there := x.blocked[name]; ok && (!there || r.rank() < known.rank()) {
-			x.blocked[name] = r
-		}
+		report(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), "qdstat "+p.targetOption()+" --failures")
 	}
 	return nil
 }
 
-// reportBlocked turns the blocked addresses into findings. It is called after all routers have been checked.
-func (x *healthCheck) reportBlocked() {
-	names := slices.Sorted(maps.Keys(x.blocked))
-	for i, name := range names {
-		if i == maxBlockedAddresses {
-			x.fail("", fmt.Sprintf("%d more addresses are blocked", len(names)-i), "qdstat --all-routers --clients")
-			break
-		}
-		r := x.blocked[name]
-		x.fail(r.router, fmt.Sprintf("Address %s is blocked: %s", name, r.text), "qdstat --why "+shellQuote(name))
-	}
-	clear(x.blocked)
-}
-
 // checkMemory reports a router that uses three quarters or more of its messageMemory.
-func (x *healthCheck) checkMemory(p *routerView) error {
-	all, err := p.queryIfAllowed("router")
-	if err != nil {
-		return err
-	}
-	used, _ := number(all.first().get("messageMemoryUsed"))
-	if limit, ok := number(all.first().get("messageMemoryLimit")); ok && limit > 0 && used >= limit/4*3 {
+func (x *healthCheck) checkMemory(p *routerState) error {
+	used, limit := p.self.first().number("messageMemoryUsed"), p.self.first().number("messageMemoryLimit")
+	x.applies = x.applies || limit > 0
+	if limit > 0 && used >= limit/4*3 {
 		x.fail(p.router, fmt.Sprintf("Buffered messages at router %s use %d of %d bytes of messageMemory", p.router, used, limit), "qdstat "+p.targetOption()+" --clients")
 	}
 	return nil

@@ -2,23 +2,34 @@ package report
 
 import "fmt"
 
-// checkBrokers reports embedded brokers whose disk is full or has failed.
-func (x *healthCheck) checkBrokers(p *routerView) error {
-	all, err := p.queryIfAllowed("broker")
-	if err != nil {
-		return err
-	}
-	for b := range all.all() {
-		var problem string
+// checkDisks reports embedded brokers whose disk is full, has failed, or has returned corrupt messages.
+func (x *healthCheck) checkDisks(s *routerState) error {
+	for b := range s.brokers.all() {
+		x.applies = x.applies || b.text("dataDir") != ""
+		broker, command := fmt.Sprintf("Broker %s of router %s", b.text("name"), s.router), "qdstat "+s.targetOption()
 		switch b.text("state") {
 		case "full":
-			problem = "is full and refuses durable messages: consume its queues or free disk space; the log has the cause"
+			x.fail(s.router, broker+" is full: its disk has too little free space, so it refuses durable messages",
+				command+" --queues   # consume messages or free disk space; never delete files in dataDir")
 		case "failed":
-			problem = "has failed: " + b.text("lastError")
-		default:
-			continue
+			x.fail(s.router, broker+" has failed: "+b.text("lastError"), command+" --log   # fix the disk, then restart the router")
 		}
-		x.fail(p.router, fmt.Sprintf("Broker %s of router %s %s", b.text("name"), p.router, problem), "qdstat "+p.targetOption()+" --queues")
+		if n := b.number("corruptMessages"); n > 0 {
+			x.warn(s.router, fmt.Sprintf("%s has quarantined %s that it found corrupt on disk", broker, messages(n)), command+" --log")
+		}
+	}
+	return nil
+}
+
+// checkBrokerMemory reports embedded brokers that are about to refuse messages, links and queues for lack of memory.
+func (x *healthCheck) checkBrokerMemory(s *routerState) error {
+	for b := range s.brokers.all() {
+		used, limit := b.number("memoryUsed"), b.number("memoryLimit")
+		x.applies = x.applies || limit > 0
+		if limit > 0 && used >= limit/10*9 {
+			x.fail(s.router, fmt.Sprintf("Broker %s of router %s uses %s of its %s of memory (maxMemory)", b.text("name"), s.router, binarySize(used), binarySize(limit)),
+				"qdstat "+s.targetOption()+" --queues")
+		}
 	}
 	return nil
 }

@@ -65,29 +65,31 @@ func singleSection(key, entityType string) section {
 
 // The sections of the JSON documents, which 1.19 (MG 13) lacks. Their key names are a stable interface.
 var (
-	routerSection      = singleSection("router", "router")
-	connectionsSection = listSection("connections", "connection")
-	connectorsSection  = nullIfRefused(listSection("connectors", "connector"))
-	listenersSection   = nullIfRefused(listSection("listeners", "listener"))
-	failuresSection    = section{Key{Name: "recentFailures"}, func(p *routerView) (any, error) { return p.recentFailures() }}
-	linksSection       = listSection("links", "router.link")
-	nodesSection       = listSection("nodes", "router.node")
-	addressesSection   = listSection("addresses", "router.address")
-	queuesSection      = listSection("queues", "queue")
-	brokersSection     = listSection("brokers", "broker")
-	clustersSection    = listSection("clusters", "brokerCluster")
-	membersSection     = listSection("members", "brokerMember")
-	sourcesSection     = listSection("replicationSources", "replicationSource")
-	bridgesSection     = listSection("replicationBridges", "replicationBridge")
-	autoLinksSection   = listSection("autoLinks", "router.config.autoLink")
-	linkRoutesSection  = listSection("linkRoutes", "router.config.linkRoute")
-	policySection      = singleSection("policy", "policy")
-	vhostsSection      = listSection("vhosts", "vhost")
-	vhostStatsSection  = listSection("vhostStats", "vhostStats")
-	memorySection      = section{Key{Name: "memory", Single: true}, (*routerView).memoryObject}
-	groupsSection      = section{Key{Name: "vhostGroups"}, (*routerView).groupObjects}
-	logSection         = section{Key{Name: "log"}, (*routerView).logObjects}
-	edgesSection       = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
+	routerSection        = singleSection("router", "router")
+	connectionsSection   = listSection("connections", "connection")
+	connectorsSection    = nullIfRefused(listSection("connectors", "connector"))
+	listenersSection     = nullIfRefused(listSection("listeners", "listener"))
+	failuresSection      = section{Key{Name: "recentFailures"}, func(p *routerView) (any, error) { return p.recentFailures() }}
+	linksSection         = listSection("links", "router.link")
+	nodesSection         = listSection("nodes", "router.node")
+	addressesSection     = listSection("addresses", "router.address")
+	queuesSection        = listSection("queues", "queue")
+	topicsSection        = nullIfRefused(listSection("topics", "topic"))
+	subscriptionsSection = nullIfRefused(listSection("subscriptions", "subscription"))
+	brokersSection       = listSection("brokers", "broker")
+	clustersSection      = listSection("clusters", "brokerCluster")
+	membersSection       = listSection("members", "brokerMember")
+	sourcesSection       = listSection("replicationSources", "replicationSource")
+	bridgesSection       = listSection("replicationBridges", "replicationBridge")
+	autoLinksSection     = listSection("autoLinks", "router.config.autoLink")
+	linkRoutesSection    = listSection("linkRoutes", "router.config.linkRoute")
+	policySection        = singleSection("policy", "policy")
+	vhostsSection        = listSection("vhosts", "vhost")
+	vhostStatsSection    = listSection("vhostStats", "vhostStats")
+	memorySection        = section{Key{Name: "memory", Single: true}, (*routerView).memoryObject}
+	groupsSection        = section{Key{Name: "vhostGroups"}, (*routerView).groupObjects}
+	logSection           = section{Key{Name: "log"}, (*routerView).logObjects}
+	edgesSection         = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
 		return p.entities("connection", p.opts.Limit, func(conn row) bool { return conn.text("role") == "edge" })
 	}}
 )

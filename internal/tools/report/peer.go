@@ -46,7 +46,7 @@ func (p *routerView) peers() (map[string]peer, error) {
 	all := map[string]peer{}
 	for c := range conns.all() {
 		role := c.text("role")
-		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container"}
+		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container" || c.text("host") == embeddedHost}
 	}
 	return all, nil
 }

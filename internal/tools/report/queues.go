@@ -1,21 +1,86 @@
 package report
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"qdrouter/management/client"
+)
 
 // printQueues implements --queues.
 func (p *routerView) printQueues(frame bool) error {
 	shown := p.tableColumns("queue", "name broker msgDepth byteDepth unsettled oldestAgeSeconds producerCount consumerCount "+
 		"msgTotalEnqueues msgTotalDequeues deadLettered stopped flowStoppedCount",
-		column{head: "stopped", reads: "flowStopped", cell: func(r row) string {
-			if r.isTrue("flowStopped") {
-				return "yes"
-			}
-			return "no"
-		}})
+		flagColumn("stopped", "flowStopped"))
 	queues, err := p.queryColumns("queue", shown)
 	if err != nil {
 		return err
 	}
+	return p.printBrokerTable(frame, "Queues", queues, shown)
+}
+
+// printTopics implements --topics.
+func (p *routerView) printTopics(frame bool) error {
+	return p.printIfSupported(frame, "Topics", "topic", []column{
+		plainColumn("name", "name"), plainColumn("broker", "broker"), plainColumn("subs", "subscriptionCount"), plainColumn("prod", "producerCount"),
+		plainColumn("published", "msgTotalPublished"), plainColumn("depth", "msgDepth"), plainColumn("slow", "slowSubscriberPolicy"), flagColumn("stopped", "flowStopped"),
+	})
+}
+
+// printSubscriptions implements --subscriptions.
+func (p *routerView) printSubscriptions(frame bool) error {
+	shown := []column{
+		plainColumn("topic", "topic"), plainColumn("client", "clientId"), plainColumn("subscription", "subscriptionName"),
+		flagColumn("durable", "durable"), flagColumn("shared", "shared"), plainColumn("cons", "consumerCount"), plainColumn("depth", "msgDepth"),
+		{head: "idle", reads: "idleSeconds", cell: func(r row) string {
+			if r.number("consumerCount") > 0 {
+				return "-"
+			}
+			return formatAge(r.number("idleSeconds"))
+		}},
+		plainColumn("selector", "selector"),
+	}
+	if p.opts.Verbose {
+		shown = append(shown, flagColumn("noLocal", "noLocal"), plainColumn("name", "name"))
+	}
+	return p.printIfSupported(frame, "Subscriptions", "subscription", shown)
+}
+
+// plainColumn returns a column that shows an attribute as it is.
+func plainColumn(head, attribute string) column {
+	return column{head: head, reads: attribute, cell: func(r row) string { return r.text(attribute) }}
+}
+
+// flagColumn returns a column that shows a boolean attribute as yes or no.
+func flagColumn(head, attribute string) column {
+	return column{head: head, reads: attribute, cell: func(r row) string {
+		if r.isTrue(attribute) {
+			return "yes"
+		}
+		return "no"
+	}}
+}
+
+// printIfSupported prints the entities of a type that older routers lack. For those it prints a note, so that --all-routers
+// continues.
+func (p *routerView) printIfSupported(frame bool, title, entityType string, shown []column) error {
+	found, err := p.query(entityType, nil, p.opts.Limit)
+	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status != client.StatusForbidden && refused.Status != client.StatusInternalServerError {
+		if err := p.printFrame(frame); err != nil {
+			return err
+		}
+		fmt.Fprintf(p.out, "%s\nThis router is an older version that has no topics\n", title)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return p.printBrokerTable(frame, title, found, append(shown, p.rateColumns(entityType)...))
+}
+
+// printBrokerTable prints entities of the embedded brokers, after a line for each broker that does not serve normally.
+func (p *routerView) printBrokerTable(frame bool, title string, found *rows, shown []column) error {
 	brokers, err := p.queryIfAllowed("broker", "name", "state", "lastError") // hidden from tenants
 	if err != nil {
 		return err
@@ -23,20 +88,45 @@ func (p *routerView) printQueues(frame bool) error {
 	if err := p.printFrame(frame); err != nil {
 		return err
 	}
+	elsewhere := false
 	for b := range brokers.all() {
 		switch b.text("state") {
 		case "failed":
 			fmt.Fprintf(p.out, "Broker %s has failed: %s\n", p.safeLine(b.text("name")), p.safeLine(b.text("lastError")))
 		case "following":
-			fmt.Fprintf(p.out, "Not the leader: %s\n", p.safeLine(b.text("lastError")))
+			elsewhere = true
+			if err := p.printLeader(b, strings.ToLower(title)); err != nil {
+				return err
+			}
 		case "full":
 			fmt.Fprintf(p.out, "The disk of broker %s is nearly full: it refuses durable messages\n", p.safeLine(b.text("name")))
 		}
 	}
-	if queues.Len() == 0 {
-		fmt.Fprintln(p.out, "Queues\nNo Queues found")
-		return nil
+	switch {
+	case found.Len() > 0:
+		p.printTable(found.table(title, shown, 0))
+	case !elsewhere:
+		fmt.Fprintf(p.out, "%s\nNo %[1]s found\n", title)
 	}
-	p.printTable(queues.table("Queues", shown, 0))
+	return nil
+}
+
+// printLeader says where a follower's queues are, with the command that shows the named report there.
+func (p *routerView) printLeader(broker row, report string) error {
+	clusters, err := p.queryIfAllowed("brokerCluster")
+	if err != nil {
+		return err
+	}
+	members, err := p.queryIfAllowed("brokerMember")
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(p.out, "Not the leader: %s\n", p.safeLine(broker.text("lastError")))
+	cluster := clusters.find("broker", broker.text("name")).text("name")
+	for m := range members.all() {
+		if m.text("cluster") == cluster && m.text("status") == "ACTIVE" && m.text("router") != "" {
+			fmt.Fprintf(p.out, "Next: %s\n", p.safeLine(p.opts.withBus("qdstat -r "+shellQuote(m.text("router"))+" --"+report)))
+		}
+	}
 	return nil
 }

@@ -66,53 +66,35 @@ func (p *routerView) replicatedQueues() (table, error) {
 	return t, nil
 }
 
-// addReplicationReasons adds a reason if site replication makes the address's queue unavailable or blocks its senders.
-func (q *diagnosis) addReplicationReasons(p *routerView) {
-	queues, err := p.queryIfAllowed("queue", "name", "site", "flowStopped", "generateQueueEvents")
-	if err != nil || !queues.has("site") {
-		return // an older router has no such queues
+// explainReplication adds a reason if site replication makes the address's queue unavailable or blocks its senders. served says
+// whether the network has a live queue, besides which replicas are no problem.
+func (d *diagnosis) explainReplication(served bool) {
+	level := severityNormal
+	if d.has("broker-down") { // a client is waiting for the queue
+		level = severityFault
 	}
-	for row := range queues.all() {
-		if row.text("name") != q.address {
-			continue
-		}
-		r := reason{code: "copy", router: p.router, option: p.targetOption()}
-		switch site := row.text("site"); {
+	for _, q := range d.queues {
+		switch site := q.text("site"); {
+		case site == "live" && q.number("generateQueueEvents") != 0 && q.at.sources.find("state", "blocked").text("state") != "":
+			d.add(q.reason("other-site", severityNormal, "Senders are blocked because another site is not fetching the replication events of the queue at router %s", q.at.router))
+		case served:
 		case site == "copy" || site == "incomplete":
-			r.text = fmt.Sprintf("The queue at router %s is a replica: clients can use it only after it is promoted", p.router)
+			d.add(q.reason("copy", level, "The queue at router %s is a replica: clients can use it only after it is promoted", q.at.router))
 		case site == "former":
-			r.text = fmt.Sprintf("The queue at router %s has moved to another site, where its replica was promoted", p.router)
-		case site == "live" && row.text("generateQueueEvents") != "0" && p.replicationBlocked():
-			r.code, r.text = "other-site", fmt.Sprintf("Senders are blocked because another site is not fetching the replication events of the queue at router %s", p.router)
-		default:
-			continue
-		}
-		q.reasons = append(q.reasons, r)
-	}
-}
-
-// replicationBlocked reports whether one of the router's replication sources is applying backpressure to senders.
-func (p *routerView) replicationBlocked() bool {
-	sources, err := p.queryIfAllowed("replicationSource", "state")
-	if err != nil {
-		return false
-	}
-	for s := range sources.all() {
-		if s.text("state") == "blocked" {
-			return true
+			d.add(q.reason("copy", level, "The queue at router %s has moved to another site, where its replica was promoted", q.at.router))
 		}
 	}
-	return false
 }
 
 // checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
 // are not fetched.
-func (x *healthCheck) checkReplication(p *routerView) error {
+func (x *healthCheck) checkReplication(p *routerState) error {
 	next := "qdstat " + p.targetOption() + " --replication"
 	bridges, err := p.queryIfAllowed("replicationBridge")
 	if err != nil {
 		return err
 	}
+	x.applies = x.applies || bridges.Len()+p.sources.Len() > 0
 	for b := range bridges.all() {
 		if state := b.text("state"); state != "running" {
 			x.fail(p.router, fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
@@ -129,14 +111,11 @@ func (x *healthCheck) checkReplication(p *routerView) error {
 				"Set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica", q.text("name"), p.router), next)
 		case "promoting":
 			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
-				"If that site is lost, run qdreplicate --promote %[1]s --force", q.text("name"), p.router), next)
+				"Only if that site is lost, run qdreplicate at this site with --promote %s --force; messages that were not replicated yet stay behind",
+				q.text("name"), p.router, shellQuote(q.text("name"))), next)
 		}
 	}
-	sources, err := p.queryIfAllowed("replicationSource")
-	if err != nil {
-		return err
-	}
-	for s := range sources.all() {
+	for s := range p.sources.all() {
 		switch s.text("state") {
 		case "blocked":
 			x.fail(p.router, fmt.Sprintf("Senders to the queues of router %s are blocked because the other site is not fetching the events of %s", p.router, s.text("name")), next)

@@ -52,6 +52,10 @@ var Reports = []Report{
 		sections: []section{linkRoutesSection}},
 	{Name: "queues", Usage: "show the queues of the router's embedded brokers", Added: true, show: (*routerView).printQueues,
 		sections: []section{queuesSection, brokersSection}},
+	{Name: "topics", Usage: "show the topics of the router's embedded brokers", Added: true, show: (*routerView).printTopics,
+		sections: []section{topicsSection, brokersSection}},
+	{Name: "subscriptions", Usage: "show the subscriptions to those topics", Added: true, show: (*routerView).printSubscriptions,
+		sections: []section{subscriptionsSection, brokersSection}},
 	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
 		sections: []section{clustersSection, membersSection}},
 	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication,
@@ -91,7 +95,7 @@ type Options struct {
 // and a connection of the same name.
 func (o Options) withBus(next string) string {
 	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
-		return tool + " -b " + o.Bus + " " + args
+		return tool + " -b " + shellQuote(o.Bus) + " " + args
 	}
 	return next
 }

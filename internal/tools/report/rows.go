@@ -2,6 +2,7 @@ package report
 
 import (
 	"errors"
+	"slices"
 
 	"qdrouter/management/client"
 )
@@ -57,6 +58,19 @@ func (r *rows) first() row {
 	return row{rows: &rows{}}
 }
 
+// find returns the first entity whose attribute has the given text, or an empty row if there is none.
+func (r *rows) find(attribute, text string) row {
+	for found := range r.all() {
+		if found.text(attribute) == text {
+			return found
+		}
+	}
+	return row{rows: &rows{}}
+}
+
+// keep returns a copy of the row that outlives the iteration, which reuses its values.
+func (r row) keep() row { return row{r.rows, slices.Clone(r.values)} }
+
 // get returns the value of an attribute, or nil if it is null or absent.
 func (r row) get(name string) any {
 	i, ok := r.rows.columns[name]
@@ -67,6 +81,12 @@ func (r row) get(name string) any {
 }
 
 func (r row) text(name string) string { return text(r.get(name)) }
+
+// number returns the value of a numeric attribute, or 0 if it is null or absent.
+func (r row) number(name string) int64 {
+	n, _ := number(r.get(name))
+	return n
+}
 
 func (r row) isTrue(name string) bool {
 	v, _ := r.get(name).(bool)

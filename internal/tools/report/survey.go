@@ -2,8 +2,12 @@ package report
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/management/client"
 )
 
 // A survey is the set of routers that a diagnostic report queries, including edge routers. An unreachable router is part of the
@@ -15,7 +19,23 @@ type survey struct {
 }
 
 // An unreachableRouter is a router that could not be queried, with the reason.
-type unreachableRouter struct{ id, reason string }
+type unreachableRouter struct {
+	id, reason string
+	forbidden  bool // the router may be healthy: the user has no right to query it
+}
+
+// forbiddenRouter returns the entry for a router that the user may not query.
+func forbiddenRouter(id string) unreachableRouter {
+	return unreachableRouter{id, "this user may query only the router that it is connected to", true}
+}
+
+// isForbidden reports whether err is a refusal for lack of rights. The client reports a link's error condition only as text.
+func isForbidden(err error) bool {
+	if refused, ok := errors.AsType[*client.StatusError](err); ok {
+		return refused.Status == client.StatusForbidden
+	}
+	return strings.Contains(err.Error(), string(amqp.ErrCondUnauthorizedAccess))
+}
 
 // newSurvey finds the routers of the network that the agent at address belongs to.
 func newSurvey(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
@@ -43,7 +63,11 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	for _, node := range nodes {
 		id := nodeID(node)
 		if lost[id] {
-			s.unreachable = append(s.unreachable, unreachableRouter{id, "it has stopped or lost all its inter-router connections"})
+			s.unreachable = append(s.unreachable, unreachableRouter{id: id, reason: "it has stopped or lost all its inter-router connections"})
+			continue
+		}
+		if id == here.router {
+			s.routers = append(s.routers, here)
 			continue
 		}
 		s.addRouter(ctx, open, &routerView{router: id}, strings.TrimPrefix(node, "amqp:/"))
@@ -87,10 +111,12 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 		if c.text("role") != "edge" || c.text("dir") != "out" || !c.isTrue("active") {
 			continue
 		}
-		if beyond, err := surveyOne(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts); err == nil {
+		beyond, err := surveyOne(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts)
+		if err == nil {
 			return beyond.routers[0], nil
 		}
-		s.unreachable = append(s.unreachable, unreachableRouter{c.text("container"), "it does not allow edge routers to query it or the routers behind it"})
+		s.unreachable = append(s.unreachable, unreachableRouter{
+			c.text("container"), "it does not allow this user or edge router to query it or the routers behind it", isForbidden(err)})
 	}
 	return here, nil
 }
@@ -98,8 +124,12 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 // addRouter opens a router's agent and adds the router to the survey, or records it as unreachable.
 func (s *survey) addRouter(ctx context.Context, open Open, p *routerView, address string) {
 	agent, err := open(ctx, address)
-	if err != nil {
-		s.unreachable = append(s.unreachable, unreachableRouter{p.router, "it does not answer: " + err.Error()})
+	switch {
+	case err != nil && isForbidden(err):
+		s.unreachable = append(s.unreachable, forbiddenRouter(p.router))
+		return
+	case err != nil:
+		s.unreachable = append(s.unreachable, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
 		return
 	}
 	p.ctx, p.agent, p.opts = ctx, agent, s.opts

@@ -55,16 +55,14 @@ func Trace(ctx context.Context, open Open, agent, address string, opts Options, 
 		return err
 	}
 	t := &traceResult{opts: opts, address: address, from: first.routers[0].router, roundTrip: map[string]time.Duration{}}
-	for _, r := range s.unreachable {
-		t.notKnown = append(t.notKnown, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
-	}
-	q, w := newDiagnosis(address, s), routingTables{}
-	for _, p := range s.routers {
-		if err := cmp.Or(q.queryRouter(p), t.queryRouter(p, w)); err != nil {
+	n, w := takeSnapshot(s), routingTables{}
+	t.notKnown = n.notKnown()
+	for _, p := range n.routers {
+		if err := t.queryRouter(p.routerView, w); err != nil {
 			t.notKnown = append(t.notKnown, fmt.Sprintf("router %s did not answer: %s", p.router, err))
 		}
 	}
-	t.notKnown = append(t.notKnown, q.notKnown...)
+	q := n.address(address)
 	t.routes = w.routes(t.from, q.links)
 	switch {
 	case send == nil:
@@ -180,30 +178,27 @@ func (w routingTables) routes(from string, ends []clientLink) []route {
 }
 
 // sendTestMessage sends one message to the address, and identifies its receivers by comparing delivery counts.
-func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *diagnosis, send Sender) {
+func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *addressState, send Sender) {
 	start := time.Now()
 	outcome, err := send(ctx, t.address)
 	took := time.Since(start)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		t.sent = "The test message was not delivered: there is no credit for it; run qdstat --why " + t.address + " for the cause"
+		t.sent = "The test message was not delivered: there is no credit for it. For the cause, run: " + t.opts.withBus("qdstat --why "+shellQuote(t.address))
 		return
 	case err != nil:
 		t.sent = "The test message was not delivered: " + err.Error()
 		return
 	}
 	t.sent = fmt.Sprintf("The test message was %s after %s", outcome, milliseconds(took))
-	after := newDiagnosis(t.address, s)
-	for _, p := range s.routers {
-		_ = after.queryRouter(p) // the first round of queries has reported unresponsive routers
-	}
+	after := takeSnapshot(s).address(t.address)
 	var got []string
 	grown := int64(0)
 	for _, e := range after.links {
 		i := slices.IndexFunc(before.links, func(b clientLink) bool { return b.router == e.router && b.link == e.link })
 		if e.dir == "out" && i >= 0 && e.count > before.links[i].count {
 			grown += e.count - before.links[i].count
-			got = append(got, fmt.Sprintf("%s (router %s)", t.opts.peerLabel(e.peer), e.router))
+			got = append(got, fmt.Sprintf("%s (router %s)", t.opts.peerLabel(e.peer.peerIdentity), e.router))
 		}
 	}
 	switch {
@@ -264,7 +259,7 @@ func (t *traceResult) print(out io.Writer) {
 				line("     and %d more", len(r.clients)-i)
 				break
 			}
-			line("     %s", t.opts.peerLabel(e.peer))
+			line("     %s", t.opts.peerLabel(e.peer.peerIdentity))
 		}
 	}
 	if t.sent != "" {

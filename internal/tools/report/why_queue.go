@@ -1,44 +1,203 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
-// embeddedHost is the host of a router's connection to its embedded broker.
-const embeddedHost = "in-process"
+// minWaitSeconds is how long messages must have waited in a queue before its consumers are suspected.
+const minWaitSeconds = 2
 
-// addQueueBacklog counts the messages that wait for a consumer in a router's queues for the address.
-func (q *diagnosis) addQueueBacklog(p *routerView) {
-	queues, err := p.queryIfAllowed("queue", "name", "msgDepth", "unsettled", "site")
-	if err != nil {
-		return // an older router has no queues
+// explainQueues adds the reasons that lie in the address's queues or subscriptions. Their messages wait in a broker, so no
+// blockedReason reports them.
+func (d *diagnosis) explainQueues() {
+	served := false
+	for _, q := range d.queues {
+		if !q.live() {
+			continue
+		}
+		served = true
+		d.explainDisk(q)
+		d.explainLimit(q)
+		d.explainLosses(q)
+		if !q.isSubscription() && q.rows.has("waypoint") && !q.isTrue("waypoint") {
+			d.explainUnrouted(q)
+		}
 	}
-	for row := range queues.all() {
-		if row.text("name") == q.address && row.text("site") == "live" {
-			depth, _ := number(row.get("msgDepth"))
-			held, _ := number(row.get("unsettled"))
-			q.backlog += depth - held
+	d.explainReplication(served)
+	d.explainClusters()
+	if len(d.topics) > 0 && len(d.queues) == 0 {
+		at := d.topics[0].at
+		d.add(reason{code: "no-subscription", severity: severityNormal, router: at.router, option: at.targetOption(),
+			text: fmt.Sprintf("The topic %s has no subscription, so messages sent to it are discarded", d.address)})
+	}
+	if served {
+		d.dropQueueSymptoms()
+		d.explainBacklog()
+	}
+}
+
+// dropQueueSymptoms revises the reasons that routers report for a queue that is being served. A router sees only its own links, and
+// its own cluster member.
+func (d *diagnosis) dropQueueSymptoms() {
+	explained := d.has("queue-full", "disk-full", "disk-failed", "other-site", "not-stored")
+	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
+		paused := (r.code == "no-credit" || r.code == "unsettled") && (r.connection == "" || r.keepOpen)
+		return (explained && paused) || (r.code == "broker-down" && d.net.isIdleMember(r.router, d.addressState))
+	})
+	for i, r := range d.reasons {
+		if r.connection != "" && r.code != "refused" && !r.keepOpen {
+			d.reasons[i].severity = max(r.severity, severityWarning) // a queue is there to let consumers be slow
 		}
 	}
 }
 
-// explainBacklog adds reasons for a backlog in a queue. Its messages wait in the broker, so no blockedReason reports them.
-func (q *diagnosis) explainBacklog() {
-	if q.backlog == 0 {
+// broker returns the broker that hosts the queue. The row is empty if the user may not see it.
+func (q *queueState) broker() row { return q.at.brokers.find("name", q.text("broker")) }
+
+func (d *diagnosis) explainDisk(q *queueState) {
+	if !q.isTrue("durable") {
 		return
 	}
-	consumers := slices.DeleteFunc(slices.Clone(q.links), func(e clientLink) bool { return e.dir != "out" || e.broker })
-	if len(consumers) == 0 {
-		q.reasons = append(q.reasons, reason{code: "no-consumer", text: fmt.Sprintf("The queue %s has no consumer; %d messages are waiting in it", q.address, q.backlog)})
+	switch b := q.broker(); b.text("state") {
+	case "full":
+		d.add(q.reason("disk-full", severityNormal, "The disk of broker %s is full, so it takes no durable messages for %s; its dataDir is %s",
+			b.text("name"), d.address, b.text("dataDir"))) // --doctor reports the broker instead of each queue
+	case "failed":
+		d.add(q.reason("disk-failed", severityNormal, "The disk of broker %s has failed: %s", b.text("name"), b.text("lastError")))
 	}
-	if slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 || e.zeroCreditSeconds == 0 }) {
+}
+
+// explainLimit adds a reason if the queue has paused its senders, or refuses messages at its limit.
+func (d *diagnosis) explainLimit(q *queueState) {
+	depth, size := q.number("msgDepth"), q.number("byteDepth")
+	maxCount, maxSize := q.number("maxCount"), q.number("maxSize")
+	resumeCount := cmp.Or(q.number("flowResumeCount"), q.number("flowStopCount"))
+	resumeSize := cmp.Or(q.number("flowResumeSize"), q.number("flowStopSize"))
+	policy, level := q.text("limitPolicy"), severityFault
+	var state string
+	switch {
+	case q.isTrue("flowStopped"):
+		state = "the senders to " + d.address + " have been paused for " + formatAge(q.number("flowStoppedSeconds"))
+		if q.number("flowStopCount") > 0 && depth >= resumeCount {
+			state += fmt.Sprintf(", until it holds fewer than %d (%s)", resumeCount, limitText("maxCount", maxCount, "flowStopCount", q.number("flowStopCount")))
+		} else if q.number("flowStopSize") > 0 && size >= resumeSize {
+			state += fmt.Sprintf(", until it holds less than %s (%s)", sizeText(resumeSize), limitText("maxSize", maxSize, "flowStopSize", q.number("flowStopSize")))
+		}
+		if q.number("flowStoppedSeconds") < 1 {
+			level = severityNormal // short pauses are how flow control works
+		}
+	case policy == "ring" || depth == 0:
+		return
+	case maxCount > 0 && depth >= maxCount:
+		state = fmt.Sprintf("it takes no more (maxCount %d, limitPolicy %s)", maxCount, policy)
+	case maxSize > 0 && q.total.refused > 0 && size+size/depth > maxSize:
+		state = fmt.Sprintf("it takes no more (maxSize %d, limitPolicy %s)", maxSize, policy)
+	default:
+		return
+	}
+	if q.isSubscription() && slices.ContainsFunc(d.topics, func(t topicState) bool { return t.at == q.at && t.text("slowSubscriberPolicy") == "drop" }) {
+		state, level = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", messages(q.total.refused)), severityWarning
+	} else if q.total.refused > 0 {
+		state += "; it has refused " + messages(q.total.refused)
+	}
+	if q.consumers() == 0 && q.number("unsettled") == 0 {
+		state += "; it has no consumer"
+	}
+	d.add(q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), sizeText(size), state))
+}
+
+// sizeText formats a number of bytes with its unit.
+func sizeText(n int64) string {
+	if n < 1024 {
+		return fmt.Sprintf("%d bytes", n)
+	}
+	return binarySize(n)
+}
+
+// limitText names the settings behind a pause.
+func limitText(limitName string, limit int64, thresholdName string, threshold int64) string {
+	if limit == 0 {
+		return fmt.Sprintf("%s %d", thresholdName, threshold)
+	}
+	return fmt.Sprintf("%s %d, %s %d", limitName, limit, thresholdName, threshold)
+}
+
+// explainUnrouted adds a reason if clients use the name of a queue that the network does not route to.
+func (d *diagnosis) explainUnrouted(q *queueState) {
+	routed := q.number("producerCount")+q.number("consumerCount") > 0 || len(d.waypoint) > 0
+	if !routed && d.has("no-consumer") {
+		d.add(q.reason("not-routed", severityFault, "The %s has waypoint: no and no autoLink, so messages sent to its name do not reach it", q.label()))
+	}
+}
+
+// receivers returns the links of the clients that receive from the address.
+func (a *addressState) receivers() []clientLink {
+	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return e.dir != "out" || !e.isClient() })
+}
+
+// explainBacklog adds the reasons why messages that are ready in a queue are not delivered.
+func (d *diagnosis) explainBacklog() {
+	consumers := d.receivers()
+	var backlog int64
+	for _, q := range d.queues {
+		if !q.live() || q.ready() == 0 {
+			continue
+		}
+		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
+		switch {
+		case q.consumers() == 0 && (q.isSubscription() || len(consumers) == 0):
+			d.add(q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), messages(q.ready())))
+			continue
+		case idle && !q.isSubscription() && slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 }):
+			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
+				q.label(), messages(q.ready()), q.withholding()))
+		}
+		backlog += q.ready()
+	}
+	if backlog == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {
 		return
 	}
 	for _, e := range consumers {
-		q.reasons = append(q.reasons, reason{
-			code: "no-credit", router: e.router, connection: e.connection, option: e.option,
-			text: fmt.Sprintf("Consumer %s has granted no credit for %s; %d messages are waiting in the queue", e.peer, formatAge(e.zeroCreditSeconds), q.backlog),
-		})
+		if !e.starved() {
+			continue
+		}
+		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, formatAge(e.zeroCreditSeconds), messages(backlog)))
+		r.severity, r.keepOpen = severityNormal, e.unsettled == 0
+		if e.unsettled > 0 {
+			r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %s, and has granted no credit for %s; the backlog is %s",
+				e.peer, messages(e.unsettled), formatAge(e.zeroCreditSeconds), messages(backlog))
+		}
+		d.add(r)
 	}
+}
+
+// starved reports whether a receiver has gone without credit for at least a second.
+func (e clientLink) starved() bool { return e.credit == 0 && e.zeroCreditSeconds > 0 }
+
+// withholding lists the possible causes for a queue to keep messages from a consumer that has credit.
+func (q *queueState) withholding() string {
+	var causes []string
+	if q.isTrue("singleActiveConsumer") {
+		causes = append(causes, "only its active consumer receives (singleActiveConsumer)")
+	}
+	if q.number("groupCount") > 0 {
+		causes = append(causes, "their message groups belong to a busy consumer")
+	}
+	return strings.Join(append(causes, "no selector matches them, or the consumers only browse"), ", or ")
+}
+
+// queueTable returns the table of the address's queues or subscriptions.
+func (d *diagnosis) queueTable() table {
+	t := table{title: "\nQueues", heads: []string{"router", "broker", "depth", "unsettled", "consumers", "oldest", "name"}}
+	for _, q := range d.queues {
+		name := q.label()
+		if !q.live() {
+			name += " (" + q.text("site") + ")"
+		}
+		t.add(q.at.router, q.text("broker"), q.text("msgDepth"), q.text("unsettled"), fmt.Sprint(q.consumers()), formatAge(q.number("oldestAgeSeconds")), name)
+	}
+	return t
 }

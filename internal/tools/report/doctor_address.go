@@ -1,0 +1,148 @@
+package report
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// maxAddressFindings is how many addresses each check reports individually, for each status.
+const maxAddressFindings = 10
+
+// checkAddresses applies the rules of --why to every address, and then looks for settings that will cause trouble later.
+func (x *healthCheck) checkAddresses() {
+	names := slices.Sorted(maps.Keys(x.net.addresses))
+	x.net.sampleQueues(slices.Collect(maps.Values(x.net.addresses))...)
+	reported := map[string]bool{}
+	x.run(func() string {
+		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures)
+		found := x.limitedList("addresses have problems", "qdstat --all-routers --clients")
+		for _, name := range names {
+			d := x.net.diagnose(name)
+			if r, ok := d.worstReason(); ok {
+				reported[name] = true
+				found.add(r.severity, func() finding { return d.finding(r) })
+			}
+		}
+		found.close()
+		return "no address is blocked or loses its messages"
+	})
+	x.run(func() string {
+		x.checkSections(reported)
+		return "routers have the same address sections"
+	})
+	x.run(func() string {
+		x.checkQueueTargets(names, reported)
+		return "dead-letter and expiry queues exist"
+	})
+}
+
+// worstReason returns the reason that --doctor reports for the address: the first fault, or else the first warning.
+func (d *diagnosis) worstReason() (worst reason, ok bool) {
+	if d.has("no-leader", "not-stored", "disk-full", "disk-failed", "other-site") {
+		return worst, false // reported once for the cluster, broker or site
+	}
+	worst.severity = severityNormal
+	for _, r := range d.reasons {
+		if r.severity < worst.severity {
+			worst = r
+		}
+	}
+	return worst, worst.severity != severityNormal
+}
+
+func (d *diagnosis) finding(r reason) finding {
+	d.reasons = []reason{r}
+	d.addHint()
+	text := fmt.Sprintf("Address %s: %s", d.address, r.text)
+	if r.blocks() && r.severity == severityFault {
+		text = fmt.Sprintf("Address %s is blocked: %s", d.address, r.text)
+	}
+	if hint := d.reasons[0].hint; hint != "" {
+		text += ". " + hint
+	}
+	return finding{router: r.router, text: text, next: "qdstat --why " + shellQuote(d.address)}
+}
+
+// A findingList adds at most maxAddressFindings findings of each severity, and counts the rest.
+type findingList struct {
+	x          *healthCheck
+	rest, next string // for the finding that counts the rest
+	counts     [severityNormal]int
+}
+
+func (x *healthCheck) limitedList(rest, next string) *findingList {
+	return &findingList{x: x, rest: rest, next: next}
+}
+
+// add calls build only for a finding that is shown, because a hint costs a pass over all addresses.
+func (l *findingList) add(level severity, build func() finding) {
+	l.counts[level]++
+	if l.counts[level] <= maxAddressFindings {
+		f := build()
+		f.status = statusOrder[level]
+		l.x.add(f)
+	}
+}
+
+func (l *findingList) close() {
+	for level, n := range l.counts {
+		if n > maxAddressFindings {
+			l.x.add(finding{statusOrder[level], "", fmt.Sprintf("%d more %s", n-maxAddressFindings, l.rest), l.next})
+		}
+	}
+}
+
+// checkSections warns about address sections that some routers lack or set differently, before a client is affected.
+func (x *healthCheck) checkSections(reported map[string]bool) {
+	found := x.limitedList("address sections differ between routers", "qdmanage query --type address")
+	defer found.close()
+	for _, s := range x.net.routers {
+		for _, name := range s.routing.written {
+			x.applies = len(x.net.routers) > 1
+			want := s.routing.settings(name)
+			if a := x.net.addresses[name]; reported[name] || (a != nil && len(a.queues)+len(a.topics) > 0) {
+				continue // only older routers need a section for an embedded queue
+			}
+			i := slices.IndexFunc(x.net.routers, func(o *routerState) bool { return o.routing.settings(name) != want })
+			if i < 0 {
+				continue
+			}
+			other := x.net.routers[i]
+			reported[name] = true
+			found.add(severityWarning, func() finding {
+				return finding{router: other.router, next: reason{code: "mismatch", option: other.targetOption()}.nextStep(), text: fmt.Sprintf(
+					"Routers disagree about %s: it is %s at router %s but %s at router %s", name, want, s.router, other.routing.settings(name), other.router)}
+			})
+		}
+	}
+}
+
+func (s addressSettings) String() string {
+	if s.ingress == "0" && s.egress == "0" {
+		return s.distribution
+	}
+	return fmt.Sprintf("a %s waypoint (phases %s and %s)", s.distribution, s.ingress, s.egress)
+}
+
+// checkQueueTargets warns about queues whose dead letters or expired messages would be lost.
+func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool) {
+	found := x.limitedList("queues name a queue that does not exist", "qdmanage query --type queue name deadLetterAddress expiryAddress")
+	defer found.close()
+	for _, name := range names {
+		for _, q := range x.net.addresses[name].queues {
+			for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
+				if !q.live() || q.text(attribute) == "" || reported[name] {
+					continue
+				}
+				x.applies = true
+				if x.net.lacksTarget(q, attribute) {
+					found.add(severityWarning, func() finding {
+						return finding{router: q.at.router, next: "qdstat " + q.at.targetOption() + " --queues", text: fmt.Sprintf(
+							"The %s at router %s will lose messages: its %s %s is not a queue on broker %s", q.label(), q.at.router, attribute, q.text(attribute), q.text("broker"))}
+					})
+				}
+			}
+		}
+	}
+}

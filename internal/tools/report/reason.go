@@ -1,0 +1,164 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/management/client"
+)
+
+// A reason explains why messages for an address are blocked or lost. It is a router's blockedReason, or is inferred from the
+// routers' configuration and counters.
+type reason struct {
+	code, text, router, connection string
+
+	hint     string // a sentence with a likely explanation, such as a similar address
+	severity severity
+	option   string // the -r or -d option that selects the router
+	relay    bool   // the connection leads to another router, which knows the real cause
+	keepOpen bool   // closing the connection would affect other clients, or would not help
+}
+
+// A severity says how --doctor reports a reason. --why reports all of them.
+type severity int
+
+const (
+	severityFault   severity = iota // a failed check
+	severityWarning                 // possibly intended, so it does not change the exit status
+	severityNormal                  // an ordinary state, such as a queue without a consumer
+)
+
+// reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
+var reasonOrder = []string{
+	"no-leader", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "other-site", "mismatch", "not-routed", "queue-full",
+	"unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "ignored",
+	"undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched", "no-subscription", "no-consumer", "no-sender",
+}
+
+// rank returns the reason's sort key; the lowest is the root cause.
+func (r reason) rank() int {
+	if (r.code == "unsettled" && r.connection == "") || r.relay {
+		return len(reasonOrder) // the messages were forwarded, and another router names the consumer
+	}
+	return slices.Index(reasonOrder, r.code)
+}
+
+// blocks reports whether messages wait, as opposed to being lost or misdirected.
+func (r reason) blocks() bool {
+	return !slices.Contains([]string{"mismatch", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered"}, r.code)
+}
+
+// sentence returns the reason with the place where it was found, and its hint.
+func (r reason) sentence() string {
+	text := r.text
+	if r.connection != "" {
+		text += fmt.Sprintf(" (router %s, connection %s)", r.router, r.connection)
+	} else if r.router != "" && !strings.Contains(r.text, "router "+r.router) {
+		text += fmt.Sprintf(" (router %s)", r.router)
+	}
+	return strings.TrimSpace(text + ". " + r.hint)
+}
+
+// nextStep returns the command to suggest, or "" if there is none. Advice follows it as a comment, so the whole line can be pasted
+// into a shell. The only command that changes anything closes the connection of a stuck client.
+func (r reason) nextStep() string {
+	show := func(report, advice string) string {
+		command := "qdstat " + r.option + " " + report
+		if advice != "" {
+			command += "   # " + advice
+		}
+		return command
+	}
+	if r.relay || r.option == "" {
+		return ""
+	}
+	switch r.code {
+	case "unsettled", "no-credit", "not-reading", "draining":
+		if r.connection == "" || r.keepOpen {
+			return show("--clients", "")
+		}
+		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   "+
+			"# if the client is stuck: closes all its links, and returns its unsettled messages to their queue or sender", r.option, shellQuote(r.connection))
+	case "broker-down", "refused":
+		return show("--failures", "")
+	case "other-site", "copy":
+		return show("--replication", "")
+	case "no-leader", "not-stored":
+		return show("--cluster", "")
+	case "path-lost":
+		return "qdstat -n"
+	case "disk-full":
+		return show("--queues", "consume messages or free disk space; never delete files in dataDir")
+	case "disk-failed":
+		return show("--log", "fix the disk, then restart the router")
+	case "queue-full":
+		return show("--queues", "add consumers, or raise the limit")
+	case "undeliverable":
+		return show("--log", "create that queue on the same broker, or make space in it")
+	case "expired":
+		return show("--queues", "consume sooner, or raise the time to live")
+	case "dropped", "duplicates", "unmatched", "not-routed":
+		return show("--queues", "")
+	case "redelivered":
+		return show("--clients", "fix the consumer; maxDeliveryAttempts limits only deliveries that it reports as failed")
+	case "rejected":
+		return show("--clients", "the consumer's log should have the cause")
+	case "ignored":
+		return show("--clients", "selectors and durable subscriptions need a queue or a topic")
+	case "no-subscription":
+		return show("--topics", "")
+	case "mismatch":
+		return "qdmanage " + r.option + " query --type address   # give every router the same address sections"
+	}
+	return ""
+}
+
+// blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.
+func (s *routerState) blockedReason(r row) (reason, bool) {
+	m, ok := r.get("blockedReason").(client.Map)
+	if !ok {
+		return reason{}, false
+	}
+	why := reason{code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
+	why.option = "-r " + shellQuote(why.router)
+	if why.router == s.router {
+		who := s.peers[why.connection]
+		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
+	}
+	return why, true
+}
+
+// inferReason derives a reason from the link counters of an older router, which has no blockedReason. One sample cannot tell a busy
+// link from a stuck one, so --doctor does not report it.
+func (e clientLink) inferReason() (reason, bool) {
+	r := e.reason("", "")
+	r.severity = severityNormal
+	switch {
+	case e.dir == "in":
+		return r, false
+	case e.undelivered > 0 && e.credit == 0 && e.unsettled == 0:
+		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s grants no credit; %d messages are waiting for it", e.peer, e.undelivered)
+	case e.undelivered > 0 || e.unsettled >= 250:
+		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d more are waiting", e.peer, e.unsettled, e.undelivered)
+	case e.stuck > 0:
+		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.peer, e.stuck)
+	default:
+		return r, false
+	}
+	return r, true
+}
+
+// reason returns a reason for which the link's peer is responsible.
+func (e clientLink) reason(code, text string) reason {
+	return reason{code: code, text: text, router: e.router, connection: e.connection, option: e.option, relay: e.peer.router, keepOpen: e.peer.broker}
+}
+
+// messages returns "1 message" or "n messages".
+func messages(n int64) string {
+	if n == 1 {
+		return "1 message"
+	}
+	return fmt.Sprintf("%d messages", n)
+}

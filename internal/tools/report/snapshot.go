@@ -1,0 +1,225 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/management/client"
+)
+
+// A snapshot is the state of all addresses on the routers of a survey. --why and --doctor draw their conclusions from the same
+// snapshot with the same rules, so they cannot contradict each other.
+type snapshot struct {
+	opts      Options
+	routers   []*routerState
+	missing   []unreachableRouter // routers that were not queried, or that did not answer
+	addresses map[string]*addressState
+}
+
+// A routerState holds the tables of one router that do not belong to one address. A table that the router lacks is empty.
+type routerState struct {
+	*routerView
+	older    bool // it has no blockedReason, like Qpid Dispatch 1.19
+	peers    map[string]peer
+	failures []client.Map // newer than recentWindow
+	routing  routingConfig
+
+	self, connectors, brokers, clusters, members, sources, templates, topicTemplates *rows
+}
+
+// An addressState collects what the routers know about one address.
+type addressState struct {
+	links    []clientLink
+	entries  []addressEntry
+	queues   []*queueState // its shards and replicas, or the subscriptions of a topic
+	topics   []topicState
+	waypoint map[*routerState]string // the container id of an autolink for the address, by router
+	reasons  []reason                // reported by the routers
+}
+
+// A topicState is a topic on one broker.
+type topicState struct {
+	row
+	at *routerState
+}
+
+// An addressEntry is one phase of a mobile address in one router's address table.
+type addressEntry struct {
+	at                  *routerState
+	phase, distribution string
+	local, remote       int64 // receivers at the router, and other routers with receivers
+}
+
+// A clientLink is a link on which a client sends to the address or receives from it.
+type clientLink struct {
+	router, dir, link, phase                          string
+	count, accepted, rejected                         int64 // deliveries
+	undelivered, unsettled, credit, zeroCreditSeconds int64
+	stuck                                             int64 // unsettled for more than ten seconds
+	ignored                                           string
+	peer                                              peer
+	connection, option                                string // for suggested commands: the connection's id, and the -r or -d option
+}
+
+// embeddedHost is the host of a router's connection to its embedded broker.
+const embeddedHost = "in-process"
+
+// isClient reports whether the peer is an application rather than a broker or router.
+func (e clientLink) isClient() bool { return !e.peer.router && !e.peer.broker }
+
+// takeSnapshot queries every router of the survey.
+func takeSnapshot(s *survey) *snapshot {
+	n := &snapshot{opts: s.opts, missing: slices.Clone(s.unreachable), addresses: map[string]*addressState{}}
+	surveyed := map[string]bool{}
+	for _, p := range s.routers {
+		surveyed[p.router] = true
+	}
+	for _, p := range s.routers {
+		if err := n.addRouter(&routerState{routerView: p}, surveyed); err != nil {
+			n.missing = append(n.missing, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
+		}
+	}
+	return n
+}
+
+// address returns the state of an address, which it creates if necessary.
+func (n *snapshot) address(name string) *addressState {
+	a := n.addresses[name]
+	if a == nil {
+		a = &addressState{}
+		n.addresses[name] = a
+	}
+	return a
+}
+
+// addRouter queries one router, and adds it only if it has answered every query.
+func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err error) {
+	if s.peers, err = s.routerView.peers(); err != nil {
+		return err
+	}
+	query := func(entityType string, attributes ...string) (found *rows) {
+		if err == nil {
+			found, err = s.queryIfAllowed(entityType, attributes...)
+		}
+		return found
+	}
+	s.self, s.connectors = query("router"), query("connector")
+	s.brokers, s.clusters, s.members, s.sources = query("broker"), query("brokerCluster"), query("brokerMember"), query("replicationSource")
+	s.templates, s.topicTemplates = query("queueTemplate"), query("topicTemplate")
+	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "address", "containerId")
+	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
+	addresses := query("router.address", "name", "distribution", "subscriberCount", "remoteCount", "containerCount", "blockedReason")
+	links := query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
+		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests")
+	if err != nil {
+		return err
+	}
+	n.routers = append(n.routers, s)
+	s.older = !addresses.has("blockedReason")
+	s.routing = newRoutingConfig(s.self.first(), sections, addresses)
+	n.addEntries(s, addresses)
+	n.addLinks(s, links, surveyed)
+	n.addQueues(s, queues, subscriptions)
+	n.addRefusals(s)
+	for t := range topics.all() {
+		a := n.address(t.text("name"))
+		a.topics = append(a.topics, topicState{t.keep(), s})
+	}
+	for l := range autoLinks.all() {
+		if a := n.address(l.text("address")); l.text("containerId") != "" {
+			if a.waypoint == nil {
+				a.waypoint = map[*routerState]string{}
+			}
+			a.waypoint[s] = l.text("containerId")
+		}
+	}
+	return nil
+}
+
+func (n *snapshot) addEntries(s *routerState, addresses *rows) {
+	for r := range addresses.all() {
+		at := parseAddress(r.get("name"))
+		if at.class != "mobile" {
+			continue
+		}
+		a := n.address(at.text)
+		a.entries = append(a.entries, addressEntry{s, at.phase, r.text("distribution"), r.number("subscriberCount"), r.number("remoteCount")})
+		if why, ok := s.blockedReason(r); ok {
+			a.addReported(why, at)
+		}
+	}
+}
+
+// addReported records a router's blockedReason for one phase of the address.
+func (a *addressState) addReported(why reason, at address) {
+	if at.class != "mobile" || (why.code == "no-consumer" && at.phase != "0") { // messages may wait in a broker for a consumer
+		why.severity = severityNormal
+	}
+	a.reasons = append(a.reasons, why)
+}
+
+func (n *snapshot) addLinks(s *routerState, links *rows, surveyed map[string]bool) {
+	option := s.targetOption()
+	for l := range links.all() {
+		at := parseAddress(l.get("owningAddr"))
+		if l.text("linkType") != "endpoint" || at.text == "" {
+			continue
+		}
+		a := n.address(at.text)
+		e := clientLink{
+			router: s.router, dir: l.text("linkDir"), link: l.text("identity"), phase: at.phase,
+			count: l.number("deliveryCount"), accepted: l.number("acceptedCount"), rejected: l.number("rejectedCount"),
+			undelivered: l.number("undeliveredCount"), unsettled: l.number("unsettledCount"), stuck: l.number("deliveriesStuck"),
+			credit: l.number("creditAvailable"), zeroCreditSeconds: l.number("zeroCreditSeconds"), ignored: joinItems(l.get("ignoredRequests")),
+			peer: s.peers[l.text("connectionId")], connection: l.text("connectionId"), option: option,
+		}
+		if !e.peer.router || !surveyed[e.peer.container] { // a router in the survey reports its own clients
+			a.links = append(a.links, e)
+		}
+		if why, ok := s.blockedReason(l); ok {
+			a.addReported(why, at)
+		} else if why, ok := e.inferReason(); ok && s.older {
+			a.reasons = append(a.reasons, why)
+		}
+	}
+}
+
+// joinItems formats a list as "a and b".
+func joinItems(v any) string {
+	list, _ := v.([]any)
+	items := make([]string, len(list))
+	for i, item := range list {
+		items[i] = text(item)
+	}
+	return strings.Join(items, " and ")
+}
+
+// addRefusals records the recent failures of a router, and the refused links among them as reasons of their addresses.
+func (n *snapshot) addRefusals(s *routerState) {
+	all, _ := s.self.first().get("recentFailures").([]any)
+	for _, f := range all {
+		f, _ := f.(client.Map)
+		if !isRecent(f.Text("time"), n.opts.Now()) {
+			continue
+		}
+		s.failures = append(s.failures, f)
+		if f.Text("what") == "link refused" {
+			a := n.address(f.Text("address"))
+			a.reasons = append(a.reasons, reason{code: "refused", text: failureText(f), router: s.router, option: s.targetOption(), severity: severityNormal})
+		}
+	}
+}
+
+// notKnown returns notes on the routers whose state is unknown or incomplete.
+func (n *snapshot) notKnown() (notes []string) {
+	for _, r := range n.missing {
+		notes = append(notes, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
+	}
+	for _, s := range n.routers {
+		if s.older {
+			notes = append(notes, fmt.Sprintf("router %s is an older version: its state is inferred from its counters, and it does not report refusals", s.router))
+		}
+	}
+	return notes
+}

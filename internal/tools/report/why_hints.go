@@ -1,0 +1,119 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// addHint adds a likely explanation to the first reason, if that says that the other end of the address is missing.
+func (d *diagnosis) addHint() {
+	if len(d.reasons) == 0 {
+		return
+	}
+	r := &d.reasons[0]
+	if !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
+		return
+	}
+	hints := []string{d.similarAddress(r.code != "no-sender"), d.net.splitHint()}
+	r.hint = strings.TrimSpace(strings.Join(hints, " "))
+}
+
+// similarAddress suggests an address with a similar name that has the missing end, or returns "".
+func (d *diagnosis) similarAddress(needsReceiver bool) string {
+	unused := len(d.links)+len(d.queues)+len(d.topics) == 0
+	own := normalizeName(d.address)
+	var best, bestRole string
+	bestScore := 0
+	for name, a := range d.net.addresses {
+		score := similarity(own, normalizeName(name))
+		if name == d.address || score == 0 || score < bestScore || (score == bestScore && name > best) {
+			continue
+		}
+		has := func(dir string) bool {
+			return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir && e.peer.host != embeddedHost })
+		}
+		var role string
+		switch {
+		case len(a.topics) > 0 && len(d.queues)+len(d.topics) == 0:
+			role = "is a topic"
+		case len(a.queues) > 0 && len(d.queues)+len(d.topics) == 0:
+			role = "is a queue"
+		case (needsReceiver || unused) && has("out"):
+			role = "has a receiver"
+		case (!needsReceiver || unused) && has("in"):
+			role = "has a sender"
+		default:
+			continue
+		}
+		best, bestRole, bestScore = name, role, score
+	}
+	if best == "" {
+		return ""
+	}
+	return fmt.Sprintf("Did you mean %s, which %s?", shellQuote(best), bestRole)
+}
+
+// normalizeName returns a name in lower case, with one kind of separator and none at its ends.
+func normalizeName(name string) string {
+	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	return strings.Join(words, "/")
+}
+
+// similarity rates how likely two normalized names are meant to be the same: 3 if they are equal, 2 for one typing error, 1 if one
+// has a prefix such as "queues/" that the other lacks, and otherwise 0.
+func similarity(a, b string) int {
+	switch {
+	case a == "" || b == "":
+		return 0
+	case a == b:
+		return 3
+	case isTypo(a, b):
+		return 2
+	case strings.HasSuffix(a, "/"+b) || strings.HasSuffix(b, "/"+a):
+		return 1
+	}
+	return 0
+}
+
+// isTypo reports whether one inserted, deleted or replaced character, or one swap of neighbours, turns a into b. Short names and
+// names that differ in a digit are usually siblings, not mistakes.
+func isTypo(a, b string) bool {
+	const minLength, maxRuneBytes = 4, 4
+	if min(len(a), len(b)) < minLength || max(len(a)-len(b), len(b)-len(a)) > maxRuneBytes {
+		return false
+	}
+	x, y := []rune(a), []rune(b)
+	for len(x) > 0 && len(y) > 0 && x[0] == y[0] {
+		x, y = x[1:], y[1:]
+	}
+	for len(x) > 0 && len(y) > 0 && x[len(x)-1] == y[len(y)-1] {
+		x, y = x[:len(x)-1], y[:len(y)-1]
+	}
+	if !slices.ContainsFunc(slices.Concat(x, y), func(r rune) bool { return !unicode.IsDigit(r) }) {
+		return false
+	}
+	return max(len(x), len(y)) == 1 || (len(x) == 2 && len(y) == 2 && x[0] == y[1] && x[1] == y[0])
+}
+
+// splitHint says why a client that seems to be missing may be attached to a router that was not queried, or returns "".
+func (n *snapshot) splitHint() string {
+	const split = "The network may be split: "
+	for _, s := range n.routers {
+		for _, f := range s.failures {
+			if text := wrongListener(s, f); text != "" {
+				return split + text + "."
+			}
+		}
+		for c := range s.connectors.all() {
+			if role := c.text("role"); (role == "inter-router" || role == "edge") && connectorIsDown(c) {
+				return split + connectorProblem(s.router, c) + "."
+			}
+		}
+	}
+	if len(n.missing) > 0 {
+		return fmt.Sprintf("Clients of router %s are not known: %s.", n.missing[0].id, n.missing[0].reason)
+	}
+	return ""
+}

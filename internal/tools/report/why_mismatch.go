@@ -1,0 +1,145 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	routing "qdrouter/address"
+)
+
+// A routingConfig holds the address sections of one router, and its link routes that have a destination.
+type routingConfig struct {
+	sections routing.Patterns[addressSettings]
+	written  []string // the prefixes and patterns of the sections that were not created for a queue
+	fallback addressSettings
+	routes   routing.Patterns[bool]
+}
+
+// addressSettings are the settings of an address on which all routers must agree.
+type addressSettings struct {
+	distribution    string
+	ingress, egress string // the phases of senders and of receivers
+}
+
+func newRoutingConfig(self row, sections, addresses *rows) routingConfig {
+	c := routingConfig{fallback: addressSettings{cmp.Or(self.text("defaultDistribution"), "balanced"), "0", "0"}}
+	for s := range sections.all() {
+		pattern, err := routing.ParsePattern(s.text("prefix"), s.text("pattern"))
+		if err != nil {
+			continue
+		}
+		phase := func(name string) string { return strconv.FormatInt(max(s.number(name), 0), 10) }
+		c.sections.Set(pattern, addressSettings{cmp.Or(s.text("distribution"), "balanced"), phase("ingressPhase"), phase("egressPhase")})
+		if !strings.HasPrefix(s.text("name"), "queue/") {
+			c.written = append(c.written, cmp.Or(s.text("prefix"), s.text("pattern")))
+		}
+	}
+	for a := range addresses.all() {
+		if _, pattern, ok := routing.Key(a.text("name")).Route(); ok && a.number("containerCount")+a.number("remoteCount") > 0 {
+			c.routes.Set(pattern, true)
+		}
+	}
+	return c
+}
+
+// settings returns the router's settings for an address.
+func (c *routingConfig) settings(address string) addressSettings {
+	if s, ok := c.sections.Match(address); ok {
+		return s
+	}
+	return c.fallback
+}
+
+// hasTemplate reports whether a broker has a template that may apply to name.
+func hasTemplate(templates *rows, name, broker string) bool {
+	for t := range templates.all() {
+		if strings.HasPrefix(name, routing.Trim(t.text("prefix"))) && cmp.Or(t.text("broker"), broker) == broker {
+			return true
+		}
+	}
+	return false
+}
+
+// explainMismatch adds a reason for each way in which the routers that use the address disagree about it.
+func (d *diagnosis) explainMismatch() {
+	if len(d.net.routers) < 2 && len(d.links) < 2 {
+		return
+	}
+	d.explainPhases()
+	if len(d.queues) > 0 || len(d.topics) > 0 {
+		return // the broker distributes their messages
+	}
+	for _, e := range d.entries {
+		i := slices.IndexFunc(d.entries, func(f addressEntry) bool { return f.phase == e.phase && f.distribution != e.distribution })
+		if i < 0 {
+			continue
+		}
+		other := d.entries[i]
+		if other.distribution == "multicast" {
+			e, other = other, e
+		}
+		r := reason{code: "mismatch", router: other.at.router, option: other.at.targetOption(), text: fmt.Sprintf(
+			"Routers disagree about the distribution of %s: it is %s at router %s but %s at router %s", d.address, e.distribution, e.at.router, other.distribution, other.at.router)}
+		if e.distribution == "multicast" {
+			r.text += ", so some receivers miss messages"
+		} else {
+			r.severity = severityWarning // each message still reaches one receiver
+		}
+		d.add(r)
+		return
+	}
+}
+
+// explainPhases adds a reason for a client that bypasses the broker of a waypoint, because its router lacks the address section.
+func (d *diagnosis) explainPhases() {
+	want, source, ok := d.waypointPhases()
+	if !ok {
+		return
+	}
+	for _, e := range d.entries {
+		own := e.at.routing.settings(d.address)
+		for _, l := range d.links {
+			if l.router != e.at.router || l.phase != e.phase || !l.isClient() {
+				continue
+			}
+			// A receiver that is attached directly to an embedded queue is not in the address table, and needs no section.
+			receives := l.dir == "out" && e.local > 0 && l.phase == own.egress && own.egress != want.egress && d.countsAsSubscriber(e)
+			sends := l.dir == "in" && l.phase == own.ingress && own.ingress != want.ingress && len(d.queues) == 0
+			if receives || sends {
+				d.add(reason{code: "mismatch", router: l.router, option: l.option, text: fmt.Sprintf(
+					"Routers disagree about %s: %s, but router %s has no address section with the same waypoint, so its client %s bypasses the broker",
+					d.address, source, l.router, l.peer)})
+				break
+			}
+		}
+	}
+}
+
+// countsAsSubscriber reports whether an entry has more receivers than the links of brokers and routers account for.
+func (d *diagnosis) countsAsSubscriber(e addressEntry) bool {
+	others := int64(0)
+	for _, l := range d.links {
+		if l.router == e.at.router && l.phase == e.phase && l.dir == "out" && !l.isClient() {
+			others++
+		}
+	}
+	return e.local > others
+}
+
+// waypointPhases returns the phases of the address if it is a waypoint anywhere, and a clause that says where.
+func (d *diagnosis) waypointPhases() (want addressSettings, source string, ok bool) {
+	for _, e := range d.entries {
+		if s := e.at.routing.settings(d.address); s.ingress != s.egress {
+			return s, fmt.Sprintf("it is a waypoint (phases %s and %s) at router %s", s.ingress, s.egress, e.at.router), true
+		}
+	}
+	for _, l := range d.links {
+		if l.peer.broker && l.dir == "in" && l.phase != "0" && l.phase != "" {
+			return addressSettings{ingress: "0", egress: l.phase}, fmt.Sprintf("a broker delivers it in phase %s at router %s", l.phase, l.router), true
+		}
+	}
+	return want, "", false
+}

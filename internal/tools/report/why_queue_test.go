@@ -1,0 +1,98 @@
+package report
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/management/client"
+)
+
+// withQueue returns a router whose queue "q" has the given counters.
+func withQueue(t *testing.T, dequeued, rejected int) *fakeRouter {
+	return fakeOf(t, fmt.Sprintf(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "standalone", []]]},
+		"queue": {"attributeNames": ["name", "identity", "site", "msgTotalDequeues", "deadLettered"], "results": [["q", "b/q", "live", %d, %d]]}}`, dequeued, rejected))
+}
+
+// What happens to a queue's messages now counts for more than its totals.
+func TestLossesAreJudgedByRecentTraffic(t *testing.T) {
+	for _, tt := range []struct {
+		name          string
+		before, after [2]int // dequeued and rejected
+		healthy       bool
+	}{
+		{"a consumer starts to reject everything", [2]int{100000, 50}, [2]int{100020, 70}, false},
+		{"the consumer has been fixed", [2]int{100000, 100000}, [2]int{100001, 100000}, true},
+		{"everything was rejected, and the queue is idle", [2]int{50, 50}, [2]int{50, 50}, false},
+		{"a few rejections", [2]int{1000, 30}, [2]int{1100, 33}, true},
+		{"too few messages to tell", [2]int{2, 2}, [2]int{2, 2}, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			f, later, reads := withQueue(t, tt.before[0], tt.before[1]), withQueue(t, tt.after[0], tt.after[1]), 0
+			open := func(context.Context, string) (*client.Agent, error) {
+				return client.NewAgent(func(ctx context.Context, r client.Request) (client.Reply, error) {
+					if strings.HasSuffix(r.Properties.Text("entityType"), ".queue") {
+						if reads++; reads > 1 {
+							return later.call(ctx, r)
+						}
+					}
+					return f.call(ctx, r)
+				}), nil
+			}
+			var out strings.Builder
+			if healthy, err := Doctor(t.Context(), open, "$management", Options{Now: atThree}, &out); err != nil || healthy != tt.healthy {
+				t.Errorf("healthy: %v, %v, want %v\n%s", healthy, err, tt.healthy, &out)
+			}
+		})
+	}
+}
+
+func TestSimilarNames(t *testing.T) {
+	for _, tt := range []struct {
+		a, b string
+		want bool
+	}{
+		{"events", "Events", true}, {"events", "queue://events", true}, {"a.b", "a/b", true}, {"orders,", "orders", true}, {"orders\u00a0", "orders", true},
+		{"order", "orders", true}, {"ordres", "orders", true}, {"größe", "grüße", true},
+		{"shard.1", "shard.2", false}, {"shard1", "shard12", false}, {"in", "on", false}, {"orders", "borders.eu", false}, {"...", "//", false},
+	} {
+		if got := similarity(normalizeName(tt.a), normalizeName(tt.b)) > 0; got != tt.want {
+			t.Errorf("%q and %q: similar is %v, want %v", tt.a, tt.b, got, tt.want)
+		}
+	}
+}
+
+// Closing a broker's or router's connection would affect all its clients.
+func TestOnlyAClientsConnectionIsOfferedForClosing(t *testing.T) {
+	for role, want := range map[string]bool{"normal": true, "route-container": false, "edge": false} {
+		f := fakeOf(t, `{
+			"operations": {"GET-MGMT-NODES": []},
+			"router": {"attributeNames": ["id", "mode"], "results": [["A", "standalone"]]},
+			"connection": {"attributeNames": ["identity", "role"], "results": [["1", "`+role+`"]]},
+			"router.address": {"attributeNames": ["name", "blockedReason"], "results": [["M0q", {"code": "no-credit", "text": "No credit", "connection": "1"}]]}}`)
+		var out strings.Builder
+		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out); err != nil || strings.Contains(out.String(), "adminStatus=deleted") != want {
+			t.Errorf("role %s: %v\n%s", role, err, &out)
+		}
+	}
+}
+
+func TestTraceSuggestsAQuotedCommand(t *testing.T) {
+	r := traceResult{address: "a; $(b)", opts: Options{Bus: "[::1]:5672"}}
+	r.sendTestMessage(t.Context(), nil, nil, func(context.Context, string) (string, error) { return "", context.DeadlineExceeded })
+	if want := `qdstat -b '[::1]:5672' --why 'a; $(b)'`; !strings.HasSuffix(r.sent, want) {
+		t.Errorf("got %q, want the command %s", r.sent, want)
+	}
+}
+
+func TestTopicReportsOfOlderRouters(t *testing.T) {
+	for _, name := range []string{"topics", "subscriptions"} {
+		if out := run(t, newFakeRouter(t, "full.json"), name, Options{AllRouters: true}); strings.Count(out, "older version that has no topics") != 2 {
+			t.Errorf("--%s prints\n%s", name, out)
+		}
+	}
+}

@@ -1,0 +1,338 @@
+package tests
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/Azure/go-amqp"
+
+	"qdrouter/internal/smalldisk"
+	"qdrouter/tests/internal/rig"
+)
+
+// runQdstat runs qdstat at a router, and returns its output and exit status.
+func (n *network) runQdstat(id string, args ...string) (out string, status int) {
+	cmd := exec.Command(rig.Program("qdstat"), append([]string{"-b", n.nodes[id].addrOf("clients")}, args...)...)
+	text, _ := cmd.CombinedOutput()
+	return string(text), cmd.ProcessState.ExitCode()
+}
+
+// waitHealthy waits until qdstat --doctor at a router exits with status 0, and returns its output.
+func (n *network) waitHealthy(id string) (out string) {
+	n.t.Helper()
+	rig.Eventually(n.t, patience, func() bool {
+		var status int
+		out, status = n.runQdstat(id, "--doctor")
+		return status == 0
+	}, func() string { return "--doctor finds problems:\n" + out })
+	return out
+}
+
+// waitFirstLine waits until the first line of a qdstat command contains each of the phrases, which are separated by "…".
+func (n *network) waitFirstLine(id, phrases string, args ...string) (out string) {
+	n.t.Helper()
+	rig.Eventually(n.t, patience, func() bool {
+		if out != "" {
+			time.Sleep(200 * time.Millisecond) // each attempt starts a process
+		}
+		out, _ = n.runQdstat(id, args...)
+		first, _, _ := strings.Cut(out, "\n")
+		return hasAll(first, strings.Split(phrases, "…"))
+	}, func() string {
+		return fmt.Sprintf("qdstat %s prints\n%s\nwant %q in the first line", args, out, phrases)
+	})
+	return out
+}
+
+// confSection returns a configuration section with attributes of the form "name: value".
+func confSection(kind string, attributes ...string) string {
+	return kind + " {\n    " + strings.Join(attributes, "\n    ") + "\n}\n"
+}
+
+// A faultScene is a network in which a test provokes one fault on the address "q".
+type faultScene struct{ *network }
+
+func (s faultScene) session(router, container string) (*amqp.Session, context.Context) {
+	session, _ := rig.Dial(s.t, s.url(router), &amqp.ConnOptions{ContainerID: container})
+	return session, s.t.Context()
+}
+
+// send sends count messages from router A without waiting for credit or outcomes. edit, if not nil, changes each message.
+func (s faultScene) send(address string, count int, edit func(*amqp.Message)) {
+	session, ctx := s.session("A", "shop")
+	sender, err := session.NewSender(ctx, address, nil)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	go func() {
+		for range count {
+			m := rig.DurableMessage("x")
+			if edit != nil {
+				edit(m)
+			}
+			if _, err := sender.SendWithReceipt(ctx, m, nil); err != nil {
+				return
+			}
+		}
+	}()
+}
+
+// A settlement is what a consumer does with each message.
+type settlement func(r *amqp.Receiver, ctx context.Context, m *amqp.Message) error
+
+func rejectMessage(r *amqp.Receiver, ctx context.Context, m *amqp.Message) error {
+	return r.RejectMessage(ctx, m, nil)
+}
+
+func failMessage(r *amqp.Receiver, ctx context.Context, m *amqp.Message) error {
+	return r.ModifyMessage(ctx, m, &amqp.ModifyMessageOptions{DeliveryFailed: true})
+}
+
+// consume attaches the consumer "worker" at a router. If settle is nil, it never settles a message.
+func (s faultScene) consume(router, address string, o amqp.ReceiverOptions, settle settlement) {
+	session, ctx := s.session(router, "worker")
+	r, err := session.NewReceiver(ctx, address, &o)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	go func() {
+		for settle != nil {
+			if m, err := r.Receive(ctx, nil); err != nil || settle(r, ctx, m) != nil {
+				return
+			}
+		}
+	}()
+}
+
+// waitQueueKnown waits until router A has heard of the queue "q" at router B.
+func (s faultScene) waitQueueKnown() { s.waitAddress("A", "q", 0, 1) }
+
+// A faultCase is a fault, and the phrases that the first lines of "--why q" and "--doctor" must contain at router A.
+type faultCase struct {
+	name     string
+	atA, atB string // configuration
+	cluster  bool   // the routers A, B and C are a cluster with the queue "q"
+	provoke  func(s faultScene)
+	why      string
+	doctor   string // "" if the state is normal, and --doctor must exit with status 0
+}
+
+func queueSection(attributes ...string) string {
+	return confSection("queue", append([]string{"name: q"}, attributes...)...)
+}
+
+// sendAndConsume returns a fault in which the consumer at router B settles 20 messages in the given way.
+func sendAndConsume(o amqp.ReceiverOptions, settle settlement) func(faultScene) {
+	return func(s faultScene) {
+		s.consume("B", "q", o, settle)
+		s.waitQueueKnown()
+		s.send("q", 20, nil)
+	}
+}
+
+// sendOnly returns a fault in which 20 messages are sent to a queue at router B that has no consumer.
+func sendOnly(edit func(*amqp.Message)) func(faultScene) {
+	return func(s faultScene) {
+		s.waitQueueKnown()
+		s.send("q", 20, edit)
+	}
+}
+
+var (
+	acceptMessage = (*amqp.Receiver).AcceptMessage
+	withCredit    = amqp.ReceiverOptions{Credit: 10}
+	withoutCredit = amqp.ReceiverOptions{Credit: -1}
+	redOnly       = amqp.ReceiverOptions{Credit: 10, Filters: []amqp.LinkFilter{amqp.NewSelectorFilter("colour = 'red'")}}
+)
+
+var routingFaults = []faultCase{
+	{name: "consumer grants no credit", provoke: sendAndConsume(withoutCredit, nil),
+		why: "Consumer worker…no credit…router B", doctor: "FAIL…Consumer worker…no credit"},
+	{name: "consumer rejects everything", provoke: sendAndConsume(withCredit, rejectMessage),
+		why: "Consumer worker…rejected 20 of 20", doctor: "FAIL…Consumer worker…rejected 20 of 20"},
+	{name: "connector aimed at a client port", provoke: func(s faultScene) {
+		other := rig.StartText(s.t, confSection("router", "mode: interior", "id: C")+rig.ListenerSection("clients", "normal")+
+			confSection("connector", "host: 127.0.0.1", "role: inter-router", "port: "+portOf(s.nodes["B"].addrOf("clients"))))
+		s.nodes["C"] = &netNode{addrs: map[string]string{"clients": other.Addr(s.t)}}
+		s.consume("C", "q", withCredit, acceptMessage)
+		s.send("q", 1, nil)
+		s.waitFirstLine("C", "No sender…router C has a connector to the wrong listener of router B", "--why", "q")
+		s.waitFirstLine("C", "FAIL…Router C has a connector to the wrong listener of router B", "--doctor")
+	}, why: "No receiver…router C has a connector to the wrong listener of router B…role normal", doctor: "FAIL…Router C has a connector to the wrong listener"},
+	{name: "name in another case", provoke: func(s faultScene) {
+		s.consume("B", "Q", withCredit, acceptMessage)
+		s.send("q", 1, nil)
+	}, why: "No receiver…Did you mean Q, which has a receiver?", doctor: "FAIL…Did you mean Q"},
+	{name: "name with a broker's prefix", provoke: func(s faultScene) {
+		s.consume("B", "/queues/q", withCredit, acceptMessage)
+		s.send("q", 1, nil)
+		s.waitFirstLine("A", "No sender…Did you mean q, which has a sender?", "--why", "/queues/q")
+	}, why: "No receiver…Did you mean queues/q", doctor: "FAIL…Did you mean queues/q"},
+	{name: "waypoint on one router only",
+		atB: confSection("address", "prefix: q", "waypoint: yes") + confSection("broker", "name: b1") + queueSection("waypoint: no") +
+			confSection("autoLink", "address: q", "direction: out", "containerId: b1") + confSection("autoLink", "address: q", "direction: in", "containerId: b1"),
+		provoke: func(s faultScene) { s.consume("A", "q", withCredit, acceptMessage) },
+		why:     "Routers disagree about q…waypoint…router A has no address section…worker", doctor: "FAIL…Routers disagree about q…router A has no"},
+	{name: "multicast on one router only", atA: confSection("address", "prefix: q", "distribution: multicast"), provoke: func(s faultScene) {
+		s.waitFirstLine("A", "warn…Routers disagree about q…multicast at router A", "--doctor")
+		sendAndConsume(withCredit, acceptMessage)(s)
+	}, why: "multicast at router A but balanced at router B", doctor: "FAIL…multicast at router A but balanced at router B"},
+}
+
+var queueFaults = []faultCase{
+	{name: "queue pauses its senders", atB: queueSection("maxCount: 10"), provoke: sendOnly(nil),
+		why: "The queue q is full…paused…maxCount 10…no consumer", doctor: "FAIL…The queue q is full…maxCount 10"},
+	{name: "queue at its size limit", atB: queueSection("maxSize: 1000", "flowStopSize: 0"),
+		provoke: sendOnly(func(m *amqp.Message) { m.Value = strings.Repeat("x", 200) }),
+		why:     "The queue q is full…maxSize 1000…has refused", doctor: "FAIL…The queue q is full…maxSize 1000"},
+	{name: "queue's consumer rejects everything", atB: queueSection(), provoke: sendAndConsume(withCredit, rejectMessage),
+		why: "20 of the 20…rejected by consumer worker…no deadLetterAddress", doctor: "FAIL…rejected by consumer worker"},
+	{name: "all messages expire", atB: queueSection(), provoke: sendOnly(func(m *amqp.Message) { m.Header.TTL = time.Millisecond }),
+		why: "20 of the 20…expired", doctor: "FAIL…20 of the 20…expired"},
+	{name: "queue has no consumer", atB: queueSection(), provoke: sendOnly(nil), why: "The queue q has no consumer; it holds 20 messages"},
+	{name: "queue's consumer grants no credit", atB: queueSection(), provoke: sendAndConsume(withoutCredit, nil), why: "Consumer worker…granted no credit…20 messages"},
+	{name: "queue's consumer does not settle", atB: queueSection(), provoke: sendAndConsume(withCredit, nil), why: "Consumer worker…has not settled 10 messages"},
+	{name: "selector matches nothing", atB: queueSection(), provoke: sendAndConsume(redOnly, acceptMessage), why: "holds 20 messages…no selector matches"},
+	{name: "consumer releases everything", atB: queueSection(), provoke: sendAndConsume(withCredit, func(r *amqp.Receiver, ctx context.Context, m *amqp.Message) error {
+		time.Sleep(5 * time.Millisecond) // limits the load of the loop
+		return r.ReleaseMessage(ctx, m)
+	}), why: "release its messages and accept none", doctor: "FAIL…release its messages and accept none"},
+	{name: "delivery limit", atB: queueSection("maxDeliveryAttempts: 2", "deadLetterAddress: dead") + confSection("queue", "name: dead"),
+		provoke: sendAndConsume(withCredit, failMessage),
+		why:     "failed too often (maxDeliveryAttempts 2)…moved to dead", doctor: "FAIL…failed too often"},
+	{name: "dead-letter queue is missing", atB: queueSection("deadLetterAddress: daed"), provoke: func(s faultScene) {
+		s.waitFirstLine("A", "warn…will lose messages…daed is not a queue", "--doctor")
+		sendAndConsume(withCredit, rejectMessage)(s)
+	}, why: "has lost 20 messages…deadLetterAddress daed is not a queue", doctor: "FAIL…daed is not a queue"},
+	{name: "dead-letter queue is full", atB: queueSection("deadLetterAddress: z") + confSection("queue", "name: z", "maxCount: 2"),
+		provoke: sendAndConsume(withCredit, rejectMessage),
+		why:     "has lost 18 messages…dead-letter or expiry queue was full", doctor: "FAIL…has lost 18 messages"},
+	{name: "ring drops messages", atB: queueSection("maxCount: 5", "limitPolicy: ring"), provoke: sendOnly(nil), why: "15 of the 15…dropped to make space"},
+	{name: "all messages have one id", atB: queueSection("duplicateWindow: 100"),
+		provoke: sendOnly(func(m *amqp.Message) { m.Properties = &amqp.MessageProperties{MessageID: "1"} }),
+		why:     "discarded 19 of 20 messages as duplicates", doctor: "FAIL…as duplicates"},
+	{name: "queue is not routed", atB: queueSection("waypoint: no"), provoke: func(s faultScene) { s.send("q", 1, nil) },
+		why: "waypoint: no…do not reach it", doctor: "FAIL…waypoint: no"},
+	{name: "only a replica is left",
+		atA: confSection("broker", "name: here") + confSection("replicationBridge", "name: from-b", "source: events"),
+		atB: confSection("broker", "name: there") + confSection("replicationSource", "name: events", "bridgeRouter: A") + queueSection("generateQueueEvents: 2"),
+		provoke: func(s faultScene) {
+			s.waitFirstLine("A", "ok", "--doctor")
+			rig.Eventually(s.t, patience, func() bool { return len(s.query("A", "queue", "name")) > 0 }, func() string { return "A has no replica" })
+			s.waitFirstLine("A", "delivery is not blocked", "--why", "q")
+			s.stop("B")
+		}, why: "is a replica…promoted", doctor: "FAIL…Router B is unreachable"},
+}
+
+// otherThanA returns a follower of the cluster that is not at router A.
+func (s faultScene) otherThanA() string {
+	if waitMembers(s.t, s.nodes["A"].addrOf("clients"), 3) == "B" {
+		return "C"
+	}
+	return "B"
+}
+
+var clusterFaults = []faultCase{
+	{name: "healthy cluster", cluster: true, provoke: func(s faultScene) {
+		var out string
+		rig.Eventually(s.t, patience, func() bool {
+			follower, leader := s.otherThanA(), s.waitLeader("A", "B", "C")
+			out, _ = s.runQdstat(follower, "--queues")
+			return hasAll(out, []string{"are at member " + leader, " -r " + leader + " --queues"}) && !strings.Contains(out, "No Queues")
+		}, func() string { return "--queues on a follower does not name the leader:\n" + out })
+	}, why: "delivery is not blocked"},
+	{name: "stopped follower", cluster: true, provoke: func(s faultScene) {
+		member := s.otherThanA()
+		if out, err := exec.Command(rig.Program("qdcluster"), s.nodes["A"].addrOf("clients"), "-f", "-s", member).CombinedOutput(); err != nil {
+			s.t.Fatalf("%v: %s", err, out)
+		}
+	}, why: "delivery is not blocked", doctor: "FAIL…of the cluster c1 is STOPPED"},
+	{name: "cluster without a majority", cluster: true, provoke: func(s faultScene) {
+		s.otherThanA()
+		s.stop("B")
+		s.stop("C")
+	}, why: "The cluster c1 has no leader…no majority", doctor: "FAIL…Router B is unreachable"},
+}
+
+// run provokes the fault in a network of its own, so that it is the only one.
+func (c faultCase) run(t *testing.T) {
+	topology, conf := "A-B", map[string]string{"A": c.atA, "B": c.atB}
+	if c.cluster {
+		topology, conf = "A-B B-C C-A", clusterSections(t)
+	}
+	s := faultScene{newNetwork(t, topology, netOptions{perRouter: conf})}
+	c.provoke(s)
+	if out := s.waitFirstLine("A", c.why, "--why", "q"); strings.Contains(out, "adminStatus=deleted") && !strings.Contains(c.why, "Consumer worker") {
+		t.Errorf("--why advises closing a connection that is not the cause:\n%s", out)
+	}
+	if c.doctor == "" {
+		s.waitHealthy("A")
+	} else {
+		s.waitFirstLine("A", c.doctor, "--doctor")
+	}
+}
+
+// The first line of --why names the cause of each fault, and so does that of --doctor unless the state is a normal one.
+func TestFirstLineNamesTheCause(t *testing.T) {
+	t.Parallel()
+	// The cases mostly wait, so more of them run at once than -parallel allows on a small machine.
+	var cases sync.WaitGroup
+	slots := make(chan struct{}, 8)
+	for _, c := range slices.Concat(clusterFaults, routingFaults, queueFaults, topicFaults) {
+		slots <- struct{}{}
+		cases.Go(func() {
+			defer func() { <-slots }()
+			t.Run(c.name, c.run)
+		})
+	}
+	cases.Wait()
+}
+
+func TestFirstLineNamesAFullDisk(t *testing.T) {
+	t.Parallel()
+	if !smalldisk.Enter(t) {
+		return
+	}
+	disk := smalldisk.New(t, 512<<20)
+	faultCase{atB: confSection("broker", "name: b1", "dataDir: "+disk.Dir+"/data") + queueSection(), provoke: func(s faultScene) {
+		s.waitHealthy("A")
+		if out, err := exec.Command("mount", "-o", "remount,size=100m", disk.Dir).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		sendOnly(nil)(s)
+	}, why: "The disk of broker b1 is full", doctor: "FAIL…Broker b1 of router B is full"}.run(t)
+}
+
+// --doctor passes no check for which there is nothing to examine.
+func TestDoctorOmitsWhatIsNotConfigured(t *testing.T) {
+	t.Parallel()
+	out := rig.Start(t, rig.Config{}).Qdstat(t, "--doctor")
+	for _, word := range []string{"cluster", "site", "certificate", "broker", "connector", "edge", "dead-letter", "sections"} {
+		if strings.Contains(out, word) {
+			t.Errorf("--doctor mentions %q:\n%s", word, out)
+		}
+	}
+}
+
+// A user who may not change anything cannot reach other routers' agents. That is no fault of the network, and the refusals that the
+// attempt causes are none either.
+func TestDoctorForAReadOnlyUser(t *testing.T) {
+	t.Parallel()
+	readOnly := confSection("policy", "enableVhostPolicy: yes") + confSection("vhost", "hostname: $default", "allowUnknownUser: yes", "groups: {",
+		`"$default": {"remoteHosts": "*", "sources": "*", "targets": "*", "allowDynamicSource": true, "allowManagementChanges": false}`, "}")
+	s := faultScene{newNetwork(t, "A-B E>B", netOptions{perRouter: map[string]string{"A": readOnly, "E": readOnly}})}
+	for _, id := range []string{"A", "A", "E"} {
+		if out, status := s.runQdstat(id, "--doctor"); status != 0 || !strings.HasPrefix(out, "unknown Router B was not checked") {
+			t.Errorf("--doctor at %s exits with %d:\n%s", id, status, out)
+		}
+	}
+	s.waitHealthy("B")
+	sendAndConsume(withCredit, acceptMessage)(s)
+	s.waitFirstLine("A", "delivery is not blocked", "--why", "q")
+}
