@@ -273,8 +273,8 @@ func (c faultCase) run(t *testing.T) {
 	}
 	if c.doctor == "" {
 		s.waitHealthy("A")
-	} else {
-		s.waitFirstLine("A", c.doctor, "--doctor")
+	} else if out := s.waitFirstLine("A", c.doctor, "--doctor"); hasAll(out, []string{"disagree", "have the same address sections"}) {
+		t.Errorf("--doctor contradicts itself:\n%s", out)
 	}
 }
 

@@ -178,8 +178,7 @@ func (x *healthCheck) checkEdges(p *routerState) error {
 	}
 	for e := range events.all() {
 		id := e.text("container")
-		returned := slices.ContainsFunc(x.net.routers, func(r *routerState) bool { return r.router == id }) ||
-			slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.id == id && r.forbidden })
+		returned := x.net.includes(id) || slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.id == id && r.forbidden })
 		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && isRecent(e.text("time"), x.now) && !returned {
 			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), "qdstat "+p.targetOption()+" --events")
 		}

@@ -97,15 +97,17 @@ func (l *findingList) close() {
 func (x *healthCheck) checkSections(reported map[string]bool) {
 	found := x.limitedList("address sections differ between routers", "qdmanage query --type address")
 	defer found.close()
+	compared, differ := false, false
+	defer func() { x.applies = compared && !differ }()
 	for _, s := range x.net.routers {
 		for _, name := range s.routing.written {
-			x.applies = len(x.net.routers) > 1
-			want := s.routing.settings(name)
-			if a := x.net.addresses[name]; reported[name] || (a != nil && len(a.queues)+len(a.topics) > 0) {
+			if a := x.net.addresses[name]; a != nil && len(a.queues)+len(a.topics) > 0 {
 				continue // only older routers need a section for an embedded queue
 			}
+			want := s.routing.settings(name)
 			i := slices.IndexFunc(x.net.routers, func(o *routerState) bool { return o.routing.settings(name) != want })
-			if i < 0 {
+			compared, differ = len(x.net.routers) > 1, differ || i >= 0
+			if i < 0 || reported[name] {
 				continue
 			}
 			other := x.net.routers[i]

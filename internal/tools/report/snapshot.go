@@ -83,6 +83,11 @@ func takeSnapshot(s *survey) *snapshot {
 	return n
 }
 
+// includes reports whether a router is part of the snapshot.
+func (n *snapshot) includes(id string) bool {
+	return slices.ContainsFunc(n.routers, func(s *routerState) bool { return s.router == id })
+}
+
 // address returns the state of an address, which it creates if necessary.
 func (n *snapshot) address(name string) *addressState {
 	a := n.addresses[name]
@@ -105,11 +110,18 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 		return found
 	}
 	s.self, s.connectors = query("router"), query("connector")
-	s.brokers, s.clusters, s.members, s.sources = query("broker"), query("brokerCluster"), query("brokerMember"), query("replicationSource")
-	s.templates, s.topicTemplates = query("queueTemplate"), query("topicTemplate")
+	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
 	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "address", "containerId")
-	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
-	addresses := query("router.address", "name", "distribution", "subscriberCount", "remoteCount", "containerCount", "blockedReason")
+	queues := query("queue")
+	queryBrokerType := func(entityType string) *rows {
+		if err == nil && !queues.has("name") {
+			return queues // empty: Qpid Dispatch 1.19 has none of these types, and logs an error for each query
+		}
+		return query(entityType)
+	}
+	s.sources, s.templates, s.topicTemplates = queryBrokerType("replicationSource"), queryBrokerType("queueTemplate"), queryBrokerType("topicTemplate")
+	topics, subscriptions := queryBrokerType("topic"), queryBrokerType("subscription")
+	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason")
 	links := query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
 		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests")
 	if err != nil {
@@ -140,7 +152,7 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 	for r := range addresses.all() {
 		at := parseAddress(r.get("name"))
-		if at.class != "mobile" {
+		if at.class != "mobile" || r.number("inProcess") > 0 { // each router chooses the settings of its own services
 			continue
 		}
 		a := n.address(at.text)

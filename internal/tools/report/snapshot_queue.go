@@ -80,11 +80,14 @@ func (q *queueState) label() string {
 	if !q.isSubscription() {
 		return "queue " + q.text("name")
 	}
-	label := "subscription " + cmp.Or(q.subscription.text("subscriptionName"), q.text("name"))
-	if id := q.subscription.text("clientId"); id != "" {
-		label += " of client " + id
+	name, id := q.subscription.text("subscriptionName"), q.subscription.text("clientId")
+	switch {
+	case id == "":
+		return "subscription " + cmp.Or(name, q.text("name"))
+	case name == "":
+		return "subscription of client " + id
 	}
-	return label
+	return "subscription " + name + " of client " + id
 }
 
 // reason returns a reason that lies in the queue.

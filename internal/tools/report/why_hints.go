@@ -102,7 +102,7 @@ func (n *snapshot) splitHint() string {
 	const split = "The network may be split: "
 	for _, s := range n.routers {
 		for _, f := range s.failures {
-			if text := wrongListener(s, f); text != "" {
+			if text := wrongListener(s, f); text != "" && !n.includes(f.Text("container")) {
 				return split + text + "."
 			}
 		}

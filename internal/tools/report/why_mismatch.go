@@ -84,7 +84,7 @@ func (d *diagnosis) explainMismatch() {
 		r := reason{code: "mismatch", router: other.at.router, option: other.at.targetOption(), text: fmt.Sprintf(
 			"Routers disagree about the distribution of %s: it is %s at router %s but %s at router %s", d.address, e.distribution, e.at.router, other.distribution, other.at.router)}
 		if e.distribution == "multicast" {
-			r.text += ", so some receivers miss messages"
+			r.text += ", so receivers can miss messages"
 		} else {
 			r.severity = severityWarning // each message still reaches one receiver
 		}

@@ -103,7 +103,7 @@ func (d *diagnosis) explainLimit(q *queueState) {
 	} else if q.total.refused > 0 {
 		state += "; it has refused " + messages(q.total.refused)
 	}
-	if q.consumers() == 0 && q.number("unsettled") == 0 {
+	if d.lacksConsumer(q) {
 		state += "; it has no consumer"
 	}
 	d.add(q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), sizeText(size), state))
@@ -138,24 +138,34 @@ func (a *addressState) receivers() []clientLink {
 	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return e.dir != "out" || !e.isClient() })
 }
 
+// lacksConsumer reports whether no client receives from the queue, either directly or through its waypoint.
+func (a *addressState) lacksConsumer(q *queueState) bool {
+	return q.consumers() == 0 && (q.isSubscription() || len(a.receivers()) == 0)
+}
+
 // explainBacklog adds the reasons why messages that are ready in a queue are not delivered.
 func (d *diagnosis) explainBacklog() {
 	consumers := d.receivers()
 	var backlog int64
+	var unconsumed []reason
 	for _, q := range d.queues {
 		if !q.live() || q.ready() == 0 {
 			continue
 		}
 		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
 		switch {
-		case q.consumers() == 0 && (q.isSubscription() || len(consumers) == 0):
-			d.add(q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), messages(q.ready())))
+		case d.lacksConsumer(q):
+			unconsumed = append(unconsumed, q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), messages(q.ready())))
 			continue
 		case idle && !q.isSubscription() && slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 }):
 			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
 				q.label(), messages(q.ready()), q.withholding()))
 		}
 		backlog += q.ready()
+	}
+	if len(unconsumed) > 0 { // they replace the vaguer reason that a router gives for the waypoint
+		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
+		d.reasons = append(d.reasons, unconsumed...)
 	}
 	if backlog == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {
 		return

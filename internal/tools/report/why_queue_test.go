@@ -96,3 +96,24 @@ func TestTopicReportsOfOlderRouters(t *testing.T) {
 		}
 	}
 }
+
+// Qpid Dispatch 1.19 gives the addresses of its own services another distribution than this router does.
+func TestRoutersMayDisagreeAboutTheirOwnServices(t *testing.T) {
+	routers := map[string]*fakeRouter{}
+	for id, distribution := range map[string]string{"A": "closest", "B": "balanced"} {
+		routers["_topo/0/"+id+"/$management"] = fakeOf(t, fmt.Sprintf(`{
+			"operations": {"GET-MGMT-NODES": ["amqp:/_topo/0/A/$management", "amqp:/_topo/0/B/$management"]},
+			"router": {"attributeNames": ["id", "mode"], "results": [[%q, "interior"]]},
+			"router.node": {"attributeNames": ["id"], "results": []},
+			"router.address": {"attributeNames": ["name", "distribution", "inProcess"], "results": [["M0_$qd.addr_lookup", %[2]q, 1], ["M0jobs", %[2]q, 0]]}}`,
+			id, distribution))
+	}
+	open := func(ctx context.Context, address string) (*client.Agent, error) {
+		return routers[address].open(ctx, address)
+	}
+	var out strings.Builder
+	healthy, err := Doctor(t.Context(), open, "_topo/0/A/$management", Options{Now: atThree}, &out)
+	if got := out.String(); err != nil || !healthy || !strings.HasPrefix(got, "warn    Address jobs: Routers disagree") || strings.Contains(got, "addr_lookup") {
+		t.Errorf("healthy: %v, %v\n%s", healthy, err, got)
+	}
+}
