@@ -257,7 +257,7 @@ var clusterFaults = []faultCase{
 		s.otherThanA()
 		s.stop("B")
 		s.stop("C")
-	}, why: "The cluster c1 has no leader…no majority", doctor: "FAIL…Router B is unreachable"},
+	}, why: "The cluster c1 has no leader…no majority", doctor: "FAIL…The cluster c1 has no leader…no majority"},
 }
 
 // run provokes the fault in a network of its own, so that it is the only one.

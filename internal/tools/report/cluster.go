@@ -82,7 +82,8 @@ func (x *healthCheck) checkClusters(s *routerState) error {
 	next := "qdstat " + s.targetOption() + " --cluster"
 	for c := range s.clusters.all() {
 		if name := c.text("name"); !x.net.hasLeader(name) {
-			x.fail(s.router, fmt.Sprintf("The cluster %s has no leader, so its queues are unavailable: %s", name, c.text("reason")), next)
+			// Listed first, because it says what the unreachable routers and members that follow it amount to.
+			x.addFirst(finding{"fail", s.router, fmt.Sprintf("The cluster %s has no leader, so its queues are unavailable: %s", name, c.text("reason")), next})
 		}
 	}
 	for m := range s.members.all() {

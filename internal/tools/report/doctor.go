@@ -154,6 +154,14 @@ func (x *healthCheck) add(f finding) {
 	}
 }
 
+// addFirst is like add, but puts the finding before all others.
+func (x *healthCheck) addFirst(f finding) {
+	if !x.seen[f.text] {
+		x.seen[f.text] = true
+		x.findings = slices.Insert(x.findings, 0, f)
+	}
+}
+
 func (x *healthCheck) fail(router, text, next string) { x.add(finding{"fail", router, text, next}) }
 func (x *healthCheck) warn(router, text, next string) { x.add(finding{"warn", router, text, next}) }
 
@@ -162,8 +170,7 @@ func (x *healthCheck) checkDuplicateIDs(p *routerState) error {
 	for _, f := range p.failures {
 		if f.Text("what") == "router id twice" {
 			// Listed first, because a duplicate id is the cause of unreachable or unresponsive routers.
-			duplicate := finding{"fail", p.router, capitalize(f.Text("reason")), "qdstat " + p.targetOption() + " --failures"}
-			x.findings = slices.Insert(x.findings, 0, duplicate)
+			x.addFirst(finding{"fail", p.router, capitalize(f.Text("reason")), "qdstat " + p.targetOption() + " --failures"})
 		}
 	}
 	return nil
