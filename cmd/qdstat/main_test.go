@@ -15,12 +15,13 @@ func run(args ...string) (status int, out, errs string) {
 
 const usage = `usage: qdstat [-h] [--version] [--completion SHELL] [-v] [-g | -c | -l | -n |
               -e | -a | -m | -p | --autolinks | --linkroutes | --queues |
-              --cluster | --replication | --vhosts | --vhostgroups |
-              --vhoststats | --log | --failures | --clients | --all-entities |
-              --why ADDRESS | --doctor | --events | --top | --trace ADDRESS]
-              [--all-routers | -r ROUTER-ID | -d EDGE-ROUTER-ID]
-              [--limit LIMIT] [--csv] [--json] [--watch SECONDS] [--send]
-              [-b URL] [-t SECS] [--ssl-certificate CERT] [--ssl-key KEY]
+              --topics | --subscriptions | --cluster | --replication |
+              --vhosts | --vhostgroups | --vhoststats | --log | --failures |
+              --clients | --all-entities | --why ADDRESS | --doctor |
+              --events | --top | --trace ADDRESS] [--all-routers |
+              -r ROUTER-ID | -d EDGE-ROUTER-ID] [--limit LIMIT] [--csv]
+              [--json] [--watch SECONDS] [--send] [-b URL] [-t SECS]
+              [--ssl-certificate CERT] [--ssl-key KEY]
               [--ssl-trustfile TRUSTED-CA-DB] [--ssl-password PASSWORD]
               [--ssl-password-file SSL-PASSWORD-FILE]
               [--sasl-mechanisms SASL-MECHANISMS]

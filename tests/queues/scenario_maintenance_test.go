@@ -96,7 +96,7 @@ func TestWhyExplainsQueues(t *testing.T) {
 	for i := range 3 {
 		producer.send(number(i))
 	}
-	says("above its flow control threshold, or its disk is full (router A)")
+	says("The queue q is full")
 	host.process.Kill()
 	says("The queue q is unavailable")
 }

@@ -218,8 +218,8 @@ These reports cover several routers at once. They have the following keys in pla
 
 | report | keys |
 | --- | --- |
-| why | address; reasons, root cause first: code, text, router, connection, next; links, the clients' links; notKnown, a list of texts |
-| doctor | ok; findings: status (fail, unknown or ok), router, text, next |
+| why | address; reasons, root cause first: code, text, router, connection, next, hint; links, the clients' links; queues, the address's queues or subscriptions with their router; notes and notKnown, lists of texts |
+| doctor | ok; findings: status (fail, warn, unknown or ok), router, text, next |
 | events | events, oldest first: router and the attributes of an [event](event.md); forgotten, the number of older events that were discarded; fromLog, the routers whose log is shown in place of events; notKnown |
 | top | addresses and clients, busiest first: name, in and out (messages per second), undeliveredCount, unsettledCount, senders, receivers, zeroCreditSeconds (the highest), router (clients only) |
 | trace | address; from, the starting router; distribution; routes: to, cost, hops with the router and its roundTripMicroseconds, receivers; sent, the outcome of the test message; notKnown |
