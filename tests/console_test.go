@@ -27,7 +27,7 @@ type console struct {
 // openConsole opens the console of a router that requires no login.
 func openConsole(t *testing.T, at string) *console {
 	c := browse(t, "http://"+at+"/")
-	c.click("Open the console")
+	c.waitFor("the console, without a login", `document.querySelector("header")`)
 	return c
 }
 
@@ -71,6 +71,28 @@ func (c *console) open(page string) {
 func (c *console) click(text string) {
 	c.t.Helper()
 	c.waitFor("button "+text, fmt.Sprintf(`(b => b && (b.click(), true))([...document.querySelectorAll("button:not(th *)")].find(b => !b.disabled && b.innerText.startsWith(%q)))`, text))
+}
+
+// confirm waits for a dialog that contains all the texts, presses its button, and waits until the action has succeeded.
+func (c *console) confirm(button string, texts ...string) {
+	c.t.Helper()
+	c.waitIn("dialog[open]", texts...)
+	c.click(button)
+	c.waitFor("the end of "+button, `!document.querySelector("dialog")`)
+}
+
+// waitIn waits for an element that matches a selector and contains all the texts. Any run of white space matches one space.
+func (c *console) waitIn(selector string, texts ...string) {
+	c.t.Helper()
+	list, _ := json.Marshal(texts)
+	c.waitFor(selector+" with "+string(list),
+		fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => %s.every(text => e.innerText.replace(/\s+/g, " ").includes(text)))`, selector, list))
+}
+
+// waitLost waits until the diagram shows exactly the named routers as lost.
+func (c *console) waitLost(names string) {
+	c.t.Helper()
+	c.waitFor("the lost routers "+names, fmt.Sprintf(`[...document.querySelectorAll("[data-lost]")].map(e => e.dataset.lost).sort().join(", ") == %q`, names))
 }
 
 // press presses keys, one after the other.
@@ -215,7 +237,7 @@ func TestConsole(t *testing.T) {
 	c.click("Show client")
 	c.waitRow("held", "receives", "has not settled")
 	c.click("Close connection")
-	c.click("Close connection: confirm")
+	c.confirm("Disconnect the client", "hoarder", "router E")
 	c.waitFor("that he has gone", "!"+said+`.includes("hoarder")`)
 	c.open("log?router=C")
 	c.waitRow("SERVER", "notice", n.nodes["C"].addrOf("clients"))
@@ -252,7 +274,6 @@ func TestConsole(t *testing.T) {
 	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E"))); err != nil {
 		t.Fatal(err)
 	}
-	c.click("Open the console")
 	c.waitDrawn("", "A, A B, B, B E, E")
 	c.waitDrawn(".edge", "E")
 
@@ -261,6 +282,7 @@ func TestConsole(t *testing.T) {
 	}
 	c.waitDrawn("", "A, A B, B, B E, E")
 	c.killAndWait(n, "E", "A, A B, B")
+	c.waitLost("C, E")
 }
 
 // killAndWait kills a router, and waits until the diagram shows the remaining ones.
@@ -319,13 +341,14 @@ queue {
 	c.open("addresses")
 	c.fill("address", "news")
 	c.fill("body", "read all about it")
-	c.click("Receive one")
+	c.click("Consume one message")
+	c.confirm("Consume and remove it", "news", "router R")
 	c.waitRow("news", "multicast")
-	c.click("Send")
+	c.click("Publish message")
 	c.waitText("accepted after")
 	c.waitFor("the message", `document.querySelector("pre")?.innerText == "read all about it"`)
 	c.fill("address", "secret")
-	c.click("Send")
+	c.click("Publish message")
 	c.waitText("unauthorized-access")
 
 	c.open("configure?type=queue")
@@ -335,10 +358,17 @@ queue {
 	c.click("Save")
 	c.waitRow("jobs", "4711")
 	c.open("queues")
-	c.waitRow("jobs", "open")
+	c.waitRow("jobs", "idle")
 
 	c.click("Log out")
 	c.logIn("viewer", "secret")
+	c.open("queues?queue=jobs&view=messages")
+	c.waitText("0 of 4,711")
+	c.waitText("read-only management access cannot browse")
+	c.waitFor("no queue actions", `!document.querySelector("aside .actions")`)
+	if status, err := chromedp.Run(c.ctx, chromedp.Evaluate[int](`fetch("api/forget", {method: "POST", body: "{}"}).then(r => r.status)`, chromedp.EvalAwaitPromise)); status != 403 {
+		t.Errorf("a read-only user forgets a router: status %d, %v, want 403", status, err)
+	}
 	c.open("configure?type=address")
 	c.click("headlines")
 	c.waitFor("nothing to change it with", `document.querySelector("aside dl") && !document.querySelector("main :is(input, .primary, .danger)")`)
@@ -352,6 +382,6 @@ queue {
 	c.click("Log out")
 	c.logIn("boss", "secret")
 	c.click("Delete")
-	c.click("Delete: confirm")
+	c.confirm("Delete the address", "headlines", "router R")
 	c.waitFor("that it has gone", "!"+said+`.includes("headlines")`)
 }

@@ -3,10 +3,12 @@ package console
 import (
 	"encoding/hex"
 	"fmt"
+	"math"
 	"unicode/utf8"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/safetext"
+	"qdrouter/management/client"
 )
 
 // maxShown limits the message body that is sent to the page, in bytes.
@@ -44,4 +46,35 @@ func bodyText(body any) string {
 		return fmt.Sprintf("%s… (%d bytes)", safetext.Truncate(text, maxShown), len(text))
 	}
 	return text
+}
+
+// maxSafeInteger is the largest integer that JavaScript reads exactly.
+const maxSafeInteger = 1<<53 - 1
+
+// exactInJavaScript replaces, in place, the numbers that the page would round or fail to parse with their text. Browsed messages can
+// contain any number.
+func exactInJavaScript(value any) any {
+	switch v := value.(type) {
+	case int64:
+		if v > maxSafeInteger || v < -maxSafeInteger {
+			return fmt.Sprint(v)
+		}
+	case uint64:
+		if v > maxSafeInteger {
+			return fmt.Sprint(v)
+		}
+	case float64:
+		if math.IsNaN(v) || math.IsInf(v, 0) {
+			return fmt.Sprint(v)
+		}
+	case []any:
+		for i := range v {
+			v[i] = exactInJavaScript(v[i])
+		}
+	case client.Map:
+		for i := range v {
+			v[i].Value = exactInJavaScript(v[i].Value)
+		}
+	}
+	return value
 }

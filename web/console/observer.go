@@ -61,6 +61,8 @@ type observer struct {
 
 	mu          sync.Mutex
 	routers     map[string]*polledRouter
+	seen        routerMemory
+	rounds      int // of polling, since the observer last started
 	last        *view
 	changed     bool          // the set of routers, their neighbours or their errors changed since last was published
 	next        time.Time     // when the next view is due if nothing changes
@@ -73,7 +75,7 @@ type observer struct {
 }
 
 func newObserver(self string, scope access.Permissions, connect func(context.Context) (net.Conn, error)) *observer {
-	o := &observer{self: self, scope: scope, routers: map[string]*polledRouter{}, published: make(chan struct{})}
+	o := &observer{self: self, scope: scope, routers: map[string]*polledRouter{}, seen: routerMemory{}, published: make(chan struct{})}
 	o.connect = func(ctx context.Context, l *exclusiveConn) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -111,7 +113,7 @@ func (o *observer) latestView(ctx context.Context, known float64) (*view, error)
 		return nil, errors.New("the session has ended")
 	}
 	if !o.running {
-		o.running, o.last, o.changed = true, nil, true
+		o.running, o.last, o.changed, o.rounds = true, nil, true, 0
 		var running context.Context
 		running, o.stop = context.WithCancel(context.Background())
 		o.done.Go(func() { o.run(running) })
@@ -209,11 +211,12 @@ func (o *observer) pollRound(ctx context.Context, near map[string][]string, work
 func (o *observer) selectDue(near map[string][]string, most int) (due []*polledRouter) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.rounds++
 	there := make(map[string]bool, len(o.routers))
 	find := func(id, address string) *polledRouter {
 		there[id] = true
 		if o.routers[id] == nil {
-			o.routers[id], o.changed = &polledRouter{id: id, address: address + id + "/$management", worker: len(o.routers) % pollWorkers}, true
+			o.routers[id], o.changed = &polledRouter{id: id, address: address + id + "/$management", worker: len(o.routers) % pollWorkers, unsupported: map[string]bool{}}, true
 		}
 		return o.routers[id]
 	}
@@ -249,7 +252,7 @@ func (o *observer) publish() {
 	}
 	there := maps.Clone(o.routers)
 	maps.DeleteFunc(there, func(_ string, r *polledRouter) bool { return r.unreachable })
-	n := buildSnapshot(o.self, there, now)
+	n := buildSnapshot(o.self, there, o.seen.update(there, o.discovered(), now), now)
 	plain, err := json.Marshal(n)
 	if err != nil {
 		panic(err) // every field of the snapshot is encodable
@@ -361,8 +364,15 @@ func (o *observer) checkEdges(ctx context.Context, interior *client.Agent, until
 // poll queries one router, stores the result and schedules its next poll.
 func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) {
 	var t *tables
+	o.mu.Lock()
+	expectBrokers := len(r.brokers) > 0 || r.polls%brokerProbePeriod == 0
+	o.mu.Unlock()
 	err := o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
-		t, err = queryTables(ctx, agent, &r.unsupported)
+		if t, err = queryTables(ctx, agent, r.unsupported); err != nil {
+			return err
+		}
+		withBrokers := !o.scope.Confined() && (expectBrokers || t.queues.Len() > 0) // tenants share the brokers
+		t.storage, err = queryStorage(ctx, agent, t.queues, withBrokers, r.unsupported)
 		return err
 	})
 	o.mu.Lock()
@@ -377,7 +387,7 @@ func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) 
 	o.changed = o.changed || r.polls < 2 || r.pollError != ""
 	r.pollError = ""
 	r.update(t, now)
-	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + len(r.failed)
+	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed)
 	all := time.Duration(0)
 	for _, r := range o.routers {
 		all += pollCost + rowCost*time.Duration(r.rows)
@@ -401,7 +411,10 @@ func pollErrorText(err error) string {
 }
 
 // tables holds the results of one poll of a router.
-type tables struct{ router, connections, links, addresses, queues *client.Table }
+type tables struct {
+	router, connections, links, addresses, queues *client.Table
+	storage                                       storageTables
+}
 
 // wantedColumns are the attributes to query, by entity type. If an older router rejects them, queryTables requests all attributes
 // instead.
@@ -424,7 +437,7 @@ var usedColumns = map[string][]string{
 
 // queryTables queries the tables of a router. lacks records the entity types that the router does not support, or supports without
 // some of wantedColumns.
-func queryTables(ctx context.Context, agent *client.Agent, lacks *map[string]bool) (t *tables, err error) {
+func queryTables(ctx context.Context, agent *client.Agent, lacks map[string]bool) (t *tables, err error) {
 	t = &tables{}
 	for _, q := range []struct {
 		name string
@@ -432,20 +445,17 @@ func queryTables(ctx context.Context, agent *client.Agent, lacks *map[string]boo
 		need bool
 	}{{"router", &t.router, true}, {"connection", &t.connections, true}, {"router.link", &t.links, true}, {"router.address", &t.addresses, true}, {"queue", &t.queues, false}} {
 		*q.into = &client.Table{}
-		if !q.need && (*lacks)[q.name] {
+		if !q.need && lacks[q.name] {
 			continue
 		}
 		columns := wantedColumns[q.name]
-		if (*lacks)[q.name] {
+		if lacks[q.name] {
 			columns = nil
 		}
 		table, err := agent.QueryWith(ctx, config.LongName(q.name), columns, usedColumns[q.name]...)
 		var status *client.StatusError
-		if errors.As(err, &status) && !(*lacks)[q.name] {
-			if *lacks == nil {
-				*lacks = map[string]bool{}
-			}
-			(*lacks)[q.name] = true
+		if errors.As(err, &status) && !lacks[q.name] {
+			lacks[q.name] = true
 			if !q.need {
 				continue
 			}

@@ -42,8 +42,8 @@ type polledRouter struct {
 	trafficRate float64               // upper bound on application messages per second through this router
 	replyRate   float64               // messages per second to its clients' temporary addresses
 	addresses   map[string]*addressAt // keyed by address name
-	queues      []queueRow
 	failed      []failureRow
+	storage
 }
 
 // rates converts counters to messages per second.
@@ -112,7 +112,7 @@ func (s *polledRouter) update(t *tables, now time.Time) {
 	byID := s.updateClients(t.connections)
 	s.updateAddresses(t.addresses, byID)
 	s.updateLinks(t.links, byID)
-	s.updateQueues(t.queues)
+	s.updateStorage(t.queues, t.storage)
 	s.sumRates()
 }
 
@@ -166,6 +166,7 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 		}
 		properties, _ := r.value("properties").(client.Map)
 		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))
+		c.Embedded = c.Role == "route-container" && strings.HasPrefix(c.Host, "in-process")
 		byID[c.ID] = c
 		c.isConsole = properties.Text("product") == productName
 		if !c.isConsole && c.Role != "inter-router" {
@@ -249,6 +250,7 @@ func (s *polledRouter) updateLinks(t *client.Table, clients map[string]*clientRo
 		}
 		l := linkRow{
 			ID: r.text("identity"), Router: s.id, Connection: c.ID, Client: cmp.Or(c.Container, c.Host), Direction: r.text("linkDir"),
+			Role: c.Role, Embedded: c.Embedded,
 			Credit: r.number("creditAvailable"), Unsettled: r.number("unsettledCount"), Count: r.number("deliveryCount"),
 		}
 		if l.Count > 0 {
@@ -281,17 +283,21 @@ func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 		at.why = &blockedReason{Code: "unknown", Text: l.Why}
 	}
 	s.links = append(s.links, l)
+	clients := int64(1)
+	if c.Embedded { // a queue's own links are neither senders nor receivers
+		at.Queue, clients = true, 0
+	}
 	if l.Direction == "in" {
 		c.RateIn += l.Rate
 		s.state.RateIn += l.Rate
-		at.Senders++
+		at.Senders += clients
 		return
 	}
 	c.RateOut += l.Rate
 	s.state.RateOut += l.Rate
 	c.Unsettled += l.Unsettled
 	c.Stuck += r.number("deliveriesStuck")
-	at.Receivers++
+	at.Receivers += clients
 	at.unsettled += l.Unsettled
 }
 
@@ -314,15 +320,4 @@ func (s *polledRouter) addHop(h *hopRow, l *linkRow, r record) {
 	if waiting := l.Unsettled + r.number("undeliveredCount"); waiting >= h.Waiting {
 		h.Waiting, h.Capacity = waiting, r.number("capacity")
 	}
-}
-
-func (s *polledRouter) updateQueues(t *client.Table) {
-	s.queues = nil
-	forEachRecord(t, func(r record) {
-		stopped, _ := r.value("flowStopped").(bool)
-		s.queues = append(s.queues, queueRow{
-			Name: r.text("name"), Router: s.id, Messages: r.number("msgDepth"), Octets: r.number("byteDepth"), Producers: r.number("producerCount"), Consumers: r.number("consumerCount"),
-			FlowStopped: stopped, Enqueued: r.number("msgTotalEnqueues"), Dequeued: r.number("msgTotalDequeues"), DeadLettered: r.number("deadLettered"), Oldest: r.number("oldestAgeSeconds"),
-		})
-	})
 }

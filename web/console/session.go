@@ -20,6 +20,8 @@ const (
 	receiveTimeout = 5 * time.Second  // for receiving a test message
 )
 
+const readOnlyRefusal = "permission denied: this user has read-only management access"
+
 // A session is a user who has logged in.
 type session struct {
 	user string // "" if anonymous
@@ -104,7 +106,7 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	defer cancel()
 	l, address := &one.manage, one.agentOf(q.Router)
 	if !one.may.Change && !config.Looks(q.Operation) {
-		writeError(w, http.StatusForbidden, "permission denied: this user has read-only management access")
+		writeError(w, http.StatusForbidden, readOnlyRefusal)
 		return
 	}
 	if !one.may.Change && one.may.Scope == access.Network && address != localAgent(one.may) {
@@ -126,6 +128,9 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	if err != nil {
 		writeRouterError(w, err)
 		return
+	}
+	if q.Operation == "BROWSE" {
+		body = exactInJavaScript(body)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Write(client.AppendJSON(nil, body, client.OneLine))
@@ -178,23 +183,17 @@ func entities(table *client.Table) []any {
 	return list
 }
 
-// send sends a test message as the user and reports its outcome.
+// send publishes a message as the user and reports its outcome.
 func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
-	var q struct {
-		Address, Body, Subject string
-		Durable                bool
-	}
+	var q draft
 	if !readJSON(w, r, &q) {
 		return
 	}
 	q.Address = one.relative(q.Address)
-	m := amqp.Message{
-		Header:     &amqp.Header{Durable: q.Durable},
-		Properties: &amqp.Properties{To: amqp.Some(q.Address), CreationTime: amqp.Some(amqp.Timestamp(time.Now().UnixMilli()))},
-		Body:       q.Body,
-	}
-	if q.Subject != "" {
-		m.Properties.Subject = amqp.Some(q.Subject)
+	m, err := q.message(time.Now())
+	if err != nil {
+		writeError(w, http.StatusBadRequest, err.Error())
+		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
 	defer cancel()
@@ -205,7 +204,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	state, err := l.conn.Send(ctx, q.Address, m.Append(nil))
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		writeError(w, http.StatusGatewayTimeout, "no credit: no receiver is accepting messages from "+q.Address)
+		writeError(w, http.StatusGatewayTimeout, "no credit or outcome from "+q.Address+": it has no receiver that accepts messages, or its queue is full or unavailable")
 		return
 	case err != nil:
 		writeRouterError(w, err)

@@ -7,11 +7,13 @@ import (
 )
 
 // buildSnapshot combines the state of all routers.
-func buildSnapshot(self string, routers map[string]*polledRouter, now time.Time) *network {
+func buildSnapshot(self string, routers map[string]*polledRouter, lost map[string]*lastSeen, now time.Time) *network {
 	n := &network{
 		Time: float64(now.UnixMilli()) / 1000, Self: self, Rated: true,
 		Routers: []routerRow{}, Clients: []*clientRow{}, Addresses: []*addressRow{}, Queues: []queueRow{}, Failures: []failureRow{},
 	}
+	n.addLost(lost, now)
+	n.addStorage(routers, lost)
 	addresses := map[string]*addressRow{}
 	n.Hops = hopsOf(routers)
 	for _, id := range sortedKeys(routers) {
@@ -24,7 +26,6 @@ func buildSnapshot(self string, routers map[string]*polledRouter, now time.Time)
 		n.Rated = n.Rated && (s.rates.before != nil || s.pollError != "")
 		n.Routers = append(n.Routers, row)
 		n.Clients = append(n.Clients, s.clients...)
-		n.Queues = append(n.Queues, s.queues...)
 		n.Failures = append(n.Failures, s.failed...)
 		for name, at := range s.addresses {
 			a := addresses[name]
@@ -37,7 +38,7 @@ func buildSnapshot(self string, routers map[string]*polledRouter, now time.Time)
 	}
 	for _, name := range sortedKeys(addresses) {
 		a := addresses[name]
-		if a.Senders+a.Receivers+a.Total == 0 {
+		if a.Senders+a.Receivers+a.Total == 0 && !slices.ContainsFunc(a.At, func(at *addressAt) bool { return at.Queue }) {
 			continue
 		}
 		queued := slices.ContainsFunc(a.At, func(at *addressAt) bool { return at.queued })

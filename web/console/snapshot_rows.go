@@ -43,6 +43,7 @@ type (
 		Stuck     int64   `json:"stuck"`
 		RateIn    float64 `json:"rateIn"`
 		RateOut   float64 `json:"rateOut"`
+		Embedded  bool    `json:"embedded,omitempty"` // the router's connection to one of its own brokers
 
 		isConsole bool // the connection belongs to a console
 	}
@@ -58,6 +59,8 @@ type (
 		Unsettled  int64   `json:"unsettled"`
 		Count      int64   `json:"count"`
 		Why        string  `json:"why,omitempty"`
+		Role       string  `json:"role"`               // of the connection
+		Embedded   bool    `json:"embedded,omitempty"` // as in clientRow
 	}
 	blockedReason struct {
 		Code   string `json:"code"`
@@ -83,6 +86,7 @@ type (
 		In        int64   `json:"in"`
 		Out       int64   `json:"out"`
 		Transit   float64 `json:"transit,omitempty"` // messages per second
+		Queue     bool    `json:"queue,omitempty"`   // the router hosts a queue with this address
 
 		distribution    string
 		rateIn, rateOut float64
@@ -103,6 +107,84 @@ type (
 		Dequeued     int64  `json:"dequeued"`
 		DeadLettered int64  `json:"deadLettered"`
 		Oldest       int64  `json:"oldest"`
+
+		Broker    string  `json:"broker"`
+		Cluster   string  `json:"cluster,omitempty"` // clusterRow.Key
+		Topic     string  `json:"topic,omitempty"`   // set if the queue is a subscription
+		Site      string  `json:"site,omitempty"`    // its role in replication, unless it is live
+		Replica   string  `json:"replica,omitempty"` // its state, if it is a replica
+		Unsettled int64   `json:"unsettled"`
+		Scheduled int64   `json:"scheduled,omitempty"`
+		RateIn    float64 `json:"rateIn"`
+		RateOut   float64 `json:"rateOut"`
+		Full      bool    `json:"full,omitempty"` // it has reached maxCount
+		Lost      bool    `json:"lost,omitempty"` // its router is lost or unresponsive, and the row is its last known state
+	}
+	subscriptionRow struct {
+		Identity  string `json:"identity"`
+		Router    string `json:"router"`
+		Broker    string `json:"broker"`
+		Topic     string `json:"topic"`
+		Queue     string `json:"queue"`
+		ClientID  string `json:"clientId"`
+		Name      string `json:"name"`
+		Selector  string `json:"selector"`
+		Durable   bool   `json:"durable"`
+		Shared    bool   `json:"shared"`
+		Consumers int64  `json:"consumers"`
+		Messages  int64  `json:"messages"`
+		Idle      int64  `json:"idle"` // seconds
+		Lost      bool   `json:"lost,omitempty"`
+	}
+	brokerRow struct {
+		Name        string `json:"name"`
+		Router      string `json:"router"`
+		State       string `json:"state"`
+		Error       string `json:"error,omitempty"`
+		Queues      int64  `json:"queues"`
+		Durable     bool   `json:"durable"`
+		Disk        int64  `json:"disk"` // bytes
+		Memory      int64  `json:"memory"`
+		MemoryLimit int64  `json:"memoryLimit"`
+		CommitP99   int64  `json:"commitP99"` // microseconds
+		Lost        bool   `json:"lost,omitempty"`
+	}
+	clusterRow struct {
+		Key     string      `json:"key"` // unique, unlike the name
+		Name    string      `json:"name"`
+		Broker  string      `json:"broker"`
+		Leader  string      `json:"leader"` // a member's ID, or ""
+		Term    int64       `json:"term"`
+		Reason  string      `json:"reason,omitempty"`
+		Members []memberRow `json:"members"`
+	}
+	memberRow struct {
+		ID      string `json:"id"`
+		Router  string `json:"router"` // "" if unknown
+		Address string `json:"address"`
+		Status  string `json:"status"`
+		Reason  string `json:"reason,omitempty"`
+		Behind  int64  `json:"behind"` // log entries
+	}
+	replicationRow struct {
+		Kind         string `json:"kind"` // source or bridge
+		Name         string `json:"name"`
+		Router       string `json:"router"`
+		Broker       string `json:"broker"`
+		State        string `json:"state"`
+		Reason       string `json:"reason,omitempty"`
+		Lag          int64  `json:"lag"`     // milliseconds
+		Backlog      int64  `json:"backlog"` // events at a source
+		BacklogBytes int64  `json:"backlogBytes"`
+		Source       string `json:"source,omitempty"` // that a bridge follows
+		Replicas     int64  `json:"replicas"`
+		Lost         bool   `json:"lost,omitempty"`
+	}
+	lostRow struct {
+		ID         string   `json:"id"`
+		Mode       string   `json:"mode"`
+		Neighbours []string `json:"neighbours,omitempty"`
+		Age        int64    `json:"age"` // seconds since the last successful poll
 	}
 	failureRow struct {
 		Time      string `json:"time"`
@@ -127,5 +209,11 @@ type (
 		Addresses      []*addressRow `json:"addresses"`
 		Queues         []queueRow    `json:"queues"`
 		Failures       []failureRow  `json:"failures"`
+
+		Lost          []lostRow         `json:"lost,omitempty"`
+		Subscriptions []subscriptionRow `json:"subscriptions,omitempty"`
+		Brokers       []brokerRow       `json:"brokers,omitempty"`
+		Clusters      []*clusterRow     `json:"clusters,omitempty"`
+		Replication   []replicationRow  `json:"replication,omitempty"`
 	}
 )

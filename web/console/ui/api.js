@@ -42,8 +42,11 @@ export const schema = () => call("GET", "schema");
 /** One management operation at one router: {router, operation, type, name, identity, attributes}. */
 export const manage = (request) => call("POST", "manage", request);
 
-/** A test message: {address, body, subject, durable}. The answer is its outcome. */
+/** Publishes a message (draft in publish.go). The answer is its outcome. */
 export const send = (message) => call("POST", "send", message);
+
+/** Stops showing a lost router. */
+export const forget = (router) => call("POST", "forget", { router });
 
 /** Waits for one message: {address}. The answer is null when none came. */
 export const receive = (request) => call("POST", "receive", request);

@@ -3,7 +3,8 @@
 import { html } from "htm/preact";
 import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
-import { Doing, Panel, RouterChoice, Table, Verdict } from "./parts.js";
+import { Panel, RouterChoice, Table, Verdict } from "./parts.js";
+import { Action } from "./widgets.js";
 
 let schema; // the same for all: a router that lacks a type or an attribute says so itself
 
@@ -75,14 +76,17 @@ function Form({ shape, entity, router, mayChange, done, cancel }) {
     }
   }
   const remove = () => api.manage({ router, type, operation: "DELETE", identity: entity.identity }).then(done);
+  const place = `${entity.broker ? `broker ${entity.broker} on ` : ""}router ${router}`;
   return html`<form onsubmit=${save}>
     <h2>${fresh ? `New ${shape.name}` : (entity.name ?? entity.identity)}</h2>
+    <p class="quiet">${place}</p>
     ${common.map((a) => html`<${Field} key=${a.name} attribute=${a} value=${a.name in values ? values[a.name] : entity[a.name]} refusal=${guilty === a.name ? refusal : ""}
       change=${(value) => setValues((v) => (value === undefined ? without(v, a.name) : { ...v, [a.name]: value }))} />`)}
     ${common.length < asked.length && html`<p><button type="button" class="plain" onclick=${() => setAll(true)}>${asked.length - common.length} more settings</button></p>`}
     ${refusal && !guilty && html`<${Verdict} state="bad"><span role="alert">${refusal}</span><//>`}
-    <p>${asked.length > 0 && html`<button class="primary" disabled=${!changed}>${fresh ? "Create" : "Save"}</button> `}<button type="button" onclick=${cancel}>Close</button>
-    ${!fresh && mayChange && shape.operations.includes("DELETE") && html` <${Doing} label="Delete" danger work=${remove} />`}</p>
+    <div class="actions">${asked.length > 0 && html`<button class="primary" disabled=${!changed}>${fresh ? "Create" : "Save"}</button> `}<button type="button" onclick=${cancel}>Close</button>
+    ${!fresh && mayChange && shape.operations.includes("DELETE") && html`<${Action} label="Delete" confirm=${`Delete the ${shape.name}`} danger work=${remove}>
+      <p>Delete ${shape.name} <b>${entity.name ?? entity.identity}</b> from <b>${place}</b>.${entity.msgDepth > 0 && " Its messages are permanently deleted too."}</p><//>`}</div>
     ${!fresh && html`<dl>${shape.attributes.filter((a) => !common.includes(a) && entity[a.name] != null && entity[a.name] !== "").map((a) => html`<dt title=${a.description}>${a.name}</dt><dd>${String(textOf(entity[a.name]))}</dd>`)}</dl>`}
   </form>`;
 }

@@ -4,12 +4,15 @@ import { html } from "htm/preact";
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import * as api from "./api.js";
+import { Clusters } from "./clusters.js";
 import { Configure } from "./configure.js";
 import { Log, Network, problemsOf, Refused } from "./network.js";
 import { Table } from "./parts.js";
+import { Queues } from "./queues.js";
 import { store, useStore, whoAmI } from "./store.js";
+import { Subscriptions } from "./subscriptions.js";
 import "./text.js";
-import { Addresses, Clients, Links, Queues } from "./traffic.js";
+import { Addresses, Clients, Links } from "./traffic.js";
 
 const pages = [
   ["network", "Network", Network],
@@ -17,6 +20,8 @@ const pages = [
   ["clients", "Clients", Clients],
   ["links", "Links", Links],
   ["queues", "Queues", Queues],
+  ["subscriptions", "Subscriptions", Subscriptions],
+  ["clusters", "Clusters", Clusters],
   ["refused", "Refused", Refused],
   ["log", "Log", Log],
   ["configure", "Configure", Configure],
@@ -57,6 +62,7 @@ function Login({ session }) {
     }
     setBusy(false);
   }
+  useEffect(() => void (session.anonymous && !session.passwords && enter("", "")), []); // there is nothing to ask
   return html`<main class="login"><form onsubmit=${(e) => (e.preventDefault(), enter(e.target.user.value, e.target.password.value))}>
     <h1><${Mark} /> ${session.router}</h1>
     ${session.passwords && html`<label>User <input name="user" autocomplete="username" autofocus required /></label>
@@ -88,7 +94,7 @@ function App() {
   // Out of a field, then out of what is open, the innermost first.
   function escape(e) {
     const now = read();
-    const open = ["entity", "client", "queue", "address", now.page === "network" && "router", "filter"].find((name) => name && now[name] != null);
+    const open = ["entity", "client", "subscription", "queue", "address", now.page === "network" && "router", "filter"].find((name) => name && now[name] != null);
     if (help) return; // it closes by itself
     if (e.target === search.current) go({ ...now, filter: undefined });
     if (/^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName)) return e.target.blur();
@@ -96,10 +102,10 @@ function App() {
   }
   useEffect(() => {
     const pressed = (e) => {
-      if (e.ctrlKey || e.metaKey || e.altKey) return;
+      if (e.ctrlKey || e.metaKey || e.altKey || document.querySelector("dialog.confirm")) return;
       if (e.key === "Escape") return escape(e);
       if (/^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName)) return;
-      const page = pages[Number(e.key) - 1];
+      const page = pages["1234567890".indexOf(e.key)];
       if (page) go({ page: page[0] });
       else if (e.key === "/") e.preventDefault(), search.current?.focus();
       else if (e.key === "?") setHelp((h) => !h);
@@ -128,7 +134,7 @@ function App() {
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
     <main><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
     ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keyboard shortcuts</h2><dl>
-      ${pages.map(([, title], i) => html`<dt><kbd>${i + 1}</kbd></dt><dd>${title}</dd>`)}
+      ${pages.map(([, title], i) => html`<dt><kbd>${(i + 1) % 10}</kbd></dt><dd>${title}</dd>`)}
       <dt><kbd>/</kbd></dt><dd>Filter</dd><dt><kbd>t</kbd></dt><dd>Switch theme</dd><dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>Move between rows or nodes</dd>
       <dt><kbd>Esc</kbd></dt><dd>Close</dd></dl><button onclick=${() => setHelp(false)}>Close</button></dialog>`}`;
 }

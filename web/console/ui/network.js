@@ -4,13 +4,16 @@ import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { clock, count, duration, few, octets, rate } from "./format.js";
+import { storageProblems } from "./health.js";
+import { LostPanel } from "./lost.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
 import { sum, useAnswer } from "./store.js";
 import { Topology } from "./topology.js";
+import { isApplication } from "./traffic.js";
 
 /** What is wrong anywhere, the worst first, each with where to look. */
 export function problemsOf(network) {
-  const list = [];
+  const list = storageProblems(network);
   for (const r of network.routers) {
     if (r.error) list.push({ state: "bad", text: `Router ${r.id} is not responding: ${r.error}`, go: { page: "network", router: r.id } });
   }
@@ -20,12 +23,9 @@ export function problemsOf(network) {
   }
   const waiting = network.addresses.filter((a) => a.why && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
   for (const a of waiting.slice(0, 5)) list.push({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } });
-  for (const q of network.queues.filter((q) => q.flowStopped).slice(0, 5)) {
-    list.push({ state: "busy", text: `Queue ${q.name} is nearly full (${count(q.messages)} messages), so its senders are blocked.`, go: { page: "queues", queue: q.name } });
-  }
   const recent = network.failures.filter((f) => network.time * 1000 - new Date(f.time) < 300_000);
   if (recent.length) list.push({ state: "busy", text: `${sum(recent, "count")} refused or failed in the last five minutes. Most recent: ${recent[0].reason}`, go: { page: "refused" } });
-  return list;
+  return list.sort((a, b) => (b.state === "bad") - (a.state === "bad"));
 }
 
 function Problems({ network, go }) {
@@ -35,7 +35,7 @@ function Problems({ network, go }) {
 }
 
 function RouterPanel({ router, network, history, go }) {
-  const clients = network.clients.filter((c) => c.router === router.id);
+  const clients = network.clients.filter((c) => c.router === router.id && isApplication(c));
   const near = network.hops.filter((h) => h.from === router.id || h.to === router.id);
   return html`<h2>${router.id}</h2>
     ${router.error && html`<${Verdict} state="bad">${router.error}<//>`}
@@ -60,11 +60,12 @@ function RouterPanel({ router, network, history, go }) {
 export function Network({ store, at, go }) {
   const { network, history } = store;
   const router = network.routers.find((r) => r.id === at.router);
+  const lost = network.lost?.find((r) => r.id === at.router);
   return html`<section class="split">
-    <${Topology} network=${network} selected=${router?.id} select=${(s) => (s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
-    <${Panel} of=${router?.id}>${router
+    <${Topology} network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", filter: s.router }) : s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
+    <${Panel} of=${(router ?? lost)?.id}>${lost ? html`<${LostPanel} key=${lost.id} router=${lost} store=${store} />` : router
       ? html`<${RouterPanel} router=${router} network=${network} history=${history} go=${go} />`
-      : html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}</h2>
+      : html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}${network.lost && `, ${count(network.lost.length)} lost`}</h2>
         <${Problems} network=${network} go=${go} />
         <${Chart} key="network" history=${history.get("network")} />
         <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />

@@ -70,8 +70,8 @@ function colour(name) {
   return color;
 }
 
-/** Rates over the last minutes, in and out. */
-export function Chart({ history }) {
+/** Two series over the last minutes; by default, rates in and out. */
+export function Chart({ history, labels = ["in", "out"], unit = "/s", format = rate }) {
   const box = useRef(null);
   const plot = useRef(null);
   useEffect(() => {
@@ -83,7 +83,7 @@ export function Chart({ history }) {
     plot.current = new uPlot({
       width: box.current.clientWidth, height, legend: { show: false }, cursor: { show: false },
       scales: { y: { range: (_, low, high) => [0, Math.max(1, high * 1.15)] } },
-      axes: [{ ...axis, space: 5.5 * rem, size: 2 * rem, values: (_, list) => list.map((s) => new Date(s * 1000).toLocaleTimeString([], { hour12: false })) }, { ...axis, size: 3.5 * rem, values: (_, list) => list.map(rate) }],
+      axes: [{ ...axis, space: 5.5 * rem, size: 2 * rem, values: (_, list) => list.map((s) => new Date(s * 1000).toLocaleTimeString([], { hour12: false })) }, { ...axis, size: 3.5 * rem, values: (_, list) => list.map((n) => (n >= 10_000 ? rate(n) : count(n))) }],
       series: [{}, line("in", "--in"), line("out", "--out")],
     }, [[], [], []], box.current);
     const room = box.current;
@@ -94,8 +94,8 @@ export function Chart({ history }) {
   useEffect(() => {
     if (history) plot.current.setData([history.time, history.in, history.out]);
   });
-  const last = (list) => rate(history?.[list].at(-1));
-  return html`<figure class="chart"><figcaption><span class="in">in ${last("in")}/s</span> <span class="out">out ${last("out")}/s</span></figcaption><div ref=${box}></div></figure>`;
+  const last = (list) => format(history?.[list].at(-1));
+  return html`<figure class="chart"><figcaption><span class="in">${labels[0]} ${last("in")}${unit}</span> <span class="out">${labels[1]} ${last("out")}${unit}</span></figcaption><div ref=${box}></div></figure>`;
 }
 
 /** Names and values below each other; what is null is left out. */
@@ -103,23 +103,6 @@ export const Facts = ({ of }) => html`<dl>${of.filter(([, value]) => value != nu
 
 /** A sentence with its colour: good, busy or bad. */
 export const Verdict = ({ state, children }) => html`<p class=${`verdict ${state}`}>${children}</p>`;
-
-/** A button whose work takes time or may fail. */
-export function Doing({ label, work, danger, disabled, type = "button" }) {
-  const [state, setState] = useState({});
-  async function run() {
-    if (danger && !state.sure) return setState({ sure: true });
-    setState({ busy: true });
-    try {
-      await work();
-      setState({});
-    } catch (refusal) {
-      setState({ error: refusal.message });
-    }
-  }
-  return html`<span class="doing"><button type=${type} class=${danger ? "danger" : ""} disabled=${state.busy || disabled} onclick=${run} onblur=${() => state.sure && setState({})}>
-    ${state.sure ? `${label}: confirm` : label}</button>${state.error && html` <span class="error" role="alert">${state.error}</span>`}</span>`;
-}
 
 /** The router that a page is about, to be changed where there are others. */
 export const RouterChoice = ({ network, router, choose }) => network.routers.length > 1

@@ -2,13 +2,17 @@
 
 import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
+import { readyOf } from "./health.js";
+import { queueKey } from "./model.js";
 
 const KEPT = 300; // looks, some five minutes
+const CHARTED_QUEUES = 1000; // further queues have a history only while their page is open
 
 export const store = {
   network: null, // the last answer
   error: "", // why there is none newer
   session: null,
+  watched: "", // the key of the queue whose page was opened last
   history: new Map(), // "router A" or "address q" to {time: [], in: [], out: []}
 };
 
@@ -42,6 +46,12 @@ function take(network) {
   if ((network.rated || store.history.size) && network.time !== store.network?.time) {
     for (const r of network.routers) remember("router " + r.id, network.time, r.rateIn, r.rateOut);
     for (const a of network.addresses) remember("address " + a.name, network.time, a.rateIn, a.rateOut);
+    network.queues.forEach((q, i) => {
+      const key = queueKey(q);
+      if (q.lost || (i >= CHARTED_QUEUES && key !== store.watched) || store.history.get("queue " + key)?.seen === network.time) return;
+      remember("queue " + key, network.time, q.rateIn, q.rateOut);
+      remember("depth " + key, network.time, readyOf(q), q.unsettled);
+    });
     remember("network", network.time, sum(network.routers, "rateIn"), sum(network.routers, "rateOut"));
     for (const [key, h] of store.history) if (h.seen < network.time - KEPT) store.history.delete(key);
   }
@@ -59,7 +69,7 @@ async function look() {
   looking = true;
   try {
     const network = await api.network(store.network?.time);
-    if (network) take(network);
+    if (network && store.session.open) take(network);
     store.error = "";
   } catch (refusal) {
     if (refusal.status === 401) await whoAmI();
@@ -81,6 +91,10 @@ export async function whoAmI() {
   } catch (refusal) {
     store.error = refusal.message;
     setTimeout(whoAmI, 2000);
+  }
+  if (store.session && !store.session.open) { // the next user may have a narrower scope
+    store.network = null;
+    store.history.clear();
   }
   changed();
   if (store.session?.open) look();

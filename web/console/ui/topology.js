@@ -21,6 +21,10 @@ export function graphOf(network, grouped) {
   const ids = new Set(network.routers.map((r) => r.id));
   for (const r of network.routers) nodes.push({ id: r.id, kind: r.mode === "edge" ? "edge" : "router", router: r });
   for (const hop of network.hops) if (ids.has(hop.from) && ids.has(hop.to)) lines.push({ source: hop.from, target: hop.to, hop });
+  for (const r of network.lost ?? []) {
+    nodes.push({ id: r.id, kind: r.mode === "edge" ? "edge" : "router", router: r, lost: true });
+    for (const id of r.neighbours ?? []) if (ids.has(id)) lines.push({ source: r.id, target: id, lost: true });
+  }
   const degrees = new Map();
   for (const id of lines.flatMap((l) => [l.source, l.target])) degrees.set(id, (degrees.get(id) ?? 0) + 1);
   for (const n of nodes) n.minor = degrees.get(n.id) <= 2; // among many it is small, and named for who comes nearer
@@ -74,7 +78,7 @@ const isGroup = (node) => node.kind === "clients" || node.kind === "broker";
 const radius = (node, few) => (isGroup(node) ? (node.kind === "broker" ? 12 : 9 + Math.min(9, Math.log2(node.clients.length + 1))) : !few && node.minor ? 9 : node.kind === "edge" ? 15 : few ? 24 : 17);
 
 function nameOf(node) {
-  if (!isGroup(node)) return node.id;
+  if (!isGroup(node)) return node.lost ? `${node.id} (lost)` : node.id;
   const n = node.clients.length;
   const name = node.kind === "broker" ? node.clients[0].container : `${n} client${n === 1 ? "" : "s"}`;
   const characters = [...name];
@@ -90,7 +94,7 @@ function annotate({ nodes, lines }, few, text) {
   );
 }
 
-function bounds(nodes) {
+function bounds(nodes, labels) {
   const xs = nodes.map((n) => places.get(n.id).x);
   const ys = nodes.map((n) => places.get(n.id).y);
   const margin = 75;
@@ -99,7 +103,10 @@ function bounds(nodes) {
   const grow = (low, high, least) => (high - low < least ? [(low + high - least) / 2, (low + high + least) / 2] : [low, high]);
   [left, right] = grow(left, right, 460);
   [top, bottom] = grow(top, bottom, 260);
-  return [left - margin, top - margin, right - left + 2 * margin, bottom - top + 2 * margin];
+  // A label may be wider than the margin.
+  const boxes = nodes.map((n) => labels.get(n.id).box);
+  [left, right] = [Math.min(left - margin, ...boxes.map((b) => b[0] - 10)), Math.max(right + margin, ...boxes.map((b) => b[2] + 10))];
+  return [left, top - margin, right - left, bottom - top + 2 * margin];
 }
 
 /** How busy a line between routers is: what waits for its capacity. */
@@ -121,6 +128,7 @@ function Line({ line, lit, few, label }) {
   const b = places.get(line.target);
   if (!a || !b) return null;
   if (line.group) return html`<line class="tie" x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} />`;
+  if (line.lost) return html`<line class="tie broken" x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} />`;
   const { hop } = line;
   const flow = hop.rate + hop.back;
   const width = 2 + Math.min(7, Math.log10(1 + flow) * 1.6);
@@ -140,15 +148,15 @@ function Node({ node, selected, lit, select, few, label, reached }) {
   if (isGroup(node)) {
     const held = node.clients.some((c) => c.stuck > 0);
     return html`<g class=${`node ${node.kind} ${held ? "bad" : ""}`} transform=${`translate(${x},${y})`}
-      ...${chosenBy(() => select({ router: node.at, clients: true }), `${nameOf(node)} at ${node.at}`, reached)} data-node=${node.id}>
+      ...${chosenBy(() => select({ router: node.at, clients: true, embedded: node.clients[0].embedded }), `${nameOf(node)} at ${node.at}`, reached)} data-node=${node.id}>
       ${node.kind === "broker" ? html`<rect x="-12" y="-10" width="24" height="20" rx="3" />` : html`<circle r=${r} />`}
       ${name}
     </g>`;
   }
   const { router } = node;
-  const state = router.error ? "bad" : router.stuck || router.blocked ? "busy" : "good";
-  return html`<g class=${`node ${node.kind} ${state} ${!few && node.minor ? "minor" : ""} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} data-router=${node.id}
-    transform=${`translate(${x},${y})`} ...${chosenBy(() => select({ router: node.id }), `router ${node.id}`, reached)} data-node=${node.id}>
+  const state = node.lost ? "bad gone" : router.error ? "bad" : router.stuck || router.blocked ? "busy" : "good";
+  return html`<g class=${`node ${node.kind} ${state} ${!few && node.minor ? "minor" : ""} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} ...${{ [node.lost ? "data-lost" : "data-router"]: node.id }}
+    transform=${`translate(${x},${y})`} ...${chosenBy(() => select({ router: node.id }), `router ${nameOf(node)}`, reached)} data-node=${node.id}>
     <circle r=${r} /><circle class="core" r=${r / 3} />
     ${name}
   </g>`;
@@ -178,7 +186,7 @@ export function Topology({ network, selected, path, select }) {
   useMemo(() => arrange(graph, few), [shape]);
   const text = narrow.matches ? 1.6 : 1; // as in the style sheet
   const labels = useMemo(() => annotate(graph, few, text), [shape, text, graph.nodes.map(nameOf).join()]);
-  const home = bounds(graph.nodes);
+  const home = bounds(graph.nodes, labels);
   const [view, setView] = useState(null); // null follows the network
   const drag = useRef(null);
   const box = view ?? home;

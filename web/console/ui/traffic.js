@@ -1,12 +1,13 @@
-// Addresses, clients and queues: who sends what to whom, and who holds it up.
+// Addresses and clients: who sends what to whom, and who holds it up.
 
 import { html } from "htm/preact";
-import { useState } from "preact/hooks";
 import * as api from "./api.js";
-import { count, duration, octets, rate } from "./format.js";
-import { Chart, Doing, Facts, Panel, Table, Verdict } from "./parts.js";
-import { sum, useAnswer, useStore } from "./store.js";
+import { count, duration, rate } from "./format.js";
+import { Chart, Facts, Panel, Table, Verdict } from "./parts.js";
+import { TestMessage } from "./publish.js";
+import { useAnswer, useStore } from "./store.js";
 import { Topology } from "./topology.js";
+import { Action } from "./widgets.js";
 
 const perSecond = (name, title, value, help) => ({ name, title, value, show: (row) => rate(value(row)), number: true, help });
 const amount = (name, title, value, help) => ({ name, title, value, show: (row) => count(value(row)), number: true, help });
@@ -28,13 +29,13 @@ export function Addresses({ store, at, go }) {
         amount("unsettled", "Unsettled", (a) => a.unsettled, "messages delivered to a receiver and not yet settled"),
         { name: "why", title: "Blocked reason", prose: true, value: (a) => a.why?.text ?? "" },
       ]} />
-    <${TestMessage} /></section>`;
+    <${TestMessage} router=${network.self} /></section>`;
 }
 
 /** The routers and hops ("A B") on the cheapest ways from the senders of an address to its receivers; of equal ways, that in use. */
 function pathOf(address, network) {
   const having = (what) => address.at.filter((r) => r[what]).map((r) => r.router);
-  const [senders, receivers, passing] = [having("senders"), having("receivers"), new Set(having("transit"))];
+  const [senders, receivers, passing] = [[...having("senders"), ...having("queue")], [...having("receivers"), ...having("queue")], new Set(having("transit"))];
   const on = new Set([...senders, ...receivers]);
   const edges = new Set(network.routers.filter((r) => r.mode === "edge").map((r) => r.id));
   const near = new Map(network.routers.map((r) => [r.id, []]));
@@ -65,6 +66,7 @@ function Address({ address, store, go }) {
       <h2>${address.name}</h2>
       <${Verdict} state=${state}>${address.why?.text ?? (address.rateOut > 0 ? "Messages are being delivered." : "No messages are waiting.")}<//>
       ${address.why?.client && html`<p><button onclick=${() => go({ page: "clients", client: address.why.client })}>Show client</button></p>`}
+      ${network.queues.some((q) => q.name === address.name) && html`<p><button onclick=${() => go({ page: "queues", queue: address.name })}>Show queue</button></p>`}
       <${Chart} history=${history.get("address " + address.name)} />
       <${Facts} of=${[
         ["Distribution", address.distribution],
@@ -76,38 +78,16 @@ function Address({ address, store, go }) {
       <h3>Messages by router</h3>
       <${Table} rows=${address.at.filter((r) => r.senders || r.receivers)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
         { name: "router", title: "Router", value: (r) => r.router },
-        { name: "in", title: "From senders", number: true, value: (r) => r.in, show: (r) => (r.senders ? `${count(r.in)} from ${count(r.senders)}` : "") },
-        { name: "out", title: "To receivers", number: true, value: (r) => r.out, show: (r) => (r.receivers ? `${count(r.out)} to ${count(r.receivers)}` : "") },
+        amount("in", "Sent", (r) => r.in, "messages from the senders at this router"),
+        amount("out", "Delivered", (r) => r.out, "messages to the receivers at this router"),
       ]} />
-      <${TestMessage} address=${address.name} />
+      <${TestMessage} address=${address.name} router=${network.self} />
     <//>
   </section>`;
 }
 
-/** Sends and receives as the user who is logged in, under the same policy as his programs. */
-export function TestMessage({ address: given = "" }) {
-  const [address, setAddress] = useState(given);
-  const [body, setBody] = useState("hello");
-  const [said, setSaid] = useState(null);
-  const [got, setGot] = useState(null);
-  async function send() {
-    setSaid(null);
-    const outcome = await api.send({ address, body });
-    setSaid({ state: outcome.outcome === "accepted" ? "good" : "bad", text: `${outcome.outcome} after ${outcome.milliseconds} ms${outcome.reason ? `: ${outcome.reason}` : ""}` });
-  }
-  async function receive() {
-    setGot({ state: "busy", text: "waiting for a message" });
-    const message = await api.receive({ address }).catch((refusal) => (setGot(null), Promise.reject(refusal)));
-    setGot(message ? { state: "good", text: "received", message } : { state: "busy", text: "no message within five seconds" });
-  }
-  return html`<h3>Test message</h3><form class="test" onsubmit=${(e) => e.preventDefault()}>
-    ${!given && html`<label>Address <input name="address" value=${address} oninput=${(e) => setAddress(e.target.value)} /></label>`}
-    <label>Body <input name="body" value=${body} oninput=${(e) => setBody(e.target.value)} /></label>
-    <p><${Doing} label="Send" work=${send} disabled=${!address} /> <${Doing} label="Receive one" work=${receive} disabled=${!address} /></p>
-    ${[said, got].map((it) => it && html`<${Verdict} state=${it.state}>${it.text}<//>`)}
-    ${got?.message && html`<pre>${got.message.body}</pre>`}
-  </form>`;
-}
+/** Edge routers and embedded brokers have connections too, but are not clients. */
+export const isApplication = (c) => c.role !== "edge" && !c.embedded;
 
 export const clientKey = (c) => `${c.router} ${c.id}`;
 
@@ -115,7 +95,7 @@ export function Clients({ store, at, go }) {
   const { network } = store;
   const client = network.clients.find((c) => clientKey(c) === at.client);
   return html`<section class=${client ? "split wide" : ""}><div><h2>Clients</h2>
-    <${Table} rows=${network.clients} filter=${at.filter} rowKey=${clientKey} sort=${{ name: "stuck", down: true }} chosen=${at.client}
+    <${Table} rows=${network.clients.filter(isApplication)} filter=${at.filter} rowKey=${clientKey} sort=${{ name: "stuck", down: true }} chosen=${at.client}
       choose=${(c) => go({ ...at, client: clientKey(c) === at.client ? undefined : clientKey(c) })} empty="No clients are connected." columns=${[
         { name: "container", title: "Container", value: (c) => c.container },
         { name: "host", title: "Host", value: (c) => c.host },
@@ -154,7 +134,7 @@ const MAX_LINKS = 500; // that the router tells of
 export const Links = ({ at, go }) => html`<section class="links"><h2>Links</h2><${LinkTable} filter=${at.filter} go=${go} /></section>`;
 
 function Client({ client, mayChange, go }) {
-  const close = () => api.manage({ router: client.router, operation: "UPDATE", type: "connection", identity: client.id, attributes: { adminStatus: "deleted" } });
+  const close = async () => void (await api.manage({ router: client.router, operation: "UPDATE", type: "connection", identity: client.id, attributes: { adminStatus: "deleted" } }));
   return html`<h2>${client.container || client.host}</h2>
     <${Facts} of=${[
       ["Host", client.host], ["Router", client.router], ["User", client.user], ["Security", client.security || "none"], ["Role", client.role],
@@ -162,29 +142,6 @@ function Client({ client, mayChange, go }) {
     ]} />
     <h3>Links</h3>
     <${LinkTable} client=${client} go=${go} />
-    ${mayChange && html`<p><${Doing} label="Close connection" danger work=${close} /></p>`}`;
-}
-
-export function Queues({ store, at, go }) {
-  const { queues } = store.network;
-  const queue = queues.find((q) => q.name === at.queue);
-  const purge = () => api.manage({ router: queue.router, operation: "PURGE", type: "queue", name: queue.name });
-  return html`<section class=${queue ? "split wide" : ""}><div><h2>Queues</h2>
-    <${Table} rows=${queues} filter=${at.filter} rowKey=${(q) => `${q.router} ${q.name}`} sort=${{ name: "messages", down: true }} chosen=${queue && `${queue.router} ${queue.name}`}
-      choose=${(q) => go({ ...at, queue: q.name === at.queue ? undefined : q.name })} empty="No queues are configured." columns=${[
-        { name: "name", title: "Queue", value: (q) => q.name },
-        { name: "router", title: "Router", value: (q) => q.router },
-        amount("messages", "Messages", (q) => q.messages),
-        { name: "octets", title: "Size", number: true, value: (q) => q.octets, show: (q) => octets(q.octets) },
-        amount("producers", "Senders", (q) => q.producers), amount("consumers", "Receivers", (q) => q.consumers),
-        { name: "flow", title: "State", value: (q) => (q.flowStopped ? "senders blocked" : "open") },
-        { name: "age", title: "Oldest message", number: true, value: (q) => q.oldest, show: (q) => (q.messages ? duration(q.oldest) : "–") },
-      ]} />
-    ${queues.length > 0 && html`<p class="quiet">${count(sum(queues, "messages"))} messages in ${count(queues.length)} queue${queues.length === 1 ? "" : "s"}</p>`}</div>
-    ${queue && html`<${Panel} of=${queue.name}><h2>${queue.name}</h2>
-      <${Verdict} state=${queue.flowStopped ? "busy" : "good"}>${queue.flowStopped ? "The queue is nearly full, so its senders are blocked." : queue.messages && !queue.consumers ? "Messages are waiting: the queue has no receivers." : "The queue is accepting messages."}<//>
-      <${Facts} of=${[["Router", queue.router], ["Messages", count(queue.messages)], ["Size", octets(queue.octets)], ["Enqueued", count(queue.enqueued)], ["Dequeued", count(queue.dequeued)], ["Dead-lettered", queue.deadLettered ? count(queue.deadLettered) : null]]} />
-      ${store.session.mayChange && html`<p><${Doing} label="Purge messages" danger work=${purge} /></p>`}
-      <${TestMessage} key=${queue.name} address=${queue.name} /><//>`}
-  </section>`;
+    ${mayChange && html`<div class="actions"><${Action} label="Close connection" confirm="Disconnect the client" danger work=${close}>
+      <p>Close the connection of <b>${client.container}</b> from ${client.host} to <b>router ${client.router}</b>.</p><//></div>`}`;
 }

@@ -1,0 +1,93 @@
+// Judges queues, clusters, brokers and replication, for their pages and for the list of problems.
+
+import { duration } from "./format.js";
+import { plural, queueRoute } from "./model.js";
+
+/** @import { Cluster, Health, Member, Network, Problem, Queue } from "./model.js" */
+
+/** @typedef {{state: Health, label: string, text: string}} Judgement */
+
+/** The number of messages that a consumer could receive now. @param {Queue} queue */
+export const readyOf = (queue) => Math.max(0, queue.messages - queue.unsettled - (queue.scheduled ?? 0));
+
+/**
+ * @param {Queue} queue
+ * @returns {Judgement}
+ */
+export function queueHealth(queue) {
+  if (queue.lost) return { state: "bad", label: "lost", text: `Router ${queue.router} is unreachable. These are the last known figures.` };
+  if (queue.site === "log") return { state: "good", label: "event log", text: "This queue is the event log of a replication source." };
+  if (queue.site === "former") return { state: "busy", label: "demoted", text: "Another site was promoted, so this queue refuses clients." };
+  if (queue.site) {
+    const state = queue.replica ?? queue.site;
+    return { state: state === "following" ? "good" : "busy", label: "replica", text: `This is a replica of another site's queue. Its state is: ${state}.` };
+  }
+  if (queue.flowStopped) return { state: "busy", label: "senders blocked", text: "The queue is nearly full, so its senders are blocked." };
+  if (queue.full) return { state: "busy", label: "full", text: "The queue has reached its maximum number of messages." };
+  if (queue.messages && !queue.consumers) return { state: "busy", label: "no consumers", text: "Messages are waiting: the queue has no consumers." };
+  return { state: "good", label: queue.rateIn + queue.rateOut > 0 ? "running" : "idle", text: "The queue is accepting messages." };
+}
+
+/** @type {Record<string, [Health, string] | undefined>} */
+const MEMBER_STATUSES = {
+  ACTIVE: ["good", "leader"],
+  READY: ["good", "follower"],
+  "CATCH-UP": ["busy", "catching up"],
+  STARTING: ["busy", "starting"],
+  SILENT: ["bad", "lost"],
+};
+
+/** @param {Member} member */
+export function memberHealth({ status }) {
+  const [state, label] = MEMBER_STATUSES[status] ?? ["bad", status.toLowerCase()];
+  return { state, label };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {{state: Health, text: string}}
+ */
+export function clusterHealth({ name, broker, leader, members, reason }) {
+  if (!leader) return { state: "bad", text: `Cluster ${name} has no leader, so the queues of broker ${broker} are unavailable${reason ? `: ${reason}` : ""}.` };
+  const unwell = members.filter((m) => memberHealth(m).state !== "good");
+  const spare = Math.max(0, members.length - unwell.length - (Math.floor(members.length / 2) + 1));
+  const tolerance = spare ? `It can lose ${plural(spare, "member")}.` : "Losing a member would stop it.";
+  if (!unwell.length) return { state: "good", text: `All members are in sync. ${tolerance}` };
+  return { state: "busy", text: `Cluster ${name} is degraded: ${unwell.map((m) => `${m.id} is ${memberHealth(m).label}`).join(", ")}. ${tolerance}` };
+}
+
+/**
+ * @param {{state: string, lost?: boolean}} row a broker, replication source or bridge
+ * @returns {{state: Health, label: string}}
+ */
+export function stateHealth({ state, lost }) {
+  if (lost) return { state: "bad", label: "lost" };
+  if (state === "running" || state === "following") return { state: "good", label: state };
+  return { state: state === "waiting" || state === "connecting" ? "busy" : "bad", label: state };
+}
+
+/**
+ * Lists the lost routers and the problems of brokers, the worst first.
+ * @param {Network} network
+ * @returns {Problem[]}
+ */
+export function storageProblems(network) {
+  const go = { page: "clusters" };
+  /** @type {Problem[]} */
+  const problems = (network.clusters ?? []).map((c) => ({ ...clusterHealth(c), go })).filter((p) => p.state !== "good");
+  for (const r of (network.lost ?? []).slice(0, 5)) {
+    problems.push({ state: "bad", text: `Router ${r.id} is lost. It was last seen ${duration(r.age)} ago.`, go: { page: "network", router: r.id } });
+  }
+  for (const b of network.brokers ?? []) {
+    if (!b.lost && stateHealth(b).state === "bad") problems.push({ state: "bad", text: `Broker ${b.name} on router ${b.router}: ${b.error || `the disk is ${b.state}`}`, go });
+  }
+  for (const r of network.replication ?? []) {
+    const { state } = stateHealth(r);
+    const standby = network.brokers?.some((b) => b.router === r.router && b.name === r.broker && b.state === "following");
+    if (!r.lost && !standby && state !== "good") problems.push({ state, text: `Replication ${r.kind} ${r.name} on router ${r.router}: ${r.reason || r.state}`, go });
+  }
+  for (const q of network.queues.filter((q) => q.flowStopped && !q.lost).slice(0, 5)) {
+    problems.push({ state: "busy", text: `Queue ${q.name} on router ${q.router} is nearly full (${plural(q.messages, "message")}), so its senders are blocked.`, go: queueRoute(q) });
+  }
+  return problems;
+}

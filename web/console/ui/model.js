@@ -1,0 +1,84 @@
+// The rows that api/network returns about brokers (snapshot_rows.go), and how the pages identify them.
+
+/**
+ * @typedef {object} Queue
+ * @property {string} name
+ * @property {string} router
+ * @property {string} broker
+ * @property {string} [cluster] the key of its cluster
+ * @property {string} [topic]
+ * @property {string} [site] its role in replication, unless it is live
+ * @property {string} [replica] its state, if it is a replica
+ * @property {number} messages
+ * @property {number} octets
+ * @property {number} unsettled
+ * @property {number} [scheduled]
+ * @property {number} producers
+ * @property {number} consumers
+ * @property {number} enqueued
+ * @property {number} dequeued
+ * @property {number} deadLettered
+ * @property {number} oldest
+ * @property {number} rateIn
+ * @property {number} rateOut
+ * @property {boolean} flowStopped
+ * @property {boolean} [full]
+ * @property {boolean} [lost]
+ */
+
+/**
+ * @typedef {{identity: string, router: string, broker: string, topic: string, queue: string, clientId: string, name: string, selector: string,
+ *   durable: boolean, shared: boolean, consumers: number, messages: number, idle: number, lost?: boolean}} Subscription
+ * @typedef {{name: string, router: string, state: string, error?: string, queues: number, durable: boolean, disk: number, memory: number,
+ *   memoryLimit: number, commitP99: number, lost?: boolean}} Broker
+ * @typedef {{id: string, router: string, address: string, status: string, reason?: string, behind: number}} Member
+ * @typedef {{key: string, name: string, broker: string, leader: string, term: number, reason?: string, members: Member[]}} Cluster
+ * @typedef {{kind: "source" | "bridge", name: string, router: string, broker: string, state: string, reason?: string, lag: number,
+ *   backlog: number, backlogBytes: number, source?: string, replicas: number, lost?: boolean}} Replication
+ * @typedef {{id: string, mode: string, neighbours?: string[], age: number}} LostRouter
+ * @typedef {{time: number, self: string, queues: Queue[], subscriptions?: Subscription[], brokers?: Broker[], clusters?: Cluster[],
+ *   replication?: Replication[], lost?: LostRouter[]}} Network
+ */
+
+/**
+ * @typedef {Record<string, string | undefined>} Route the page and its parameters
+ * @typedef {(route: Route) => void} Go
+ * @typedef {{network: Network, session: {mayChange: boolean, scope: string}, history: Map<string, unknown>, watched?: string}} Store
+ * @typedef {{store: Store, at: Route, go: Go}} PageProps
+ * @typedef {"good" | "busy" | "bad"} Health
+ * @typedef {{state: Health, text: string, go: Route}} Problem
+ */
+
+/**
+ * Identifies a queue in the network. A name is not enough: shards and replicas share it. The key of a clustered queue survives a failover.
+ * @param {Queue} queue
+ */
+export const queueKey = (queue) => JSON.stringify([queue.cluster ?? queue.router, queue.broker, queue.name]);
+
+/**
+ * @param {{name: string, router: string, broker: string}} queue
+ * @returns {Route}
+ */
+export const queueRoute = ({ name, router, broker }) => ({ page: "queues", queue: name, router, broker });
+
+/**
+ * Returns the queues that a route can mean. A route that names one member of a cluster leads to the queue on the current leader.
+ * @param {Network} network
+ * @param {Route} at
+ */
+export function queuesAt(network, at) {
+  const clusters = (network.clusters ?? []).filter((c) => c.members.some((m) => m.router === at.router)).map((c) => c.key);
+  const named = network.queues.filter((q) => q.name === at.queue && (!at.broker || q.broker === at.broker));
+  const exact = named.filter((q) => !at.router || q.router === at.router);
+  return exact.length ? exact : named.filter((q) => q.cluster && clusters.includes(q.cluster));
+}
+
+/** @param {{router: string, broker: string}} row */
+export const placeOf = ({ router, broker }) => `broker ${broker} on router ${router}`;
+
+/**
+ * Writes a number with its noun: "1 message", "2,000 messages".
+ * @param {number} n
+ * @param {string} noun
+ */
+export const plural = (n, noun) => `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;

@@ -1,0 +1,175 @@
+// The page of one queue: charts, clients, messages, settings and actions.
+
+import { html } from "htm/preact";
+import * as api from "./api.js";
+import { Browser } from "./browse.js";
+import { count, duration, octets } from "./format.js";
+import { queueHealth, readyOf } from "./health.js";
+import { placeOf, plural, queueKey, queueRoute } from "./model.js";
+import { Chart, Facts, Table, Verdict } from "./parts.js";
+import { Publisher } from "./publish.js";
+import { manageQueue, QueueActions } from "./queue-actions.js";
+import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
+
+/** @import { Go, Network, PageProps, Queue } from "./model.js" */
+
+/**
+ * The attributes of a queue that the page shows. An older router lacks some.
+ * @typedef {object} Settings
+ * @property {boolean} durable
+ * @property {boolean} waypoint
+ * @property {number} maxCount
+ * @property {number} maxSize
+ * @property {string} limitPolicy
+ * @property {number} flowStopCount
+ * @property {number} flowStopSize
+ * @property {number} priorities
+ * @property {number} maxDeliveryAttempts
+ * @property {string | null} deadLetterAddress
+ * @property {string | null} expiryAddress
+ * @property {number} discardsTtl
+ * @property {number} discardsOverflow
+ * @property {number} discardsRing
+ * @property {number} [defaultTtl]
+ * @property {number} [maxTtl]
+ * @property {number} [redeliveryDelay]
+ * @property {boolean} [singleActiveConsumer]
+ */
+
+/**
+ * @typedef {{id: string, router: string, connection: string, client: string, direction: string, role: string, embedded?: boolean, rate: number,
+ *   credit: number, unsettled: number, count: number, why?: string}} Link
+ */
+
+const VIEWS = { clients: "Consumers and producers", messages: "Messages", publish: "Publish" };
+
+/** @param {PageProps & {queue: Queue}} props */
+export function QueuePage({ queue, store, at, go }) {
+  const { network, history, session } = store;
+  const key = queueKey(queue);
+  store.watched = key;
+  /** @type {{answer?: Settings, error?: string}} */
+  const { answer: settings, error } = usePolled(async () => (queue.lost ? undefined : manageQueue(queue, "READ")), network.time);
+  const health = queueHealth(queue);
+  const cluster = network.clusters?.find((c) => c.key === queue.cluster);
+  const view = at.view && Object.hasOwn(VIEWS, at.view) ? at.view : "clients";
+  return html`<section class="queue">
+    <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
+      <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
+    <div class="split">
+      <div>
+        <div class="charts">
+          <div class="card"><h3>Depth</h3><${Chart} history=${history.get("depth " + key)} labels=${["ready", "unsettled"]} unit="" format=${count} /></div>
+          <div class="card"><h3>Message rates</h3><${Chart} history=${history.get("queue " + key)} labels=${["enqueued", "dequeued"]} /></div>
+        </div>
+        ${!queue.lost && html`<nav class="views">${Object.entries(VIEWS).map(([name, title]) =>
+          html`<button aria-pressed=${name === view} onclick=${() => go({ ...queueRoute(queue), view: name })}>${title}</button>`)}</nav>
+        ${view === "clients" && html`<${Clients} queue=${queue} network=${network} go=${go} />`}
+        ${view === "messages" && (session.mayChange ? html`<${Browser} queue=${queue} />` : html`<p class="quiet">A user with read-only management access cannot browse messages.</p>`)}
+        ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
+      </div>
+      <aside>
+        <${Verdict} state=${health.state}>${health.text}<//>
+        <${Facts} of=${statisticsOf(queue, settings)} />
+        ${settings && html`<h3>Limits and settings</h3>
+          <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />
+          <${Gauge} label="Size" value=${queue.octets} limit=${settings.maxSize} pause=${settings.flowStopSize} format=${octets} />
+          <${Facts} of=${settingsOf(queue, settings, go)} />`}
+        ${error && html`<${Verdict} state="bad">Cannot read the queue's settings: ${error}<//>`}
+        ${session.mayChange && !queue.lost && html`<${QueueActions} queue=${queue} network=${network} go=${go} />`}
+      </aside>
+    </div>
+  </section>`;
+}
+
+/** Leaves out a figure that is zero or that the router does not report. @param {number | undefined} n @param {(n: number) => string} format */
+const unlessZero = (n, format = count) => (n ? format(n) : null);
+
+/** @param {number} ms */
+const milliseconds = (ms) => (ms % 1000 ? `${count(ms)} ms` : duration(ms / 1000));
+
+/**
+ * @param {Queue} queue
+ * @param {Settings} [settings]
+ */
+function statisticsOf(queue, settings) {
+  return [
+    ["Topic", queue.topic],
+    ["Ready", count(readyOf(queue))],
+    ["Unsettled", count(queue.unsettled)],
+    ["Scheduled", unlessZero(queue.scheduled)],
+    ["Oldest message", queue.messages ? duration(queue.oldest) : null],
+    ["Enqueued", count(queue.enqueued)],
+    ["Dequeued", count(queue.dequeued)],
+    ["Dead-lettered", unlessZero(queue.deadLettered)],
+    ["Expired", unlessZero(settings?.discardsTtl)],
+    ["Refused when full", unlessZero(settings?.discardsOverflow)],
+    ["Dropped when full", unlessZero(settings?.discardsRing)],
+  ];
+}
+
+/**
+ * @param {Queue} queue
+ * @param {Settings} settings
+ * @param {Go} go
+ */
+function settingsOf(queue, settings, go) {
+  /** @param {string | null} name a queue on the same broker */
+  const link = (name) => name && html`<button class="plain link" onclick=${() => go(queueRoute({ ...queue, name }))}>${name}</button>`;
+  return [
+    ["When full", settings.limitPolicy === "ring" ? "drop the oldest" : settings.limitPolicy],
+    ["Durable", settings.durable ? "yes" : "no"],
+    ["Priorities", settings.priorities > 1 ? settings.priorities : null],
+    ["Default TTL", unlessZero(settings.defaultTtl, milliseconds)],
+    ["Maximum TTL", unlessZero(settings.maxTtl, milliseconds)],
+    ["Redelivery delay", unlessZero(settings.redeliveryDelay, milliseconds)],
+    ["Delivery attempts", unlessZero(settings.maxDeliveryAttempts)],
+    ["Single active consumer", settings.singleActiveConsumer ? "yes" : null],
+    ["Dead-letter queue", link(settings.deadLetterAddress) || "none"],
+    ["Expiry queue", link(settings.expiryAddress)],
+  ];
+}
+
+/** @param {{label: string, value: number, limit: number, pause: number, format: (n: number) => string}} props */
+function Gauge({ label, value, limit, pause, format }) {
+  return html`<div class="gauge"><span class="quiet">${label}</span><span>${format(value)}${limit ? ` of ${format(limit)}` : ", no limit"}</span>
+    ${limit > 0 && html`<meter aria-label=${label} max=${limit} high=${pause || limit} optimum="0" value=${value}
+      title=${pause ? `Senders are paused above ${format(pause)}` : undefined}></meter>`}</div>`;
+}
+
+/** @param {{queue: Queue, network: Network, go: Go}} props */
+function Clients({ queue, network, go }) {
+  /** @type {{answer?: Link[], error?: string}} */
+  const { answer, error } = usePolled(() => api.links({ address: queue.topic ?? queue.name }), network.time);
+  if (!answer) return error && html`<${Verdict} state="bad">${error}<//>`;
+  // A client of a broker listener reaches only that router's broker.
+  const links = answer.filter((l) => !l.embedded && (l.role !== "broker" || l.router === queue.router));
+  const shared = queue.topic || network.queues.some((q) => q !== queue && q.name === queue.name);
+  /** @type {import("./widgets.js").Column<Link>[]} */
+  const columns = [
+    textColumn("Client", (l) => l.client),
+    textColumn("Router", (l) => l.router),
+    rateColumn("Messages/s", (l) => l.rate),
+    numberColumn("Deliveries", (l) => l.count),
+    numberColumn("Credit", (l) => l.credit),
+    numberColumn("Unsettled", (l) => l.unsettled),
+  ];
+  /** @param {string} direction @param {string} noun @param {number} attached */
+  const table = (direction, noun, attached) => html`<h3>${plural(attached, noun)}</h3>
+    <${Table} rows=${links.filter((l) => l.direction === direction)} columns=${columns} sort=${{ name: "Client" }} empty=""
+      rowKey=${(/** @type {Link} */ l) => `${l.router} ${l.id}`} choose=${(/** @type {Link} */ l) => go({ page: "clients", client: `${l.router} ${l.connection}` })} />`;
+  return html`<div class="clients">${table("out", "consumer", queue.consumers)}${table("in", "producer", queue.producers)}
+    ${shared && links.length > 0 && html`<p class="quiet">The tables list all clients of the address ${queue.topic ?? queue.name}, which other queues share.</p>`}</div>`;
+}
+
+/** @param {{queue: Queue, settings?: Settings, network: Network}} props */
+function PublishToQueue({ queue, settings, network }) {
+  if (queue.site) return html`<p class="quiet">Only a live queue accepts messages from clients.</p>`;
+  if (!settings) return null;
+  const shards = network.queues.filter((q) => q.name === queue.name && !q.site && !q.lost);
+  let destination = `It is stored by ${placeOf(queue)}.`;
+  if (queue.topic) destination = "Every matching subscription of the topic gets a copy.";
+  else if (!settings.waypoint) destination = "This queue has no waypoint, so the message reaches it only if an autolink or a link route leads there.";
+  else if (shards.length > 1) destination = `The queue is sharded, so the message is stored by one of these: ${shards.map(placeOf).join("; ")}.`;
+  return html`<${Publisher} address=${queue.topic ?? queue.name} router=${network.self} destination=${destination} durable=${settings.durable} />`;
+}

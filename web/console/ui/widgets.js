@@ -1,0 +1,127 @@
+// Confirmation dialogs, status labels and table columns.
+
+import { html } from "htm/preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { count, rate } from "./format.js";
+import { Verdict } from "./parts.js";
+
+/** @import { ComponentChildren } from "preact" */
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * @typedef {object} ActionProps
+ * @property {string} label the text of the button, and the title of the dialog
+ * @property {string} confirm the text of the button that confirms
+ * @property {(form: FormData) => Promise<string | void>} work performs the action, and may return a report
+ * @property {boolean} [danger] whether the action destroys something
+ * @property {boolean} [disabled]
+ * @property {ComponentChildren} children says what will happen and where; may have form fields
+ */
+
+/**
+ * A button that asks before it acts. Give it a key that names its target, so that an open dialog closes if the target changes.
+ * @param {ActionProps} props
+ */
+export function Action(props) {
+  const [open, setOpen] = useState(false);
+  const [report, setReport] = useState("");
+  /** @param {string | void} result */
+  function finish(result) {
+    setReport(result || "");
+    setOpen(false);
+  }
+  return html`${open && html`<${Confirmation} ...${props} finish=${finish} />`}
+    <button type="button" class=${props.danger ? "danger" : ""} disabled=${props.disabled} onclick=${() => setOpen(true)}>${props.label}…</button>
+    ${report && html`<span class="report" role="status">${report}</span>`}`;
+}
+
+/** @param {ActionProps & {finish: (report: string | void) => void}} props */
+function Confirmation({ label, confirm, work, danger, children, finish }) {
+  const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState("");
+  useEffect(() => dialog.current?.showModal(), []);
+  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  async function submit(event) {
+    event.preventDefault();
+    event.stopPropagation(); // the button may be part of another form
+    setBusy(true);
+    setError("");
+    try {
+      finish(await work(new FormData(event.currentTarget)));
+    } catch (refusal) {
+      setError(messageOf(refusal));
+      setBusy(false);
+    }
+  }
+  return html`<dialog ref=${dialog} class="confirm" aria-label=${label} onclose=${() => finish()}><form onsubmit=${submit}>
+    <h2>${label}</h2>
+    ${children}
+    ${error && html`<${Verdict} state="bad"><span role="alert">${error}</span><//>`}
+    <p class="actions"><button type="button" disabled=${busy} onclick=${() => dialog.current?.close()}>Cancel</button>
+      <button class=${danger ? "danger solid" : "primary"} disabled=${busy}>${confirm}</button></p>
+  </form></dialog>`;
+}
+
+/** @param {{state: import("./model.js").Health, children: ComponentChildren}} props */
+export const Status = ({ state, children }) => html`<span class=${`status ${state}`}>${children}</span>`;
+
+/**
+ * Repeats a request whenever tick changes, with at most one in flight. Returns the latest answer and the latest error.
+ * @template T
+ * @param {() => Promise<T>} ask
+ * @param {unknown} tick
+ * @returns {{answer?: T, error?: string}}
+ */
+export function usePolled(ask, tick) {
+  const [result, setResult] = useState(/** @type {{answer?: T, error?: string}} */ ({}));
+  const waiting = useRef(false);
+  useEffect(() => {
+    if (waiting.current) return;
+    waiting.current = true;
+    ask()
+      .then((answer) => setResult({ answer }), (error) => setResult((last) => ({ ...last, error: messageOf(error) })))
+      .finally(() => (waiting.current = false));
+  }, [tick]);
+  return result;
+}
+
+/**
+ * @template Row
+ * @typedef {object} Column a column of Table
+ * @property {string} name
+ * @property {string} title
+ * @property {(row: Row) => unknown} value what the column is sorted and filtered by
+ * @property {(row: Row) => ComponentChildren} [show]
+ * @property {boolean} [number]
+ * @property {boolean} [prose]
+ * @property {string} [help]
+ */
+
+/**
+ * @template Row
+ * @param {string} title
+ * @param {(row: Row) => unknown} value
+ * @param {(row: Row) => ComponentChildren} [show]
+ * @returns {Column<Row>}
+ */
+export const textColumn = (title, value, show) => ({ name: title, title, value, show });
+
+/**
+ * @template Row
+ * @param {string} title
+ * @param {(row: Row) => number | undefined} value
+ * @param {(n: number | undefined) => string} [format]
+ * @returns {Column<Row>}
+ */
+export const numberColumn = (title, value, format = count) => ({ name: title, title, value, show: (row) => format(value(row)), number: true });
+
+/**
+ * @template Row
+ * @param {string} title
+ * @param {(row: Row) => number} value
+ * @returns {Column<Row>}
+ */
+export const rateColumn = (title, value) => numberColumn(title, value, rate);
