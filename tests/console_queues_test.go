@@ -170,7 +170,9 @@ policy {
 vhost {
     hostname: acme
     allowUnknownUser: true
-    groups: {"$default": {"remoteHosts": "*", "sources": "*", "targets": "*", "allowDynamicSource": true}}
+    groups: {
+        "$default": {"remoteHosts": "*", "sources": "*", "targets": "*", "allowDynamicSource": true}
+    }
 }
 queue {
     name: acme/orders

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -161,6 +162,13 @@ func runOperation(ctx context.Context, a *client.Agent, operation string, s clie
 		if e.Value != "" {
 			selected = append(selected, e)
 		}
+	}
+	// The agent reads an operation's arguments from the application properties.
+	for _, e := range attributes {
+		if slices.Contains([]string{"operation", "type", "name", "identity"}, e.Key) {
+			return nil, &client.StatusError{Status: client.StatusBadRequest, Description: e.Key + " is not an argument of " + operation}
+		}
+		selected = append(selected, e)
 	}
 	return a.Invoke(ctx, operation, selected, attributes)
 }
