@@ -84,7 +84,7 @@ func (c *console) confirm(button string, texts ...string) {
 // waitIn waits for an element that matches a selector and contains all the texts. Any run of white space matches one space.
 func (c *console) waitIn(selector string, texts ...string) {
 	c.t.Helper()
-	list, _ := json.Marshal(texts)
+	list, _ := json.Marshal(append([]string{}, texts...))
 	c.waitFor(selector+" with "+string(list),
 		fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => %s.every(text => e.innerText.replace(/\s+/g, " ").includes(text)))`, selector, list))
 }

@@ -83,13 +83,14 @@ func mergeCluster(reports []*clusterReport, down map[string]bool) *clusterRow {
 	})
 	c := &clusterRow{
 		Key: cmp.Or(best.id, best.router+"/"+best.name), Name: best.name, Broker: best.broker, Term: best.term, Reason: best.reason, Members: []memberRow{},
+		Lost: down[best.router],
 	}
 	for _, m := range best.members {
 		if i := slices.IndexFunc(reports, func(r *clusterReport) bool { return r.member == m.ID }); i >= 0 {
 			m.Router = reports[i].router // the others do not report the router of a silent member
 		}
 		if down[best.router] {
-			m.Status, m.Reason, c.Reason = statusSilent, "", "the console cannot reach any member"
+			m.Status, m.Reason = statusSilent, ""
 		}
 		if m.Status == statusLeader {
 			c.Leader = m.ID

@@ -368,13 +368,17 @@ func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) 
 	expectBrokers := len(r.brokers) > 0 || r.polls%brokerProbePeriod == 0
 	o.mu.Unlock()
 	err := o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
-		if t, err = queryTables(ctx, agent, r.unsupported); err != nil {
-			return err
-		}
-		withBrokers := !o.scope.Confined() && (expectBrokers || t.queues.Len() > 0) // tenants share the brokers
-		t.storage, err = queryStorage(ctx, agent, t.queues, withBrokers, r.unsupported)
+		t, err = queryTables(ctx, agent, r.unsupported)
 		return err
 	})
+	sampled := time.Now()
+	if err == nil { // with a timeout of its own, because each query is a round trip to what may be a distant site
+		withBrokers := !o.scope.Confined() && (expectBrokers || t.queues.Len() > 0) // tenants share the brokers
+		err = o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
+			t.storage, err = queryStorage(ctx, agent, t.queues, withBrokers, r.unsupported)
+			return err
+		})
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
@@ -386,7 +390,7 @@ func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) 
 	}
 	o.changed = o.changed || r.polls < 2 || r.pollError != ""
 	r.pollError = ""
-	r.update(t, now)
+	r.update(t, sampled)
 	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + t.storage.rows() + len(r.failed)
 	all := time.Duration(0)
 	for _, r := range o.routers {

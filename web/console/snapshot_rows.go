@@ -157,6 +157,7 @@ type (
 		Term    int64       `json:"term"`
 		Reason  string      `json:"reason,omitempty"`
 		Members []memberRow `json:"members"`
+		Lost    bool        `json:"lost,omitempty"` // no member's router responds, so the state is unknown
 	}
 	memberRow struct {
 		ID      string `json:"id"`

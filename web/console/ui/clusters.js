@@ -85,7 +85,7 @@ function ClusterView({ cluster, network, mayChange, filter }) {
     await api.manage({ router: leader?.router, operation: "TRANSFER", type: "brokerMember", identity: `${cluster.name}/${form.get("member")}` });
   }
   return html`<div class="cluster">
-    <div class="title"><h2>Cluster ${cluster.name}</h2><span class="quiet">broker ${cluster.broker}, ${leader ? `leader ${leader.id}` : "no leader"}, term ${cluster.term}</span>
+    <div class="title"><h2>Cluster ${cluster.name}</h2><span class="quiet">broker ${cluster.broker}, ${leader ? `leader ${leader.id}` : "no known leader"}, term ${cluster.term}</span>
       ${mayChange && leader && html`<${Action} key=${leader.id} label="Change leader" confirm="Transfer leadership" work=${transfer} disabled=${!followers.length}>
         <p>Move the queues of <b>broker ${cluster.broker}</b> from <b>router ${leader.router}</b> to another member of cluster ${cluster.name}. Its clients pause briefly, and
           unsettled messages are delivered again.</p>

@@ -47,7 +47,8 @@ export function memberHealth({ status }) {
  * @param {Cluster} cluster
  * @returns {{state: Health, text: string}}
  */
-export function clusterHealth({ name, broker, leader, members, reason }) {
+export function clusterHealth({ name, broker, leader, members, reason, lost }) {
+  if (lost) return { state: "bad", text: `Cluster ${name} is unreachable: the console gets no response from any member's router.` };
   if (!leader) return { state: "bad", text: `Cluster ${name} has no leader, so the queues of broker ${broker} are unavailable${reason ? `: ${reason}` : ""}.` };
   const unwell = members.filter((m) => memberHealth(m).state !== "good");
   const spare = Math.max(0, members.length - unwell.length - (Math.floor(members.length / 2) + 1));

@@ -32,7 +32,7 @@
  * @typedef {{name: string, router: string, state: string, error?: string, queues: number, durable: boolean, disk: number, memory: number,
  *   memoryLimit: number, commitP99: number, lost?: boolean}} Broker
  * @typedef {{id: string, router: string, address: string, status: string, reason?: string, behind: number}} Member
- * @typedef {{key: string, name: string, broker: string, leader: string, term: number, reason?: string, members: Member[]}} Cluster
+ * @typedef {{key: string, name: string, broker: string, leader: string, term: number, reason?: string, members: Member[], lost?: boolean}} Cluster
  * @typedef {{kind: "source" | "bridge", name: string, router: string, broker: string, state: string, reason?: string, lag: number,
  *   backlog: number, backlogBytes: number, source?: string, replicas: number, lost?: boolean}} Replication
  * @typedef {{id: string, mode: string, neighbours?: string[], age: number}} LostRouter

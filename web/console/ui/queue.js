@@ -56,6 +56,7 @@ export function QueuePage({ queue, store, at, go }) {
   return html`<section class="queue">
     <div class="title"><h2><a class="quiet" href="#queues">Queues</a> / ${queue.name}</h2>
       <span class="quiet">${placeOf(queue)}${cluster && html`, in cluster <a href="#clusters">${cluster.name}</a>`}</span></div>
+    ${health.state !== "good" && html`<${Verdict} state=${health.state}>${health.text}<//>`}
     <div class="split">
       <div>
         <div class="charts">
@@ -69,7 +70,7 @@ export function QueuePage({ queue, store, at, go }) {
         ${view === "publish" && html`<${PublishToQueue} queue=${queue} settings=${settings} network=${network} />`}`}
       </div>
       <aside>
-        <${Verdict} state=${health.state}>${health.text}<//>
+        ${health.state === "good" && html`<${Verdict} state="good">${health.text}<//>`}
         <${Facts} of=${statisticsOf(queue, settings)} />
         ${settings && html`<h3>Limits and settings</h3>
           <${Gauge} label="Messages" value=${queue.messages} limit=${settings.maxCount} pause=${settings.flowStopCount} format=${count} />

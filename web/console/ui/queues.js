@@ -33,7 +33,7 @@ export function Queues({ store, at, go }) {
   if (chosen.length === 1) return html`<${QueuePage} key=${chosen[0].router + queueKey(chosen[0])} queue=${chosen[0]} store=${store} at=${at} go=${go} />`;
   const queues = chosen.length ? chosen : network.queues;
   const leaderless = (network.clusters ?? []).filter((c) => !c.leader);
-  return html`<section>
+  return html`<section class="queues">
     <div class="title"><h2>Queues</h2>${session.mayChange && html`<button onclick=${() => go({ page: "configure", type: "queue", entity: "" })}>New queue</button>`}</div>
     ${leaderless.map((c) => html`<${Verdict} state="bad">${clusterHealth(c).text} <a href="#clusters">Show the cluster</a><//>`)}
     ${chosen.length > 1 && html`<${Verdict} state="busy">Several brokers have a queue named ${at.queue}. Choose one.<//>`}
