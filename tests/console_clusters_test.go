@@ -15,7 +15,7 @@ func TestConsoleClusters(t *testing.T) {
 	for _, id := range []string{"A", "B", "C"} {
 		sections[id] = memberSections(t, members) + "replicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n"
 	}
-	n := newNetwork(t, "A-D B-D C-D", netOptions{processes: true, perRouter: sections})
+	n := newNetwork(t, "A-D B-D C-D", netOptions{processes: true, routerAttrs: patientRouter, perRouter: sections})
 	first := waitMembers(t, n.nodes["A"].addrOf("clients"), 3)
 	second, third := map[string]string{"A": "B", "B": "C", "C": "A"}[first], map[string]string{"A": "C", "B": "A", "C": "B"}[first]
 	rig.SendAccepted(t, n.url("D"), "q", 3)

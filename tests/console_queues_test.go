@@ -15,6 +15,9 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
+// patientRouter keeps its neighbours while a starting browser takes all CPU time.
+const patientRouter = "    helloMaxAgeSeconds: 30"
+
 // clickRow opens the table row that contains all the texts.
 func (c *console) clickRow(texts ...string) {
 	c.t.Helper()
@@ -61,7 +64,7 @@ func TestConsoleQueuePage(t *testing.T) {
 		return fmt.Sprintf("queue {\n    name: %s\n    broker: %s\n%s\n}\n", name, broker, more)
 	}
 	const b1, b2 = "broker {\n    name: b1\n}\n", "broker {\n    name: b2\n}\n"
-	n := newNetwork(t, "B-A", netOptions{processes: true, perRouter: map[string]string{
+	n := newNetwork(t, "B-A", netOptions{processes: true, routerAttrs: patientRouter, perRouter: map[string]string{
 		"A": consoleListener + b1 + queue("b1", "orders", ""),
 		"B": b1 + b2 + queue("b1", "orders", "") + queue("b2", "orders", "") + queue("b2", "new", "") + queue("b2", "jobs", "    maxCount: 500\n    deadLetterAddress: new"),
 	}})
@@ -142,7 +145,7 @@ func TestConsoleQueuePage(t *testing.T) {
 	if want := []any{"<b>paint</b>", true, uint8(7), true, "s", "r", "g", int64(9007199254740993)}; !reflect.DeepEqual(got, want) {
 		t.Errorf("the published message has %v, want %v", got, want)
 	}
-	c.click("Consumers and producers")
+	c.click("Clients")
 	c.waitIn(".clients", "1 consumer", "worker A", "foreman B")
 	c.waitFor("no link of the broker itself", `document.querySelectorAll(".clients tbody tr").length == 2`)
 	c.waitIn(".chart", "ready 1", "unsettled 1")

@@ -12,7 +12,7 @@ import (
 // The console lists and deletes subscriptions, and shows and replays dead letters, at another router than its own.
 func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "B-A", netOptions{processes: true, perRouter: map[string]string{
+	n := newNetwork(t, "B-A", netOptions{processes: true, routerAttrs: patientRouter, perRouter: map[string]string{
 		"A": consoleListener,
 		"B": "topic {\n    name: prices\n}\nqueue {\n    name: jobs\n    deadLetterAddress: dead\n}\nqueue {\n    name: dead\n}\n",
 	}})

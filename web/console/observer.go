@@ -276,16 +276,17 @@ func (o *observer) agentOf(id string) string {
 	return "_topo/0/" + id + "/$management"
 }
 
-// withAgent calls ask with a router's management agent, under pollTimeout.
+// withAgent calls ask with a router's management agent. ask applies pollTimeout itself, to each request: a poll takes many round
+// trips, which a distant or busy router may not complete within one timeout.
 func (o *observer) withAgent(ctx context.Context, l *exclusiveConn, id string, ask func(context.Context, *client.Agent) error) error {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	attaching, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	if err := o.connect(ctx, l); err != nil {
+	if err := o.connect(attaching, l); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	agent, err := l.agent(ctx, o.agentOf(id))
+	agent, err := l.agent(attaching, o.agentOf(id))
 	if err == nil {
 		err = ask(ctx, agent)
 	}
@@ -309,6 +310,8 @@ func (o *observer) queryTopology(ctx context.Context, l *exclusiveConn) (map[str
 	o.mu.Unlock()
 	near := map[string][]string{}
 	err := o.withAgent(ctx, l, uplink, func(ctx context.Context, agent *client.Agent) error {
+		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+		defer cancel()
 		nodes, err := agent.Query(ctx, config.LongName("router.node"), []string{"id", "linkState", "nextHop", "routerLink"}, 0)
 		if err != nil {
 			return err
@@ -364,21 +367,19 @@ func (o *observer) checkEdges(ctx context.Context, interior *client.Agent, until
 // poll queries one router, stores the result and schedules its next poll.
 func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) {
 	var t *tables
+	var sampled time.Time
 	o.mu.Lock()
 	expectBrokers := len(r.brokers) > 0 || r.polls%brokerProbePeriod == 0
 	o.mu.Unlock()
 	err := o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
-		t, err = queryTables(ctx, agent, r.unsupported)
+		if t, err = queryTables(ctx, agent, r.unsupported); err != nil {
+			return err
+		}
+		sampled = time.Now()
+		withBrokers := !o.scope.Confined() && (expectBrokers || t.queues.Len() > 0) // tenants share the brokers
+		t.storage, err = queryStorage(ctx, agent, t.queues, withBrokers, r.unsupported)
 		return err
 	})
-	sampled := time.Now()
-	if err == nil { // with a timeout of its own, because each query is a round trip to what may be a distant site
-		withBrokers := !o.scope.Confined() && (expectBrokers || t.queues.Len() > 0) // tenants share the brokers
-		err = o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
-			t.storage, err = queryStorage(ctx, agent, t.queues, withBrokers, r.unsupported)
-			return err
-		})
-	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
@@ -439,6 +440,13 @@ var usedColumns = map[string][]string{
 	"router.address": {"subscriberCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit", "deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
 }
 
+// queryInTime queries an entity type under pollTimeout. used is as in usedColumns.
+func queryInTime(ctx context.Context, agent *client.Agent, name string, columns []string, used ...string) (*client.Table, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	return agent.QueryWith(ctx, config.LongName(name), columns, used...)
+}
+
 // queryTables queries the tables of a router. lacks records the entity types that the router does not support, or supports without
 // some of wantedColumns.
 func queryTables(ctx context.Context, agent *client.Agent, lacks map[string]bool) (t *tables, err error) {
@@ -456,14 +464,14 @@ func queryTables(ctx context.Context, agent *client.Agent, lacks map[string]bool
 		if lacks[q.name] {
 			columns = nil
 		}
-		table, err := agent.QueryWith(ctx, config.LongName(q.name), columns, usedColumns[q.name]...)
+		table, err := queryInTime(ctx, agent, q.name, columns, usedColumns[q.name]...)
 		var status *client.StatusError
 		if errors.As(err, &status) && !lacks[q.name] {
 			lacks[q.name] = true
 			if !q.need {
 				continue
 			}
-			table, err = agent.Query(ctx, config.LongName(q.name), nil, 0)
+			table, err = queryInTime(ctx, agent, q.name, nil)
 		}
 		if err != nil {
 			return nil, err

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/config"
 	"qdrouter/management/client"
 )
 
@@ -42,7 +41,7 @@ func (t storageTables) query(ctx context.Context, agent *client.Agent, name stri
 	if lacks[name] {
 		return false, nil
 	}
-	table, err := agent.Query(ctx, config.LongName(name), nil, 0)
+	table, err := queryInTime(ctx, agent, name, nil)
 	if status, refused := errors.AsType[*client.StatusError](err); refused {
 		lacks[name] = status.Status != client.StatusInternalServerError // which may be temporary
 		return false, nil

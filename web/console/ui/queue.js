@@ -41,7 +41,7 @@ import { numberColumn, rateColumn, textColumn, usePolled } from "./widgets.js";
  *   credit: number, unsettled: number, count: number, why?: string}} Link
  */
 
-const VIEWS = { clients: "Consumers and producers", messages: "Messages", publish: "Publish" };
+const VIEWS = { clients: "Clients", messages: "Messages", publish: "Publish" };
 
 /** @param {PageProps & {queue: Queue}} props */
 export function QueuePage({ queue, store, at, go }) {
