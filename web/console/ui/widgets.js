@@ -60,7 +60,7 @@ function Confirmation({ label, confirm, work, danger, children, finish }) {
     <h2>${label}</h2>
     ${children}
     ${error && html`<${Verdict} state="bad"><span role="alert">${error}</span><//>`}
-    <p class="actions"><button type="button" disabled=${busy} onclick=${() => dialog.current?.close()}>Cancel</button>
+    <p class="actions"><button type="button" autofocus=${danger} disabled=${busy} onclick=${() => dialog.current?.close()}>Cancel</button>
       <button class=${danger ? "danger solid" : "primary"} disabled=${busy}>${confirm}</button></p>
   </form></dialog>`;
 }
