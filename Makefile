@@ -7,6 +7,7 @@ SOAK     ?= 2m
 CHECK    ?= 1h
 CHAOS    ?= $(CHECK)
 EXAMPLE  ?= path-redundancy
+PREFIX   ?= /usr/local
 VERSION  := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 # Used to install the tests' dependencies. Empty for root, and if sudo is not installed.
@@ -23,7 +24,7 @@ LINT_VENV    := bin/lint
 NPM_STAMP := node_modules/.package-lock.json
 
 .NOTPARALLEL:
-.PHONY: build console run demo docs profile dist image clean help
+.PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
 .PHONY: fuzz fuzz-short soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
 
@@ -39,10 +40,44 @@ console: $(PAGE)
 $(PAGE): $(UI)/$(NPM_STAMP) $(filter-out $(UI)/node_modules,$(wildcard $(UI)/*))
 	npm run build --silent --prefix $(UI)
 
+PROGRAMS := $(notdir $(wildcard cmd/qd*))
+ROOT      = $(DESTDIR)$(PREFIX)
+
+# Under sudo, "make install" installs the result of "make build", because root's PATH usually lacks go and npm.
+install: $(if $(and $(SUDO_USER),$(wildcard bin/qdrouterd)),,build) ## install the programs, man pages and completions in DESTDIR/PREFIX
+	install -d "$(ROOT)/bin" "$(ROOT)/share/man/man5" "$(ROOT)/share/man/man8" "$(ROOT)/share/qdrouter" \
+	  "$(ROOT)/share/bash-completion/completions" "$(ROOT)/share/zsh/site-functions" "$(ROOT)/share/fish/vendor_completions.d"
+	install -m 755 $(PROGRAMS:%=bin/%) "$(ROOT)/bin"
+	install -m 644 docs/man/*.5 "$(ROOT)/share/man/man5"
+	install -m 644 docs/man/*.8 "$(ROOT)/share/man/man8"
+	install -m 644 packaging/qdrouterd.conf LICENSE NOTICE "$(ROOT)/share/qdrouter"
+	set -e; umask 022; for p in $(PROGRAMS); do \
+	  bin/$$p --completion=bash >"$(ROOT)/share/bash-completion/completions/$$p"; \
+	  bin/$$p --completion=zsh >"$(ROOT)/share/zsh/site-functions/_$$p"; \
+	  bin/$$p --completion=fish >"$(ROOT)/share/fish/vendor_completions.d/$$p.fish"; \
+	done
+	@echo "Start a router with: $(PREFIX)/bin/qdrouterd -c $(PREFIX)/share/qdrouter/qdrouterd.conf"
+
+uninstall: ## remove the files of "make install"
+	for p in $(PROGRAMS); do \
+	  rm -f "$(ROOT)/bin/$$p" "$(ROOT)/share/man/man8/$$p.8" "$(ROOT)/share/bash-completion/completions/$$p" \
+	    "$(ROOT)/share/zsh/site-functions/_$$p" "$(ROOT)/share/fish/vendor_completions.d/$$p.fish"; \
+	done
+	rm -f "$(ROOT)/share/man/man5/qdrouterd.conf.5" $(foreach f,qdrouterd.conf LICENSE NOTICE,"$(ROOT)/share/qdrouter/$f")
+	[ ! -d "$(ROOT)/share/qdrouter" ] || rmdir "$(ROOT)/share/qdrouter"
+
+PLATFORMS ?= darwin/arm64 darwin/amd64 linux/arm64
+
+cross: $(if $(shell command -v npm),console) ## build the programs for PLATFORMS in ./bin/OS-ARCH
+	set -e; for p in $(PLATFORMS); do \
+	  CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build -pgo=$(PROFILE) $$([ ! -e $(PAGE) ] || echo "-tags console") \
+	    -ldflags "-X main.version=$(VERSION)" -o bin/$${p%/*}-$${p#*/}/ ./cmd/...; \
+	done
+
 run: build ## build, then start a router on 127.0.0.1:5672, or with CONF
 	@echo "Starting a router with $(CONF). Ctrl-C stops it. In a second terminal, try:"
 	@echo "  ./bin/qdstat -b 127.0.0.1:5672 -c        list the connections"
-	@echo "  go run ./examples/go/receiver & go run ./examples/go/sender"
+	@echo "  ./bin/qdmanage receive hello & ./bin/qdmanage send hello 'Hello, world'"
 	@echo "and in a browser: http://127.0.0.1:5673"
 	@echo "See README.md for more."
 	@exec ./bin/qdrouterd -c $(CONF)
@@ -68,7 +103,12 @@ profile: ## regenerate the CPU profile that "make build" optimizes with
 dist: $(if $(shell command -v npm),console) ## build packages, checksums and SBOMs in ./dist
 	GO=$(GO) VERSION=$(VERSION) PROFILE=$(PROFILE) TAGS=$$([ ! -e $(PAGE) ] || echo console) packaging/dist.sh
 
-image: dist ## build a container image with buildah
+# Mozilla's list, as Debian and Fedora ship it. Debian's combined bundle would include the private CAs of the build machine.
+CA_CERTS ?= $(or $(wildcard /usr/share/ca-certificates/mozilla),$(wildcard /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem))
+
+image: dist ## build a container image with buildah; CA_CERTS names its root certificates
+	@[ -e "$(CA_CERTS)" ] || { echo "Install the package ca-certificates, or set CA_CERTS to a PEM file or a directory of them."; exit 1; }
+	find -L "$(CA_CERTS)" -type f -print0 | sort -z | xargs -0 awk 1 >dist/ca-certificates.crt && chmod 644 dist/ca-certificates.crt
 	buildah build --tag qdrouter:$(VERSION) --file packaging/Containerfile .
 
 clean: ## remove build output and installed test tools
@@ -128,8 +168,8 @@ test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_
 DEBIAN     := tests/packages/debian.tar
 KUBERNETES := tests/packages/kubernetes
 
-test-packages: dist $(DEBIAN) ## install and start the packages, image and chart; needs root
-	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah curl lintian linux-perf openssl procps systemd-container
+test-packages: dist cross $(DEBIAN) ## install and start the packages, image and chart; needs root
+	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah ca-certificates curl lintian linux-perf openssl procps systemd-container
 	@[ -d $(KUBERNETES) ] || which helm kubectl kube-apiserver etcd >/dev/null || \
 	  micromamba create -q -y -p $(CURDIR)/$(KUBERNETES) -c conda-forge kubernetes-helm kubernetes-client kubernetes-server etcd || \
 	  { echo "Install helm, kubectl, kube-apiserver and etcd, or micromamba, which can install them."; exit 1; }

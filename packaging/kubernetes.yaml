@@ -17,6 +17,8 @@ data:
   qdrouterd.conf: |
     router {
         mode: standalone
+        drainOnSigterm: yes
+        drainTimeoutSeconds: 20
     }
     # Any pod that reaches this port may send and receive, but not use management.
     listener {
@@ -94,7 +96,7 @@ metadata:
   name: qdrouter
   labels: {app.kubernetes.io/name: qdrouter}
 spec:
-  replicas: 1  # each is a router of its own: see docs/edge.md for more
+  replicas: 1  # each is a router of its own; the Helm chart forms a network
   selector:
     matchLabels: {app.kubernetes.io/name: qdrouter}
   template:

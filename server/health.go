@@ -32,13 +32,16 @@ func (s *Server) stalledFor(limit time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// notReadyReasons lists why the router is not ready for clients: it is starting, a required connector or a broker is not connected,
-// or it is an edge router without a working uplink.
+// notReadyReasons lists why the router is not ready for clients: it is starting or draining, a required connector or a broker is
+// not connected, or it is an edge router without a working uplink.
 func (s *Server) notReadyReasons() (missing []string) {
 	select {
 	case <-s.ready:
 	default:
 		missing = append(missing, "the router is starting")
+	}
+	if s.drain.started.Load() {
+		missing = append(missing, errDraining.Error())
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

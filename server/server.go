@@ -47,6 +47,7 @@ type Server struct {
 
 	brokerLimit atomic.Int64 // the default of a broker's maxMemory
 
+	drain    drainState
 	profiles *profileSet
 	tracer   tracer
 
@@ -81,6 +82,7 @@ var errRequiredListener = errors.New("required listener failed")
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
+	s.drain.requests = make(chan time.Duration, 1)
 	if s.logs == nil {
 		s.logs, s.ownLogs = logging.New(), true
 	}
@@ -102,6 +104,9 @@ func (s *Server) applyConfig() error {
 	}
 	s.warnUnimplemented(s.cfg.Unimplemented)
 	s.logConfigWarnings(s.cfg)
+	for _, w := range consoleWarnings(s.cfg) {
+		s.logf(logging.ConnMgr, logging.Warning, "%v", w)
+	}
 	rt := s.cfg.Router()
 	sasl, warnings, err := loadSASL(s.cfg)
 	if err != nil {
@@ -212,8 +217,9 @@ func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mod
 // Ready returns a channel that is closed once Run has tried to bind every listener and has started the connectors.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Run binds the listeners, starts the connectors and serves until ctx ends. It then closes all connections gracefully, which takes
-// about a second at most (CFG A28). It fails only if the required listener cannot be bound (CFG L4). Run may be called once.
+// Run binds the listeners, starts the connectors and serves until ctx ends or a drain is over. It then closes all connections
+// gracefully, which takes about a second at most (CFG A28). It fails only if the required listener cannot be bound (CFG L4). Run may
+// be called once.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.Close()
 	s.logf(logging.Server, logging.Notice, "Operational, %d Threads Running (process ID %d)",
@@ -249,6 +255,8 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			s.logf(logging.Server, logging.Notice, "Shut Down")
 			return nil
+		case timeout := <-s.drain.requests:
+			ctx = s.startDrain(ctx, timeout)
 		case <-retry.C:
 			s.bindAll()
 		case now := <-watch.C:
@@ -271,6 +279,7 @@ func (s *Server) Close() {
 		listeners := slices.Collect(s.listeners.All())
 		s.mu.Unlock()
 		s.leaveClusters()
+		s.drain.running.Wait() // after leaveClusters, which interrupts a leadership transfer
 		for _, l := range listeners {
 			l.close()
 		}

@@ -14,47 +14,43 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// With the Kubernetes configurations, other pods can exchange messages and read the probes, but cannot use management or list
+// With the Kubernetes manifest, other pods can exchange messages and read the probes, but cannot use management or list
 // connections.
 func TestKubernetesDefaults(t *testing.T) {
 	t.Parallel()
 	onLoopback := strings.NewReplacer("0.0.0.0", "127.0.0.1", "port: 5672", "port: 0", "port: 5673", "port: 0", "port: 8080", "port: 0")
-	for _, path := range []string{"../packaging/kubernetes.yaml", "../packaging/helm/values.yaml"} {
-		t.Run(filepath.Base(path), func(t *testing.T) {
-			shipped := packagedConfiguration(t, path)
-			if !strings.Contains(strings.Join(strings.Fields(shipped), " "), "name: management host: 127.0.0.1 ") {
-				t.Error("the management listener is not on loopback")
-			}
-			conf := onLoopback.Replace(shipped)
-			file := filepath.Join(t.TempDir(), "qdrouterd.conf")
-			if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if out, err := exec.Command(rig.Program("qdrouterd"), "--check", "--strict", "-c", file).CombinedOutput(); err != nil {
-				t.Errorf("--check --strict: %v\n%s", err, out)
-			}
-			r := rig.StartText(t, conf)
-			at := func(listener string) string { return fmt.Sprintf("127.0.0.1:%d", r.Port(t, listener)) }
+	shipped := packagedConfiguration(t, "../packaging/kubernetes.yaml")
+	if !strings.Contains(strings.Join(strings.Fields(shipped), " "), "name: management host: 127.0.0.1 ") {
+		t.Error("the management listener is not on loopback")
+	}
+	conf := onLoopback.Replace(shipped)
+	file := filepath.Join(t.TempDir(), "qdrouterd.conf")
+	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command(rig.Program("qdrouterd"), "--check", "--strict", "-c", file).CombinedOutput(); err != nil {
+		t.Errorf("--check --strict: %v\n%s", err, out)
+	}
+	r := rig.StartText(t, conf)
+	at := func(listener string) string { return fmt.Sprintf("127.0.0.1:%d", r.Port(t, listener)) }
 
-			routers, err := rig.Query(t.Context(), "amqp://"+at("management"), "$management", "router", "id")
-			if err != nil {
-				t.Fatalf("management through its own listener: %v", err)
-			}
-			checkClientRights(t, "amqp://"+at("clients"), routers[0]["id"].(string))
+	routers, err := rig.Query(t.Context(), "amqp://"+at("management"), "$management", "router", "id")
+	if err != nil {
+		t.Fatalf("management through its own listener: %v", err)
+	}
+	checkClientRights(t, "amqp://"+at("clients"), routers[0]["id"].(string))
 
-			for page, want := range map[string]int{
-				"healthz": http.StatusOK, "readyz": http.StatusOK, "metrics": http.StatusOK, "metrics/detailed": http.StatusUnauthorized,
-			} {
-				reply, err := http.Get("http://" + at("monitor") + "/" + page)
-				if err != nil {
-					t.Fatal(err)
-				}
-				reply.Body.Close()
-				if reply.StatusCode != want {
-					t.Errorf("GET /%s: status %d, want %d", page, reply.StatusCode, want)
-				}
-			}
-		})
+	for page, want := range map[string]int{
+		"healthz": http.StatusOK, "readyz": http.StatusOK, "metrics": http.StatusOK, "metrics/detailed": http.StatusUnauthorized,
+	} {
+		reply, err := http.Get("http://" + at("monitor") + "/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reply.Body.Close()
+		if reply.StatusCode != want {
+			t.Errorf("GET /%s: status %d, want %d", page, reply.StatusCode, want)
+		}
 	}
 }
 

@@ -23,12 +23,12 @@ func packagedConfiguration(t *testing.T, path string) string {
 	return text
 }
 
-// The configurations of the packages, Kubernetes and Helm are valid, and have the listeners that their other files depend on.
+// The configurations of the packages and the Kubernetes manifest are valid, and have the listeners that their other files depend on.
+// tests/packages checks those that the Helm chart renders.
 func TestPackagedConfigurations(t *testing.T) {
 	for path, ports := range map[string][]string{
-		"../packaging/qdrouterd.conf":   {"5672", "5673"},
-		"../packaging/kubernetes.yaml":  {"5672", "5673", "8080"},
-		"../packaging/helm/values.yaml": {"5672", "5673", "8080"},
+		"../packaging/qdrouterd.conf":  {"5672", "5673"},
+		"../packaging/kubernetes.yaml": {"5672", "5673", "8080"},
 	} {
 		cfg, err := config.Parse(path, config.FormatConf, []byte(packagedConfiguration(t, path)))
 		if err != nil || len(cfg.Warnings) > 0 {

@@ -16,6 +16,9 @@ func (c *command) runCheck() int {
 	for _, w := range cfg.Warnings {
 		fmt.Fprintf(os.Stderr, "warning: %s\n", w)
 	}
+	if c.ignorePolicy { // not counted: the configuration is not at fault
+		fmt.Fprintf(os.Stderr, "warning: %s\n", ignorePolicyWarning)
+	}
 	var remarks []*config.Problem
 	if err == nil {
 		remarks, err = server.Check(cfg)

@@ -39,18 +39,21 @@ listener {
 `
 
 const firstRunHints = `No configuration file: running a standalone router on localhost only.
-Stop it with Ctrl-C. In another terminal, inspect it, or send and receive
-three messages with the examples in the source tree:
+Stop it with Ctrl-C. In another terminal, inspect it, or pass a message
+through a queue:
 
   qdstat -b 127.0.0.1:5672 -g
-  qdmanage -b 127.0.0.1:5672 query --type listener
-  go run ./examples/go/receiver -url amqp://127.0.0.1:5672 -address hello -count 3 &
-  go run ./examples/go/sender -url amqp://127.0.0.1:5672 -address hello -count 3
+  qdmanage -b 127.0.0.1:5672 create --type queue --name orders
+  qdmanage -b 127.0.0.1:5672 send orders hello
+  qdmanage -b 127.0.0.1:5672 receive orders
 
 To use your own configuration, run qdrouterd -c FILE. To validate it first,
 run qdrouterd --check -c FILE.
 
 `
+
+// ignorePolicyWarning answers --insecure-ignore-policy. Releases that could not enforce vhost policy needed that flag to start.
+const ignorePolicyWarning = "--insecure-ignore-policy has no effect: vhost policy is always enforced. Remove the option"
 
 // A command is a parsed command line.
 type command struct {
@@ -63,6 +66,8 @@ type command struct {
 	testHooks     bool
 	version, help bool
 	check, strict bool
+	expandEnv     bool
+	ignorePolicy  bool   // --insecure-ignore-policy, which has no effect
 	completion    string // the shell; "" when not given
 }
 
@@ -81,6 +86,8 @@ func (c *command) options() []option {
 		{short: 'h', long: "help", set: flag(&c.help)},
 		{long: "check", added: true, set: flag(&c.check)},
 		{long: "strict", added: true, set: flag(&c.strict)},
+		{long: "expand-env", added: true, set: flag(&c.expandEnv)},
+		{long: "insecure-ignore-policy", added: true, set: flag(&c.ignorePolicy)},
 		{long: "completion", arg: true, added: true, set: text(&c.completion)},
 	}
 }
@@ -99,6 +106,8 @@ func printUsage(w io.Writer, argv0 string) {
   -h, --help                   Print this help
       --check                  Check the configuration, then exit
       --strict                 With --check, also fail on warnings
+      --expand-env             Replace ${NAME} in the configuration by its value
+      --insecure-ignore-policy  Accepted and ignored: policy is always enforced
       --completion=SHELL       Print the completion script for SHELL: bash, zsh, fish
 
 On SIGHUP the router reloads its configuration, applies the changes that need no
@@ -172,7 +181,11 @@ func (c *command) loadConfig() (cfg *config.Config, builtIn bool, err error) {
 			return cfg, true, err
 		}
 	}
-	cfg, err = config.Load(path)
+	var o config.Options
+	if c.expandEnv {
+		o.LookupEnv = os.LookupEnv
+	}
+	cfg, err = config.LoadWith(path, o)
 	return cfg, false, err
 }
 
@@ -213,6 +226,9 @@ func (c *command) run(report *os.File) int {
 		}
 		return 1
 	}
+	if c.ignorePolicy {
+		logs.Log(logging.Main, logging.Warning, "%s", ignorePolicyWarning)
+	}
 	cfg, builtIn, err := c.loadConfig()
 	for _, w := range cfg.Warnings {
 		level, _ := logging.ParseLevel(w.Level)
@@ -237,7 +253,15 @@ func (c *command) run(report *os.File) int {
 		systemd.notify(stateStopping)
 		cancel()
 	}
-	interrupted := handleSignals(ctx, stop, func() {
+	drain := func() bool {
+		if !cfg.Router().Bool("drainOnSigterm") {
+			return false
+		}
+		systemd.notify(stateStopping)
+		_, _ = srv.Drain(0) // it fails only if a drain is in progress, which then continues
+		return true
+	}
+	interrupted := handleSignals(ctx, stop, drain, func() {
 		select {
 		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():

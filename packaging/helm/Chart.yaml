@@ -1,5 +1,5 @@
 apiVersion: v2
 name: qdrouter
-description: A router for AMQP 1.0 messages
+description: A network of AMQP 1.0 routers, optionally with replicated durable queues
 type: application
-version: 0.1.0
+version: 0.2.0

@@ -1,72 +1,65 @@
+# docs/kubernetes.md explains these values.
+
 image: qdrouter
-replicas: 1  # each is a router of its own
+imagePullSecrets: []
+
+# Two or more routers form one network. Change the number with helm, not with kubectl scale.
+replicas: 1
 
 resources:
   requests: {cpu: 100m, memory: 64Mi}
   limits: {memory: 512Mi}
 
-# qdrouterd.conf. The ports 5672, for clients, and 8080, for probes and metrics, are those of the service and
-# the probes. A configuration of your own replaces all of this one: keep its policy, or every pod gets management.
-config: |
-  router {
-      mode: standalone
-  }
-  # Any pod that reaches this port may send and receive, but not use management.
-  listener {
-      name: clients
-      host: 0.0.0.0
-      port: 5672
-      authenticatePeer: no
-      saslMechanisms: ANONYMOUS
-      policyVhost: clients
-  }
-  # Management, for kubectl port-forward.
-  listener {
-      name: management
-      host: 127.0.0.1
-      port: 5673
-      authenticatePeer: no
-      saslMechanisms: ANONYMOUS
-      policyVhost: operators
-  }
-  # Probes and /metrics need no login. /metrics/detailed names users and hosts, so it needs one, and no user is defined.
-  listener {
-      name: monitor
-      host: 0.0.0.0
-      port: 8080
-      http: yes
-      websockets: no
-      authenticatePeer: yes
-      policyVhost: clients
-  }
-  policy {
-      enableVhostPolicy: yes
-  }
-  vhost {
-      hostname: clients
-      allowUnknownUser: yes
-      groups: {
-          "$default": {
-              "remoteHosts": "*",
-              "sources": "*",
-              "targets": "*",
-              "allowDynamicSource": true,
-              "allowAnonymousSender": true,
-              "allowUserIdProxy": true,
-              "managementScope": "none"
-          }
-      }
-  }
-  vhost {
-      hostname: operators
-      allowUnknownUser: yes
-      groups: {
-          "$default": {
-              "remoteHosts": "127.0.0.1",
-              "sources": "*",
-              "targets": "*",
-              "allowDynamicSource": true,
-              "allowAnonymousSender": true
-          }
-      }
-  }
+# A broker on a persistent volume. With three or more replicas, its queues are replicated to all of them.
+queues:
+  persistent: false
+  size: 10Gi
+  storageClassName: ""  # "" selects the default class
+
+# TLS for clients, on port 5671.
+tls:
+  secretName: ""   # a Secret with the keys tls.crt and tls.key
+  plaintext: true  # false closes port 5672
+
+# Mutual TLS between the routers.
+network:
+  # A Secret with the keys ca.crt, tls.crt and tls.key. The certificate must be valid for *.RELEASE-peers.NAMESPACE.svc.
+  # If it is "", the chart generates one.
+  secretName: ""
+
+# Clients must log in if this is set.
+users:
+  secretName: ""  # a Secret whose key "users" is a file made with qdusers
+
+# Sections to add to the configuration of every router, such as queues, addresses and connectors.
+extraConfig: ""
+# Replaces the whole configuration. Keep a policy in it, or every pod that reaches a router gets management rights.
+config: ""
+
+# Environment variables of the container. The configuration can refer to them, and to POD_NAME, as ${NAME}.
+env: []
+extraVolumes: []
+extraVolumeMounts: []
+# Ports of listeners in extraConfig, to add to the Service and the NetworkPolicy: [{name: ws, port: 8443}]
+extraPorts: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# How long a terminating router may take to move its clients and leadership to the others.
+drainTimeoutSeconds: 30
+
+# Lets Kubernetes evict only one of several routers at a time.
+disruptionBudget:
+  enabled: true
+
+networkPolicy:
+  enabled: true
+  clients: []     # NetworkPolicy peers that may reach the client ports; any, if empty
+  monitoring: []  # those that may reach port 8080; any, if empty
+
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}  # if empty, the routers prefer different nodes

@@ -4,7 +4,7 @@ package linkstate
 // reuses one. 0 means no link.
 type LinkID uint64
 
-// An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded or LocalRemoved.
+// An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded, LocalRemoved or AvoidTransit.
 type Event interface{ event() }
 
 // Tick is due at the time that Engine.Due returns.
@@ -38,6 +38,10 @@ type LocalAdded struct {
 // LocalRemoved says that an address lost its last local destination.
 type LocalRemoved struct{ Key string }
 
+// AvoidTransit says that this router is about to stop, so other routers should prefer any path that does not cross it.
+type AvoidTransit struct{}
+
+func (AvoidTransit) event() {}
 func (Tick) event()         {}
 func (LinkUp) event()       {}
 func (LinkDown) event()     {}

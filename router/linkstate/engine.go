@@ -63,6 +63,7 @@ type Engine struct {
 
 	owedRA         bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
 	ownChanged     bool // peers differs from the link state that lsSeq announced
+	noTransit      bool // the advertised costs include transitPenalty
 	recompute      bool
 	advertisedLoss bool // the loss of a neighbour was advertised since the last tick
 	advertisedGain bool // another change of this router's link state was advertised since the last tick
@@ -136,6 +137,8 @@ func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 		e.local.add(ev.Key, ev.Treatment, e)
 	case LocalRemoved:
 		e.local.remove(ev.Key, e)
+	case AvoidTransit:
+		e.avoidTransit()
 	default:
 		panic(fmt.Sprintf("linkstate: unknown event %T", ev))
 	}

@@ -263,7 +263,7 @@ func (e *Engine) lsrReceived(m *LSR) {
 func (e *Engine) sendLSU(n *node) {
 	n.owedLSU = false
 	u := &LSU{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq,
-		LinkState: LinkState{ID: e.cfg.ID, Area: Area, LSSeq: e.lsSeq, Peers: e.peers}}
+		LinkState: LinkState{ID: e.cfg.ID, Area: Area, LSSeq: e.lsSeq, Peers: e.advertisedPeers()}}
 	e.emit(Send{Scope: ToRouter, Router: n.id, Message: u})
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }

@@ -54,6 +54,7 @@ func TestLifeOfAPackage(t *testing.T) {
 			m.checkServing()
 			m.run(`for p in $(ls dist/bin); do $p --version; ls /usr/share/man/man8/$p.8.gz; . /usr/share/bash-completion/completions/$p; complete -p $p; done`)
 			m.waitOutput("curl -sL 127.0.0.1:5673", `<div id="app"`)
+			m.waitOutput("cd /; qdmanage receive news & qdmanage send news hello >/dev/null; wait", "^hello$")
 			m.waitOutput("curl -s 127.0.0.1:5673/metrics", "process_cpu_seconds_total")
 			m.waitOutput("systemd-analyze verify --man=no qdrouterd.service", "^$")
 			t.Log(m.run("systemd-analyze security --threshold=19 qdrouterd | tail -1"))

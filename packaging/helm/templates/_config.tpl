@@ -1,0 +1,147 @@
+{{- /* The configuration of one router. The argument is a list of the chart's context and the pod's ordinal. */}}
+{{- define "qdrouter.config" -}}
+{{- $ordinal := index . 1 }}
+{{- with index . 0 }}
+{{- if .Values.config }}
+{{- .Values.config }}
+{{- else }}
+{{- $name := .Release.Name }}
+{{- $domain := include "qdrouter.domain" . }}
+{{- $networked := include "qdrouter.networked" . -}}
+router {
+    id: {{ $name }}-{{ $ordinal }}
+    mode: {{ if $networked }}interior{{ else }}standalone{{ end }}
+    drainOnSigterm: yes
+    drainTimeoutSeconds: {{ int .Values.drainTimeoutSeconds }}
+    {{- if .Values.users.secretName }}
+    usersFile: /etc/qdrouter/users/users
+    {{- end }}
+}
+{{- if .Values.tls.plaintext }}
+# Clients may send and receive, but not use management.
+listener {
+    name: clients
+    host: 0.0.0.0
+    port: 5672
+    {{- include "qdrouter.clientSettings" . }}
+}
+{{- end }}
+{{- if .Values.tls.secretName }}
+sslProfile {
+    name: clients-tls
+    certFile: /etc/qdrouter/tls/tls.crt
+    privateKeyFile: /etc/qdrouter/tls/tls.key
+}
+listener {
+    name: secure-clients
+    host: 0.0.0.0
+    port: 5671
+    sslProfile: clients-tls
+    requireSsl: yes
+    {{- include "qdrouter.clientSettings" . }}
+}
+{{- end }}
+# Management, for kubectl exec and kubectl port-forward.
+listener {
+    name: management
+    host: 127.0.0.1
+    port: 5673
+    authenticatePeer: no
+    saslMechanisms: ANONYMOUS
+    policyVhost: operators
+}
+# Probes and /metrics need no login. /metrics/detailed names users and hosts, and is refused.
+listener {
+    name: monitor
+    host: 0.0.0.0
+    port: 8080
+    http: yes
+    websockets: no
+    authenticatePeer: yes
+    policyVhost: clients
+}
+{{- if $networked }}
+# A router has all rights in the network, so it must present the network's certificate.
+sslProfile {
+    name: network-tls
+    caCertFile: /etc/qdrouter/network/ca.crt
+    certFile: /etc/qdrouter/network/tls.crt
+    privateKeyFile: /etc/qdrouter/network/tls.key
+}
+listener {
+    name: routers
+    role: inter-router
+    host: 0.0.0.0
+    port: 55671
+    sslProfile: network-tls
+    requireSsl: yes
+    authenticatePeer: yes
+    saslMechanisms: EXTERNAL
+    policyVhost: routers
+}
+{{- range until $ordinal }}
+connector {
+    name: to-{{ $name }}-{{ . }}
+    role: inter-router
+    host: {{ $name }}-{{ . }}.{{ $domain }}
+    port: 55671
+    sslProfile: network-tls
+    saslMechanisms: EXTERNAL
+}
+{{- end }}
+{{- end }}
+{{- if .Values.queues.persistent }}
+broker {
+    name: broker
+    dataDir: /var/lib/qdrouterd/queues
+}
+{{- if $networked }}
+brokerCluster {
+    name: cluster
+    members: {{ range until (int .Values.replicas) }}{{ if . }}, {{ end }}{{ $name }}-{{ . }}={{ $name }}-{{ . }}.{{ $domain }}:5770{{ end }}
+    listen: 0.0.0.0:5770
+    sslProfile: network-tls
+}
+{{- end }}
+{{- end }}
+policy {
+    enableVhostPolicy: yes
+}
+{{- include "qdrouter.vhost" (list "clients" "*" "none") }}
+{{- include "qdrouter.vhost" (list "operators" "127.0.0.1" "network") }}
+{{- if $networked }}
+{{- include "qdrouter.vhost" (list "routers" "*" "network") }}
+{{- end }}
+{{ .Values.extraConfig }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "qdrouter.clientSettings" }}
+    {{- if .Values.users.secretName }}
+    authenticatePeer: yes
+    {{- else }}
+    authenticatePeer: no
+    saslMechanisms: ANONYMOUS
+    {{- end }}
+    policyVhost: clients
+{{- end }}
+
+{{- /* A vhost that admits every user to every address. The argument is a list of its name, remoteHosts and managementScope. */}}
+{{- define "qdrouter.vhost" }}
+vhost {
+    hostname: {{ index . 0 }}
+    allowUnknownUser: yes
+    groups: {
+        "$default": {
+            "remoteHosts": {{ index . 1 | quote }},
+            "sources": "*",
+            "targets": "*",
+            "allowDynamicSource": true,
+            "allowAnonymousSender": true,
+            "allowUserIdProxy": true,
+            "managementScope": {{ index . 2 | quote }}
+        }
+    }
+}
+{{- end }}

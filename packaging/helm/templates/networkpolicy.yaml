@@ -1,0 +1,23 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "qdrouter.labels" . }}
+spec:
+  podSelector:
+    matchLabels: {{ include "qdrouter.labels" . }}
+  policyTypes: [Ingress]
+  ingress:
+    - from: {{ toJson .Values.networkPolicy.clients }}
+      ports:
+        {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
+        - port: {{ int .port }}
+        {{- end }}
+    - from: {{ toJson .Values.networkPolicy.monitoring }}
+      ports: [{port: 8080}]
+    - from:
+        - podSelector:
+            matchLabels: {{ include "qdrouter.labels" . }}
+      ports: [{port: 55671}, {port: 5770}]
+{{- end }}

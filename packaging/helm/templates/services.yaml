@@ -1,0 +1,27 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "qdrouter.labels" . }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  selector: {{ include "qdrouter.labels" . }}
+  ports:
+    {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
+    - {name: {{ .name | quote }}, port: {{ int .port }}, targetPort: {{ .name | quote }}}
+    {{- end }}
+---
+# Gives each pod a DNS name. Cluster members must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-peers
+  labels: {{ include "qdrouter.labels" . }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ include "qdrouter.labels" . }}
+  ports:
+    - {name: routers, port: 55671}
+    - {name: cluster, port: 5770}

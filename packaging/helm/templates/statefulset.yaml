@@ -1,0 +1,126 @@
+{{- $networked := include "qdrouter.networked" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "qdrouter.labels" . }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ .Release.Name }}-peers
+  podManagementPolicy: Parallel  # no cluster member is ready before the others have started
+  minReadySeconds: 10  # for the other routers to reconnect, before an update stops the next
+  selector:
+    matchLabels: {{ include "qdrouter.labels" . }}
+  template:
+    metadata:
+      labels: {{ include "qdrouter.labels" . }}
+      annotations:
+        checksum/config: {{ include "qdrouter.config" (list . 0) | sha256sum }}
+        {{- toYaml (merge (deepCopy .Values.podAnnotations) (dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080")) | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add .Values.drainTimeoutSeconds 15 }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{ include "qdrouter.labels" . }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: qdrouterd
+          image: {{ .Values.image | quote }}
+          command: [/qdrouterd, --expand-env, -c, "/etc/qpid-dispatch/$(POD_NAME).conf"]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
+            - {name: {{ .name | quote }}, containerPort: {{ int .port }}}
+            {{- end }}
+            - {name: monitor, containerPort: 8080}
+          startupProbe:  # a broker loads its queues before the listeners open
+            httpGet: {path: /healthz, port: monitor}
+            periodSeconds: 2
+            failureThreshold: 300
+            timeoutSeconds: 6
+          livenessProbe:
+            httpGet: {path: /healthz, port: monitor}
+            timeoutSeconds: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: monitor}
+            periodSeconds: 3
+            timeoutSeconds: 6
+          {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
+          lifecycle:
+            preStop:  # the Service stops sending new clients before the listeners close
+              sleep: {seconds: 3}
+          {{- end }}
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /etc/qpid-dispatch, readOnly: true}
+            {{- if $networked }}
+            - {name: network, mountPath: /etc/qdrouter/network, readOnly: true}
+            {{- end }}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/qdrouter/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.users.secretName }}
+            - {name: users, mountPath: /etc/qdrouter/users, readOnly: true}
+            {{- end }}
+            {{- if .Values.queues.persistent }}
+            - {name: data, mountPath: /var/lib/qdrouterd}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:  # mode 288 is 0440
+        - name: config
+          configMap: {name: {{ .Release.Name | quote }}}
+        {{- if $networked }}
+        - name: network
+          secret: {secretName: {{ .Values.network.secretName | default (printf "%s-network" .Release.Name) | quote }}, defaultMode: 288}
+        {{- end }}
+        {{- with .Values.tls.secretName }}
+        - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- with .Values.users.secretName }}
+        - name: users
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  {{- if .Values.queues.persistent }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.queues.storageClassName }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.queues.size | quote }}}
+  {{- end }}

@@ -1,0 +1,74 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/router/linkstate"
+)
+
+// This file has the steps by which a server empties its router before it stops.
+
+// AvoidTransit asks the other routers to route around this one wherever they have another path. It cannot be undone.
+func (r *Router) AvoidTransit() {
+	r.callCore(func(r *core) { r.stepLinkState(linkstate.AvoidTransit{}) })
+}
+
+// ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.
+func (r *Router) ClientConnections() (ids []uint64) {
+	r.callCore(func(r *core) {
+		for id, c := range r.open.all {
+			if c.o.Incoming && c.o.Role != RoleInterRouter {
+				ids = append(ids, id)
+			}
+		}
+	})
+	for _, v := range r.visitors.all() {
+		ids = append(ids, v.o.ID)
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// CloseGracefully starts to close a connection as a [Reconnect] does. It reports whether the connection is still open, and may be
+// called again to find out.
+func (r *Router) CloseGracefully(id uint64) (open bool) {
+	r.callCore(func(r *core) {
+		if c := r.open.all[id]; c != nil {
+			open = true
+			r.closeGracefully(c, "")
+		} else if v := r.visitors.get(id); v != nil {
+			open = true
+			v.closeGracefully(r, "")
+		}
+	})
+	return open
+}
+
+// Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
+type Traffic struct {
+	Busy       bool   // a delivery is queued or unsettled
+	Deliveries uint64 // so far
+}
+
+// Traffic samples all links, except those of the routing protocol.
+func (r *Router) Traffic() (t Traffic) {
+	for _, c := range r.allConns() {
+		c.lock().forEachLink(func(l *link) {
+			if l.kind != linkControl {
+				t.add(l)
+			}
+		})
+		c.unlock()
+	}
+	return t
+}
+
+// add counts a link, whose connection the caller has locked.
+func (t *Traffic) add(l *link) {
+	t.Deliveries += l.counts.Deliveries
+	if l.in != nil {
+		t.Busy = t.Busy || l.in.first != nil
+	} else {
+		t.Busy = t.Busy || l.out.first != nil || l.out.queue.n > 0
+	}
+}

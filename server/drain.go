@@ -1,0 +1,206 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/config"
+	"qdrouter/logging"
+	"qdrouter/router"
+)
+
+// The range of a drain's time limit, in seconds.
+const (
+	defaultDrainSeconds = 30
+	maxDrainSeconds     = 3600
+)
+
+const (
+	drainPollInterval = 20 * time.Millisecond
+	// drainCloseInterval is the time between two clients' closes, unless the time limit demands a shorter one.
+	drainCloseInterval = 20 * time.Millisecond
+	// drainQuietPeriod is how long links must be idle before no more messages are expected. It covers a round trip to a distant
+	// router.
+	drainQuietPeriod = 300 * time.Millisecond
+	// handOverWait limits how long a leader's queues are paused while deliveries settle.
+	handOverWait = 2 * time.Second
+	// finalSettleWait limits the wait for traffic that has no other path, and so never ends.
+	finalSettleWait = 5 * time.Second
+)
+
+var errDraining = errors.New("the router is draining")
+
+// drainState is a server's one drain.
+type drainState struct {
+	started  atomic.Bool
+	requests chan time.Duration // passes the time limit to Run
+	running  sync.WaitGroup
+}
+
+func checkDrainSeconds(seconds int64) error {
+	if seconds < 1 || seconds > maxDrainSeconds {
+		return fmt.Errorf("the time limit of a drain must be 1 to %d seconds, not %d", maxDrainSeconds, seconds)
+	}
+	return nil
+}
+
+// drainProblems returns the errors in the drain settings of a configuration.
+func drainProblems(cfg *config.Config) []*config.Problem {
+	const attr = "drainTimeoutSeconds"
+	rt := cfg.Router()
+	if err := checkDrainSeconds(rt.Int(attr)); rt.Has(attr) && err != nil {
+		return []*config.Problem{rt.Problem(attr, "ValidationError", err.Error())}
+	}
+	return nil
+}
+
+// Drain starts to move the router's clients, transit traffic and cluster leadership elsewhere. Run returns when that is done or the
+// time limit has passed. timeoutSeconds is that limit, or 0 for the configured one. Drain returns the limit that applies.
+func (s *Server) Drain(timeoutSeconds int64) (time.Duration, error) {
+	timeoutSeconds = cmp.Or(timeoutSeconds, s.cfg.Router().Int("drainTimeoutSeconds"), defaultDrainSeconds)
+	if err := checkDrainSeconds(timeoutSeconds); err != nil {
+		return 0, err
+	}
+	if s.drain.started.Swap(true) {
+		return 0, fmt.Errorf("%w already", errDraining)
+	}
+	timeout := time.Duration(timeoutSeconds) * time.Second
+	s.drain.requests <- timeout
+	return timeout, nil
+}
+
+// startDrain runs the drain in the background. The returned context ends when the server should close.
+func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.Context {
+	s.logf(logging.Server, logging.Notice, "Draining, for at most %v", timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	s.drain.running.Go(func() {
+		defer cancel()
+		s.runDrain(ctx)
+		switch {
+		case ctx.Err() == nil:
+			s.logf(logging.Server, logging.Notice, "Drain finished")
+		case errors.Is(ctx.Err(), context.DeadlineExceeded):
+			s.logf(logging.Server, logging.Warning, "Drain reached its time limit of %v: closing the remaining connections", timeout)
+		}
+	})
+	return ctx
+}
+
+func (s *Server) runDrain(ctx context.Context) {
+	s.router.AvoidTransit()
+	s.closeClientListeners()
+	s.handOverClusters(ctx)
+	s.closeClients(ctx)
+	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
+	waitIdle(ctx, finalSettleWait, func() router.Traffic {
+		s.router.PauseQueues("", true)
+		return s.router.Traffic()
+	})
+	s.closeClients(ctx) // those that were still in their handshake
+}
+
+// closeClientListeners makes clients and edge routers that reconnect go elsewhere. Interior routers may still connect, and HTTP
+// listeners still answer the probes.
+func (s *Server) closeClientListeners() {
+	s.mu.Lock()
+	listeners := slices.Collect(s.listeners.All())
+	s.mu.Unlock()
+	for _, l := range listeners {
+		if !l.routers && !l.http {
+			l.close()
+		}
+	}
+}
+
+// handOverClusters transfers the leadership of each cluster that this router leads.
+func (s *Server) handOverClusters(ctx context.Context) {
+	s.mu.Lock()
+	brokers := maps.Clone(s.brokers)
+	s.mu.Unlock()
+	var transfers sync.WaitGroup
+	for name, b := range brokers {
+		if b.cluster == nil || b.cluster.Status().State != cluster.Active || len(b.cluster.Others()) == 0 {
+			continue
+		}
+		transfers.Go(func() {
+			if err := s.handOver(ctx, name, b.cluster); err != nil && ctx.Err() == nil {
+				s.logf(logging.Container, logging.Warning, "Cluster %s: cannot hand over the leadership: %v", b.cluster.Name(), err)
+			}
+		})
+	}
+	transfers.Wait()
+}
+
+// handOver pauses a broker's clients, so that no send is in flight, and makes the most advanced follower the leader.
+func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member) error {
+	followers := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
+	if len(followers) == 0 {
+		return errors.New("no other member has caught up")
+	}
+	waitIdle(ctx, handOverWait, func() router.Traffic { return s.router.PauseQueues(broker, true) })
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	next := slices.MaxFunc(followers, func(a, b cluster.Status) int { return cmp.Compare(a.Applied, b.Applied) })
+	err := m.Transfer(next.Member)
+	if err != nil {
+		s.router.PauseQueues(broker, false)
+	}
+	return err
+}
+
+// closeClients closes the connections of clients one after another, so that the other routers are not flooded with logins, and
+// waits for them to end. The last close starts within a third of the remaining time.
+func (s *Server) closeClients(ctx context.Context) {
+	ids := s.router.ClientConnections()
+	if len(ids) == 0 || ctx.Err() != nil {
+		return
+	}
+	s.logf(logging.Server, logging.Info, "Drain: closing %d client connections", len(ids))
+	start := time.Now()
+	deadline, _ := ctx.Deadline()
+	interval := min(drainCloseInterval, deadline.Sub(start)/time.Duration(3*len(ids)))
+	for i, id := range ids {
+		// Even the first close waits, so that the reply to DRAIN is on its way before its connection is closed.
+		if !sleep(ctx, time.Until(start.Add(time.Duration(i+1)*interval))) {
+			return
+		}
+		s.router.CloseGracefully(id)
+	}
+	for _, id := range ids {
+		for s.router.CloseGracefully(id) {
+			if !sleep(ctx, drainPollInterval) {
+				return
+			}
+		}
+	}
+}
+
+// waitIdle samples some links until they have been idle for drainQuietPeriod, or for at most limit.
+func waitIdle(ctx context.Context, limit time.Duration, sample func() router.Traffic) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	last, idleSince := sample(), time.Now()
+	for time.Since(idleSince) < drainQuietPeriod && sleep(ctx, drainPollInterval) {
+		if now := sample(); now.Busy || now != last {
+			last, idleSince = now, time.Now()
+		}
+	}
+}
+
+// sleep waits for d, and reports false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
