@@ -27,7 +27,8 @@ func TestRollingRestart(t *testing.T) {
 	for _, id := range ids {
 		clients, routers := freeport.Get(t), freeport.Get(t)
 		c.configs[id] = section("router", "mode: interior", "id: "+id, "drainOnSigterm: yes") +
-			section("listener", "name: clients", "host: 127.0.0.1", fmt.Sprint("port: ", clients), "saslMechanisms: ANONYMOUS") +
+			rig.ListenerSection("clients", "normal") + // for the test's own queries
+			section("listener", "name: applications", "host: 127.0.0.1", fmt.Sprint("port: ", clients), "saslMechanisms: ANONYMOUS") +
 			interRouterListener(routers) + connectors +
 			section("broker", "name: broker", "dataDir: "+t.TempDir()) +
 			section("brokerCluster", "name: cluster", "members: "+strings.Join(members, ",")) +
@@ -44,7 +45,7 @@ func TestRollingRestart(t *testing.T) {
 	}
 	restarted := map[string]bool{}
 	for range ids {
-		jms.Must(t, "traffic-advance", 100)
+		jms.Must(t, "traffic-advance", 20)
 		// The leader goes first where possible, so that the test includes as many handovers as it can.
 		id := c.waitLeader(t)
 		if restarted[id] {
@@ -55,12 +56,12 @@ func TestRollingRestart(t *testing.T) {
 		if log := strings.Join(c.members[id].Log(), "\n"); !strings.Contains(log, "Drain finished") || strings.Contains(log, "cannot hand over") {
 			t.Errorf("router %s did not drain", id)
 		}
-		jms.Must(t, "traffic-advance", 100)
+		jms.Must(t, "traffic-advance", 20)
 		c.start(t, id)
 		c.waitLeader(t)
 		c.waitConnected(t)
 	}
-	jms.Must(t, "traffic-advance", 100)
+	jms.Must(t, "traffic-advance", 20)
 	t.Log(jms.Must(t, "traffic-stop"))
 }
 

@@ -77,7 +77,6 @@ listener {
     requireSsl: yes
     authenticatePeer: yes
     saslMechanisms: EXTERNAL
-    policyVhost: routers
 }
 {{- range until $ordinal }}
 connector {
@@ -109,9 +108,6 @@ policy {
 }
 {{- include "qdrouter.vhost" (list "clients" "*" "none") }}
 {{- include "qdrouter.vhost" (list "operators" "127.0.0.1" "network") }}
-{{- if $networked }}
-{{- include "qdrouter.vhost" (list "routers" "*" "network") }}
-{{- end }}
 {{ .Values.extraConfig }}
 {{- end }}
 {{- end }}
