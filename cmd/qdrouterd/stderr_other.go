@@ -2,5 +2,5 @@
 
 package main
 
-// makeStderrNonblocking does nothing on systems that cannot reopen a pipe through /proc.
-func ownStderr() {}
+// makeStderrNonblocking does nothing here: it needs Linux's /proc to reopen a pipe.
+func makeStderrNonblocking() {}
