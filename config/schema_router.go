@@ -10,6 +10,10 @@ var routerTypes = []EntityType{
 		Singleton:   true,
 		Section:     true,
 		Description: "router-wide settings and statistics",
+		Operations:  []string{"DRAIN"},
+		Arguments: map[string][]Attribute{"DRAIN": {
+			{Name: "timeoutSeconds", Type: Integer, Description: "time after which the router exits even if clients remain, 1 to 3600 seconds. Defaults to drainTimeoutSeconds"},
+		}},
 		Attributes: []Attribute{
 			{Name: "id", Type: String, Wire: "string", Nullable: true, Create: true, Head: "Router Id",
 				Description: "unique name of the router in its network, also sent as the container id of every connection. At most 127 characters, without white space. Defaults to a random id"},
@@ -101,6 +105,10 @@ var routerTypes = []EntityType{
 				Description: "virtual memory size of the process, in bytes. For the physical memory in use, see residentMemoryUsage"},
 			{Name: "messageMemory", Type: String, Create: true, New: true,
 				Description: "memory limit for buffered messages, in bytes or with a suffix (512M, 2G). Defaults to a quarter of the memory available to the process, up to 512M"},
+			{Name: "drainOnSigterm", Type: Boolean, Create: true, New: true,
+				Description: "whether SIGTERM drains the router before it exits, as the operation DRAIN does. If not set, or on a second signal, the router stops at once"},
+			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,
+				Description: "time after which a draining router exits even if clients remain, 1 to 3600 seconds. Defaults to 30"},
 			{Name: "usersFile", Type: Path, Create: true, New: true,
 				Description: "file of user names and password hashes, managed with qdusers"},
 			{Name: "messageMemoryLimit", Type: Integer, Wire: "ulong", Graph: true, New: true,

@@ -113,7 +113,7 @@ func newKinds() []*entityKind {
 		"router": {
 			refresh:  refreshRouter,
 			coreRows: routerRows,
-			coreOps:  map[string]coreOp{opQuery: coreQuery, opRead: forbidden, opCreate: forbidden, opDelete: forbidden},
+			coreOps:  map[string]coreOp{opQuery: coreQuery, opRead: forbidden, opCreate: forbidden, opDelete: forbidden, opDrain: drainRouter},
 		},
 		"sslProfile":        {onCreate: setSSLProfile, onUpdate: setSSLProfile, onDelete: deleteSSLProfile, refresh: refreshSSLProfile},
 		"authServicePlugin": {onCreate: createAuthService, onDelete: deleteAuthService},

@@ -299,7 +299,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	complete := out.pair == nil // no further message can arrive to use the remaining credit
 	if out.direct != nil {
 		c.offerCredit(out, b)
-		complete = out.direct.exhausted()
+		complete = out.direct.exhausted() && !out.pausesProducer()
 	}
 	if out.l.Drain && !out.drainAnswered && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) && (complete || credit == 0) {
 		c.answerDrain(out, b.now)

@@ -21,7 +21,7 @@ type directEnd struct {
 
 	renew  bool // the next offer follows a new request from the receiver
 	choked bool // too many bytes are queued in the link
-	paused bool // the router is about to close the connection
+	paused bool // the router is about to close the connection, or to give up the queue
 
 	defaultOutcome amqp.Raw     // of a consumer's source
 	control        *controlLink // set if the link is a control link
@@ -79,7 +79,7 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		waiting--
 	}
 	room := uint32(min(max(int64(out.l.Credit())-waiting, 0), maxOffer))
-	if d.choked || d.paused || out.closed {
+	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}
 	drain := out.l.Drain && d.consumer
@@ -88,7 +88,7 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
 			limit = was // a shard that has drained its share gets no more
 		}
-		x.publishOffer(limit, drain, b)
+		x.publishOffer(limit, drain || out.pausesProducer(), b)
 	}
 	d.renew = false
 }
@@ -112,6 +112,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	for _, x := range in.direct.links {
 		credit = min(credit+x.availableCredit(), maxOffer)
 	}
+	credit = in.applyProducerPause(credit)
 	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}

@@ -63,6 +63,9 @@ func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, 
 	site.Take(nc, web.Client{
 		Refused: func(err error) { l.countFailure(in.Refuse(nc, err)) },
 		Websocket: func(ws net.Conn) {
+			if s.drain.started.Load() && !l.routers {
+				abortConn(nc) // the handshake then fails
+			}
 			s.logf(logging.Server, logging.Debug, "upgraded HTTP connection from %s to AMQPWS", numericAddr(nc.RemoteAddr()).Addr())
 			go func() {
 				defer end()

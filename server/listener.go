@@ -45,6 +45,7 @@ type listener struct {
 	port     string
 	family   string
 	http     bool
+	routers  bool // has role inter-router
 	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
 	// system calls per connection.
 	keepAlive    bool
@@ -94,6 +95,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		port:         e.Str("port"),
 		family:       e.Str("socketAddressFamily"),
 		http:         p.settings.HTTP,
+		routers:      p.options.Role == router.RoleInterRouter,
 		keepAlive:    p.options.IdleTimeout == 0,
 		cannotListen: func() string { return listenerCannotListen(p.settings, s.sasl) },
 		noteRefusal:  s.recordRefusal,
@@ -278,6 +280,9 @@ func (s *Server) bindAll() {
 
 // CreateListener adds a listener, and binds it if the server is running. A failure to bind is logged, not returned (CFG L7).
 func (s *Server) CreateListener(e *config.Entity) error {
+	if s.drain.started.Load() {
+		return errDraining
+	}
 	if why := brokerListenerFault(e); why != "" {
 		return errors.New(why)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
+	"qdrouter/internal/diskio"
 )
 
 // A quorumSpace limits the messages that a leader admits to those that a majority of the members can store. The leader's own
@@ -142,7 +143,7 @@ func (m *Member) restoreLogReserve(disk store.Stats) {
 		return // it exists, or the next pass tries again
 	}
 	defer f.Close()
-	if outOfSpace(syscall.Fallocate(int(f.Fd()), 0, 0, min(disk.Reserve/8, maxLogReserve))) { // without fallocate, the file stays empty
+	if outOfSpace(diskio.Allocate(f, min(disk.Reserve/8, maxLogReserve))) { // without fallocate, the file stays empty
 		m.releaseLogReserve()
 	}
 }

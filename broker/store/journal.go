@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // A journal is one of the two write-ahead files that commits are appended to.
@@ -127,14 +128,7 @@ func (j *journal) clear() error {
 }
 
 // sync makes all writes durable.
-func (j *journal) sync() error {
-	for {
-		err := syscall.Fdatasync(int(j.file.Fd()))
-		if !errors.Is(err, syscall.EINTR) {
-			return os.NewSyscallError("fdatasync", err)
-		}
-	}
-}
+func (j *journal) sync() error { return diskio.SyncData(j.file) }
 
 // reset makes the next commit start at the beginning of the journal.
 func (j *journal) reset() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // The store allocates disk space before it needs it, so that another program that fills the disk cannot take it:
@@ -35,7 +36,7 @@ func isNoSpace(err error) bool {
 func freeBytes(dir string) (int64, error) {
 	var fs syscall.Statfs_t
 	err := syscall.Statfs(dir, &fs)
-	return int64(fs.Bavail) * fs.Bsize, err
+	return int64(fs.Bavail) * int64(fs.Bsize), err
 }
 
 // allocated returns the disk space that a file occupies, which differs from its length.
@@ -65,11 +66,7 @@ func preallocate(path string, start, end int64) error {
 		return err
 	}
 	defer f.Close()
-	const keepSize = 1 // FALLOC_FL_KEEP_SIZE
-	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
-		err = syscall.Fallocate(int(f.Fd()), keepSize, start, end-start)
-	}
-	if isNoSpace(err) {
+	if err := diskio.Reserve(f, start, end); isNoSpace(err) {
 		return &os.PathError{Op: "allocate", Path: path, Err: err}
 	}
 	return nil // any other fault of the disk shows in the write

@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"qdrouter/internal/diskio"
 )
 
 // Save creates the file at path with mode 0600 and the bytes that write produces. The file gets its name only when write
@@ -28,7 +28,7 @@ func Save(path string, replace bool, write func(io.Writer) error) error {
 	// A file without a name disappears even if the process is killed. Not every file system supports that.
 	partial := path + "." + rand.Text()[:8] + ".part"
 	defer os.Remove(partial)
-	f, err := os.OpenFile(dir.Name(), os.O_WRONLY|unix.O_TMPFILE, 0o600)
+	f, err := diskio.CreateUnnamed(dir.Name())
 	unnamed := err == nil
 	if !unnamed {
 		if f, err = os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
@@ -43,8 +43,7 @@ func Save(path string, replace bool, write func(io.Writer) error) error {
 		return err
 	}
 	if unnamed {
-		err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), unix.AT_FDCWD, partial, unix.AT_SYMLINK_FOLLOW)
-		if err != nil {
+		if err := diskio.Link(f, partial); err != nil {
 			return &fs.PathError{Op: "link", Path: partial, Err: err}
 		}
 	}

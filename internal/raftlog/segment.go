@@ -10,9 +10,10 @@ import (
 	"math"
 	"os"
 	"sync"
-	"syscall"
 
 	"github.com/hashicorp/raft"
+
+	"qdrouter/internal/diskio"
 )
 
 // SegmentSize is the length at which a segment is closed. An append is never split, so a segment can exceed it by one append.
@@ -144,13 +145,7 @@ func (s *segment) truncate(size int64) error {
 
 func (s *segment) remove() error { return errors.Join(s.file.Close(), os.Remove(s.file.Name())) }
 
-func syncData(f *os.File) error {
-	for {
-		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR {
-			return os.NewSyscallError("fdatasync", err)
-		}
-	}
-}
+func syncData(f *os.File) error { return diskio.SyncData(f) }
 
 func syncDir(dir string) error {
 	d, err := os.Open(dir)

@@ -39,7 +39,8 @@ func TestEveryCommandHasATest(t *testing.T) {
 	}
 	// The indented commands that are run.
 	run := map[string]string{
-		"docs/install.md":            "^((apt|dnf|helm) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/install.md":            "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/kubernetes.md":         "^helm install ",                                       // tests/packages
 		"docs/cluster-operations.md": ".",                                                    // TestClusterCommands
 		"docs/cluster-recovery.md":   ".",                                                    // TestClusterCommands
 		"docs/site-failover.md":      ".",                                                    // TestReplicationCommands

@@ -32,7 +32,7 @@ func TestTutorial(t *testing.T) {
 
 // guides are the pages that TestGuides follows.
 var guides = []string{
-	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "edge",
+	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "drain", "edge",
 	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "salvage", "tls", "tools", "tracing",
 	"topics", "transactions", "troubleshooting", "websocket",
 }
