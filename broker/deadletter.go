@@ -128,6 +128,8 @@ func sameAddress(a, b string) bool { return address.Plain(a) == address.Plain(b)
 // replayUser is the pseudo-user that is charged for template queues that a replay creates again.
 const replayUser = "the queues of replayed dead letters"
 
+// replayMessage moves the dead letter seq from n to the queue origin, without its delay, delivery count and expiry time. It creates
+// that queue again if a template allows it. After an error the message stays in n.
 func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message) *amqp.Error {
 	target := k.lookup(origin)
 	if target == nil {

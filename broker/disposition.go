@@ -14,8 +14,8 @@ type delivery struct {
 	txn        *txn // the transaction that its outcome belongs to; nil = none
 }
 
-// Disposition handles the outcomes that a consumer sends. A sender's dispositions are ignored, because the broker settles each
-// incoming message when it sends the outcome.
+// Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of its request. It may yield the
+// lock. A sender's dispositions are ignored, because the broker settles each incoming message when it sends the outcome.
 func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return
@@ -126,8 +126,8 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	n.schedule(k)
 }
 
-// discard dead-letters the message, and returns the batch that does so. That is the store's batch also for a transient message if
-// the dead-letter queue stores it.
+// discard passes the message to node.discard, which dead-letters or drops it, and returns the batch that does so. Even for a
+// transient message, that is the store's batch if the dead-letter queue stores it.
 func (d *delivery) discard(k *core, c *cause) *batch {
 	n := d.l.n
 	if m, ok := n.q.Get(d.seq); ok {

@@ -8,8 +8,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// enqueueOrPark enqueues a message, or parks it if it is within credit and the queue is full. own reports that payload need not be
-// copied.
+// enqueueOrPark parses and enqueues a message, or returns why it is refused. If the message was sent within credit but the queue is
+// full or has parked messages, it is parked instead: held in memory until unpark finds space. own means that the broker may keep
+// payload without copying it.
 func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
 	a := incomingMessage{l: l, id: id, settled: settled}
 	if err := parseMessage(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
@@ -23,7 +24,8 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	return n.enqueue(k, &a)
 }
 
-// enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
+// enqueue proposes a message to the queue, or returns why it is refused. Unless the delivery was pre-settled, the sender gets the
+// outcome accepted when the batch is applied. A duplicate is accepted too, but not enqueued.
 func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	if e := n.prepareMessage(k, &in.m); e != nil {
 		return e
@@ -70,6 +72,7 @@ func (k *core) forcesDurable(n *node) bool {
 	return n.q.Definition.PersistAll || k.opts.Store != nil || (k.store != nil && k.replicates(n.q))
 }
 
+// asRefusal returns err if it is an AMQP error, and otherwise wraps its text in amqp:decode-error.
 func asRefusal(err error) *amqp.Error {
 	if e, ok := err.(*amqp.Error); ok {
 		return e

@@ -34,7 +34,8 @@ func newFilter(state *queue.State, filters amqp.Raw) (*filter, *amqp.Error) {
 	return &filter{selector: s, state: state}, nil
 }
 
-// match tests a message. Its cost counts towards the work after which the broker's lock is released.
+// match reports whether the selector accepts a message. If the test exceeds its step budget, match sets f.failure and matches
+// nothing from then on. Its cost counts towards the work after which the broker's lock is released.
 func (f *filter) match(m *queue.Message) bool {
 	if f.failure != nil {
 		return false

@@ -21,7 +21,8 @@ func (l *inLink) reject(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 	l.settleUnaccepted(k, id, settled, amqp.AppendRejected(nil, e))
 }
 
-// settleUnaccepted settles a message that the broker does not keep. A presettled message is dropped without an outcome.
+// settleUnaccepted settles a message that the broker does not keep, and returns its credit. A presettled message is dropped without
+// an outcome.
 func (l *inLink) settleUnaccepted(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
 		l.counts.Outcome(outcome, 1)
@@ -68,6 +69,7 @@ func (l *inLink) sendWithheld(k *core) {
 	}
 }
 
+// send settles the deliveries with a.state, unless they were presettled, and returns their credit.
 func (a *pendingAccept) send(k *core) {
 	if a.state != nil {
 		a.l.counts.Outcome(a.state, uint64(a.last-a.first)+1)

@@ -65,7 +65,8 @@ const (
 // from a socket can cause, so the messages of one read are normally delivered at once.
 const maxDispatchWork = 8 * workQuantum
 
-// deliver sends the consumer's next message, or as much of it as the output has space for.
+// deliver sends the consumer's next message, or as much of it as the output has space for. It also returns deliverSent after it has
+// discarded an expired message instead. If no message is available, it starts a prefetch or completes a drain.
 func (l *outLink) deliver(k *core) deliverResult {
 	if l.detached {
 		return deliverBlocked
@@ -135,7 +136,8 @@ func (l *outLink) deliver(k *core) deliverResult {
 	return l.continueDelivery(k)
 }
 
-// continueDelivery sends more frames of a long message.
+// continueDelivery sends more frames of a multi-frame delivery. It always returns deliverSent; l.sending says whether frames
+// remain.
 func (l *outLink) continueDelivery(k *core) deliverResult {
 	l.s.c.markDirty(k)
 	for i := range l.unsent {

@@ -15,7 +15,7 @@ type Browsed struct {
 }
 
 // Purge removes up to most messages that no consumer has acquired, oldest first, and returns their number. With most = 0 it removes
-// all that were in the queue at the start.
+// all that were in the queue at the start. It fails on a replica.
 func (b *Broker) Purge(name string, most int) (count int, err error) {
 	last := queue.Seq(0)
 	err = b.executeInChunks(name, func(k *core, n *node) (done bool, err error) {
@@ -190,8 +190,9 @@ func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Messag
 	return nil
 }
 
-// Browse returns up to most messages that no consumer has acquired, starting at the sequence number from. Payloads that are not in
-// memory are read from the store.
+// Browse returns up to most messages that no consumer has acquired, starting at the sequence number from. Unlike in Purge and Move,
+// most = 0 selects none; a negative value selects all. Payloads that are not in memory are read from the store, and stay nil if
+// they are damaged or were dequeued meanwhile.
 func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, err error) {
 	k := b.lock()
 	n, s := k.nodes[name], k.store

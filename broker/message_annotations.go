@@ -26,6 +26,8 @@ type senderAnnotations struct {
 	origin bool  // they include DeadLetterQueue
 }
 
+// parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's message annotations. A delay
+// counts from now, in Unix milliseconds. It fails if the time or delay is not a number.
 func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err error) {
 	if annotations == nil {
 		return a, nil
@@ -176,8 +178,8 @@ func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) 
 	return slices.Concat(payload[:s.Header.End], section, payload[s.MessageAnnotations.End:])
 }
 
-// rewritePayload gives a message that does not expire a new payload: the bytes that a consumer would get if annotations were added.
-// Its header states the message's delivery count, and it has no expiry time.
+// rewritePayload replaces m.Payload with the bytes that a consumer would get: with the given annotations added, with the delivery
+// count in the header, and without an expiry time. It is only for a message that does not expire.
 func rewritePayload(m *queue.Message, annotations []byte) {
 	p := deliveryParts(&queue.Message{Payload: m.Payload, DeliveryCount: m.DeliveryCount, Returned: true, Annotations: annotations}, 0)
 	m.Payload = slices.Concat(p[:]...)

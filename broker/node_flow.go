@@ -30,6 +30,7 @@ func (n *node) withhold(a *pendingAccept) {
 	n.withheld = append(n.withheld, *a)
 }
 
+// sendWithheld sends all outcomes that flow control has delayed, both the queue's and those of its senders' links.
 func (n *node) sendWithheld(k *core) {
 	withheld := n.withheld
 	n.withheld = nil

@@ -85,6 +85,8 @@ type account struct {
 	charged int64
 }
 
+// charge adds n bytes to the account, and to the usage of its user and the broker. n may be negative. It checks no limit; see
+// checkMemory.
 func (a *account) charge(k *core, n int64) {
 	if n != 0 {
 		a.charged += n
@@ -95,6 +97,7 @@ func (a *account) charge(k *core, n int64) {
 // close releases the whole account.
 func (a *account) close(k *core) { a.charge(k, -a.charged) }
 
+// closeIfRefused closes the account if *refusal is set. It takes a pointer so that it can be deferred on a named result.
 func (a *account) closeIfRefused(k *core, refusal **amqp.Error) {
 	if *refusal != nil {
 		a.close(k)
@@ -186,8 +189,8 @@ func (k *core) refuseAtLimit(user, format string, args ...any) *amqp.Error {
 // linkOverhead is the memory that a link takes besides its names and its selector, in bytes.
 const linkOverhead = 1024
 
-// chargeLink charges the memory of a new link to record. For a direct client it charges only the selector, because chargeLinks
-// covers the rest.
+// chargeLink charges the memory of a new link to record, or returns why the link is refused. For a direct client or a waypoint it
+// charges only the selector in f, which may be nil. chargeLinks covers the rest for a direct client.
 func (c *conn) chargeLink(k *core, record *account, a *amqp.Attach, f *filter) *amqp.Error {
 	size := 0
 	if c.uplink && !c.isWaypoint(a) {

@@ -73,7 +73,9 @@ func (b *bridge) handleMissingEvent(k *core) {
 	b.replenishCredit(k)
 }
 
-// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks for a resync.
+// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks for a resync. If the source's
+// log has changed, the policy that skips stops the bridge instead. It does nothing while another request to the source is pending.
+// why describes the gap to the operator.
 func (b *bridge) handleGap(k *core, why string) {
 	if b.awaitingOutcome || b.nextRequest.Sync || b.nextRequest.Define || len(b.nextRequest.Take) > 0 {
 		return // recovery is in progress, or another request must reach the source first

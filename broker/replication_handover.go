@@ -39,6 +39,8 @@ func (k *core) tryCompleteHandovers() {
 	k.handovers = nil
 }
 
+// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. applyRoleChange
+// detaches the clients once that is applied.
 func (n *node) completeHandover(k *core) {
 	n.sendWithheld(k)
 	n.handoverDeadline = 0

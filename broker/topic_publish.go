@@ -26,7 +26,8 @@ func (l *inLink) publishOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	return n.publish(k, &in)
 }
 
-// publish proposes a message to all the topic's matching subscriptions in one batch, or to none.
+// publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
+// refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped.
 func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	if e := k.errStorage(n, &in.m); e != nil {
 		return e
@@ -172,7 +173,8 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 	return nil
 }
 
-// addCopies adds a published message's copies to the transaction.
+// addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
+// deleted, or if a subscription has no space and Topic.Drop is not set.
 func (t *txn) addCopies(k *core, p *txnMessage) *amqp.Error {
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}

@@ -69,7 +69,7 @@ func (k *core) findDurable(client queuelink.TopicClient, src *amqp.Source) *node
 	return k.topics.named[keyOf(&s)]
 }
 
-// durableSource returns the source of a durable subscription, with the given address.
+// durableSource returns the source that describes the durable subscription n to a client. written is the address to put in it.
 func (n *node) durableSource(written string) *amqp.Source {
 	s := &n.q.Definition.Subscription
 	src := queuelink.DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client == "")
@@ -77,7 +77,8 @@ func (n *node) durableSource(written string) *amqp.Source {
 	return src
 }
 
-// subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary.
+// subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
+// with the same name but other settings is deleted with its messages and replaced, if checkReplacement allows that.
 func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
 	s := requestedSubscription(c.topicClient(k, a), a.Source)
 	s.Topic = n.q.Definition.Name
@@ -129,8 +130,9 @@ func errSubscriptionInUse(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the subscription %q has an active consumer", name)}
 }
 
-// mayReceive reports whether policy would let the peer attach a to another topic. The broker does not know the policy of a router's
-// client, whose router ends the old subscription itself.
+// mayReceive reports whether policy would let the peer attach a to topic instead of its own address. It asks the guard, which
+// counts the trial link in place of a and records a refusal like any other. It returns false on a router's connection: the broker
+// does not know the policy of a router's client, whose router ends the old subscription itself.
 func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
 	if c.uplink || c.guard == nil {
 		return !c.uplink
@@ -144,7 +146,8 @@ func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
 	return allowed
 }
 
-// resumeSubscription gives a direct client's attach without a source that of its durable subscription. It returns a if there is none.
+// resumeSubscription handles a direct client that resumes a durable subscription by attaching a receiver without a source. It
+// returns a copy of a with the subscription's source, and records el in resumedBy. In any other case it returns a.
 func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.Attach {
 	if a.Role != amqp.RoleReceiver || a.Source != nil || c.uplink {
 		return a
@@ -164,7 +167,9 @@ func errNoSubscription(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no durable subscription %q", name)}
 }
 
-// answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). r is the response.
+// answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). For Find, it answers
+// a with r and the durable subscription's source. Otherwise it deletes the subscription, and answers once that is stored. An error
+// refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
 	switch {
@@ -187,9 +192,9 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	return nil
 }
 
-// unsubscribe deletes the durable subscription of a link that its client has closed. While other consumers use it, it stays,
-// which is an error for a link that attached by name alone. A router's client unsubscribes by a separate request, because routers
-// close broker links for other reasons too.
+// unsubscribe deletes the durable subscription of a link that its client has closed. If other consumers use the subscription, it
+// stays; that is an error only if the link attached without a source (see resumeSubscription). It does nothing for a router's
+// client, which unsubscribes by a separate request, because routers close broker links for other reasons too.
 func (l *outLink) unsubscribe(k *core) *amqp.Error {
 	n := l.n
 	if l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live || n.storeFailed(k) {

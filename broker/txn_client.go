@@ -88,8 +88,8 @@ func (s *txnClients) wasAborted(id string) bool {
 	return recent || older
 }
 
-// clientTransaction returns a transaction that a router has declared, and starts it if it is new. The result is nil
-// for any other id, and for a transaction that has rolled back.
+// clientTransaction returns a transaction that a router has declared, and starts it if it is new. The result is nil for any other
+// id, for a transaction that has rolled back, and for a new one if the client has too many.
 func (k *core) clientTransaction(id string) *txn {
 	key, ok := queuelink.ClientOf(id)
 	if !ok || k.clients.wasAborted(id) {
@@ -107,8 +107,9 @@ func (k *core) clientTransaction(id string) *txn {
 	return t
 }
 
-// attachControl makes the link a client's control link. A previous one has lost its path, whether or not the broker has
-// noticed. Ending it guarantees that no commit arrives on it after the router has asked for the result.
+// attachControl makes l the control link of the client with that key, and detaches the previous one, whose route has been lost.
+// This guarantees that no commit arrives on the old link after the router has asked for the result. It fails if the transaction
+// journal cannot be opened.
 func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 	if err := k.openJournal(); err != nil {
 		return asTemporary(err, true)
@@ -133,7 +134,8 @@ func (c *txnClient) loseControlLink(k *core) {
 	k.clients.dropIfIdle(c)
 }
 
-// handleClientCommand handles a message on a control link.
+// handleClientCommand runs the commit, abort or resolve command in a message on a control link, and answers through the outcome of
+// delivery id. A commit first waits for its work. A command for a transaction that is already ending is released.
 func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 	command, err := queuelink.ParseCommand(payload)
 	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {

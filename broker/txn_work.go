@@ -110,7 +110,9 @@ func (n *node) addUncommitted(user string, size int64) {
 	}
 }
 
-// ackInTxn adds the outcomes in a transactional disposition to their transaction.
+// ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct client names an unknown transaction,
+// its link is detached. If the transaction cannot take an outcome, a settled delivery is requeued as failed and an unsettled one
+// stays with the consumer. It may yield the lock.
 func (s *session) ackInTxn(k *core, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
@@ -174,6 +176,7 @@ func (t *txn) addAck(k *core, at deliveryKey, d delivery, outcome amqp.Raw, sett
 	return true
 }
 
+// leaveTxn removes the delivery's outcome from its transaction, if it has one. It does not clear d.txn.
 func (d *delivery) leaveTxn(at deliveryKey) {
 	if d.txn != nil {
 		delete(d.txn.acks, at)

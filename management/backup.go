@@ -51,7 +51,8 @@ type backupSessions struct {
 	byID map[string]*backupSession
 }
 
-// Write waits until the client has taken a chunk.
+// Write passes a copy of chunk to the client's next BACKUP-READ. It blocks while the previous chunk is unread, and fails once the
+// session is cancelled.
 func (s *backupSession) Write(chunk []byte) (int, error) {
 	select {
 	case s.chunks <- bytes.Clone(chunk):
@@ -65,6 +66,7 @@ func backupOperations() map[string]func(*Agent, *Request) (any, error) {
 	return map[string]func(*Agent, *Request) (any, error){opBackup: startBackup, opBackupRead: readBackup, opBackupCancel: cancelBackup}
 }
 
+// startBackup answers BACKUP: it starts to encode the broker's queues in the background, and returns the backupId.
 func startBackup(a *Agent, req *Request) (any, error) {
 	t, err := a.findTarget(req)
 	if err != nil {
@@ -105,6 +107,8 @@ func startBackup(a *Agent, req *Request) (any, error) {
 	return amqp.Map{{Key: "backupId", Value: id}}, nil
 }
 
+// readBackup answers BACKUP-READ with the next chunk, which is empty if none is ready within backupPoll. The reply that says done,
+// or that reports the backup's failure, ends the session.
 func readBackup(a *Agent, req *Request) (any, error) {
 	id, s, err := a.backupOf(req, opBackupRead)
 	if err != nil {
@@ -155,6 +159,7 @@ func (a *Agent) backupOf(req *Request, op string) (string, *backupSession, error
 	return id, s, nil
 }
 
+// open registers a session for a connection and returns it with its id. It fails if maxBackups are running.
 func (all *backupSessions) open(connection uint64) (string, *backupSession, error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

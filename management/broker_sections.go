@@ -54,6 +54,7 @@ func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
 	return config.QueueDefinition(e, owner)
 }
 
+// digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.
 func digestOf(d queue.Definition) string {
 	d.Feed = queue.Feed{} // a source's origin is random
 	text, _ := json.Marshal(d)
@@ -133,7 +134,10 @@ func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 	return d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize))
 }
 
-// applyFile applies the file to a broker that has started, or whose cluster this router now leads.
+// applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
+// standalone broker gets each section, unless an unedited one would drop messages from a ring queue. In a cluster, the stored
+// definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
+// and updates the store's record of applied sections.
 func (a *Agent) applyFile(name string) {
 	b := a.server.Broker(name)
 	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), a.currentConfig.Of("queue"), a.currentConfig.Of("topic")),
@@ -221,7 +225,8 @@ func (a *Agent) logSkipped(e *config.Entity, err error) {
 	a.errorf("The %s at %s:%d is skipped: %s", e.Type.Name, e.File, e.Line, oneLine(err))
 }
 
-// applySections applies sections of the file, and returns those that failed.
+// applySections applies sections of the file, and returns those that failed. It logs each section that failed or was applied only
+// in part, and passes it to retryLater.
 func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entity) {
 	a.declareNewQueues(sections)
 	for _, e := range sections {

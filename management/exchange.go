@@ -65,7 +65,7 @@ func Exchange(e *config.Entity) router.Exchange {
 	}
 }
 
-// Binding converts a router.config.binding entity, including its name.
+// Binding converts a router.config.binding entity, including its name. An empty bindingKey becomes "#", which matches every key.
 func Binding(e *config.Entity) router.Binding {
 	b := router.Binding{
 		Name:         e.Str("name"),
@@ -135,8 +135,8 @@ func createBinding(a *Agent, k *entityKind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[router.Binding]{[]router.Binding{made}, bindingColumns}, 0), nil
 }
 
-// saveBindings saves the bindings of an exchange that is about to be recreated, including those created by request. Calling restore
-// adds them again, and logs any that the new exchange refuses.
+// saveBindings saves the bindings of an exchange that is about to be recreated, including those created by request. exchange is its
+// identity, not its name. Calling restore adds them again under new identities, and logs any that the new exchange refuses.
 func saveBindings(a *Agent, exchange string) (restore func()) {
 	var kept []router.Binding
 	all := a.core.Exchanges()

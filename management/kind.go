@@ -44,6 +44,7 @@ type entityKind struct {
 // A coreOp runs an operation on a core type and returns the body of the reply.
 type coreOp func(a *Agent, k *entityKind, req *Request) (any, error)
 
+// isCore reports whether the type has core operations. A stored type may have them too, as router does.
 func (k *entityKind) isCore() bool { return k.coreOps != nil }
 
 // listedByDefault reports whether a query that names no type includes the entities of this type.

@@ -60,7 +60,8 @@ func logStatsRows(a *Agent, _ Asker) table {
 	return t
 }
 
-// getLog answers GET-LOG: the newest entries, oldest first (MG 4.11).
+// getLog answers GET-LOG with the newest limit entries, oldest first (MG 4.11). If limit is missing or not positive, it returns
+// all.
 func getLog(a *Agent, req *Request) (any, error) {
 	limit, _, err := req.integer("limit")
 	if err != nil {

@@ -31,6 +31,7 @@ func (a *Agent) indexOf(k *entityKind) *objectIndex {
 	return known
 }
 
+// add indexes one object. text returns the value of one of its attributes.
 func (o *objectIndex) add(k *entityKind, text func(attribute string) string) {
 	identity, names := text("identity"), objectNames{name: text("name")}
 	if names.name != "" {
@@ -105,6 +106,7 @@ type objectID struct {
 	identity string
 }
 
+// set records that the section o has created the object with that identity, in place of any earlier object.
 func (f *fileObjects) set(o sectionID, identity string) {
 	f.forget(o)
 	f.identity[o], f.key[objectID{o.kind, identity}] = identity, o.key
@@ -115,6 +117,7 @@ func (f *fileObjects) forget(o sectionID) {
 	delete(f.identity, o)
 }
 
+// has reports whether an object was created from the configuration file.
 func (f *fileObjects) has(k *entityKind, identity string) bool {
 	_, ok := f.key[objectID{k, identity}]
 	return ok
@@ -163,6 +166,7 @@ func (a *Agent) createInternal(typeName, name string, body amqp.Map) (identity s
 	return scalarText(v), nil
 }
 
+// deleteInternal deletes a core object on the agent's own behalf. A failure is at most logged; see runInternalOp.
 func (a *Agent) deleteInternal(typeName, identity string) {
 	a.runInternalOp(a.kindOf(typeName), opDelete, amqp.Map{{Key: "identity", Value: identity}}, nil)
 }

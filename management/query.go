@@ -111,6 +111,7 @@ const (
 	maxRepeats = 100 // duplicate names
 )
 
+// checkNames returns a Bad Request error if names exceeds maxNames or maxRepeats. list names the request's field in that error.
 func checkNames(list string, names []string) error {
 	if len(names) > maxNames {
 		return badRequest("%s has more than %d names", list, maxNames)

@@ -69,6 +69,8 @@ func (a *Agent) openBrokers(file *config.Config, changes []change) (opened []*en
 	return opened, nil
 }
 
+// openBroker opens one broker that the file adds, and returns its entity without adding that to the agent. It refuses a broker with
+// a brokerCluster, and one whose dataDir is in use.
 func (a *Agent) openBroker(file *config.Config, c change) (*entity, error) {
 	if slices.ContainsFunc(file.Of("brokerCluster"), func(e *config.Entity) bool { return e.Str("broker") == c.after.Str("name") }) {
 		return nil, errors.New("a new broker with a brokerCluster needs a restart")
@@ -100,7 +102,8 @@ func (a *Agent) closeBrokers(opened []*entity) {
 	}
 }
 
-// reloadBrokers puts the newly opened brokers into service and applies new settings to the running ones.
+// reloadBrokers puts the newly opened brokers into service and applies new settings to the running ones. A new dataDir or sync is
+// not applied, and is listed in r.Left.
 func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	for _, c := range changes {
 		e := a.entity(c.key)
@@ -208,7 +211,8 @@ func differsExceptDurable(before, after *config.Entity) bool {
 	return before == nil || !sameSettings(withDurable(before, true), withDurable(after, true))
 }
 
-// removeQueueSection deletes a source, a bridge or an empty queue. A queue with messages drains first.
+// removeQueueSection deletes the source, bridge, queue or topic of a section that the file no longer has. A queue with messages
+// drains first. A topic whose subscriptions have messages is kept, which is an error.
 func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
 	name := c.before.Str("name")
 	if !isQueueOrTopic(c.kind.Name) {

@@ -234,7 +234,7 @@ func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	return nil, nil
 }
 
-// exceptSubscriptions refuses an operation on the queue of a subscription.
+// exceptSubscriptions wraps op so that it refuses the queue of a subscription, and runs for any other queue.
 func exceptSubscriptions(op coreOp) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
 		if q, _, err := a.findQueue(req); err == nil && q.Definition.Subscription.Topic != "" {

@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach creates the router's half of a link that the peer attached, and passes the attach to the core.
+// RemoteAttach handles the peer's attach. For a new link, it creates the router's half, applies policy and passes the attach to the
+// core. For the reply to an attach of the router's, it has the core notify the link's owner or activate the inter-router link.
 func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	c := e.Conn
 	sess := l.Session.Owner.(*session)

@@ -61,7 +61,8 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	return nil
 }
 
-// Refused returns the reason why Open refused the peer, or nil. It is called after the connection has ended.
+// Refused returns the reason why policy refused the peer in Open, or nil. Other errors of Open are not reported. It is called after
+// the connection has ended.
 func (v *Visitor) Refused() error {
 	if v.disallowed == nil {
 		return nil
@@ -151,6 +152,7 @@ func (r *Router) logDeniedOpen(o *ConnOptions, a *Admission, theirs *amqp.Open) 
 		o.ID, o.User, hostOnly(o.Host), cmp.Or(a.Vhost, o.PolicyVhost, theirs.Hostname.V), a.Refused)
 }
 
+// logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's role on the link.
 func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, peers amqp.Role, d *denial) {
 	if peers == amqp.RoleSender {
 		denials.count(deniedSenders)

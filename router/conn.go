@@ -91,7 +91,8 @@ const maxSessions = 32768
 // linkCapacity is the default credit window of an incoming link.
 const linkCapacity = 250
 
-// NewConn adds a connection that has completed the AMQP header exchange. An outgoing connection sends its open at once (CFG L9).
+// NewConn adds a connection that has completed the AMQP header exchange. It sends nothing: for an outgoing connection, the caller
+// must call Start to send the open (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
 	c := &Conn{r: r, o: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
@@ -231,7 +232,9 @@ func (c *Conn) Done() {
 	c.r.removeConn(c, c.HasOpened())
 }
 
-// RemoteOpen answers the peer's open.
+// RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's settings, sends the router's open
+// unless that was sent already, and announces the connection. It returns an error only for an invalid tenant; admitConnection
+// handles a refusal by policy.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := e.Conn
 	o = o.Clone()
@@ -334,6 +337,7 @@ func formatProperties(m amqp.Map) string {
 	return string(append(s, '}'))
 }
 
+// RemoteClose handles the peer's close: it records the error, ends all links, and has the socket cut once the output is written.
 func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	c := e.Conn
 	e.releaseAdmission() // before the peer can see that its close has arrived

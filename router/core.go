@@ -61,7 +61,8 @@ func (r *Router) postEvent(ev event) bool {
 }
 
 // callCore runs f in the core and waits for it. It must not be called from the core or with a connection locked. If the core is
-// idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls.
+// idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls. If the router is
+// closed, it returns without running f.
 func (r *Router) callCore(f func(*core)) {
 	if k := r.enterCore(false); k != nil {
 		if _, closed := k.handleQueued(); !closed {

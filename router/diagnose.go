@@ -198,7 +198,8 @@ func blockedNoConsumer(a *addressEntry) *Blocked {
 	return &Blocked{Code: BlockedNoConsumer, Text: "No receiver is attached to " + a.key.Text()}
 }
 
-// blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details.
+// blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details. It returns nil if none
+// is unsettled or a has no remote consumer.
 func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	f := a.fwd.Load()
 	if unsettled == 0 || len(f.remotes) == 0 {
@@ -235,7 +236,8 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 	return worst
 }
 
-// diagnoseReceiver returns why messages wait on an out-link, and how many do.
+// diagnoseReceiver returns why messages wait on an out-link, and how many do. It returns nil if the link is not blocked, or only
+// briefly (see minBlockedTime). For a consumer whose queue is unavailable, it returns that reason and 0.
 func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.kind == linkControl {
 		return nil, 0

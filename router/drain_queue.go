@@ -34,6 +34,8 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	return t
 }
 
+// pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the credit that the queue has not used
+// yet. A producer is paused through refreshDirect.
 func (c *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	l.direct.paused = pause
 	if in := l.in; in != nil { // of a consumer, which gets time to settle the messages that it has
@@ -52,7 +54,7 @@ func (out *outLink) pausesProducer() bool {
 }
 
 // applyProducerPause returns the part of the offered credit that a link gets. A client gets none from a paused shard. A relay gets
-// all of it, and passes the pause on.
+// all of it, and passes the pause on by setting the drain flag of its link.
 func (in *inLink) applyProducerPause(offered uint32) uint32 {
 	if in.brokerLink != nil {
 		return offered // the link leads to a consumer, whose drain has its usual meaning

@@ -59,7 +59,8 @@ func (e *edge) active() *Conn {
 	return e.uplinks[0]
 }
 
-// addUplink registers a new connection to an interior router, and activates it if it is the only one.
+// addUplink registers a new connection to an interior router. It activates the connection if it is the only one, and otherwise may
+// fail over from an active connection that has refused a link.
 func (e *edge) addUplink(c *Conn) {
 	if slices.Contains(e.uplinks, c) {
 		return
@@ -191,7 +192,8 @@ type serviceLink struct {
 	required   bool                             // see edge.require
 }
 
-// attachService attaches a service link between two addresses. An empty address is left unset.
+// attachService attaches a service link between two addresses. An empty address is left unset. ready is called when the interior
+// router has attached its end. If the attach cannot be sent, the result's link is nil.
 func (e *edge) attachService(class SessionClass, role amqp.Role, source, target string, ready func(*serviceLink, *amqp.Attach)) *serviceLink {
 	s, t := &amqp.Source{}, &amqp.Target{}
 	if source != "" {

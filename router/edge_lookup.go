@@ -43,7 +43,8 @@ func (e *edge) startLookup(l *link, a *amqp.Attach, address string) {
 	}})
 }
 
-// resume continues the attach after the lookup. If m is nil, the link is handled as if there were no interior router.
+// resume continues the attach with m, the reply to the lookup. It refuses the link if a link route matches but has no destination.
+// If m is nil, the link is handled as if there were no interior router.
 func (x *pendingAttach) resume(m *amqp.Message) {
 	if x.cancelled {
 		return

@@ -83,6 +83,7 @@ func (p *addressProxy) reset() {
 	}
 }
 
+// perform carries out the Reconciler's next action: it attaches or detaches the link, or schedules a retry.
 func (l *proxyLink) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
@@ -234,7 +235,7 @@ func (e *edge) markStaleReachability(lost *Conn) {
 }
 
 // updateBinding binds the proxy's sender as a consumer of the address while there is a destination beyond this router, and unbinds
-// it otherwise.
+// it otherwise. It does nothing while the address is listed in staleReachability.
 func (p *addressProxy) updateBinding() {
 	l := p.sender.link
 	if l == nil || l.removed || !p.sender.Present() || l.bound == p.reachable || p.e.stale.addresses[p.a] {
@@ -249,7 +250,7 @@ func (p *addressProxy) updateBinding() {
 }
 
 // redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
-// (IR 6.5).
+// (IR 6.5). It does nothing while there is no uplink.
 func (m *message) redirectToUplink() {
 	up := m.in.beyond
 	f := up.fwd.Load()

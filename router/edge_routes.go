@@ -53,6 +53,8 @@ const (
 	operationDelete     = "DELETE"
 )
 
+// perform carries out the Reconciler's next action: it asks the interior router to create or delete the route, or schedules a
+// retry.
 func (x *routeProxy) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
@@ -76,6 +78,8 @@ func (x *routeProxy) perform(s edgeproto.Action) {
 
 func (x *routeProxy) name() string { return x.e.r.opts.ID + "/proxyLinkRoute/" + string(x.key) }
 
+// sendRequest sends a management request about the route to the interior router. answer gets the reply, or nil after a timeout or
+// the loss of the connection.
 func (x *routeProxy) sendRequest(operation string, body amqp.Map, answer func(*amqp.Message)) {
 	properties := amqp.Map{{Key: "operation", Value: operation}, {Key: "type", Value: connectionLinkRoute}, {Key: "name", Value: x.name()}}
 	if operation == operationDelete {
@@ -90,6 +94,8 @@ func (x *routeProxy) sendRequest(operation string, body amqp.Map, answer func(*a
 	}})
 }
 
+// handleCreateReply records the identity of the new route, or logs the failure, and performs the next action. m is nil if no reply
+// has arrived.
 func (x *routeProxy) handleCreateReply(m *amqp.Message) {
 	if m == nil || intProperty(m, "statusCode") != 201 {
 		x.logFailure(m, operationCreate)

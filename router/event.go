@@ -63,6 +63,8 @@ func (r *Router) NoteEvent(f Failure) {
 	r.events.add(f)
 }
 
+// add appends f as the newest event of its group. It merges f with an earlier event that it repeats, or else evicts the oldest if
+// the group is full. A connection's failure replaces its ConnectionClosed event.
 func (s *eventHistory) add(f Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

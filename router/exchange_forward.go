@@ -86,7 +86,7 @@ type exchangeWalk struct {
 
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
 // accepted (RT X5), unless it goes to embedded queues. While one of those is down, nothing is sent, so that the sender can repeat
-// the message without causing duplicates.
+// the message without causing duplicates. at is the message's arrival time, in seconds.
 func (r *Router) routeThroughExchange(m *message, legs []leg, at uint32) []leg {
 	p := exchangeWalk{r: r, at: at, legs: legs, d: m.d}
 	p.readSubject(m)
@@ -118,7 +118,8 @@ func (p *exchangeWalk) readSubject(m *message) bool {
 }
 
 // enterExchange sends m to the consumers of the exchange's own address and to the next hops of the matching bindings, or else to
-// the alternate (RT X2 to X4). It reports whether any copy was sent.
+// the alternate (RT X2 to X4). It reports whether any copy was sent. It sends nothing if the exchange is already on the path, or if
+// m has reached annotation.MaxExchanges.
 func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding) bool {
 	v := f.exchange
 	x := v.x

@@ -27,7 +27,8 @@ func (d *queueDirectory) queueAt(key address.Key) (embedded, live bool) {
 	return embedded, false
 }
 
-// addQueueLegs adds the legs of m to the destinations of a, if that is an embedded queue whose outcome the sender waits for.
+// addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the sender waits for an outcome.
+// isQueue reports whether both are true, and sent whether a destination was found. It sets p.queueDown if a live queue has none.
 func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) (isQueue, sent bool) {
 	if p.d == nil {
 		return false, false
@@ -62,6 +63,7 @@ type queueOutcomes struct {
 	delivered bool     // a destination has the message, or may have it
 }
 
+// add records the outcome of one copy.
 func (o *queueOutcomes) add(state amqp.Raw) {
 	code, _ := amqp.StateCode(state)
 	o.mu.Lock()
@@ -73,6 +75,8 @@ func (o *queueOutcomes) add(state amqp.Raw) {
 	o.delivered = o.delivered || code != amqp.CodeReleased
 }
 
+// outcome returns the sender's outcome: the first rejection, or else accepted if every queue accepted. Otherwise it is released if
+// no destination can have the message, and modified (delivery-failed) if one may.
 func (o *queueOutcomes) outcome() amqp.Raw {
 	o.mu.Lock()
 	defer o.mu.Unlock()

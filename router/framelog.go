@@ -30,7 +30,8 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 // maxTracedPayload is how many bytes of a payload are logged.
 const maxTracedPayload = 1024
 
-// SetTrace turns the frame trace of one connection on or off, regardless of the PROTOCOL log level (CFG G6).
+// SetTrace turns the frame trace of one connection on or off, regardless of the PROTOCOL log level (CFG G6). It returns ErrNotFound
+// for an unknown id, and refuses to trace a connection on a listener of role broker.
 func (r *Router) SetTrace(id uint64, on bool) error {
 	r.connMu.Lock()
 	c := r.conns[id]
@@ -57,6 +58,7 @@ func (r *Router) SetProtocolTrace(on bool) {
 	}
 }
 
+// applyProtocolTrace turns on the frame trace of a new connection if SetProtocolTrace has turned it on for all.
 func (r *Router) applyProtocolTrace(c *Conn) {
 	if r.traceAll.Load() {
 		c.trace.Store(true)

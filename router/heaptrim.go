@@ -30,8 +30,9 @@ type heapTrimmer struct {
 }
 
 // due reports whether much of the heap may be garbage and the router is idle enough to collect it. Garbage is likely after many
-// allocations, after queued messages have left, or after links have detached. took is the duration of the last trim; trims use at
-// most 2% of the time.
+// allocations, after queued messages have left, or after links have detached. took is the duration of the last trim; the next one
+// waits 50 times as long, up to three trim intervals. heap and allocated come from heapSize, kept is the bytes of buffered
+// messages, and gone counts the links that have ended. Each call starts a new interval for measuring the allocation rate.
 func (t *heapTrimmer) due(now, took int64, heap, allocated uint64, kept, gone int64) bool {
 	since, news := now-t.lastCheck, allocated-t.allocated
 	t.lastCheck, t.allocated = now, allocated

@@ -51,7 +51,8 @@ func (r *core) neighbourOf(c *Conn) *neighbour {
 	return c.neighbour
 }
 
-// attachRouterLink attaches one link to another router. It returns the out-link if role is sender.
+// attachRouterLink attaches one link to another router. It returns the out-link if role is sender, and otherwise nil. near is nil
+// on an edge connection, which gets only outgoing streaming links this way.
 func (c *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
 	capability := capRouterData
 	if kind == linkControl {

@@ -41,6 +41,7 @@ func (s *settleRate) add(n, now uint32) {
 	s.buckets[now%uint32(len(s.buckets))] += n
 }
 
+// perSecond returns the average over the five whole seconds before now, which is in seconds. It also advances the window.
 func (s *settleRate) perSecond(now uint32) uint32 {
 	s.advance(now)
 	var sum uint32
@@ -52,7 +53,8 @@ func (s *settleRate) perSecond(now uint32) uint32 {
 	return sum / uint32(len(s.buckets)-1)
 }
 
-// countOutcome counts n deliveries that were settled with the outcome code.
+// countOutcome counts n deliveries that were settled with the outcome code. Only accepted and rejected ones count towards the
+// settle rate. now is in seconds.
 func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
 	switch code {
 	case amqp.CodeAccepted:

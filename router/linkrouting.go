@@ -73,7 +73,7 @@ func (r *Router) SetLinkRouting(l LinkRouting) {
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
 func (k *Core) SetLinkRouteCount(n int) { k.r.linkRoutes.Store(int64(n)) }
 
-// IsOpen reports whether a connection is open.
+// IsOpen reports whether the connection with the id number is open.
 func (k *Core) IsOpen(number uint64) bool { return k.r.open.all[number] != nil }
 
 // A RouteHold keeps the entry of a link route's address in the address table.

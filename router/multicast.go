@@ -94,8 +94,9 @@ func (m *multicast) addOutcome(state amqp.Raw) bool {
 	}
 }
 
-// appendMulticastLegs appends a destination for every consumer of a multicast address. Their number is fixed before the first
-// copy is handed over, so an early outcome cannot be mistaken for the last.
+// appendMulticastLegs appends a destination for every consumer of a multicast address, and gives an unsettled delivery one copy for
+// each (see initMulticast). Their number is fixed before the first copy is handed over, so an early outcome cannot be mistaken for
+// the last.
 func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding, legs []leg) []leg {
 	start := len(legs)
 	for _, chunk := range f.outs.chunks {

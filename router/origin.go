@@ -8,6 +8,7 @@ import (
 )
 
 // markOrigin tells an embedded broker which client attached a routed link (QUEUE 6). a is the attach of the peer of c.
+// markOrigin modifies d.Attach, the attach for the next hop: its properties and, between routers, its name.
 //
 // The first router writes the origin into the link's properties, replacing any origin that the peer wrote there. Between routers,
 // only the links of bridges carry one. An older router would pass on a client's forgery, but it also appends "@" to the name of

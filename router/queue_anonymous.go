@@ -50,7 +50,8 @@ func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 	return route
 }
 
-// findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links.
+// findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links. It may wait for
+// the core, so no connection may be locked. It caches the route under to, the address as the client wrote it.
 func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *anonymousRoute) {
 	if d := &c.r.core.queues; !d.inUse.Load() || key.Class() != address.Mobile || !d.mayServe(key.Text()) {
 		return nil
@@ -66,7 +67,8 @@ func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *a
 }
 
 // bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if necessary. round is the current round
-// of the link's reader, which waits for the result.
+// of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
+// the link has ended.
 func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute {
 	if q := r.queues.lookup(name); q == nil || q.shared() || l.removed {
 		return nil
@@ -101,6 +103,8 @@ func (s *anonymousBindings) remove(b *queueBinding) {
 	}
 }
 
+// scheduleSweep starts a timer that, every anonymousIdle, closes the bindings that were not used since the previous sweep. It does
+// nothing if the timer is running or there is no binding.
 func (s *anonymousBindings) scheduleSweep(r *core) {
 	if s.sweep != nil || s.count == 0 {
 		return

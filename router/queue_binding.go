@@ -52,8 +52,9 @@ const (
 // servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
 func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
 
-// isQueueClient reports whether a link is bound to the queue at its address, if there is one. A client that asks for a phase or for
-// the fallback acts as a broker itself, and is not.
+// isQueueClient reports whether a link may be bound to a queue; it does not check that the queue exists. Links of routers and
+// embedded brokers may not, nor may anonymous and dynamic links. A client that asks for a waypoint phase or for the fallback acts
+// as a broker itself, and is excluded too.
 func isQueueClient(l *link, a *amqp.Attach) bool {
 	t := terminusOf(a)
 	_, phased := waypointPhase(t.capabilities, l.out != nil)
@@ -79,6 +80,7 @@ func (b *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
 	return queuelink.SourceInForce(asked)
 }
 
+// newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
 func (r *core) newBinding(near *link, name string) *queueBinding {
 	b := &queueBinding{r: r, client: near, name: name}
 	addToSet(r.queues.bindings, name, b, struct{}{})
@@ -90,7 +92,8 @@ func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
 	r.newClientBinding(l, a, name).reconcile()
 }
 
-// newClientBinding returns the binding of a client's link whose attach has not been answered.
+// newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
+// link; reconcile does.
 func (r *core) newClientBinding(l *link, a *amqp.Attach, name string) *queueBinding {
 	b := r.newBinding(l, name)
 	l.binding, b.pendingAttach = b, a.Clone()
@@ -146,6 +149,7 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 	return count
 }
 
+// isSender reports whether the client sends to the queue.
 func (b *queueBinding) isSender() bool { return b.client.in != nil }
 
 // isSelective reports whether the link browses or has a selector, which the waypoint does not support.
@@ -230,7 +234,8 @@ func (b *queueBinding) releaseEntry() {
 	}
 }
 
-// useBrokerLinks gives the link one broker link to each of the hosts.
+// useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host. It attaches none while a
+// retry is pending.
 func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	if b.entry == nil || b.waypoint {
 		b.leaveWaypoint()
@@ -251,8 +256,9 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	b.replyIfUnavailable()
 }
 
-// replyIfUnavailable answers the attach if there is no broker link, because the client need not wait for a queue that is
-// unavailable. A subscriber waits for all online hosts instead: it must get every message that is published after the answer.
+// replyIfUnavailable answers the pending attach in two cases. For a link that is not a topic subscriber, it answers if there is no
+// broker link: the client need not wait for a queue that is unavailable. For a subscriber, it answers once the broker links to all
+// online hosts are up: the subscriber must get every message that is published after the answer.
 func (b *queueBinding) replyIfUnavailable() {
 	attaching := slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
 	if (len(b.links) == 0 && !b.isSubscriber()) || (len(b.links) > 0 && b.isSubscriber() && !attaching && b.retry == nil) {
@@ -376,8 +382,8 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
 }
 
-// replyToAttach replies to the pending attach, if there is one. A relay passes on the termini of far, the reply that it has
-// received.
+// replyToAttach replies to the pending attach, if there is one, and fails the link if the reply is too large. far is the reply that
+// a broker link has received, or nil. A relay needs far, and passes on its termini and properties.
 func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 	a, l, r := b.pendingAttach, b.client, b.r
 	if a == nil {
@@ -422,7 +428,8 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 	}
 }
 
-// linkFailed handles the end of a broker link that the binding did not ask for.
+// linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
+// retry with backoff. Otherwise, and always for a relay, it ends the binding.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
 	switch {
 	case b.closed:

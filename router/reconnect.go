@@ -139,6 +139,7 @@ func (x *reconnect) selects(o *ConnOptions, vhost string) bool {
 		(x.Vhost == "" || x.Vhost == vhost)
 }
 
+// connEnded counts a selected connection that has ended, and logs the end of the reconnect after the last one.
 func (x *reconnect) connEnded(*Conn) {
 	x.Gone++
 	if x.Gone == x.Connections {

@@ -50,7 +50,8 @@ func (s *slowTracker) slowState() slowconsumer.State { return slowconsumer.State
 // isStalled reports whether distribution should avoid the link. It needs no lock.
 func (s *slowTracker) isStalled() bool { return s.slowState() != slowconsumer.Flowing }
 
-// resume records that the session window and the socket accept data. canSend is true if the link also has or had credit.
+// resume records that the session window and the socket accept data again. If canSend is set, because the link also has or had
+// credit, the link is flowing again. Otherwise a slow link remains stalled.
 func (s *slowTracker) resume(canSend bool) {
 	s.blockedAt = 0
 	if state := s.slowState(); state != slowconsumer.Flowing {
@@ -169,7 +170,8 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 	return roundUpToPoll(out.nextQueueScan)
 }
 
-// enterStalled returns the credit of the queued presettled deliveries, and drops those that exceed the limits.
+// enterStalled marks the link as stalled, returns the credit of its queued presettled deliveries, and drops those that exceed the
+// limits.
 func (c *lockedConn) enterStalled(out *outLink, b *batch) {
 	out.slow.Store(uint32(slowconsumer.Stalled))
 	for it := range out.queue.all() {
@@ -264,8 +266,9 @@ func (c *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
 	return out.queuedBytes+n > maxStreamBacklog || !c.account.Fits(n)
 }
 
-// isOverloaded reports whether the queue exceeds its limits and may contain deliveries to drop. After a scan that could not shorten
-// the queue, it must grow by a quarter before the next, which keeps the cost per delivery constant.
+// isOverloaded reports whether the queue has most deliveries or more, or exceeds overloadByteLimit without its head, and may
+// contain deliveries to drop. After a scan that could not shorten the queue, it must grow by a quarter before the next, which keeps
+// the cost per delivery constant.
 func (c *lockedConn) isOverloaded(out *outLink, most int) bool {
 	n := out.queue.len()
 	if n-out.undroppable < max(1, out.undroppable/4) {

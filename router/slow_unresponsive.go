@@ -102,7 +102,8 @@ func (st *deliveryCopy) markUnresponsive() bool {
 	return true
 }
 
-// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive.
+// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive. It does not reset st.silence, and must be
+// called only for a copy that was marked.
 func (st *deliveryCopy) clearUnresponsive() {
 	if st.silence == copyReported {
 		st.out.conn.account.Charge(-advancedDeliveryBytes)
@@ -195,7 +196,8 @@ func (c *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (s
 	return some
 }
 
-// bypassQueued settles the queued copies of multicasts that another consumer has taken, as long as they fit into memory.
+// bypassQueued settles the queued copies of multicasts that another consumer has accepted or rejected, and reports whether there
+// were any. It does nothing if the link may queue no more (see canQueueMore).
 func (c *lockedConn) bypassQueued(out *outLink, b *batch) (some bool) {
 	if !c.canQueueMore(out) {
 		return false
@@ -231,8 +233,9 @@ func (c *lockedConn) reportUnresponsive(st *deliveryCopy, b *batch) bool {
 	return true
 }
 
-// advanceCredit handles that notice on the incoming connection: it returns the delivery's credit early, and forwards the notice if
-// the peer is a router. It does nothing if the delivery has ended meanwhile.
+// advanceCredit handles the notice from reportUnresponsive on the incoming connection. It forwards the notice if the peer is a
+// router, and returns the credit of delivery id early unless that is a multicast. It does nothing if the delivery has ended
+// meanwhile.
 func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	d := in.sess.in.Get(id)
 	if d == nil {
@@ -248,7 +251,8 @@ func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	}
 }
 
-// deductAdvancedCredit subtracts the credit that the publisher received in advance from n, and returns the remainder.
+// deductAdvancedCredit offsets n against the credit that the publisher received in advance. It reduces in.advancedCredit by the
+// amount used, and returns the rest of n.
 func (in *inLink) deductAdvancedCredit(n uint32) uint32 {
 	paid := min(n, in.advancedCredit)
 	in.advancedCredit -= paid

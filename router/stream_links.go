@@ -38,8 +38,8 @@ func (l *streamLinks) take() *outLink {
 	return nil
 }
 
-// acquireStreamLink returns a link to another router for one streamed message, or nil. near is nil on an edge connection. No
-// connection may be locked.
+// acquireStreamLink reserves a link to another router for one streamed message: an idle one, or else a new one. It returns nil if
+// the connection has ended or no session can be begun. near is nil on an edge connection. No connection may be locked.
 func (c *Conn) acquireStreamLink(near *neighbour) *outLink {
 	s := c.lock()
 	defer s.unlock()
@@ -79,6 +79,7 @@ func (c *lockedConn) streamSession() *session {
 // 1.8).
 const maxIdleStreamLinks = 128
 
+// closeIdleStreamLinks closes up to ten idle links beyond maxIdleStreamLinks on each connection to a router, longest idle first.
 func (r *core) closeIdleStreamLinks() {
 	keep := maxIdleStreamLinks
 	if r.opts.TestHooks {

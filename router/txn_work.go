@@ -84,7 +84,9 @@ func rejection(condition amqp.Symbol, description string) amqp.Raw {
 
 const foreignToQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
 
-// transactionOf returns the transaction of a client's message, or nil. It refuses a message whose transaction is unknown.
+// transactionOf returns the open transaction of a client's message, or nil. It sets m.refusal if the id is a router's but the
+// transaction is unknown or discharging. It also refuses a message of an external coordinator's transaction if toQueue is set,
+// which means that the message is for an embedded queue; that transaction must then roll back.
 func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	if !isTransactional(m.state) {
 		return nil
@@ -103,7 +105,10 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	return nil
 }
 
-// enlistTransfer makes a message part of its transaction.
+// enlistTransfer makes a message part of t. A message for a broker is counted as work and forwarded now. One for a multicast or
+// dynamic address is deferred until the commit. Any other message fails t, as does one that was already refused or whose queue is
+// unavailable. If the message must not be forwarded now, m.refusal holds the sender's answer, which may be "accepted". toQueue
+// means that the address is an embedded queue.
 func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b *batch) {
 	switch {
 	case m.refusal != nil:
@@ -141,7 +146,8 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 	m.enlisted = t
 }
 
-// addWork counts a piece of work for a broker, or fails the transaction when that is its second broker.
+// addWork counts one transfer or acknowledgement for the broker at host. The first call binds t to that broker; work for a second
+// broker fails t. via is the broker link that carries the work, or nil.
 func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) {
 	switch t.host {
 	case host:
@@ -198,7 +204,8 @@ func (c *lockedConn) parseAcknowledgement(state amqp.Raw, settled bool) *acknowl
 }
 
 // enlistAcknowledgement makes the outcome of one copy part of its transaction, and returns the state to pass on. nil
-// means that the disposition has no effect.
+// means that the disposition has no effect. It fails the transaction if the message came from an address that does not support
+// transactions, or if its broker link was lost.
 func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy, b *batch) amqp.Raw {
 	t, host, via := a.t, st.out.host, (*brokerLink)(nil)
 	if in := st.d.in; in != nil && in.brokerLink != nil {
@@ -243,7 +250,8 @@ func (c *lockedConn) failForeign(id string) {
 	}
 }
 
-// vetoCommit turns the commit of a transaction that failForeign has marked into a rollback, and rejects the client's request.
+// vetoCommit inspects a request to an external coordinator. If m commits a transaction that failForeign has marked, it rewrites m
+// as a rollback and rejects the client's delivery.
 func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	s := c.transactions
 	if m.incomplete || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
@@ -267,6 +275,7 @@ func (c *lockedConn) vetoCommit(m *message, b *batch) {
 // isVolatile reports whether an address is multicast or dynamic, so that no broker stores its messages.
 func (a *addressEntry) isVolatile() bool { return a.dist == Multicast || isDynamic(a.key) }
 
+// isDynamic reports whether key is a temporary address, or of any class other than mobile.
 func isDynamic(key address.Key) bool {
 	return key.Class() != address.Mobile || strings.HasPrefix(key.Text(), address.Temporary)
 }

@@ -147,7 +147,8 @@ func (l *listener) bind(ctx context.Context) error {
 	return nil
 }
 
-// openSockets binds the listener's address, unless none of its required SASL mechanisms is supported (CFG M10, SEC 4.5).
+// openSockets binds the listener's address. It fails without binding if cannotListen gives a reason, as when none of the required
+// SASL mechanisms is supported (CFG M10, SEC 4.5).
 func (l *listener) openSockets(ctx context.Context) ([]net.Listener, error) {
 	if why := l.cannotListen(); why != "" {
 		return nil, errors.New(why)

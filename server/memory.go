@@ -41,7 +41,8 @@ func messageMemory(cfg *config.Config) int64 {
 // minBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
 const minBrokerLimit = 128 << 20
 
-// defaultBrokerLimit returns the default of a broker's maxMemory, for a process that may use the available bytes.
+// defaultBrokerLimit returns the default of a broker's maxMemory: a quarter of the available bytes. If messageMemory is configured
+// or available is unknown (MaxInt64), the result is also capped at the larger of messageMemory and minBrokerLimit.
 func defaultBrokerLimit(cfg *config.Config, available int64) int64 {
 	if available != math.MaxInt64 && cfg.Router().Str("messageMemory") == "" {
 		return available / 4

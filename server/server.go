@@ -77,8 +77,8 @@ type Server struct {
 // errRequiredListener ends Run if the first listener cannot be bound and there is no connector (CFG L4).
 var errRequiredListener = errors.New("required listener failed")
 
-// New applies a configuration and starts the router core and the management agent. It starts no listener or connector. The error is
-// the reason for a failed start (CFG A19).
+// New applies a configuration and starts the router core, the management agent and the embedded brokers. Listeners and connectors
+// start in Run. The error is the reason for a failed start (CFG A19).
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}

@@ -72,6 +72,7 @@ func (t *tracer) retireExporter() {
 	}
 }
 
+// close stops exporting, and waits until all exporters have flushed their spans.
 func (t *tracer) close() {
 	t.mu.Lock()
 	t.retireExporter()

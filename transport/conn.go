@@ -11,8 +11,9 @@ import (
 	"qdrouter/router"
 )
 
-// runConn passes rest and then the socket's data to c until the connection ends, and closes both. It returns the reason, or nil
-// after an orderly close.
+// runConn passes rest, the bytes that the handshake read ahead, and then the data of s to c until the connection ends. It closes c
+// and s; nc is the connection under s. It returns the reason, or nil after an orderly close and when the router closed the
+// connection to make the client reconnect.
 func runConn(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	var err error
 	if len(rest) > 0 {

@@ -44,8 +44,9 @@ type Incoming struct {
 	logLimiter failureLogLimiter
 }
 
-// Serve runs an accepted connection until it ends, and calls opened when the peer's open arrives. It records a failure with the
-// router, logs it and returns it. The result is nil after an orderly close, and when a client simply disconnects.
+// Serve runs an accepted connection until it ends, closes nc, and returns the failure that it has logged and recorded with the
+// router. It calls opened, if not nil, when the peer's open arrives. The result is nil after an orderly close, when the peer shuts
+// down, and when a client simply disconnects.
 func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	growStack(0)
 	o := in.Options
@@ -241,7 +242,8 @@ func refuseProtocol(nc net.Conn, text string) error {
 	return e
 }
 
-// authenticate runs the server's side of SASL (CFG 5.1).
+// authenticate runs the server's side of SASL (CFG 5.1), and stores the mechanism and the user in o. If the credentials are
+// refused, o.User is the name that the client claimed. certified is the user name from the client's certificate, or "".
 func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified string) error {
 	peer := &security.Peer{Pause: h.pause}
 	defer peer.Leave()

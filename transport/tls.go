@@ -107,8 +107,8 @@ func underlyingTLS(nc net.Conn) *tls.Conn {
 	}
 }
 
-// identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
-// name for SASL EXTERNAL (SEC 3.1).
+// identifyTLSPeer sets the security fields of o. If the client has a certificate, it also sets o.User to the certificate's subject,
+// which SASL may replace. It returns the user name for SASL EXTERNAL, or "" without a certificate (SEC 3.1).
 func (in *Incoming) identifyTLSPeer(tc *tls.Conn, o *router.ConnOptions) (certified string) {
 	o.Security = securityOf(tc)
 	chain := tc.ConnectionState().PeerCertificates

@@ -23,7 +23,8 @@ type catchUp struct {
 	sampled time.Time // when it was taken; zero = never
 }
 
-// sample records the leader's commit index.
+// sample records the leader's commit index and sets the next goal: the previous sample if the follower, at applied, has caught up,
+// and otherwise this one.
 func (c *catchUp) sample(committed, applied uint64, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,6 +43,8 @@ func (c *catchUp) reset() {
 	c.sampled = time.Time{}
 }
 
+// reached reports whether a follower that has applied this index has caught up. It is false without a sample newer than
+// sampleLifetime.
 func (c *catchUp) reached(applied uint64, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

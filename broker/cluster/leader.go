@@ -100,8 +100,8 @@ func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 // recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
 func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
-// stepDownDamaged gives up leadership because this member's store is damaged. The member also resyncs, unless the cluster needs it
-// for a quorum.
+// stepDownDamaged gives up leadership in the background, because this member's store is damaged. It resyncs the member if the
+// others form a quorum without it, and otherwise only transfers leadership.
 func (m *Member) stepDownDamaged(node *raft.Raft) {
 	go func() {
 		voters := 0

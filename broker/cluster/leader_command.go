@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// askLeader sends a request to each member in turn, starting with the presumed leader, until the leader has answered.
+// askLeader sends a request to each member in turn, starting with the presumed leader, until the leader has answered. It returns
+// nil if the request succeeded, and otherwise the leader's refusal or, without one, the last refusal by another member.
 func (m *Member) askLeader(h hello) error {
 	err := errors.New("no member answers")
 	leader, peers := m.Status().Leader, slices.Clone(m.peers())

@@ -109,7 +109,8 @@ type Member struct {
 	peerStatuses   []*Status         // the last status that each peer reported
 }
 
-// New starts a member.
+// New starts a member. If its data is damaged or of a newer release, or its disk is full, New still succeeds and the member is in
+// the state Failed.
 func New(o Options) (*Member, error) {
 	if o.ElectionTimeout == 0 {
 		o.ElectionTimeout = 500 * time.Millisecond
@@ -168,7 +169,8 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 		onRestored:      func() error { return nil }}
 }
 
-// openData opens the member's store and Raft log. The caller must call closeData even if it fails.
+// openData opens the member's store and Raft log, and starts a new incarnation without any earlier failure. The caller must call
+// closeData even if it fails.
 func (m *Member) openData() error {
 	m.logs = noLog{}
 	m.logDamaged.Store(false)

@@ -36,7 +36,8 @@ func (m *Member) resync() {
 	})
 }
 
-// discardData quarantines the member's data. Raft must not be running.
+// discardData is replaceData for a member that is told to discard its data. If the member has a failure that needs a resync, that
+// failure replaces reason and the old data is expendable. Raft must not be running.
 func (m *Member) discardData(reason string) error {
 	if failed := m.failure(); needsResync(failed) {
 		return m.replaceData(failed.Error(), true)
@@ -44,7 +45,8 @@ func (m *Member) discardData(reason string) error {
 	return m.replaceData(reason, false)
 }
 
-// replaceData continues with an empty store and log. The old data is expendable if it is a faulty replica of this cluster's queues.
+// replaceData quarantines the member's data and opens an empty store and log. An error also fails the member. If expendable is set,
+// the quarantined data may be deleted to free space; set it only for a faulty replica of this cluster's queues.
 func (m *Member) replaceData(reason string, expendable bool) error {
 	if err := m.closeData(); err != nil {
 		m.opt.Logf("member %s: %v", m.opt.Member, err)
@@ -111,6 +113,7 @@ func expendableQuarantines(dir string) (folders []string) {
 	return folders
 }
 
+// markExpendable marks a quarantine folder as safe to delete, and deletes the oldest such folders beyond maxExpendable.
 func (m *Member) markExpendable(folder string) {
 	if err := os.WriteFile(filepath.Join(folder, expendableFile), nil, 0o600); err != nil {
 		m.opt.Logf("member %s: %v", m.opt.Member, err)
@@ -129,8 +132,8 @@ func (m *Member) deleteQuarantine() bool {
 	return true
 }
 
-// freeSpaceForSnapshot frees disk space for a snapshot that is being received, and reports whether it did. If only the member's own store is
-// in the way, the member resynchronizes without it.
+// freeSpaceForSnapshot deletes an expendable quarantine folder to make space for an incoming snapshot, and reports whether it did.
+// If there is none and the member's own store is large, it fails the member with an error that needs a resync.
 func (m *Member) freeSpaceForSnapshot() bool {
 	if m.deleteQuarantine() {
 		return true

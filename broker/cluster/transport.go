@@ -25,7 +25,8 @@ type transport struct {
 	requests chan raft.RPC
 }
 
-// newTransport wraps a network that is open until ctx ends.
+// newTransport wraps network, and starts a goroutine that passes its incoming requests to Raft until ctx ends. A request that fails
+// checkOverlap is refused, and fails the member.
 func (m *Member) newTransport(ctx context.Context, network *raft.NetworkTransport) transport {
 	t := transport{m.newRedialer(network), make(chan raft.RPC)}
 	segments := m.segments.Load()
@@ -110,6 +111,8 @@ func newPipeline(inner raft.AppendPipeline) *pipeline {
 	return p
 }
 
+// forward passes the follower's answers to Raft, up to and including the first refusal or until Close. It then closes the inner
+// pipeline.
 func (p *pipeline) forward() {
 	defer p.AppendPipeline.Close()
 	for stored := true; stored; {

@@ -53,7 +53,7 @@ func (s streamLayer) Close() error {
 // Addr implements net.Listener. It returns the member's configured address.
 func (s *raftConns) Addr() net.Addr { return hostPort(s.m.address()) }
 
-// Dial implements raft.StreamLayer.
+// Dial implements raft.StreamLayer. It also records whether the peer refused this member, for [Member.Status].
 func (s *raftConns) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.m.netCtx, limit)
 	defer cancel()

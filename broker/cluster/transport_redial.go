@@ -35,7 +35,8 @@ func isDisconnect(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// retryOnDisconnect repeats a call until the dead pooled connections are used up. Raft's calls are idempotent.
+// retryOnDisconnect runs call, and repeats it up to maxPool times while it fails with a disconnect. That uses up the dead pooled
+// connections. Raft's calls are idempotent.
 func retryOnDisconnect(call func() error) error {
 	err := call()
 	for i := 0; i < maxPool && isDisconnect(err); i++ {

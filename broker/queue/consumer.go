@@ -91,9 +91,9 @@ func (c *Consumer) exclude(s Seq) {
 	c.notHere[s] = struct{}{}
 }
 
-// Next acquires the next message for c; a browser only sees it. Next also returns false in three cases in which the caller must act
-// and try again: the payload is not in memory (see Missing), the message must be offered first (see Awaits), or the work budget is
-// used up (see [State.Tired]).
+// Next acquires the next message for c; a browser only sees it. It returns false if no message is available to c, and in three
+// cases in which the caller must act and try again: the payload is not in memory (see Missing), the message must be offered first
+// (see Awaits), or the work budget is used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.awaits = false
@@ -140,6 +140,8 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	return 0, Message{}, false
 }
 
+// matches reports whether c wants message s, which is entry i of b: Match accepts it, and c has not returned it as
+// undeliverable-here.
 func (c *Consumer) matches(b *block, i int, s Seq) bool {
 	if _, excluded := c.notHere[s]; excluded {
 		return false
@@ -215,8 +217,8 @@ func (d *Definition) level(priority int) int {
 	return min(max(priority, low), high)
 }
 
-// Missing appends those of c's next most messages whose payloads are only in the store. Once the caller has passed the payloads to
-// [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
+// Missing appends to b the messages whose payloads are only in the store, out of c's next most messages of the same priority. Once
+// the caller has passed the payloads to [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
 func (c *Consumer) Missing(b []Seq, most int) []Seq {
 	if c.queue == nil || c.queue.gone || c.Standby() {
 		return b

@@ -52,8 +52,8 @@ func (t *groupTable) idOf(s Seq) uint64 {
 	return t.members[s].group.id
 }
 
-// findGroup returns the group that decides whether c gets a message. It returns nil if there is none, and if the payload has to be
-// loaded first.
+// findGroup returns the group that decides whether c gets message s, which is entry i of b; see readGroup. It returns nil if c is a
+// browser, if the message has no group, and if the payload has to be loaded first.
 func (c *Consumer) findGroup(b *block, i int, s Seq) *group {
 	if b.entries[i].state&noGroup != 0 || c.Browse {
 		return nil
@@ -61,6 +61,8 @@ func (c *Consumer) findGroup(b *block, i int, s Seq) *group {
 	return c.queue.readGroup(b, i, s)
 }
 
+// readGroup returns the group of a message, or nil if it has none or its payload is not in memory. On first use it reads the
+// group-id from the payload, and either adds the message to that group or marks it as having none.
 func (q *Queue) readGroup(b *block, i int, s Seq) *group {
 	if q.groups != nil {
 		if m, ok := q.groups.members[s]; ok {
@@ -156,7 +158,8 @@ func (q *Queue) passOver(c *Consumer, g *group, s Seq) {
 	g.skipped = append(g.skipped, s)
 }
 
-// returnToGroup handles a released message. One that its consumer refuses leaves its group, or no consumer could get it.
+// returnToGroup updates the group of a message that its consumer has released. If refused is set, the message leaves its group
+// permanently: the group's owner will not take it again, and no other consumer could get it.
 func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	m, ok := q.groups.members[s]
 	switch {
@@ -169,7 +172,8 @@ func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	}
 }
 
-// settleMember records that no consumer has the message any more.
+// settleMember records that no consumer has the message any more. After the group's last unsettled message, a group without an
+// owner reopens, and one that a relay owns is disowned.
 func (q *Queue) settleMember(s Seq, m member) {
 	if !m.unsettled {
 		return
@@ -198,6 +202,7 @@ func (q *Queue) blockGroup(s Seq, id uint64) {
 	m.group.blocking++
 }
 
+// unblockGroup undoes blockGroup for message s, and reopens the group if nothing else blocks it.
 func (q *Queue) unblockGroup(s Seq) {
 	if m := q.groups.members[s]; m.blocking {
 		m.blocking = false
@@ -207,7 +212,8 @@ func (q *Queue) unblockGroup(s Seq) {
 	}
 }
 
-// reopen makes consumers look at the skipped messages of a group again, if it admits one of them.
+// reopen puts the skipped messages of g into the return log, so that consumers see them again. It does nothing while g admits no
+// consumer.
 func (q *Queue) reopen(g *group) {
 	if !g.admits(g.owner) {
 		return
@@ -230,6 +236,7 @@ func (q *Queue) disownGroups(c *Consumer) {
 	c.groups = nil
 }
 
+// disown takes g from its owner, which must exist. It forgets the group if it has no messages, and otherwise reopens it.
 func (q *Queue) disown(g *group) {
 	delete(g.owner.groups, g)
 	g.owner = nil

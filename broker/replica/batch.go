@@ -47,6 +47,7 @@ func (r *reader) readBytes(n uint64) []byte {
 	return v
 }
 
+// optional returns a copy of a byte string that is encoded with its length plus one, or nil if that number is 0.
 func (r *reader) optional() []byte {
 	n := r.uvarint()
 	if n == 0 {
@@ -55,7 +56,7 @@ func (r *reader) optional() []byte {
 	return append([]byte{}, r.readBytes(n-1)...)
 }
 
-// message decodes a message. Its payload and annotations are copied.
+// message decodes a message into m, and returns its sequence number. Its payload and annotations are copied.
 func (r *reader) message(m *queue.Message) queue.Seq {
 	seq := queue.Seq(r.uvarint())
 	r.bad = r.bad || seq == 0 || seq > maxSeq

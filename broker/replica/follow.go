@@ -61,8 +61,9 @@ func (f *Follower) Fits(b *Batch) error {
 	return nil
 }
 
-// anyDequeuing reports whether one of seqs belongs to a message whose Dequeue is not applied yet. A sync removes from a former
-// queue the messages that the other site has not received yet, and they return once it has.
+// anyDequeuing reports whether one of seqs belongs to a message whose Dequeue is not applied yet, so that its sequence number
+// cannot be reused. This happens after a handover: a sync removes the messages that the other site has not received yet, and that
+// site later replicates them back.
 func anyDequeuing(q *queue.Queue, seqs []queue.Seq) bool {
 	for _, s := range seqs {
 		if s >= q.Next() {
@@ -122,7 +123,8 @@ func (f *Follower) wasReplicaOf(q *queue.Queue, theirs *queue.Definition) bool {
 	return theirs.Feed.Queue == q.ID && f.Ours(theirs.Feed.Origin)
 }
 
-// Apply appends the operations for a batch that [Follower.Fits] has accepted.
+// Apply appends the operations for a batch that [Follower.Fits] has accepted. origin is the id of the replication log that the
+// batch comes from. Apply may modify the batch's messages, and updates Needs, Lacks, Synced and Unknown.
 func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 	if f.Bridge.Definition.Durable { // the bridge's position survives a restart, so the source will not send these messages again
 		for i := range b.messages {
@@ -181,6 +183,7 @@ func (f *Follower) findTarget(name, origin string) target {
 	return target{}
 }
 
+// applyRecord appends the operations that apply one record of b to its target. For a definition, applyDefine must have run first.
 func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	q := to.q
 	if to.counter != nil {
@@ -234,8 +237,8 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 	return ops
 }
 
-// markStale records that the source no longer reports on a replica's queue: the replica follows no queue id. The next
-// definition of that name recreates it.
+// markStale detaches a replica from a source queue that was deleted or is no longer replicated, and sets its Events to events. The
+// next definition of that name recreates the replica. It does nothing if q is not a replica.
 func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events) []queue.Op {
 	d := *q.Definition
 	if d.Role != queue.Copy {
@@ -280,7 +283,9 @@ func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Bat
 	return ops
 }
 
-// countArrival records in the Counting queue that an event has brought message seq. Events will bring all later messages too.
+// countArrival advances the Counting queue to seq, the message that an event has just brought, and adjusts the range that a sync
+// has yet to bring. The range ends at seq, because events bring all later messages. It grows to cover the messages lost in a gap,
+// unless the bridge skips gaps.
 func (f *Follower) countArrival(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
 	had, next, b := count.Definition, count.Next(), &f.Bridge.Definition.Bridge
 	switch {

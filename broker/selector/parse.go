@@ -131,7 +131,8 @@ func continuesName(r rune) bool {
 	return r == '.' || startsName(r) || unicode.In(r, unicode.Nd, unicode.Mn, unicode.Mc, unicode.Cf)
 }
 
-// quotedLength returns the length of the quoted text at the start of s, in which a doubled quote stands for one.
+// quotedLength returns the length of the quoted text at the start of s, in which a doubled quote stands for one. The length
+// includes both quotes. It fails without a closing quote; at and what are for that error.
 func (p *parser) quotedLength(s string, at int, what string) int {
 	for n := 1; ; n++ {
 		i := strings.IndexByte(s[n:], s[0])
@@ -204,6 +205,7 @@ func (p *parser) parseNot() *node {
 	return p.parseComparison()
 }
 
+// enterNested increments p.depth, and fails if it exceeds maxDepth. The caller decrements it.
 func (p *parser) enterNested() {
 	p.depth++
 	if p.depth > maxDepth {
@@ -365,7 +367,7 @@ func (p *parser) parsePrimary() *node {
 	return nil
 }
 
-// parseNumber parses a numeric literal in Java's syntax.
+// parseNumber parses a numeric literal in Java's syntax, except that underscores are refused. sign is "-" or "".
 func (p *parser) parseNumber(sign string) *node {
 	s := p.tok.text
 	at := p.tok.at
@@ -384,8 +386,9 @@ func (p *parser) parseNumber(sign string) *node {
 	return nil
 }
 
-// resolveIdentifier returns the index of the current token's name in the selector's identifiers. A quoted name that is not a field
-// is an application property, whatever its prefix.
+// resolveIdentifier returns the index of the current token's name in the selector's identifiers, and adds the name if it is new. A
+// name that is not a message field is an application property. Parsing fails if such a name is unquoted and has a reserved prefix:
+// "amqp.", or "JMS" other than "JMS_" and "JMSX".
 func (p *parser) resolveIdentifier() int {
 	text, quoted := p.tok.text, p.tok.kind == 'q'
 	if quoted {

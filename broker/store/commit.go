@@ -238,7 +238,8 @@ func (c *committer) writeRest(b []byte) error {
 	return j.advance(c.spilled + int64(len(padding)))
 }
 
-// write writes a part of a commit. Only a file system that does not honour preallocation lacks the space.
+// write writes b at offset within the commit in progress. If the disk is full, it retries until there is space; that happens only
+// on a file system that does not honour preallocation.
 func (c *committer) write(b []byte, offset int64) error {
 	s := c.store
 	return s.retryUntilSpace(func() error {

@@ -125,6 +125,7 @@ func (c *committer) openJournals() (err error) {
 	return nil
 }
 
+// checkJournal returns an error if j belongs to another store. If the file has no salt, it instead discards the contents of j.
 func (c *committer) checkJournal(j *journal) error {
 	s := c.store
 	if !c.salted {
@@ -150,7 +151,8 @@ func (c *committer) refuseOutdatedFile(commits []commit) error {
 		"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", c.store.dir, c.number, commits[0].number)
 }
 
-// markOpen records that commits may follow. It comes after the replay, when the journals hold nothing that is needed.
+// markOpen records that commits may follow. It also clears journals of another store, gives an empty journal one byte, and chooses
+// a salt if the file has none. It must come after the replay, when the journals hold nothing that is needed.
 func (c *committer) markOpen() error {
 	for _, j := range []*journal{c.store.current, c.store.other} {
 		if salt, ok := j.firstSalt(); ok && salt != c.salt {

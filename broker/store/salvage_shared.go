@@ -7,8 +7,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// resolvePayloads moves payloadQueue from s.queues to s.payloads, with only the complete payloads that a message refers to. A copy
-// without its payload is lost.
+// resolvePayloads moves payloadQueue from s.queues to s.payloads, with only the complete payloads that a message refers to, and
+// counts those references in s.copies. A message whose shared payload is missing is removed and recorded as lost.
 func (s *scanner) resolvePayloads() {
 	p := s.queue(payloadQueue)
 	delete(s.queues, payloadQueue)
@@ -44,7 +44,7 @@ func (s *scanner) resolvePayloads() {
 	}
 }
 
-// writePayloads writes the shared payloads with new counts.
+// writePayloads writes the shared payloads and the reference counts that resolvePayloads has computed.
 func (s *scanner) writePayloads(b *builder) error {
 	if len(s.copies) == 0 {
 		return nil

@@ -24,14 +24,16 @@ func copiesRecord(id queue.Seq, n int) []byte {
 // of an intact copy.
 type copyChanges map[queue.Seq]int
 
-// count adds n to the payload that the record of a message refers to, if it is an intact copy.
+// count adds n to the change in the reference count of the shared payload that record refers to. It ignores a record that is
+// damaged or has its own payload.
 func (c copyChanges) count(record []byte, q queue.ID, seq queue.Seq, n int) {
 	if id := referenceIn(record, q, seq); id != 0 {
 		c[id] += n
 	}
 }
 
-// referenceIn returns the id of the shared payload in the record of a message, or 0. It reads only one byte of other messages.
+// referenceIn returns the id of the shared payload that the record of a message refers to, or 0 if there is none or the record is
+// damaged. For a message with its own payload, it reads only the flags byte.
 func referenceIn(record []byte, q queue.ID, seq queue.Seq) queue.Seq {
 	if len(record) <= checksumSize || record[checksumSize]&hasSharedPayload == 0 {
 		return 0

@@ -43,6 +43,7 @@ func isSummaryBucket(name []byte) bool {
 	return len(name) == len(bucketName{}) && kind(name[0]) == recordSummary
 }
 
+// fill overwrites m with the message that e describes, without a payload.
 func (e *summaryEntry) fill(m *queue.Message) {
 	*m = queue.Message{Durable: true, Size: e.size, DeliveryCount: e.deliveryCount, Priority: e.priority,
 		Arrived: e.arrived, Expires: e.expires, Duplicate: e.duplicate}
@@ -96,6 +97,7 @@ func summariesOf(tx *bbolt.Tx, q queue.ID) *bbolt.Bucket {
 	return summaries
 }
 
+// summariesCurrent reports whether the file was last written by a release that maintains summaries.
 func summariesCurrent(tx *bbolt.Tx) bool {
 	meta := tx.Bucket(bucketMeta)
 	return bytes.Equal(meta.Get(keySummarized), meta.Get(keyJournal))
@@ -115,7 +117,8 @@ func dropStaleSummaries(tx *bbolt.Tx) error {
 	return nil
 }
 
-// withSummaries runs change, which changes the queue's messages and calls editSummary for them, and renews the stamp.
+// withSummaries runs change, which must change the queue's messages and call editSummary for them. It first deletes the queue's
+// summaries if they are out of date, and afterwards stamps them as current.
 func (c *queueFlusher) withSummaries(change func() error) error {
 	if summariesOf(c.tx, c.queue) == nil {
 		if err := c.deleteBucket(recordSummary); err != nil {
@@ -171,7 +174,9 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 	return nil
 }
 
-// summarizeAdditions puts messages of the journal into their summaries. It is called before they are in the file.
+// summarizeAdditions adds messages of the journal to the summaries of their blocks. It starts a summary only for a block that has
+// no message in the file yet and is at least summarizeAfter past the queue's first message. It must be called before the messages
+// are written to the file. all is sorted and not empty.
 func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMessage) error {
 	if c.queue == payloadQueue {
 		return nil // Load does not list it
@@ -205,7 +210,8 @@ func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMes
 	return nil
 }
 
-// extendSummary appends messages to a summary. It returns an empty one if they are out of order or have rare fields.
+// extendSummary appends messages to a summary. It returns an empty summary if one of them is damaged or out of order, or has
+// annotations or a message format, which a summary cannot hold.
 func (c *queueFlusher) extendSummary(s summary, all []addedMessage) summary {
 	for _, a := range all {
 		if a.at == offsetDequeued {

@@ -37,8 +37,8 @@ func appendVersion(b []byte, version int) []byte {
 	return appendEmptyFrame(b, frameVersion, 0, queue.Seq(version))
 }
 
-// Check reports whether b holds operations that [AppendOps] encoded and this release can apply. The error matches
-// either [ErrNewer] or [ErrDamaged].
+// Check returns an error unless b holds operations that [AppendOps] encoded and this release can apply. The error matches either
+// [ErrNewer] or [ErrDamaged].
 func Check(b []byte) error {
 	for len(b) > 0 {
 		f, rest, ok := cutFrame(b)

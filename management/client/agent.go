@@ -163,8 +163,8 @@ func (a *Agent) Log(ctx context.Context, limit int) ([][]any, error) {
 	return entries, nil
 }
 
-// Invoke runs any operation with the given properties and body, and returns the
-// body of the reply.
+// Invoke runs any operation with the given properties and body, and returns the body of the reply. Any status other than 200 is an
+// error, even 201 and 204, so it does not suit CREATE or DELETE.
 func (a *Agent) Invoke(ctx context.Context, operation string, properties Map, body any) (any, error) {
 	p := slices.Clone(properties).With("operation", operation)
 	return a.request(ctx, StatusOK, Request{p, body})

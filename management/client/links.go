@@ -26,8 +26,8 @@ func (c *Conn) OpenSender(ctx context.Context, address string) (*Sender, error) 
 	return s, nil
 }
 
-// Send sends an encoded message and waits for its outcome. Any outcome but accepted is an error. The connection's timeout applies
-// to the wait for credit, and again to the wait for the outcome.
+// Send sends an encoded message and waits for its outcome. The outcomes rejected, released and modified are errors. The
+// connection's timeout applies to the wait for credit, and again to the wait for the outcome.
 func (s *Sender) Send(ctx context.Context, message []byte) error {
 	c := s.conn
 	err := c.runStep(ctx, "no credit to send to "+s.address+": it has no consumer or queue, or they take no more messages; try qdstat --why",

@@ -208,6 +208,7 @@ func (m *MAR) String() string {
 
 // The log lines of 1.19 show lists and maps as Python prints them, and its log scraper expects that format.
 
+// quote quotes s as Python prints a string.
 func quote(s string) string {
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
 		return `"` + s + `"`
@@ -221,6 +222,7 @@ func idList(ids []string) string {
 	return "[" + join(len(ids), func(i int) string { return quote(ids[i]) }) + "]"
 }
 
+// braces returns the n items, separated by commas, within { and }.
 func braces(n int, item func(i int) string) string { return "{" + join(n, item) + "}" }
 
 func join(n int, item func(i int) string) string {

@@ -119,7 +119,8 @@ func (e *Engine) removeNode(n *node) {
 // delayed message.
 const duplicateReturns = 2
 
-// checkInstance discards the state of a router that has restarted (IR 2.11).
+// checkInstance discards the state of n if instance differs from the stored one, because that router has restarted (IR 2.11). If
+// two instances keep alternating, it reports a duplicate id. via is the link on which the message arrived.
 func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	if n.instance == instance {
 		n.via = via
@@ -182,8 +183,10 @@ func (e *Engine) toEdges(from int, peers []Peer) []edge {
 	return edges
 }
 
-// raReceived follows IR 2.8. Only the first of the copies that arrive over several paths is processed; an identical RA within
-// raRepeat is a copy. A copy is relayed only if its trace is shorter, because 1.19 drops an RA whose trace exceeds its radius.
+// raReceived handles a router advertisement (IR 2.8): it relays it, detects a restart, and requests the link state or addresses if
+// the stored ones are behind. trace is the length of the message's trace. Only the first of the copies that arrive over several
+// paths is processed; an identical RA within raRepeat is a copy. A copy is relayed only if its trace is shorter, because 1.19 drops
+// an RA whose trace exceeds its radius.
 func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
@@ -242,8 +245,8 @@ func (e *Engine) checkRegression(n *node, m *RA) {
 	}
 }
 
-// lsrReceived follows IR 2.9. An LSR gives the requester's version but not its instance. If there is no route to the requester yet,
-// the answer waits for one.
+// lsrReceived answers a link-state request with an LSU (IR 2.9). An LSR gives the requester's version but not its instance. If
+// there is no route to the requester yet, the answer waits for one.
 func (e *Engine) lsrReceived(m *LSR) {
 	if m.ID == e.cfg.ID {
 		return
@@ -268,10 +271,10 @@ func (e *Engine) sendLSU(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }
 
-// lsuReceived follows IR 2.9. An LSU is never taken as evidence of a restart. One with a different instance is dropped: it comes
-// from an earlier process or from a new one that will be advertised, so its sequence number is not comparable. 1.19 accepts it.
-// 1.19 also stores an instance only for a new record, and so misses the restart of a router that it first learned of from other
-// link states.
+// lsuReceived stores the link state of an LSU if it is newer than the stored one (IR 2.9). An LSU is never taken as evidence of a
+// restart. One with a different instance is dropped: it comes from an earlier process or from a new one that will be advertised, so
+// its sequence number is not comparable. 1.19 accepts it. 1.19 also stores an instance only for a new record, and so misses the
+// restart of a router that it first learned of from other link states.
 func (e *Engine) lsuReceived(m *LSU) {
 	if m.ID == e.cfg.ID {
 		return

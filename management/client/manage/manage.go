@@ -30,7 +30,8 @@ func Parse(args []string, opts Options) (*Task, error) {
 	return (*Task)(t), nil
 }
 
-// Run executes the task and prints its result to out.
+// Run executes the task and prints its result to out. in is the standard input. If one request of a list fails, Run reports on
+// notes how many had succeeded.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
 	return (*manage.Task)(t).Run(ctx, agent, in, out, notes)
 }

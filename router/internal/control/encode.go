@@ -125,6 +125,7 @@ type openCompound struct {
 	items uint32
 }
 
+// section writes the descriptor of a message section.
 func (w *compoundWriter) section(code byte) { w.b = append(w.b, 0, 0x53, code) }
 
 // begin opens a list (0xd0) or map (0xd1).
@@ -133,12 +134,14 @@ func (w *compoundWriter) begin(code byte) {
 	w.open = append(w.open, openCompound{at: len(w.b) - 8})
 }
 
+// list starts a section that is a list of a fixed number of items. The caller appends the items directly and calls end.
 func (w *compoundWriter) list(section byte, items uint32) {
 	w.section(section)
 	w.begin(0xd0)
 	w.open[len(w.open)-1].items = items
 }
 
+// end closes the innermost list or map, and fills in its size and count.
 func (w *compoundWriter) end() {
 	c := w.open[len(w.open)-1]
 	w.open = w.open[:len(w.open)-1]
@@ -149,6 +152,7 @@ func (w *compoundWriter) end() {
 	}
 }
 
+// item counts one more element of the innermost list or map. It writes nothing.
 func (w *compoundWriter) item() { w.open[len(w.open)-1].items++ }
 
 func (w *compoundWriter) key(k string) {
