@@ -393,6 +393,10 @@ func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 		for _, other := range s.all[:i] {
 			conf += fmt.Sprintf("connector {\n host: %s\n port: 5671\n role: inter-router\n}\n", other.address())
 		}
+		// A router that has just started does not know the destinations that were created by request (docs/topics.md).
+		for _, name := range []string{checkedTopic, delayQueue, groupQueue} {
+			conf += fmt.Sprintf("address {\n prefix: %s\n waypoint: yes\n}\n", name)
+		}
 		if m.n == 4 {
 			conf += "address {\n prefix: q\n waypoint: yes\n}\n"
 		} else {

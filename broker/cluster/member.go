@@ -294,4 +294,10 @@ func (m *Member) Close() error {
 func (m *Member) Name() string { return m.opt.Name }
 
 // StoreStats returns the statistics of the member's own store, whether or not it is the leader.
-func (m *Member) StoreStats() store.Stats { return m.fsm.store.Load().Stats() }
+// If the store could not be opened, only Failed is set.
+func (m *Member) StoreStats() store.Stats {
+	if opened := m.fsm.store.Load(); opened != nil {
+		return opened.Stats()
+	}
+	return store.Stats{Failed: m.failure()}
+}
