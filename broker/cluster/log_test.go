@@ -328,6 +328,9 @@ func TestMemberStartsFailedWithUnusableFiles(t *testing.T) {
 			noError(t, errors.Join(tt.change(closed), closed.closeData()))
 			m := startSolo(t, dir, store.Options{})
 			m.failsWith(t, tt.want)
+			if stats := m.StoreStats(); stats.Reserve == 0 && !errors.Is(stats.Failed, tt.want) {
+				t.Errorf("the statistics of a store that is not open do not say why: %+v", stats)
+			}
 			if len(m.Definitions()) > 0 || len(quarantines(dir)) > 0 {
 				t.Errorf("it has the queues %v and has quarantined %v without a majority", m.Definitions(), quarantines(dir))
 			}

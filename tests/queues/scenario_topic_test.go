@@ -149,3 +149,33 @@ func TestQueueQuotaLimitsSubscriptions(t *testing.T) {
 	s.unsubscribe("0")
 	s.receiver("news", subscriber).expectAttached()
 }
+
+func TestTemplateLimitsItsTopics(t *testing.T) {
+	t.Parallel()
+	host := interior(t, "A", section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}))
+	start(host)
+	s := host.connect(t)
+	s.receiver("events.first", subscriber).expectAttached()
+	if err := s.receiver("events.second", subscriber).expectRefusal(); !strings.Contains(err.Description, "maxTopics") {
+		t.Errorf("the refusal does not name the setting: %v", err)
+	}
+}
+
+// An unsubscribe that no broker has stored must not be confirmed.
+func TestUnsubscribeFailsDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	host := interior(t, "A", storeSection(t), topicSection("news"))
+	access := interior(t, "B").join(host)
+	start(host, access)
+	awaitTopic(t, access.clients, "news")
+	s := access.connect(t)
+	publisher, r := s.sender(named, "news"), s.receiver("news", durableSubscriber("sub"))
+	r.expectAttached()
+	publisher.await("credit", func() bool { return publisher.credit() > 0 })
+	host.process.Kill()
+	publisher.await("the outage", func() bool { return publisher.credit() == 0 })
+	r.detach()
+	if r.peerDetach.Error == nil {
+		t.Error("the unsubscribe was confirmed")
+	}
+}
