@@ -23,8 +23,9 @@ func (c *conn) markDirty(k *core) {
 
 var outputBuffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); return &b }}
 
-// takeOutput makes the caller the connection's writer and returns the pending output. If another goroutine is writing, it flags the
-// output for that one and returns false. The caller holds the broker's lock.
+// takeOutput makes the caller the connection's writer and returns the pending output, which the caller must pass to write. If
+// another goroutine is writing, it flags the output for that one and returns false; it then aborts the connection if the output
+// exceeds maxPendingOutput. The caller holds the broker's lock.
 func (c *conn) takeOutput() (out []byte, ok bool) {
 	for !c.writeState.CompareAndSwap(writerIdle, writerActive) {
 		if c.writeState.Load() == writerPending || c.writeState.CompareAndSwap(writerActive, writerPending) {
@@ -68,8 +69,9 @@ func (c *conn) write(out []byte) {
 	}
 }
 
-// finishWrite recycles the written buffer and gives up the writer role. If more output is pending or links are waiting for buffer
-// space, it resumes them and returns the next output, and the caller remains the writer.
+// finishWrite recycles the written buffer and releases the writer role. If err, the result of the write, is not nil, it aborts the
+// connection. Otherwise, if more output is pending or links are waiting for buffer space, it resumes them under the broker's lock
+// and writes any output of other connections. If ok is true, the caller is the writer again and must write out.
 func (c *conn) finishWrite(written []byte, err error) (out []byte, ok bool) {
 	defer c.writers.Done()
 	if cap(written) > 0 && cap(written) <= 1<<20 {

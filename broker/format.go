@@ -7,8 +7,8 @@ type versionedStore interface {
 	RequireVersion(version int, feature string) error
 }
 
-// requireFormat must be called before a feature is used that needs that version of the stored formats. It returns an error that
-// names the feature while a cluster member cannot follow.
+// requireFormat returns an error that names the feature if a cluster member does not support that version of the stored formats.
+// Without a cluster it returns nil. Call it before using a feature that needs the version.
 func (k *core) requireFormat(version int, feature string) *amqp.Error {
 	s, ok := k.store.(versionedStore)
 	if !ok {

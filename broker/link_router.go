@@ -31,8 +31,9 @@ func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forC
 // routedUser is the pseudo-user that is charged for all clients that reach the broker without a broker link.
 const routedUser = "the clients of link routes and waypoints"
 
-// userOf returns the user whose quotas a new link uses. Only a router can attach a broker link, so the user property is trusted
-// only there; a link route passes on whatever properties its client has set.
+// userOf returns the user whose quotas a new link uses: the connection's user or, on the router's connection, the user that a
+// broker link names, or else routedUser. Only a router can attach a broker link, so the user property is trusted only there; a link
+// route passes on whatever properties its client has set.
 func (c *conn) userOf(k *core, a *amqp.Attach) string {
 	if !c.uplink {
 		return c.user
@@ -48,11 +49,13 @@ func (c *conn) isWaypoint(a *amqp.Attach) bool {
 	return c.uplink && a.DesiredCapabilities.HasSymbol(queuelink.Waypoint)
 }
 
+// isAnonymousSender reports whether the link's source has the capability queuelink.AnonymousSender.
 func isAnonymousSender(a *amqp.Attach) bool {
 	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
 }
 
-// findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises.
+// findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises. Any
+// other name gives queuelink.Unavailable. A temporary queue is never created: a missing one gives amqp:not-found.
 func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
 	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary {
 		if n := k.lookup(name); n != nil {
@@ -67,7 +70,8 @@ func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error)
 	return k.findOrCreate(name, creator)
 }
 
-// asTemporary marks an error as temporary for a router's client, whose router then keeps the link and tries again.
+// asTemporary returns a copy of e with the condition queuelink.Unavailable, so that the client's router keeps the link and tries
+// again. It returns e itself if e is nil or forClient is false.
 func asTemporary(e *amqp.Error, forClient bool) *amqp.Error {
 	if e == nil || !forClient {
 		return e

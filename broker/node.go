@@ -114,7 +114,8 @@ func (n *node) needsTicks() bool {
 	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.handoverDeadline != 0 || n.budget.Waits())
 }
 
-// removeMessage proposes to dequeue a message, and returns the batch that does so.
+// removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds the operation. durable says
+// whether the message is durable.
 func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
 	b := k.batchFor(n, durable)
 	b.ops = n.q.Remove(b.ops, seq, r)

@@ -26,6 +26,7 @@ type parkedMessages struct {
 // parkOverhead is the memory that a parked message takes besides its payload, in bytes.
 const parkOverhead = 256
 
+// charge adds size bytes to the parked total and to the quota usage of the user who sent a. A negative size refunds them.
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
 	k.quotas.add(a.l.ownAccount.user, size, 0)
@@ -34,6 +35,8 @@ func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
 func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.room() == 0 }
 
+// park keeps a copy of a until the queue has space, charges its memory to the sender's user, and schedules the node. It returns an
+// error, and parks nothing, if a memory limit would be exceeded.
 func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
 	if e := k.checkMemoryWith(queueHeadroom, &account{user: a.l.ownAccount.user, charged: n.parked.size}, size); e != nil {
@@ -45,8 +48,8 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	return nil
 }
 
-// unpark enqueues as many parked messages as there is space for. It refuses all of them when the queue no longer takes
-// messages.
+// unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full disk or a replication backlog
+// also stops it. It refuses all of them when the queue no longer takes messages.
 func (n *node) unpark(k *core) {
 	p := &n.parked
 	for len(p.messages) > 0 {

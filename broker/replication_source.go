@@ -27,7 +27,9 @@ type replicationLog struct {
 // sent at once, and so is a backlog.
 const eventLinger = 5 * time.Millisecond
 
-// dispatchEvents is dispatch for a replication log.
+// dispatchEvents is dispatch for a replication log. Once it has sent events and no backlog remains, it pauses dispatch for
+// eventLinger and sets a timer that schedules the node. A running scan, or a log at a sixteenth of its maxSize, overrides the
+// pause.
 func (n *node) dispatchEvents(k *core) {
 	g, before := n.log, n.q.Stats()
 	if most := n.q.Definition.MaxSize; g.lingering && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
@@ -67,6 +69,8 @@ func (k *core) recordEvents(b *batch) {
 // writeEvents enqueues the recorder's pending events in all replication logs.
 func (k *core) writeEvents(b *batch) { k.writeEventsTo(b, k.replicationLogs) }
 
+// writeEventsTo takes the recorder's pending events, adds operations to b that enqueue them in each of logs, and schedules those
+// nodes. An event is enqueued even if the log is full.
 func (k *core) writeEventsTo(b *batch, logs []*node) {
 	parts := k.recorder.Take()
 	for i, records := range parts {
@@ -143,7 +147,9 @@ func (k *core) scheduleReplicatedQueues() {
 	}
 }
 
-// handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n.
+// handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n: it announces queues, starts syncs
+// and starts handovers. If the bridge is ahead of the log, the log gets a new origin. The delivery id is accepted when the batch
+// commits. It returns an error, and changes nothing, if the request is unauthorized, malformed or transactional.
 func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
 	peer := l.logPeer
 	if peer == nil { // an anonymous sender
@@ -222,7 +228,8 @@ func (n *node) reportUnreplicated(k *core, replicas []string) {
 	k.writeEventsTo(k.replicationBatch(), []*node{n})
 }
 
-// announceEvents tells the other sites that an update has turned a queue's replication on or off.
+// announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
+// Turning it on also starts a sync of the queue's messages.
 func (n *node) announceEvents(k *core, was queue.Events) {
 	switch d := n.q.Definition; {
 	case len(k.replicationLogs) == 0 || d.Events == was:

@@ -8,7 +8,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// requireFormatOf is requireFormat for the settings of a queue, topic or template.
+// requireFormatOf returns an error if a durable queue, topic or template has a setting that a cluster member does not support; see
+// requireFormat.
 func (k *core) requireFormatOf(d *queue.Definition) *amqp.Error {
 	for _, s := range []struct {
 		attribute string

@@ -52,6 +52,7 @@ type topicIndex struct {
 	matched    []*node // reusable buffer for the result of node.match
 }
 
+// ensure returns the topic of that name, and adds one without a node if there is none.
 func (x *topicIndex) ensure(name string) *topic {
 	if x.byName == nil {
 		x.byName, x.named = map[string]*topic{}, map[subscriptionKey]*node{}
@@ -64,7 +65,7 @@ func (x *topicIndex) ensure(name string) *topic {
 	return t
 }
 
-// add registers a new node if it is a topic or a subscription.
+// add registers a new node if it is a topic or a subscription, and sets n.topic or n.subscription.
 func (x *topicIndex) add(n *node) {
 	d := n.q.Definition
 	if d.Topic.Enabled {
@@ -84,7 +85,8 @@ func (x *topicIndex) add(n *node) {
 	}
 }
 
-// remove undoes add.
+// remove undoes add. For a subscription, it also stops the expiry timer and schedules the topic's node. A topic that is left
+// without node and subscriptions is dropped.
 func (x *topicIndex) remove(k *core, n *node) {
 	t := n.topic
 	if t != nil && t.node == n {
@@ -110,6 +112,7 @@ func (x *topicIndex) remove(k *core, n *node) {
 	}
 }
 
+// setStopped records whether the subscription stops publishers, and updates its topic's count of such subscriptions.
 func (s *subscription) setStopped(stopped bool) {
 	if stopped && !s.stopped {
 		s.topic.stopped++
@@ -126,7 +129,8 @@ func (s *subscription) stopExpiry() {
 	}
 }
 
-// serviceSubscription passes a subscription's flow state on to its topic, and deletes the subscription if it has ended.
+// serviceSubscription passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
+// subscription if it is an orphaned replica, or has had no consumer for the topic's ExpirySeconds.
 func (n *node) serviceSubscription(k *core) {
 	s := n.subscription
 	if s.index < 0 {
@@ -164,7 +168,7 @@ func (n *node) serviceSubscription(k *core) {
 	}
 }
 
-// serviceAfter sets a subscription's expiry timer.
+// serviceAfter sets a subscription's expiry timer, which schedules the node after delay.
 func (n *node) serviceAfter(k *core, delay time.Duration) {
 	b := k.Broker
 	n.subscription.expiry = time.AfterFunc(delay, func() {
@@ -207,7 +211,8 @@ func (n *node) deleteSubscriptions(k *core) {
 	}
 }
 
-// updateSubscriptions gives a topic's subscriptions the settings of its new definition d. It must be called until it is done.
+// updateSubscriptions gives a topic's subscriptions the settings of its new definition d, and restarts their expiry timers. It
+// stops at the first update that fails or is not done. Unless it fails, call it again until it is done.
 func (n *node) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
 	for _, s := range n.topic.subscriptions {
 		s.subscription.stopExpiry()
@@ -238,7 +243,8 @@ func (n *node) detachSubscribers(k *core) {
 	}
 }
 
-// subscriptionReplicas returns the subscriptions that are promoted together with n, which need not be a topic.
+// subscriptionReplicas returns the subscriptions that have the same role as the topic n, and so are promoted with it. It returns
+// nil if n is not a topic.
 func (n *node) subscriptionReplicas() (replicas []*node) {
 	if n.topic == nil {
 		return nil
@@ -296,7 +302,7 @@ func (b *Broker) Subscriptions() (list []SubscriptionInfo) {
 	return list
 }
 
-// eachNode calls f for the nodes in the order of their names, and yields the lock at intervals.
+// eachNode calls f for the nodes in the order of their names. It holds the broker's lock, and yields it at intervals between calls.
 func (b *Broker) eachNode(f func(*core, *node)) {
 	k := b.lock()
 	defer k.unlock()

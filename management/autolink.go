@@ -44,7 +44,8 @@ func autoLinkRows(a *Agent, _ Asker) table {
 	return &snapshot[linkroute.AutoLink]{a.autoLinks.List(), autoLinkColumns}
 }
 
-// createAutoLink answers CREATE (MG 7.7). The checks of 1.19's core come first, with 1.19's error texts.
+// createAutoLink answers CREATE (MG 7.7): it validates the request, adds the autolink and returns its attributes. The checks of
+// 1.19's core come first, with 1.19's error texts.
 func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	body, err := req.bodyMap(true)
 	if err != nil {
@@ -93,7 +94,8 @@ func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[linkroute.AutoLink]{[]linkroute.AutoLink{made}, autoLinkColumns}, 0), nil
 }
 
-// AutoLink converts a router.config.autoLink entity, including its name. The error is an *Error.
+// AutoLink converts a router.config.autoLink entity, including its name. Phase is -1 if the entity has none. It returns an *Error
+// if the phase is invalid for the address.
 func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
 	al := linkroute.AutoLink{
 		Name:            e.Str("name"),

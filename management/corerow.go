@@ -17,8 +17,8 @@ func columnMap(k *entityKind, rows table, row int) amqp.Map {
 	return m
 }
 
-// selectorKey returns the property by which a request selects its entity. If the request has both, identity wins and name is
-// ignored (MG 4.0).
+// selectorKey returns the property by which a request selects its entity: "identity" or "name". If the request has both, identity
+// wins (MG 4.0). With neither it is a bad request.
 func selectorKey(req *Request) (key string, err error) {
 	for _, key := range []string{"identity", "name"} {
 		if req.has(key) {
@@ -28,7 +28,8 @@ func selectorKey(req *Request) (key string, err error) {
 	return "", badRequest("No name or identity provided")
 }
 
-// findCoreRow finds the entity of a core type that a request names.
+// findCoreRow returns a table and the row in it of the core entity that a request names. The error is Not Found if there is none,
+// or that of selectorKey.
 func findCoreRow(a *Agent, k *entityKind, req *Request) (rows table, row int, err error) {
 	key, err := selectorKey(req)
 	if err != nil {
@@ -71,7 +72,8 @@ func findCoreIdentity(a *Agent, k *entityKind, req *Request) (identity string, e
 	return identities[0], nil
 }
 
-// coreDelete returns the DELETE operation of a core type. The remove function deletes the object.
+// coreDelete returns the DELETE operation of a core type, which finds the entity, calls remove with its identity, and updates the
+// index.
 func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
 		identity, err := findCoreIdentity(a, k, req)

@@ -32,9 +32,10 @@ func (a *Agent) LoadObjects() {
 	}
 }
 
-// reloadObjects applies the changes to core objects. It first deletes objects, dependents first, and then creates objects, so that
-// an address can move from one object to another. Where possible, a modified object is deleted only just before it is recreated,
-// because clients may need it at any time.
+// reloadObjects applies the changes to core objects and records the result of each in r. It first deletes objects, dependents
+// first, and then creates objects, so that an address can move from one object to another. Where possible, a modified object is
+// deleted only just before it is recreated, because clients may need it at any time. The caller holds a.mu, which is released
+// briefly between objects.
 func (a *Agent) reloadObjects(r *Reload, changes []change) {
 	restore := map[string]func(){}
 	for _, c := range slices.Backward(changes) {
@@ -78,7 +79,8 @@ func (a *Agent) yieldLock() {
 	a.mu.Lock()
 }
 
-// deleteObject deletes the existing object that a change removes or replaces, if there is one.
+// deleteObject deletes the existing object that a change removes or replaces, if there is one. If it is replaced and its type has
+// dependents, restore[c.key] is set to a function that restores them.
 func (a *Agent) deleteObject(c *change, restore map[string]func()) {
 	identity, found := a.existingObject(c)
 	if !found {
@@ -111,8 +113,9 @@ func (a *Agent) existingObject(c *change) (identity string, found bool) {
 	return "", false
 }
 
-// createObject creates a core object from a section. An unnamed object is named type/i with the first free i >= n; at startup that
-// is its position among the sections of its type (MG 5). The result is the n for the next call.
+// createObject creates a core object from a section and records it in a.fromFile. A refusal is only logged. An unnamed object is
+// named type/i with the first free i >= n; at startup that is its position among the sections of its type (MG 5). The result is the
+// n for the next call.
 func (a *Agent) createObject(k *entityKind, s section, n int) (next int) {
 	name := s.Str("name")
 	for taken := a.indexOf(k).byName; name == ""; n++ {

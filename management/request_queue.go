@@ -41,7 +41,8 @@ type laneKey struct {
 	name       string
 }
 
-// lanePath returns the path to the lane of a request.
+// lanePath returns the keys that lead to the lane of a request: connection, user and reply address. The last two are empty unless
+// another router forwarded the request.
 func lanePath(r *queuedRequest) []laneKey {
 	var user, replyTo string
 	if r.origin != nil && r.origin.From != nil && r.origin.From.Forwarded {
@@ -73,7 +74,7 @@ func (q *requestQueue) push(r queuedRequest) (evicted []queuedRequest) {
 	return evicted
 }
 
-// pop removes and returns the next request in round-robin order.
+// pop removes and returns the next request in round-robin order. It does not block: ok is false if the queue is empty.
 func (q *requestQueue) pop() (r queuedRequest, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -87,6 +88,7 @@ func (q *requestQueue) pop() (r queuedRequest, ok bool) {
 	return r, true
 }
 
+// signal puts a token into q.ready, unless it holds one already.
 func (q *requestQueue) signal() {
 	select {
 	case q.ready <- struct{}{}:
@@ -94,6 +96,7 @@ func (q *requestQueue) signal() {
 	}
 }
 
+// add appends r to the leaf at path below l. It creates missing lanes and updates the totals along the path.
 func (l *lane) add(r queuedRequest, path []laneKey) {
 	l.count, l.bytes = l.count+1, l.bytes+len(r.message)
 	if len(path) == 0 {
@@ -112,7 +115,8 @@ func (l *lane) add(r queuedRequest, path []laneKey) {
 	child.add(r, path[1:])
 }
 
-// popNext removes the oldest request of the next child, and moves that child to the back.
+// popNext removes and returns the next request of the first child, and moves that child to the back. A leaf returns its oldest
+// request. l must not be empty.
 func (l *lane) popNext() (r queuedRequest) {
 	if len(l.turns) == 0 {
 		r, l.requests[0] = l.requests[0], queuedRequest{}
@@ -130,7 +134,8 @@ func (l *lane) popNext() (r queuedRequest) {
 	return r
 }
 
-// evict removes the newest request of the heaviest lane. Among equals that is the one served last.
+// evict removes and returns the newest request of the leaf that it reaches by choosing the heaviest child at each level. Among
+// equals that is the one served last. l must not be empty.
 func (l *lane) evict(weight func(*lane) int) (r queuedRequest) {
 	if len(l.turns) == 0 {
 		last := len(l.requests) - 1

@@ -53,6 +53,7 @@ type terminus struct {
 	capabilities []amqp.Symbol
 }
 
+// terminusOf returns the router's terminus in a peer's attach, or the zero value if the attach has none.
 func terminusOf(a *amqp.Attach) (t terminus) {
 	switch {
 	case a.Role == amqp.RoleReceiver && a.Source != nil:
@@ -64,7 +65,7 @@ func terminusOf(a *amqp.Attach) (t terminus) {
 }
 
 // routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
-// connection does not allow the link (RT E24, E25, IR 1.9).
+// connection does not allow the link (RT E24, E25, IR 1.9). interior says whether this router is an interior router.
 func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
 	for _, s := range capabilities {
 		if s == capRouter || s == capRouterData {
@@ -80,7 +81,8 @@ func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool)
 	return "", nil
 }
 
-// resolve decides on a link that is neither routed nor between routers (RT E17).
+// resolve decides whether a link that is neither routed nor between routers is refused, anonymous, or bound to an address (RT E17).
+// It generates the address of a dynamic terminus.
 func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 	t := terminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
@@ -109,7 +111,8 @@ func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 	return j.resolveAddress(&t, p, receiver)
 }
 
-// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31).
+// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31). receiver says whether
+// the peer receives. It refuses an address that has no key, and a receiver at a router's address.
 func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver bool) attachDecision {
 	key, ok := j.home.Key(t.address, '0')
 	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
@@ -150,7 +153,8 @@ func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver boo
 	return v
 }
 
-// waypointPhase returns the phase that a waypoint capability asks for (RT E37).
+// waypointPhase returns the phase number that a waypoint capability asks for, or false if there is no such capability (RT E37).
+// qd.waypoint.N means phase N for a sender and N-1 for a receiver; N is 1 by default.
 func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	for _, s := range capabilities {
 		n := byte(1)

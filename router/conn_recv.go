@@ -33,8 +33,9 @@ type connReader struct {
 	leavePolicy func()      // removes the connection from the policy's counts
 }
 
-// Begin prepares the connection for a burst of Input calls. End must follow when the socket has no more data for now. Between the
-// two, the reader holds buffers that an idle connection does not need.
+// Begin prepares the connection for a burst of Input calls: it records the time of the read and applies changed trace settings. End
+// must follow when the socket has no more data for now. Between the two, the reader holds buffers that an idle connection does not
+// need.
 func (c *Conn) Begin() {
 	if c.in.b == nil {
 		c.in.b = c.r.newBatch()
@@ -70,8 +71,9 @@ var ErrClosed = errors.New("connection closed")
 // emptyFrameSize is the size of a heartbeat frame, in bytes.
 const emptyFrameSize = 8
 
-// Input processes the complete frames at the start of buf and returns their total size. It does not retain buf. After an error the
-// caller must stop reading; the router sends any close frame and then cuts the socket.
+// Input processes the complete frames at the start of buf, forwards their messages, and returns their total size. It does not
+// retain buf. The error is ErrClosed or an *amqp.Error. After an error the caller must stop reading; the router sends any close
+// frame and then cuts the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
 	c.in.b.writes = c.in.writePolicy()
 	n, err = c.out.eng.Input(buf)
@@ -143,6 +145,7 @@ func (c *Conn) Fail(e *amqp.Error) {
 	c.End()
 }
 
+// fail records e, sends it to the peer in a close frame, and has the socket cut once that is written.
 func (c *connReader) fail(e *amqp.Error) {
 	c.failed = e
 	s := c.lock()
@@ -185,7 +188,9 @@ func (e frameHandler) Follow(*amqp.Session) {
 // maxBatchMessages limits the messages that are parsed before they are routed.
 const maxBatchMessages = 1024
 
-// Transfer handles one transfer frame. It runs on the reader goroutine, without the lock.
+// Transfer handles one transfer frame. It adds a single-frame message to the batch for routeBuffered, passes other frames to
+// handlePartialFrame, and refuses a message that exceeds the link's size limit. It returns an error only if the link is not
+// attached. It runs on the reader goroutine, without the lock.
 func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	c := e.Conn
 	in, ok := l.Owner.(*inLink)
@@ -282,8 +287,8 @@ func (c *connReader) routeBuffered() {
 	b.messages, b.legs, b.hasRoutedMessages = b.messages[:0], b.legs[:0], false
 }
 
-// recordArrival counts a message that has arrived or started to arrive. It registers an unsettled one in its session and link,
-// which must happen before any copy is sent.
+// recordArrival counts a message that has arrived or started to arrive, and assigns its broker link if it needs one. For an
+// unsettled message it sets m.d and registers that delivery in its session and link, which must happen before any copy is sent.
 func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now

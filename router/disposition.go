@@ -7,7 +7,8 @@ import (
 )
 
 // Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
-// own.
+// own. It relays the state and settlement of each delivery in the range to the other end. It ends the session if the peer sends too
+// many unsettled dispositions.
 func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
@@ -89,7 +90,9 @@ func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state a
 	}
 }
 
-// handleReceiverDisposition applies a receiver's disposition to one copy (RT F70, F76).
+// handleReceiverDisposition applies a receiver's disposition to one copy and reports it to the sender's side (RT F70, F76). code is
+// the descriptor code of state. A settled copy is added to run, which the caller must flush. From a router, an unsettled
+// disposition without a state only reports an unresponsive consumer.
 func (e frameHandler) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun) {
 	b := e.in.b
 	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
@@ -137,7 +140,8 @@ type settleRun struct {
 	n        uint32
 }
 
-// settleCopy unregisters a sent copy that either end has settled, and adds it to run. The caller must end with flushSettleRun.
+// settleCopy unregisters a sent copy that either end has settled, and adds it to run, which it first flushes if the copy does not
+// match. code is the outcome's descriptor code, and now is in seconds. The caller must end with flushSettleRun.
 func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, now uint32) {
 	out := st.out
 	if run.out != out || run.inFlight != st.inFlight || run.code != code {
@@ -155,14 +159,15 @@ func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, n
 	}
 }
 
-// countOutcome counts n messages with the outcome code.
+// countOutcome counts n messages with the outcome code. It ignores a code that is not a terminal outcome.
 func (a *addressEntry) countOutcome(code, n uint64) {
 	if i := code - amqp.CodeAccepted; i < uint64(len(a.Outcomes)) {
 		a.Outcomes[i].Add(n)
 	}
 }
 
-// flushSettleRun applies a run to the load and the statistics of its link.
+// flushSettleRun applies a run to the load, in-flight counter and statistics of its link, and to the statistics of its address. It
+// does not reset run. now is in seconds.
 func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	if run.n == 0 {
 		return
@@ -178,7 +183,8 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	c.markIfIdle(run.out)
 }
 
-// handleSenderDisposition applies a sender's disposition to one delivery (RT F71).
+// handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71). If it is settled, the delivery
+// is unregistered and its credit returned. The settlement of a message that is still arriving is deferred.
 func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
 	if d.arriving != nil && settled {
 		d.arriving.senderSettled, d.arriving.state = true, state // acted on when the message is complete (RT F67)
@@ -203,8 +209,9 @@ func (e frameHandler) forwardSenderDisposition(d *delivery, state amqp.Raw, sett
 	}
 }
 
-// applySenderDisposition passes the sender's disposition to the receiver of one copy. c is the connection of the copy's outgoing
-// link.
+// applySenderDisposition passes the sender's disposition to the receiver of one copy, and unregisters the copy if it is settled. A
+// copy that is not sent yet takes the state and settlement with its transfer. On a routed link the work may wait in the session's
+// lane. c is the connection of the copy's outgoing link.
 func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	st := e.copy
 	out := st.out
@@ -257,7 +264,9 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	c.flushSettleRun(&run, b.second)
 }
 
-// applyInDisposition sends the state of deliveries first..last to their sender, and returns the credit of those that it settles.
+// applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles them, it unregisters them and
+// returns or withholds their credit; a delivery that is still arriving is settled only after its last frame. The work may wait in
+// the session's lane.
 func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
 	if c.dead || s.s.Ended() {
@@ -311,7 +320,8 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	c.finishSettled(in, settled, code, now, r.noPath)
 }
 
-// finishSettled counts n deliveries that the router has settled, and returns or withholds their credit.
+// finishSettled counts n deliveries that the router has settled with the outcome code, and returns their credit, or with noPath
+// withholds it. now is in seconds. in may be nil if n is 0.
 func (c *lockedConn) finishSettled(in *inLink, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
@@ -329,8 +339,8 @@ func isTerminal(code uint64) bool {
 	return code >= amqp.CodeAccepted && code <= amqp.CodeModified
 }
 
-// relayedState returns a delivery state as it is forwarded to the other side (RT F72 to F74). The result shares no memory with the
-// input.
+// relayedState returns a delivery state as it is forwarded to the other side, and its descriptor code (RT F72 to F74). A modified
+// outcome always gets delivery-failed. A nil state gives nil and 0. The result shares no memory with the input.
 func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	if state == nil {
 		return nil, 0

@@ -17,8 +17,9 @@ type uplinkRefusals struct {
 	closing *Conn             // the connection that the edge router is closing because of a refusal
 }
 
-// handleRefusal records that the interior router has refused a required link, and fails over if possible. Policy is fixed when a
-// connection opens (CFG P4), so a retry on the same connection would fail too.
+// handleRefusal records that the interior router has refused a required link, marks the edge router as cut off, and fails over if
+// possible. It does nothing unless c is the active uplink and this is its first refusal. Policy is fixed when a connection opens
+// (CFG P4), so a retry on the same connection would fail too.
 func (e *edge) handleRefusal(c *Conn, why string) {
 	if c != e.active() || e.r.cutOff.Load() != nil {
 		return
@@ -55,8 +56,9 @@ func (e *edge) closeUplink(c *Conn, why string) {
 // while another connection is available.
 const attachTimeout = 20 * time.Second
 
-// watchRequiredLinks fails over from an interior router that opens the connection but does not attach the required links. Such a
-// router may still send frames, so no idle timeout detects it.
+// watchRequiredLinks sets a timer that fails over from an interior router that has not attached the required links within
+// attachTimeout. The timer repeats while no other uplink is usable. Such a router may still send frames, so no idle timeout detects
+// it.
 func (e *edge) watchRequiredLinks(c *Conn) {
 	e.r.after(attachTimeout, func() {
 		if c != e.active() || e.missingLinks == 0 || e.r.cutOff.Load() != nil {

@@ -66,7 +66,8 @@ const requestReserve = 4 << 10
 
 // deliverLocal passes a complete message to an in-process subscriber. A multicast copy is accepted at once. Any other message is
 // charged to the publisher's memory account until the subscriber calls Request.Settle; a presettled one then returns one credit to
-// creditTo. It reports whether it has taken over the return of that credit.
+// creditTo, which may be nil. A message that does not fit in the account is refused instead. It reports whether it has taken over
+// the return of that credit.
 func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
@@ -128,7 +129,7 @@ func (r *Router) entryAt(written string) *addressEntry {
 	return r.lookup(key)
 }
 
-// sendVia is Send, restricted to a consumer on the connection only unless that is nil.
+// sendVia is Send. If only is not nil, it sends the message only to a consumer on that connection, and drops it if there is none.
 func (r *Router) sendVia(to string, msg []byte, only *Conn) {
 	a := r.entryAt(to)
 	if a == nil || a.controlOnly {
@@ -172,7 +173,8 @@ type endpoint struct {
 	attached, detached func(r *core, l *link)
 }
 
-// addEndpoint registers an endpoint at the address name. take, if not nil, receives the messages that are sent to it.
+// addEndpoint registers an endpoint at the address name, and returns the table entry, which is pinned. take, if not nil, receives
+// the messages that are sent to it.
 func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
 	a := r.ensureAddress(address.MobileKey('0', name), Closest, -1)
 	a.endpoint, a.pinned = e, true
@@ -183,7 +185,7 @@ func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addre
 	return a
 }
 
-// activateEndpointLink puts an out-link of an endpoint into service.
+// activateEndpointLink puts an out-link into service at the endpoint's address a, and answers a pending drain.
 func (c *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
 	out.addr, out.up = a, true
 	if out.l.Credit() > 0 {
@@ -223,7 +225,8 @@ func (r *core) sendOwn(out *outLink, msg []byte) {
 	b.finish()
 }
 
-// freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries.
+// freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries. It may be negative, and is 0
+// if the link is closed. It locks the link's connection.
 func (r *core) freeCredit(out *outLink) int {
 	s := out.conn.lock()
 	defer s.unlock()

@@ -95,6 +95,8 @@ func (q *linkQueue) markOld(before uint32) (more bool) {
 	return true
 }
 
+// push appends an entry, growing the ring if necessary, and stores its position in its copy and stream. It invalidates pointers to
+// entries.
 func (q *linkQueue) push(it queuedDelivery) {
 	if q.n == len(q.ring) {
 		ring := make([]queuedDelivery, max(4, 2*len(q.ring)))
@@ -132,7 +134,7 @@ func (q *linkQueue) find(place uint32) *queuedDelivery {
 	return nil
 }
 
-// pop removes the head entry and any gaps behind it.
+// pop removes the head entry and any gaps that follow it. The queue must not be empty. It may compact the ring.
 func (q *linkQueue) pop() {
 	q.advanceHead()
 	for q.n > 0 && q.at(0).gap {
@@ -157,7 +159,7 @@ func (q *linkQueue) advanceHead() {
 	q.n--
 }
 
-// remove removes an entry from any position in the queue.
+// remove removes an entry from any position in the queue. It may compact the ring.
 func (q *linkQueue) remove(it *queuedDelivery) {
 	if it == q.at(0) {
 		q.pop()
@@ -171,7 +173,7 @@ func (q *linkQueue) remove(it *queuedDelivery) {
 	q.compact()
 }
 
-// compact rebuilds the ring if it has too many gaps.
+// compact rebuilds the ring if it has too many gaps. That changes the positions of the entries and invalidates pointers to them.
 func (q *linkQueue) compact() {
 	if q.gaps <= 32 || q.gaps <= q.n/2 {
 		return

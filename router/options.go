@@ -40,7 +40,7 @@ func (r Role) String() string {
 // OfRouters reports whether the peer of a connection with this role is a router.
 func (r Role) OfRouters() bool { return r == RoleInterRouter || r == RoleEdge }
 
-// ParseRole returns the role that the configuration spells s.
+// ParseRole returns the role that the configuration spells s, or false if there is none.
 func ParseRole(s string) (Role, bool) {
 	for i, n := range roleNames {
 		if n == s {
@@ -67,7 +67,7 @@ var distributionNames = [...]string{"balanced", "closest", "multicast", "unavail
 
 func (d Distribution) String() string { return distributionNames[d] }
 
-// ParseDistribution returns the distribution that the configuration spells s.
+// ParseDistribution returns the distribution that the configuration spells s, or false if s is not one that can be configured.
 func ParseDistribution(s string) (Distribution, bool) {
 	for i, n := range distributionNames[:Flood] {
 		if n == s {

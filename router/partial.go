@@ -52,7 +52,8 @@ func (in *inLink) endPartial() {
 	in.partial = nil
 }
 
-// handlePartialFrame handles one frame of a delivery that has several.
+// handlePartialFrame handles one frame of a delivery that has several: it forwards, buffers or discards the payload according to
+// the state of p, or ends an aborted delivery. It lifts the session's window for a long message.
 func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
 	p.settled = p.settledEarly || t.Settled.V
 	p.size += len(payload)
@@ -78,7 +79,8 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 	}
 }
 
-// bufferFrame buffers the frames of a message until it is complete or long enough to be streamed (RT F59).
+// bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts to stream one that is long enough
+// (RT F59). It refuses a message that exceeds the available memory or its bufferedSizeLimit. more is the frame's more flag.
 func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
 	if !c.appendPart(in, p, payload, more) {
 		c.refusePartial(in, p, c.noMemoryOutcome(in, p, len(payload)), more)
@@ -136,7 +138,8 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	c.freePartial(p)
 }
 
-// startRoutedStream starts to forward a message of several frames on a routed link, as soon as its header has arrived (RT F59).
+// startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it
+// (RT F59). It refuses a message that is malformed or whose delivery tag is too long.
 func (c *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload []byte, more bool) {
 	if p.buf != nil {
 		p.buf = append(p.buf, payload...)
@@ -164,7 +167,7 @@ func (c *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload [
 }
 
 // noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
-// message, the outcome says so, because resending cannot help.
+// message, the outcome says so, because resending cannot help. Otherwise it counts a memory refusal.
 func (c *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amqp.Raw {
 	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, c.r.partialLimit(p)
 	switch {
@@ -215,7 +218,8 @@ func (c *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.
 	c.freePartial(p)
 }
 
-// routePartial routes a message of several frames. m holds the part received so far.
+// routePartial registers a message of several frames, chooses its destinations, and sends them m, the part received so far. If it
+// is refused or has no destination, its remaining frames are discarded and it is settled after the last.
 func (c *connReader) routePartial(p *partialDelivery, m *message) {
 	b, in := c.b, m.in
 	if c.tracing != nil {
@@ -256,8 +260,8 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 	c.sendCopies(m, legs, p)
 }
 
-// newStream creates the stream for one destination. A stream to another router gets a dedicated link, so that it blocks no other
-// message (RT F60).
+// newStream creates the stream for one destination and adds it to p.copies. A stream to another router gets a dedicated link if
+// possible, which replaces l.out, so that it blocks no other message (RT F60).
 func (c *connReader) newStream(l *leg, p *partialDelivery) *stream {
 	if l.out.needsStreamLink(l.a) {
 		if own := l.out.conn.acquireStreamLink(l.out.neighbour); own != nil {
@@ -278,7 +282,8 @@ func (out *outLink) needsStreamLink(a *addressEntry) bool {
 	return offered && a != nil && out.conn.o.Role == RoleEdge
 }
 
-// continueStream forwards one more frame to each copy.
+// continueStream forwards one more frame to each copy, or aborts the copies if t is aborted. The last frame ends the partial
+// delivery and applies any deferred settlement.
 func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
 	b := c.b
 	if t.Aborted {
@@ -302,6 +307,7 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 	}
 }
 
+// abortStream adds to the batch an abort for each copy of p.
 func (c *connReader) abortStream(p *partialDelivery) {
 	for _, s := range p.copies {
 		o := c.b.addTransfer(s.out.conn)
@@ -325,7 +331,9 @@ func (c *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 	c.b.returnCredit(in, false)
 }
 
-// applyDeferredSettlement acts on a settlement that occurred while the message was still arriving (RT F57, F67).
+// applyDeferredSettlement acts on a settlement that occurred while the message was still arriving (RT F57, F67). The sender's
+// settlement unregisters the delivery, returns its credit and is passed on to the receivers. A receiver's is passed on to the
+// sender.
 func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	d := p.d
 	if d == nil {
@@ -354,7 +362,8 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	}
 }
 
-// finishDiscard settles a discarded message after its last frame.
+// finishDiscard settles a discarded message after its last frame, according to p.failure. An aborted one is only unregistered, and
+// its credit returned.
 func (c *connReader) finishDiscard(in *inLink, p *partialDelivery, aborted bool) {
 	if aborted {
 		c.forgetAborted(in, p)

@@ -15,7 +15,8 @@ import (
 // that attached before the queue existed look the same until their routers have moved them.
 const externalGrace = 2 * time.Second
 
-// waypointPhases returns the phase digits of a queue's waypoint.
+// waypointPhases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
+// else '0' and '1'.
 func (r *core) waypointPhases(name string) (ingress, egress byte) {
 	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
@@ -45,7 +46,7 @@ func (d *queueDirectory) delaysWaypoint(a *addressEntry) bool {
 		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.createdAt > since })
 }
 
-// destinationsChanged schedules a check when the entry is the ingress address of a queue.
+// destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's ingress address.
 func (d *queueDirectory) destinationsChanged(a *addressEntry) {
 	if len(d.queues) == 0 || a.key.Class() != address.Mobile || d.queues[a.key.Text()] == nil {
 		return
@@ -56,7 +57,8 @@ func (d *queueDirectory) destinationsChanged(a *addressEntry) {
 	}
 }
 
-// checkExternal keeps this router's External record of a name up to date.
+// checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has
+// destinations other than its shards. Unexplained ones count only after externalGrace, for which it starts or stops a timer.
 func (d *queueDirectory) checkExternal(name string) {
 	q := d.queues[name]
 	if q == nil {
@@ -117,7 +119,8 @@ type TemplateRouting interface {
 	Matches(sends bool, address string) (key address.Key, ok bool)
 }
 
-// onlyTemplateRoute reports whether the best link route for a name is that of a queue template.
+// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name.
+// sends says whether the peer is the sender.
 func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	routing, ok := d.r.routing.(TemplateRouting)
 	if !ok || d.templates.Len() == 0 {

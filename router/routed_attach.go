@@ -36,8 +36,9 @@ var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Des
 
 var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Connectivity to the peer container was lost"}
 
-// routeLink handles an attach that matches a link route, and reports whether it did. said is the interior router's answer to a
-// lookup.
+// routeLink handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
+// interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's
+// answer to a lookup.
 func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	c := l.conn
 	if r.queues.templates.Len() > 0 && isQueueClient(l, a) &&
@@ -150,7 +151,8 @@ func (r *core) pairLink(l *Link, p *linkPair, far bool) {
 	b.finish()
 }
 
-// refuse answers the near peer with an attach that lacks the requested terminus, and then detaches (RT E18).
+// refuse closes the near half: it answers the peer with an attach that lacks the requested terminus, and then detaches with closed
+// and err (RT E18).
 func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
@@ -174,7 +176,9 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	x.r.scheduleFlush(c)
 }
 
-// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8).
+// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8). If the
+// answer does not fit the near peer's frame size, both halves are detached. A client's link to an embedded broker's coordinator is
+// taken over by the router instead.
 func (h *chainHalf) Attached(a *amqp.Attach) {
 	x := h.chain
 	x.far.link.putInService()

@@ -76,7 +76,8 @@ func (t *Tracing) samples(trace [16]byte) bool {
 // SetTracing starts reporting spans to t, or stops if t is nil.
 func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
-// beginSpan gives m a span if it has a sampled trace context. The reader holds the first reference.
+// beginSpan gives m a span if it has a sampled trace context. At maxOpenSpans it only counts the message as missed. The reader
+// holds the first reference, and must unref it.
 func (c *connReader) beginSpan(m *message) {
 	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
@@ -138,7 +139,7 @@ func (s *Span) unref() {
 	}
 }
 
-// recordLegs records the destinations of the message, of which there may be none.
+// recordLegs records the destinations of the message. A presettled message without any gets the outcome "released".
 func (s *Span) recordLegs(m *message, legs []leg) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +159,8 @@ func (s *Span) recordLegs(m *message, legs []leg) {
 	}
 }
 
-// beginWait records that a copy has been queued at out.
+// beginWait records that a copy has been queued at out, unless the span has maxSpanDetails waits already. now is on the router's
+// clock.
 func (s *Span) beginWait(out *outLink, why string, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

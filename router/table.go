@@ -73,6 +73,7 @@ func (f *forwarding) paths() int {
 	return f.outs.len() + len(f.subs) + len(f.remotes) + f.exchangePaths
 }
 
+// reachable reports whether the address has a destination, not counting its fallback. Any goroutine may call it.
 func (a *addressEntry) reachable() bool { return a.fwd.Load().paths() > 0 }
 
 // deliverable reports whether the address or its fallback has a destination (RT E44).
@@ -101,7 +102,8 @@ func fixedDistribution(key address.Key) (Distribution, bool) {
 	return 0, false
 }
 
-// ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority.
+// ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority (-1 =
+// none), and its fallback entry if one is configured. A fixedDistribution overrides dist.
 func (r *core) ensureAddress(key address.Key, dist Distribution, priority int32) *addressEntry {
 	if a := r.table[key]; a != nil {
 		return a
@@ -140,7 +142,7 @@ func (r *core) createFallback(a *addressEntry) {
 	r.storeForwarding(a)
 }
 
-// dropIfUnused removes an entry that nothing refers to any more (RT F7).
+// dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if that is unused too (RT F7).
 func (r *core) dropIfUnused(a *addressEntry) {
 	if a.outs.len() != 0 || len(a.subs) != 0 || len(a.ins) != 0 || len(a.remotes) != 0 || a.pinned || a.fallbackFor != nil || a.exchange != nil || a.refs != 0 || a.removed.Load() {
 		return
@@ -156,8 +158,8 @@ func (r *core) dropIfUnused(a *addressEntry) {
 	}
 }
 
-// storeForwarding builds the forwarding set of a and makes it visible to readers. An unreachable router is not a destination, but
-// its addresses stay mapped in case it returns (IR 9.3).
+// storeForwarding builds the forwarding set of a, makes it visible to readers, and notifies the queue directory. An unreachable
+// router is not a destination, but its addresses stay mapped in case it returns (IR 9.3).
 func (r *core) storeForwarding(a *addressEntry) {
 	f := &forwarding{outs: a.outs, subs: a.subs, remotes: a.remotes}
 	if slices.ContainsFunc(a.remotes, (*node).unreachable) {
@@ -183,8 +185,8 @@ func (r *core) storeForwarding(a *addressEntry) {
 	r.queues.destinationsChanged(a)
 }
 
-// publishAddress is storeForwarding plus the consequences of a change in reachability: withheld credit, updates for edge routers,
-// and the scan for strays.
+// publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
+// and, for a link route, calls routeAppeared. If it has become unreachable, it calls consumersGone.
 func (r *core) publishAddress(a *addressEntry) {
 	was := a.reachable()
 	r.storeForwarding(a)
@@ -201,7 +203,8 @@ func (r *core) publishAddress(a *addressEntry) {
 }
 
 // resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
-// reachable (RT E45). was is its reachability before the change.
+// reachable (RT E45). was is its reachability before the change. If delaysWaypoint applies, it resumes the senders of a after
+// joinDelay instead.
 func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {
 		return
@@ -216,8 +219,8 @@ func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 	}
 }
 
-// resumeSenders gives the senders of a their withheld credit. It yields the core after every sendersPerTurn links, because there
-// may be a hundred thousand.
+// resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes sendersPerTurn links and posts a call
+// for the rest, because there may be a hundred thousand. It postpones all of them while a queue of that name has a pending change.
 func (r *core) resumeSenders(a *addressEntry) {
 	if !a.deliverable() { // no longer deliverable
 		return
@@ -292,6 +295,7 @@ func (r *core) addProducer(a *addressEntry, in *inLink) {
 	a.ins[in] = struct{}{}
 }
 
+// removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is now unused.
 func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
 	a.waiting.remove(in)
@@ -300,6 +304,8 @@ func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	r.dropIfUnused(a)
 }
 
+// removeConsumer unbinds an out-link from a and publishes the change. It notifies the network if that was the last local consumer,
+// updates the edge proxies, and drops the entry if it is now unused.
 func (r *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
 	if out.conn.o.Role == RoleEdge {
@@ -313,7 +319,8 @@ func (r *core) removeConsumer(a *addressEntry, out *outLink) {
 	r.dropIfUnused(a)
 }
 
-// setLocalDestination tells the network that an address has gained its first local consumer or lost its last (IR 2.12).
+// setLocalDestination tells the network that an address has gained its first local consumer (has is true) or lost its last (IR
+// 2.12). An exchange counts as a consumer. Endpoints, and addresses that routers do not synchronize, are not advertised.
 func (r *core) setLocalDestination(a *addressEntry, has bool) {
 	has = has || a.exchange != nil // RT X6
 	if !a.key.Synced() || a.endpoint != nil {

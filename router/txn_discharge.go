@@ -41,8 +41,8 @@ const (
 	resolveRetry   = 50 * time.Millisecond
 )
 
-// prepareCommit attaches the control link of a transaction that has touched a broker. The broker rolls the transaction
-// back when that link is lost.
+// prepareCommit attaches the control link of a transaction that has touched a broker, unless it is being discharged. It fails the
+// transaction if the broker is unreachable. The broker rolls the transaction back when that link is lost.
 func (r *core) prepareCommit(c *Conn, t *transaction) {
 	c.lock()
 	host, discharging := t.host, t.discharging
@@ -66,6 +66,8 @@ func (r *core) resumeCommits(c *Conn) {
 	}
 }
 
+// startDischarge starts to commit t, or with fail to roll it back. A transaction that has failed is rolled back too. request is
+// answered when the discharge ends; it is nil if the client has detached.
 func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
 	d := &discharge{coordinator: x, t: t, request: request, rollback: fail}
 	x.transactions.discharges[d] = struct{}{}
@@ -75,7 +77,8 @@ func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest
 	d.advance()
 }
 
-// advance sends the next command if it can be sent.
+// advance sends the broker an abort, a commit once the transaction's links are attached, or a query after a lost answer. It
+// finishes the discharge at once if the transaction has no broker or that broker is unreachable.
 func (d *discharge) advance() {
 	if d.state == dischargeResolving {
 		d.resolve()
@@ -120,7 +123,8 @@ func (d *discharge) markRolledBack(format string, args ...any) *amqp.Error {
 	return d.t.failure
 }
 
-// handleAnswer handles the broker's answer. state is nil if the control link was lost.
+// handleAnswer finishes the discharge if the broker's answer decides it. Otherwise it schedules a query for the result of the
+// commit, which is reported as in doubt after resolveTimeout. state is nil if the control link was lost.
 func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 	d.control = nil
 	code, _ := amqp.StateCode(state)
@@ -150,10 +154,12 @@ func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 	}
 }
 
+// inDoubt returns the error for a commit whose result is unknown.
 func inDoubt(reason string) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.InDoubt, Description: "the commit may or may not have taken effect: " + reason}
 }
 
+// resolveLater calls advance again after resolveRetry.
 func (d *discharge) resolveLater() {
 	d.retry = d.coordinator.r.after(resolveRetry, func() {
 		d.retry = nil
@@ -161,7 +167,8 @@ func (d *discharge) resolveLater() {
 	})
 }
 
-// resolve asks the broker, or one that has taken over its queue, whether the commit has taken effect.
+// resolve asks the broker, or one that has taken over its queue, whether the commit has taken effect. If none can be asked, it
+// tries again later. It does nothing while an answer or a retry is pending.
 func (d *discharge) resolve() {
 	if d.control != nil || d.retry != nil {
 		return
@@ -183,7 +190,9 @@ func (d *discharge) resolve() {
 	d.resolveLater()
 }
 
-// finish answers the client. err is nil when the transaction has committed, or was to roll back anyway.
+// finish ends the discharge: it stops its timers, forgets the transaction, ends its deferred work, answers the client, and closes
+// unused control links. err is why the transaction did not commit, or nil. A rollback that the client asked for is accepted
+// whatever err is.
 func (d *discharge) finish(err *amqp.Error) {
 	d.state = dischargeDone
 	for _, t := range []*Timer{d.retry, d.expiry} {

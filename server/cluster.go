@@ -19,8 +19,9 @@ import (
 // clusterCacheSize is how many bytes of stored messages a clustered broker keeps in memory.
 const clusterCacheSize = 64 << 20
 
-// createClusteredBroker makes this router a member of the cluster c that replicates a broker's queues. While the member is the
-// leader, the broker is open and connected to the router like a standalone one.
+// createClusteredBroker makes this router a member of the cluster c that replicates a broker's queues: it listens for the other
+// members, creates the member and registers the broker in s.brokers. While the member is the leader, the broker is open and
+// connected to the router like a standalone one.
 func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) error {
 	m := &embeddedBroker{}
 	opt := cluster.Options{
@@ -121,7 +122,8 @@ func notLeaderError(name string, s cluster.Status) error {
 	return fmt.Errorf("the queues of broker %s are at member %s, the leader of its cluster", name, s.Leader)
 }
 
-// serveAsLeader opens the broker on the cluster's store and serves its queues until ctx ends with the leadership term.
+// serveAsLeader opens the broker on the cluster's store, connects it to the router, and serves its queues until ctx ends with the
+// leadership term. It then closes the broker. If the broker cannot be opened, it logs the error and closes t.
 func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term) {
 	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
 	b, err := broker.New(o)
@@ -209,7 +211,7 @@ func (s *Server) Cluster(name string) *cluster.Member {
 	return nil
 }
 
-// followsLeader reports whether a broker is clustered and another member is its leader.
+// followsLeader reports whether a broker is clustered and this member follows a leader, in sync or catching up.
 func (s *Server) followsLeader(broker string) bool {
 	m := s.Cluster(broker)
 	if m == nil {

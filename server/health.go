@@ -13,7 +13,8 @@ const stallLimit = 30 * time.Second
 // its store, the last progress is old although the component works.
 const stallGrace = time.Second
 
-// checkStalled returns an error if the management agent or a broker is stuck.
+// checkStalled returns an error if the management agent or a broker has made no progress for stallLimit. Before it does, it sleeps
+// for stallGrace and checks again.
 func (s *Server) checkStalled() error {
 	if s.stalledFor(stallLimit) == nil {
 		return nil
@@ -22,6 +23,8 @@ func (s *Server) checkStalled() error {
 	return s.stalledFor(stallLimit)
 }
 
+// stalledFor returns the joined errors of the management agent and the brokers that have made no progress for longer than limit, or
+// nil.
 func (s *Server) stalledFor(limit time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,7 +35,8 @@ func (s *Server) outages() map[string]*router.Blocked {
 	return found
 }
 
-// brokerDown describes an autolink's disconnected broker, with the last error of its connector.
+// brokerDown describes an autolink's disconnected broker, with the last error of its connector or, for a clustered broker, the
+// member's state.
 func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 	b := &router.Blocked{
 		Code: router.BlockedBrokerDown, Router: s.cfg.Router().Str("id"),

@@ -10,7 +10,8 @@ import (
 )
 
 // UnreadableFiles returns a warning if the account that will run the router cannot read the usersFile. Check cannot notice that
-// when root runs it. account is a name or a number; "" stands for the service account of the packages, if it exists.
+// when root runs it. account is a name or a number; "" stands for the service account of the packages, and is checked only when
+// root runs this. An account that does not exist gives no warning.
 func UnreadableFiles(cfg *config.Config, account string) []*config.Problem {
 	file := cfg.Router().Str("usersFile")
 	if file == "" || (account == "" && os.Geteuid() != 0) {

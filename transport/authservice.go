@@ -54,7 +54,8 @@ type serviceError struct{ err error }
 
 func (e serviceError) Error() string { return "authentication service: " + e.err.Error() }
 
-// connect opens a connection to the service and reads its list of mechanisms.
+// connect opens a connection to the service, with TLS if configured, and reads its list of mechanisms. The caller must close the
+// relay. Any error is a serviceError.
 func (s *Service) connect() (*saslRelay, error) {
 	ctx, cancel := context.WithTimeout(s.Context, serviceTimeout)
 	defer cancel()
@@ -84,7 +85,7 @@ func (s *Service) connect() (*saslRelay, error) {
 	return r, nil
 }
 
-// readMechanisms exchanges the SASL header and reads the sasl-mechanisms frame.
+// readMechanisms exchanges the SASL header and reads the sasl-mechanisms frame into r.offered.
 func (r *saslRelay) readMechanisms() error {
 	if err := exchangeHeader(r.h, amqp.HeaderSASL, "SASL"); err != nil {
 		return err
@@ -142,7 +143,9 @@ type relayedMechanism struct {
 
 var errNotAuthenticated = errors.New("refused by the authentication service")
 
-// Step forwards one response to the service and returns its reply (CFG V4).
+// Step forwards one response to the service and returns its challenge (CFG V4). When the service accepts the client, Step fetches
+// the client's identity and permissions, and returns done. The error is errNotAuthenticated if the service refuses the client, and
+// otherwise a serviceError.
 func (m *relayedMechanism) Step(response []byte) (challenge []byte, done bool, err error) {
 	var p amqp.Performative = &amqp.SASLResponse{Response: response}
 	if !m.initSent {
@@ -182,7 +185,7 @@ func (m *relayedMechanism) Step(response []byte) (challenge []byte, done bool, e
 
 func (m *relayedMechanism) User() string { return m.user }
 
-// fetchIdentity exchanges open frames with the service and takes the client's identity and permissions from the reply (CFG V5, V6).
+// fetchIdentity exchanges open frames with the service, and sets r.user and r.grants from the reply (CFG V5, V6).
 func (r *saslRelay) fetchIdentity() error {
 	if err := exchangeHeader(r.h, amqp.HeaderAMQP, "AMQP"); err != nil {
 		return err

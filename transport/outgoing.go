@@ -95,7 +95,8 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	return err
 }
 
-// authenticate runs the client's side of SASL (CFG 5.2).
+// authenticate runs the client's side of SASL (CFG 5.2). On success it sets SASL and Authenticated in o, and User unless the
+// mechanism is ANONYMOUS or EXTERNAL.
 func (out *Outgoing) authenticate(h *handshake, o *router.ConnOptions) error {
 	if err := exchangeHeader(h, amqp.HeaderSASL, "SASL"); err != nil {
 		return err

@@ -16,8 +16,9 @@ import (
 // backupTimeout is how long a backup waits for a leader, and for this member to catch up with it.
 const backupTimeout = 20 * time.Second
 
-// Backup writes a backup of this member's store, after the store has applied every entry that the cluster committed
-// before the call. The member need not be the leader.
+// Backup writes a backup of this member's store, after the store has applied every entry that the cluster committed before the
+// call. It fails if that cannot be confirmed within backupTimeout. It sets the cluster's name in h. The member need not be the
+// leader.
 func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	s, err := m.awaitCurrentStore(ctx)
 	if err != nil {
@@ -27,7 +28,9 @@ func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	return s.Backup(ctx, h, out)
 }
 
-// awaitCurrentStore returns the store once it has applied every entry that was committed before the call.
+// awaitCurrentStore returns the store once it has applied every entry that was committed before the call. It polls the other
+// members to find the leader. It fails if the store or Raft is not running, after backupTimeout, or when ctx ends or the member
+// closes.
 func (m *Member) awaitCurrentStore(ctx context.Context) (*store.Store, error) {
 	deadline := time.After(backupTimeout)
 	var leader *Status

@@ -50,7 +50,8 @@ type fsm struct {
 	partBytes int64
 }
 
-// openStore opens the store. If a received snapshot is waiting, as it also does after a crash, it installs that first.
+// openStore opens the store, resets the fsm to the store's mark, and calls onQueuesChanged. It first deletes a partly received
+// snapshot, and installs a complete one if it is waiting, as it may after a crash.
 func (s *fsm) openStore() error {
 	os.Remove(s.partialPath())
 	if _, err := os.Stat(s.incomingPath()); err == nil {
@@ -96,7 +97,8 @@ func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
 // Apply implements raft.FSM.
 func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. The result of each entry is an error, nil, or the epoch that the entry has opened.
+// ApplyBatch implements raft.BatchingFSM. It applies the entries to the store and waits for the commit. The result of each entry is
+// an error, nil, or the epoch that the entry has opened. Once an entry has failed to apply, every result is that error.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	var ops [][]byte // operations of accepted entries that are not in the store yet
@@ -122,7 +124,8 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return answers
 }
 
-// failOn stops applying entries if err is not nil. The store stays at the last entry that it has applied completely.
+// failOn records and reports err, unless it is nil, so that no more entries are applied. The store stays at the last entry that it
+// has applied completely.
 func (s *fsm) failOn(err error) {
 	if err != nil {
 		s.applyErr = fmt.Errorf("cannot apply the Raft log after entry %d: %w", s.index.Load(), err)
@@ -158,7 +161,8 @@ func (s *fsm) recordDigest(index uint64) (err error) {
 }
 
 // applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
-// store to be current, applyEntry flushes them itself.
+// store to be current, applyEntry flushes them itself. A part of an unfinished batch is only noted. answer is the entry's result
+// for Raft: a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
 func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {
@@ -197,7 +201,8 @@ func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err
 	return nil, nil, s.writeToStore(s.readParts(parts))
 }
 
-// readParts returns the operations of a batch in chunks of whole frames. The entries may end in the middle of a frame.
+// readParts reads the log entries at indexes, which form one batch, and yields their operations in chunks of whole frames. The
+// entries may end in the middle of a frame. A read error ends the sequence.
 func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		var rest []byte
@@ -222,7 +227,7 @@ func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	}
 }
 
-// flush stores operations with the mark, if that has moved.
+// flush commits ops and the mark to the store, and waits for the result. It does nothing if the mark has not moved.
 func (s *fsm) flush(ops [][]byte) error {
 	if s.mark == *s.applied.Load() {
 		return nil
@@ -236,7 +241,8 @@ func (s *fsm) flush(ops [][]byte) error {
 	})
 }
 
-// writeToStore commits encoded operations together with the current mark, and waits for the result.
+// writeToStore commits encoded operations together with the current mark, and waits for the result. It publishes the mark on
+// success, and calls onQueuesChanged if the set of queues has changed.
 func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	opened, done := s.store.Load(), make(chan error, 1)
 	declared := opened.Declared()
@@ -253,7 +259,8 @@ func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	return err
 }
 
-// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot.
+// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot. It fails once an entry has failed to
+// apply.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	p := &fsmSnapshot{store: s.store.Load(), stored: s.mark.Index}
 	if len(s.parts) > 0 { // the parts of an unfinished batch exist only in the log, which must keep them
@@ -262,7 +269,8 @@ func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return p, s.applyErr
 }
 
-// Restore implements raft.FSM. It replaces the store with the snapshot that was received into incoming.db.
+// Restore implements raft.FSM. It ignores the reader, and replaces the store with the snapshot that was received into incoming.db,
+// if there is one. After an error no more entries are applied.
 func (s *fsm) Restore(io.ReadCloser) error {
 	if _, err := os.Stat(s.incomingPath()); err != nil {
 		return nil // the snapshot is this member's own store
@@ -283,7 +291,8 @@ type fsmSnapshot struct {
 	index, term uint64 // override the position that Raft chose for the snapshot; 0 = no override
 }
 
-// Persist implements raft.FSMSnapshot by checkpointing the store.
+// Persist implements raft.FSMSnapshot. It checkpoints the store and records its position in to, which must be a *snapshotSink. It
+// writes no data to the sink and does not close it.
 func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
 	if err := p.store.Checkpoint(); err != nil {
 		return err

@@ -30,7 +30,8 @@ type snapshotRecord struct {
 	Stored uint64 // lower bound of the store's mark, which not every entry advances; 0 = unknown
 }
 
-// read returns the snapshot, whose index is 0 when there is none.
+// read returns the content of snapshot.json. The index is 0 if the file does not exist. A malformed file gives
+// errInconsistentFiles, and one of a newer release format.ErrNewer.
 func (s snapshotStore) read() (at snapshotRecord, err error) {
 	b, err := os.ReadFile(s.path())
 	if errors.Is(err, os.ErrNotExist) {
@@ -57,7 +58,9 @@ func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{&at.SnapshotMeta}, nil
 }
 
-// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store.
+// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store,
+// and sets snapshotSent. While a received snapshot waits for Restore, the reader is empty. Open fails if there is no snapshot, or
+// no disk space for the copy.
 func (s snapshotStore) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	list, err := s.List()
 	if err != nil || len(list) == 0 {
@@ -101,7 +104,8 @@ type snapshotSink struct {
 // ID implements raft.SnapshotSink.
 func (k *snapshotSink) ID() string { return k.meta.ID }
 
-// Write receives a part of the leader's store.
+// Write appends a part of the leader's store to a temporary file, and tries to free space if the disk is full. The first call fails
+// the member if its own store has diverged from the leader's.
 func (k *snapshotSink) Write(b []byte) (n int, err error) {
 	if k.file == nil {
 		if err := k.owner.applied.Load().checkDivergence(k.meta.Index, k.meta.Term); err != nil {
@@ -123,7 +127,8 @@ func (k *snapshotSink) Write(b []byte) (n int, err error) {
 // errOldSnapshot refuses a local snapshot that would move snapshot.json back, to entries that may be deleted.
 var errOldSnapshot = errors.New("a later snapshot exists")
 
-// Close commits the snapshot by writing snapshot.json.
+// Close commits the snapshot: it stages a received store as incoming.db, and writes snapshot.json. It returns errOldSnapshot for a
+// local snapshot that is older than the current one. If that write fails for a received store, it fails the member.
 func (k *snapshotSink) Close() error {
 	k.owner.snapshotMu.Lock()
 	defer k.owner.snapshotMu.Unlock()

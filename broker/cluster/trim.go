@@ -13,8 +13,9 @@ import (
 // maxLogSize limits the bytes of applied entries that a member keeps. They let a member that was down catch up without a snapshot.
 const maxLogSize = 256 << 20
 
-// logBudget returns how many bytes of applied entries to keep: a quarter of the space that the queues could otherwise use. The
-// log therefore shrinks as the disk fills, before the broker has to refuse messages.
+// logBudget returns how many bytes of applied entries to keep: a quarter of the space that the queues could otherwise use, at least
+// reserve/16 and at most maxLogSize. The log therefore shrinks as the disk fills, before the broker has to refuse messages. size is
+// the log's current size, free the free disk space, and reserve the store's reserve, all in bytes.
 func logBudget(size, free, reserve int64) int64 {
 	return min(max((size+free-reserve)/4, reserve/16), maxLogSize)
 }
@@ -40,6 +41,8 @@ func (t *trimmer) onAppend(bytes int) {
 	}
 }
 
+// start runs a goroutine, until t.stop is called, that trims the log every second and when it is woken. Any error other than a full
+// disk fails the member.
 func (t *trimmer) start(node *raft.Raft) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -67,7 +70,8 @@ func (t *trimmer) start(node *raft.Raft) {
 	}()
 }
 
-// trim deletes the oldest segments, as far as a snapshot covers them.
+// trim deletes the oldest segments that exceed the budget, and takes a snapshot if none covers them or one was just sent to a
+// follower. It also deletes quarantined data if disk space is low, and restores the log's reserve.
 func (t *trimmer) trim(node *raft.Raft) error {
 	t.grown.Store(0)
 	disk := t.m.fsm.store.Load().Stats()
@@ -102,7 +106,7 @@ func (t *trimmer) deleteCovered(last uint64) (uint64, error) {
 	return at.Index, t.segments.DeleteRange(0, min(last, at.Index))
 }
 
-// LogSize returns the size of the member's Raft log in bytes.
+// LogSize returns the size of the member's Raft log in bytes, or 0 if the log is not open.
 func (m *Member) LogSize() int64 {
 	if segments := m.segments.Load(); segments != nil {
 		return segments.Size()

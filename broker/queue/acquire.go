@@ -10,6 +10,8 @@ func (q *Queue) Acquire(s Seq) (Message, bool) {
 	return q.acquire(b, i, s), true
 }
 
+// acquire marks the available message s, which is entry i of b, as acquired, counts it and returns it. The queue may evict its
+// payload from memory.
 func (q *Queue) acquire(b *block, i int, s Seq) Message {
 	m := q.messageAt(b, i, s)
 	q.makeUnavailable(b, i, s, acquired)
@@ -19,7 +21,8 @@ func (q *Queue) acquire(b *block, i int, s Seq) Message {
 	return m
 }
 
-// Release makes an acquired message available again at its original position. With notHere, c does not get it again.
+// Release makes an acquired message available again at its original position, and ignores any other message. c is the consumer that
+// returns it, or nil. With notHere, c does not get it again.
 func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	b, i := q.index.find(s)
 	if b == nil || b.entries[i].state&acquired == 0 {

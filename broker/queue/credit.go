@@ -65,7 +65,8 @@ func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCo
 // creditWanted returns how much more credit the sender could use.
 func (s *Sender) creditWanted() int64 { return min(s.window, s.Capacity-s.unsettled) - s.credit() }
 
-// Attach adds a sender, without credit, at the initial delivery-count of its link.
+// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity. now is in
+// milliseconds, as in all methods of Budget.
 func (g *Budget) Attach(s *Sender, deliveryCount uint32, now int64) {
 	*s = Sender{Capacity: s.Capacity, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount, lastChange: now, position: len(g.senders), attached: true}
 	g.senders = append(g.senders, s)
@@ -99,13 +100,14 @@ func (g *Budget) Received(s *Sender, now int64) {
 	g.advanceDeliveryCount(s, 1)
 }
 
-// Settled records that n messages of s were settled.
+// Settled records that n messages of s were settled, which may put s on the wait list for credit.
 func (g *Budget) Settled(s *Sender, n int64) {
 	s.unsettled -= n
 	g.addToWaitList(s)
 }
 
-// Heard handles a flow frame from the sender, with its delivery-count and link-credit.
+// Heard handles a flow frame from the sender, with its delivery-count and link-credit. The frame confirms one revocation. Once all
+// are confirmed and both ends agree on the credit, the space of the revoked credit is freed.
 func (g *Budget) Heard(s *Sender, deliveryCount, linkCredit uint32) {
 	if n := int32(deliveryCount - s.deliveryCount); n > 0 { // the sender has drained credit
 		g.advanceDeliveryCount(s, n)
@@ -129,9 +131,10 @@ func (g *Budget) Waits() bool {
 	return g.waiting.len()+g.idlers.len() > 0 || (g.full && g.issued() > 0)
 }
 
-// Balance appends the senders whose credit has changed. The caller must send each a flow with its Credit, with echo set if that is
-// 0. Call Balance after messages have arrived, left or been settled; it is cheap when there is nothing to do. room is the queue's
-// free space in messages, and stopped says whether flow control has stopped its senders.
+// Balance issues and revokes credit, and appends to b the senders whose credit has changed. The caller must send each a flow with
+// its Credit, with echo set if that is 0. Call Balance after messages have arrived, left or been settled; it is cheap when there is
+// nothing to do. room is the queue's free space in messages, stopped says whether flow control has stopped its senders, and now is
+// in milliseconds.
 func (g *Budget) Balance(b []*Sender, room int64, stopped bool, now int64) []*Sender {
 	if stopped {
 		if !g.stopped || now-g.lastIdleCheck >= quietTimeout {
@@ -157,7 +160,7 @@ func (g *Budget) Balance(b []*Sender, room int64, stopped bool, now int64) []*Se
 }
 
 // shareFreeSpace gives each waiting sender its share of the unreserved space. Idle senders get one credit each, and together no
-// more than half of the space.
+// more than half of the space. It appends the senders that got credit to b.
 func (g *Budget) shareFreeSpace(b []*Sender, room, now int64) []*Sender {
 	for n := g.waiting.len(); n > 0 && (room > g.reserved || g.revoked > 0); n-- {
 		s := g.waiting.pop()
@@ -180,6 +183,8 @@ func (g *Budget) shareFreeSpace(b []*Sender, room, now int64) []*Sender {
 	return b
 }
 
+// addCredit gives more credits to s, which the caller has taken off its wait list, and appends s to b if more is positive. It puts
+// s back on a wait list if it still needs credit.
 func (g *Budget) addCredit(b []*Sender, s *Sender, more, now int64) []*Sender {
 	s.waiting = false
 	if more > 0 {
@@ -192,7 +197,8 @@ func (g *Budget) addCredit(b []*Sender, s *Sender, more, now int64) []*Sender {
 	return b
 }
 
-// reclaimIdle revokes the credit of idle senders if another sender has none.
+// reclaimIdle revokes the credit of idle senders if another sender has none, and appends them to b. It then also frees the space of
+// revocations that have been unconfirmed for revokeTimeout.
 func (g *Budget) reclaimIdle(b []*Sender, now int64) []*Sender {
 	waiting := g.waiting.senders[g.waiting.first:]
 	if g.idlers.len() == 0 && !slices.ContainsFunc(waiting, func(s *Sender) bool { return s.credit() == 0 }) {
@@ -211,7 +217,7 @@ func (g *Budget) reclaimIdle(b []*Sender, now int64) []*Sender {
 	return b
 }
 
-// revoke takes all credit from s, which then waits for new credit.
+// revoke takes all credit from s, which then waits for new credit, and appends s to b if it had any. The space stays reserved.
 func (g *Budget) revoke(b []*Sender, s *Sender, now int64) []*Sender {
 	if s.credit() > 0 {
 		g.setLimit(s, s.deliveryCount, s.reserved)
@@ -240,6 +246,7 @@ func (g *Budget) addToWaitList(s *Sender) {
 	}
 }
 
+// setIdle sets s.idle and keeps the budget's totals consistent.
 func (g *Budget) setIdle(s *Sender, idle bool) {
 	if s.idle != idle {
 		g.addToTotals(s, -1)
@@ -248,7 +255,7 @@ func (g *Budget) setIdle(s *Sender, idle bool) {
 	}
 }
 
-// advanceDeliveryCount records that s has used n credits.
+// advanceDeliveryCount records that s has used n credits, frees their reserved space, and puts s on a wait list if it needs more.
 func (g *Budget) advanceDeliveryCount(s *Sender, n int32) {
 	g.addToTotals(s, -1)
 	s.deliveryCount += uint32(n)
@@ -296,6 +303,7 @@ func (l *senderList) push(s *Sender) {
 	l.senders = append(l.senders, s)
 }
 
+// pop removes and returns the first sender. The list must not be empty.
 func (l *senderList) pop() *Sender {
 	s := l.senders[l.first]
 	l.senders[l.first] = nil

@@ -21,7 +21,7 @@ func (d Definition) MarshalJSON() ([]byte, error) {
 	return format.MarshalJSON(definitionFields(d), d.Version())
 }
 
-// UnmarshalJSON refuses a version, field or enumeration value of a newer release, instead of dropping it.
+// UnmarshalJSON decodes a definition. It refuses a version, field or enumeration value of a newer release, instead of dropping it.
 func (d *Definition) UnmarshalJSON(text []byte) error {
 	const what = "a queue definition"
 	if err := format.UnmarshalJSON(what, text, (*definitionFields)(d), FormatVersion); err != nil {

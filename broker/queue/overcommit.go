@@ -28,7 +28,9 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	return b
 }
 
-// trimIdle bounds how far the queue is overcommitted. Idle senders keep one credit, or none at a full queue.
+// trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit issued exceeds room by more than
+// one per sender. It appends those senders to b. It also marks idle senders inactive, and frees their revoked credit after
+// revokeTimeout.
 func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
 	excess := g.issued()-int64(len(g.senders)) > room
 	for _, s := range g.senders {
@@ -52,6 +54,7 @@ func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
 	return b
 }
 
+// setActive sets s.active and keeps the count of active senders consistent.
 func (g *Budget) setActive(s *Sender, active bool) {
 	switch {
 	case active && !s.active:

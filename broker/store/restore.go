@@ -18,8 +18,8 @@ import (
 	"qdrouter/internal/format"
 )
 
-// Restore creates a store in dir, which must be empty or missing, from the backup in a file. It verifies the whole backup
-// before it writes. The new store belongs to no cluster.
+// Restore creates a store in dir, which must be empty or missing, from the backup file at path, and returns the backup's header and
+// summary. It verifies the whole backup before it writes. The new store belongs to no cluster.
 func Restore(path, dir string) (h backupfile.Header, s backupfile.Summary, err error) {
 	if err := checkVacant(dir); err != nil {
 		return h, s, err
@@ -75,7 +75,7 @@ func checkUnused(dir string) error {
 	return nil
 }
 
-// checkVacant returns why no new store may be built in dir.
+// checkVacant returns an error if dir is in use or not empty, so that no new store may be built in it.
 func checkVacant(dir string) error {
 	if err := checkUnused(dir); err != nil {
 		return err
@@ -83,6 +83,8 @@ func checkVacant(dir string) error {
 	return checkEmpty(dir)
 }
 
+// checkEmpty returns an error if dir contains anything but the lock file, lost+found and an unfinished store. A missing directory
+// counts as empty.
 func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -104,7 +106,8 @@ type builder struct {
 	pending int    // bytes of memory that tx holds, roughly
 }
 
-// buildStore creates a store in dir with the contents that fill provides. After an error dir has no store.
+// buildStore creates a store with the contents that fill provides. It creates dir if necessary, locks it meanwhile, and fails
+// unless it is empty. The store's file gets its final name only when it is complete.
 func buildStore(dir string, fill func(*builder) error) (err error) {
 	if err := makeDir(dir); err != nil {
 		return err
@@ -139,6 +142,7 @@ func buildStore(dir string, fill func(*builder) error) (err error) {
 	return syncDir(dir)
 }
 
+// writeFile opens the bbolt file at path, initializes its layout, lets fill write the contents, and syncs and closes it.
 func writeFile(path string, fill func(*builder) error) (err error) {
 	b := new(builder)
 	if b.db, err = openBolt(path); err != nil {
@@ -158,7 +162,8 @@ func writeFile(path string, fill func(*builder) error) (err error) {
 	return errors.Join(b.tx.Commit(), b.db.Sync(), b.db.Close())
 }
 
-// inheritOwner gives files that root has created to the owner of their directory, who runs the router.
+// inheritOwner changes the owner of paths to that of dir, who runs the router. It does nothing unless this process runs as root and
+// another user owns dir.
 func inheritOwner(dir string, paths ...string) error {
 	info, err := os.Stat(dir)
 	if err != nil || os.Geteuid() != 0 {
@@ -172,6 +177,7 @@ func inheritOwner(dir string, paths ...string) error {
 	return err
 }
 
+// startBucket makes name the current bucket, creates it if necessary, and sets its sequence counter.
 func (b *builder) startBucket(name []byte, sequence uint64) error {
 	b.name = bytes.Clone(name)
 	bucket, err := b.tx.CreateBucketIfNotExists(b.name)
@@ -181,7 +187,7 @@ func (b *builder) startBucket(name []byte, sequence uint64) error {
 	return bucket.SetSequence(sequence)
 }
 
-// put adds a copy of a record to the current bucket.
+// put adds a copy of a record to the current bucket. Once the transaction holds maxCommitBytes, it commits it and begins another.
 func (b *builder) put(key, record []byte) error {
 	bucket := b.tx.Bucket(b.name)
 	bucket.FillPercent = fillPercent

@@ -33,6 +33,7 @@ func isNoSpace(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()))
 }
 
+// freeBytes returns the space that an unprivileged user can still use on the file system of dir.
 func freeBytes(dir string) (int64, error) {
 	var fs syscall.Statfs_t
 	err := syscall.Statfs(dir, &fs)
@@ -42,6 +43,7 @@ func freeBytes(dir string) (int64, error) {
 // allocated returns the disk space that a file occupies, which differs from its length.
 func allocated(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
 
+// allocatedAt returns the bytes of disk space that the file at path occupies, or 0 if it cannot be examined.
 func allocatedAt(path string) int64 {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -50,8 +52,8 @@ func allocatedAt(path string) int64 {
 	return allocated(info)
 }
 
-// preallocate gives the file at path disk space for the range from start to end, without changing its length. It does
-// nothing on file systems that cannot do so.
+// preallocate gives the file at path disk space for the byte range from start to end, without changing its length. It fails only if
+// space is lacking or the file cannot be opened. It does nothing on file systems that cannot preallocate.
 func preallocate(path string, start, end int64) error {
 	missing := end - max(start, allocatedAt(path))
 	if missing <= 0 {
@@ -72,7 +74,8 @@ func preallocate(path string, start, end int64) error {
 	return nil // any other fault of the disk shows in the write
 }
 
-// shrink frees the disk space of a file behind length. The first truncation keeps preallocated space if it extends the file.
+// shrink sets a file's length and frees the disk space beyond it. It truncates twice, because a truncation that extends the file
+// keeps preallocated space.
 func shrink(path string, length int64) error {
 	return errors.Join(os.Truncate(path, length), os.Truncate(path, length))
 }
@@ -80,7 +83,8 @@ func shrink(path string, length int64) error {
 // A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
 type spaceDemand struct{ journal, file int64 }
 
-// add counts a frame. bbolt may leave part of a page unused behind each record.
+// add counts a frame of size bytes. The estimate for the file is higher, because bbolt may leave part of a page unused after each
+// record.
 func (d *spaceDemand) add(k kind, size int) {
 	d.journal += int64(size)
 	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
@@ -97,6 +101,7 @@ func (d *spaceDemand) addFrames(frames []byte) {
 // messageOverhead is the size of a message's frame with all optional fields, apart from its payload and annotations.
 const messageOverhead = 80
 
+// demandOf estimates the disk space that committing ops needs. Non-durable messages need none.
 func demandOf(ops []queue.Op) (d spaceDemand) {
 	const definition = 1024 // a usual one, as JSON
 	for i := range ops {
@@ -118,8 +123,8 @@ func demandOf(ops []queue.Op) (d spaceDemand) {
 	return d
 }
 
-// Full reports whether the disk is short of space. The caller must accept no more durable messages then; there is still
-// space to remove messages, and for those in flight.
+// Full reports whether the disk is short of space, or a file of the store has been deleted. The caller must accept no more durable
+// messages then; there is still space to remove messages, and for those in flight.
 func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.spaceWaiters.Load() > 0 }
 
 // Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
@@ -138,8 +143,9 @@ func (s *Store) Reserve() int64 { return s.opt.Reserve }
 // WaitsForSpace reports whether a write is blocked because the disk is completely full.
 func (s *Store) WaitsForSpace() bool { return s.spaceWaiters.Load() > 0 }
 
-// checkPresence detects files that were deleted or moved while the store has them open. Messages accepted after that would be gone
-// after a restart. The store counts as full rather than failed, so that consumers and a backup can still read the messages.
+// checkPresence sets s.deleted, and logs once, while a file that the store has open is deleted or moved. Messages accepted after
+// that would be gone after a restart. The store counts as full rather than failed, so that consumers and a backup can still read
+// the messages.
 func (s *Store) checkPresence() {
 	for _, name := range [...]string{fileName, journalNames[0], journalNames[1]} {
 		path := filepath.Join(s.dir, name)
@@ -154,8 +160,8 @@ func (s *Store) checkPresence() {
 	s.deleted.Store(false)
 }
 
-// checkSpace measures the disk and decides whether the store is full. Space that the store's own files can reuse counts
-// as free, as long as the disk itself has a quarter of the reserve.
+// checkSpace calls checkPresence, measures the disk, and updates the store's free space, capacity and full flag. It logs a change
+// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
 	s.checkPresence()
 	available, err := s.opt.Free(s.dir)
@@ -181,7 +187,8 @@ func (s *Store) checkSpace() {
 	}
 }
 
-// reserve allocates the space for a commit of batches.
+// reserve preallocates the space for a commit of batches in the current journal and in the file. If the disk lacks it, the error
+// satisfies isNoSpace. Batches that add nothing to the file need only journal space.
 func (c *committer) reserve(batches []batch) error {
 	s := c.store
 	var d spaceDemand
@@ -222,8 +229,9 @@ func (s *Store) replenishReserves() {
 	s.checkSpace()
 }
 
-// makeSpace prepares a commit of batches. If only the first ones fit, it returns those and the others wait. If none fits,
-// it waits for space, unless the store is closing.
+// makeSpace reserves disk space for a commit, rotating the journals if necessary, and returns the batches to commit. If only the
+// first ones fit, it puts the others back in s.waiting. If none fits, it waits for space, and meanwhile commits waiting dequeues
+// and runs timers. It returns an error if the store has failed, or closes during the wait.
 func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 	s := c.store
 	var stalled func()
@@ -285,7 +293,8 @@ func (c *committer) commitAcknowledgements() {
 	}
 }
 
-// retryUntilSpace calls write until it no longer fails for lack of space, or the store is closing.
+// retryUntilSpace calls write until it no longer fails for lack of space, or the store is closing, and returns its last error. The
+// store reports Full while it waits.
 func (s *Store) retryUntilSpace(write func() error) error {
 	err := write()
 	if !isNoSpace(err) {
@@ -298,7 +307,7 @@ func (s *Store) retryUntilSpace(write func() error) error {
 	return err
 }
 
-// beginSpaceWait makes the store report Full until resume is called.
+// beginSpaceWait logs cause, and makes the store report Full and WaitsForSpace until resume is called.
 func (s *Store) beginSpaceWait(cause error) (resume func()) {
 	s.spaceWaiters.Add(1)
 	s.opt.Logf("%s: writing waits for disk space: %v", s.dir, cause)

@@ -119,7 +119,7 @@ type agentLinks struct {
 	sender, receiver *localLink
 }
 
-// Open attaches the links to the agent at address.
+// Open attaches a sender to address and a receiver with a dynamic source for the replies, and returns an Agent that uses them.
 func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
 	l := &agentLinks{conn: c, address: address}
 	name := c.containerID + "-" + address
@@ -145,7 +145,8 @@ func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
 	return NewAgent(l.call), nil
 }
 
-// call implements Call.
+// call implements Call. It sends r and waits for the reply with its correlation id, discarding other replies. It fails if the
+// request is rejected or released, if a step times out, or if the agent's router does not exist.
 func (l *agentLinks) call(ctx context.Context, r Request) (Reply, error) {
 	c := l.conn
 	c.requests++
@@ -199,8 +200,9 @@ func (l *agentLinks) call(ctx context.Context, r Request) (Reply, error) {
 // creditWait is how long a link to another router's agent may lack credit before the client checks that the router exists.
 const creditWait = time.Second
 
-// checkRouterExists fails if the agent's address names a router that is not in the network. A link to such an address attaches
-// normally, but never gets credit.
+// checkRouterExists returns a not-found StatusError if the agent's address names a router that is not in the network. A link to
+// such an address attaches normally, but never gets credit. So if there is no credit within creditWait, it opens links to the local
+// agent and asks for the list of routers.
 func (l *agentLinks) checkRouterExists(ctx context.Context) error {
 	id, ok := routerOf(l.address)
 	if !ok {

@@ -7,8 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// Send sends one encoded message to an address and returns its outcome: an encoded accepted, rejected, released or
-// modified. It waits for credit until ctx ends.
+// Send sends one encoded message to an address, on a link that it attaches and detaches, and returns its outcome: an encoded
+// accepted, rejected, released or modified. It waits for credit and for the outcome until ctx ends.
 func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcome amqp.Raw, err error) {
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleSender, amqp.Source{}, amqp.Target{Address: amqp.Some(address)})
 	if err == nil {
@@ -18,7 +18,8 @@ func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcom
 	return outcome, wrapDetach(err, "sender to %s", address)
 }
 
-// Receive takes one message from an address and accepts it. The message is nil if none arrives before ctx's deadline.
+// Receive takes one message from an address, on a link that it attaches and detaches, and accepts it. The message and the error are
+// both nil if none arrives before ctx's deadline.
 func (c *Conn) Receive(ctx context.Context, address string) (message []byte, err error) {
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleReceiver, amqp.Source{Address: amqp.Some(address)}, amqp.Target{})
 	if err == nil {

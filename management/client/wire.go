@@ -73,8 +73,8 @@ const (
 	readSize     = 2 * maxFrameSize // bytes per read; any frame fits
 )
 
-// newWire opens a connection over rw, on which protocol headers have been exchanged, and begins a session. awaitOpen waits for the
-// router's replies.
+// newWire opens a connection over rw, on which protocol headers have been exchanged, begins a session, and starts the read and
+// write goroutines. awaitOpen waits for the router's replies.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire {
 	w := &wire{rw: rw, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	var properties amqp.Raw
@@ -105,7 +105,7 @@ func (w *wire) awaitOpen(ctx context.Context) error {
 // with the socket, and the router would report a failed connection.
 const closeTimeout = time.Second
 
-// close closes the connection and waits for its goroutines.
+// close sends a close frame, waits up to closeTimeout for the router's, closes the socket, and waits for the goroutines.
 func (w *wire) close() {
 	w.mu.Lock()
 	w.conn.Close(nil)
@@ -150,7 +150,8 @@ func (w *wire) await(ctx context.Context, e *localLink, ready func() bool) error
 	}
 }
 
-// attach attaches a link. A receiver grants credit for one message.
+// attach attaches a link and waits for the router's attach. A receiver grants credit for one message. The link is returned even
+// with an error, so that the caller can detach it.
 func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*localLink, error) {
 	e := new(localLink)
 	w.mu.Lock()
@@ -169,8 +170,8 @@ func (w *wire) awaitCredit(ctx context.Context, e *localLink) error {
 	return w.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 }
 
-// send sends a message as credit and the session's window allow, and waits for its
-// outcome.
+// send sends a message as credit and the session's window allow, and waits for its outcome. If ctx or the link ends while the
+// message is partly sent, it aborts the delivery. Only one send may run at a time.
 func (w *wire) send(ctx context.Context, e *localLink, message []byte) (outcome amqp.Raw, err error) {
 	var d amqp.OutDelivery // only one delivery is in flight, so any tag will do
 	started, sent := false, 0

@@ -64,6 +64,8 @@ func (l *localAddresses) nextNumber() int {
 	return l.lastNumber
 }
 
+// add records that an address has a local destination, and queues its announcement or cancels its pending deletion. It ignores keys
+// that routers do not synchronize.
 func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	if !address.Key(key).Synced() {
 		return
@@ -84,6 +86,7 @@ func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	a.treatment, a.present = t, true
 }
 
+// remove records that an address has no local destination any more, and queues its deletion or cancels its pending announcement.
 func (l *localAddresses) remove(key string, e *Engine) {
 	a := l.entries[key]
 	if a == nil || !a.present {
@@ -108,7 +111,8 @@ func (l *localAddresses) noteFirstChange(e *Engine) {
 	}
 }
 
-// flush announces the pending changes, and reports whether there were any.
+// flush announces the pending changes to all routers in differential MAUs, each with a new sequence number, and reports whether
+// there were any.
 func (l *localAddresses) flush(e *Engine) bool {
 	live := func(p pendingChange) bool { return p.addr.pending == p.number }
 	first := l.seq
@@ -173,8 +177,9 @@ func (e *Engine) fanout() int {
 	return len(outs)
 }
 
-// marReceived answers with the addresses as of the current sequence number. Pending deletions are still included and pending
-// additions are not, because the next differential MAU announces both.
+// marReceived answers a mobile address request (MAR) with an absolute MAU of the addresses as of the current sequence number.
+// Pending deletions are still included and pending additions are not, because the next differential MAU announces both. A requester
+// that is unknown, incompatible or up to date gets no answer.
 func (e *Engine) marReceived(m *MAR) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -204,6 +209,8 @@ func (e *Engine) marReceived(m *MAR) {
 	e.logf(ModuleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
 }
 
+// mobileCompatible reports whether this router supports the protocol version of the message m from n. It logs a warning the first
+// time that n uses a newer one.
 func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	if version <= ProtocolVersion {
 		return true
@@ -215,8 +222,9 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	return false
 }
 
-// mauReceived follows IR 2.13. A differential MAU that is out of sequence is dropped: an older one has no news, and a later one
-// leaves a gap that an absolute MAU must fill. 1.19 accepts it if a MAR is outstanding (IR 9.2).
+// mauReceived applies a mobile address update (MAU) to the addresses of its router, and emits RemoteAdded and RemoteRemoved (IR
+// 2.13). An invalid MAU is dropped, and so is a differential one that is out of sequence: an older one has no news, and a later one
+// leaves a gap, for which a MAR requests an absolute MAU. 1.19 accepts it if a MAR is outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -282,7 +290,7 @@ func (e *Engine) mauReceived(m *MAU) {
 	}
 }
 
-// flushMobile unmaps all addresses of a router.
+// flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed if there were any.
 func (e *Engine) flushMobile(n *node) {
 	n.mobileSeq, n.mar = 0, backoff{}
 	if len(n.mobile) > 0 {

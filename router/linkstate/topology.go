@@ -53,8 +53,8 @@ func (e *Engine) commitChanges() (advertise bool) {
 	return advertise
 }
 
-// computePaths recomputes the paths if any link state has changed, and reports whether it did. 1.19 does so only at a tick, so each
-// hop of a new topology costs it a second or two.
+// computePaths recomputes the paths if any link state has changed, and reports whether it did. It then also enters flux mode and
+// reports the changed routes. 1.19 computes only at a tick, so each hop of a new topology costs it a second or two.
 func (e *Engine) computePaths() bool {
 	e.computeAt = time.Time{}
 	if !e.recompute {
@@ -72,8 +72,8 @@ func (e *Engine) computePaths() bool {
 	return true
 }
 
-// copyPathsToNodes stores the computed paths in the node records. An unreachable router is withdrawn. 1.19 keeps its old path,
-// which can only cause loops (IR 9.3).
+// copyPathsToNodes stores the computed paths in the node records and logs them. An unreachable router is withdrawn. 1.19 keeps its
+// old path, which can only cause loops (IR 9.3).
 func (e *Engine) copyPathsToNodes() {
 	e.radius = e.paths.radius
 	for _, n := range e.nodes {
@@ -147,7 +147,8 @@ func (e *Engine) logPaths() {
 	e.logf(ModuleLS, Debug, "Computed radius: %d", e.radius)
 }
 
-// reportRoutes emits RoutesChanged for the routes that differ from those last reported.
+// reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It resets the request backoff of a
+// router whose outgoing link or cost has changed.
 func (e *Engine) reportRoutes() {
 	var changed []Node
 	for _, n := range e.nodes {
@@ -210,7 +211,8 @@ func (e *Engine) sendRequests() {
 	}
 }
 
-// inFlux reports whether the topology has changed recently, in which case advertisements are more frequent.
+// inFlux reports whether the topology has changed recently, in which case advertisements are more frequent. Otherwise it ends flux
+// mode, and logs that once.
 func (e *Engine) inFlux() bool {
 	if !e.lastChange.IsZero() && e.now.Sub(e.lastChange) <= 2*e.cfg.RAIntervalFlux {
 		return true

@@ -43,7 +43,8 @@ func invalidAnnotations(text string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: text}
 }
 
-// Parse reads an annotations map. With strip, it only notes that router entries are present (RT F81).
+// Parse reads an annotations map into n, which must be zero. It returns an amqp:invalid-field error if the map, or its to, ingress
+// or trace entry, is malformed. With strip, it only notes that router entries are present, without reading them (RT F81).
 func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 	n.encoded = section
 	it, err := amqp.IterMap(section)
@@ -175,8 +176,9 @@ func (n *Section) AppendStripped(b []byte) []byte {
 	return amqp.EndMap(b, mark, count)
 }
 
-// AppendAnnotated appends the section with this router's entries (RT F80). to is the message's address, and node is the router's
-// "area/id". An empty node leaves ingress and trace to the next router (RT F84).
+// AppendAnnotated appends the section with this router's entries (RT F80). to is the message's address and phase its phase number;
+// each is omitted if it is empty or 0. node is the router's "area/id", which is added to the trace and is the ingress unless there
+// is one. An empty node leaves ingress and trace to the next router (RT F84).
 func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte {
 	b = append(b, 0, 0x53, amqp.CodeMessageAnnotations)
 	b, mark := amqp.BeginCompound(b)

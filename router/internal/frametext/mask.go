@@ -8,7 +8,7 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// MaskSecret returns the value of a map entry as the log may show it.
+// MaskSecret returns the value of a map entry for the log, or safetext.Mask if its key is the name of a secret.
 func MaskSecret(e amqp.MapEntry) any {
 	name, _ := e.Key.(string)
 	if symbol, ok := e.Key.(amqp.Symbol); ok {
@@ -60,7 +60,8 @@ func MaskPasswords(b []byte) []byte {
 // isText reports whether a constructor is that of a string or symbol.
 func isText(code byte) bool { return code == 0xa1 || code == 0xa3 || code == 0xb1 || code == 0xb3 }
 
-// nameAt returns the name that starts at b[i], or "", and the offset of the value that follows it.
+// nameAt returns the printable string or symbol that is encoded at b[i], and the offset of the value that follows it. It returns ""
+// if there is none. It also recognizes the bare text "assword", the end of a name that may have started in the previous frame.
 func nameAt(b []byte, i int) (name string, next int) {
 	const tail = "assword" // recognized without its constructor, which may be in the previous frame
 	if next = i + len(tail); next < len(b) && b[next] >= 0xa0 && string(b[i:next]) == tail {
