@@ -74,8 +74,9 @@ func (b *batch) reset() {
 	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
 }
 
-// batchFor returns the batch for the next operation on a queue. A transient operation goes into memoryBatch, unless the queue is
-// replicated or has a pending store batch: operations must be applied in the order in which they were proposed.
+// batchFor returns the batch for the next operation on a queue; if that is storeBatch, it marks n as pending in it. A transient
+// operation goes into memoryBatch, unless the queue is replicated or has a pending store batch: operations must be applied in the
+// order in which they were proposed.
 func (k *core) batchFor(n *node, durable bool) *batch {
 	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pendingBatches == 0 && !k.replicates(n.q)) {
 		return k.memoryBatch
@@ -93,7 +94,8 @@ func (k *core) joinStoreBatch(n *node) {
 	}
 }
 
-// releaseNodes records in the batch's nodes that it is no longer pending.
+// releaseNodes records in the batch's nodes that it is no longer pending, finishes the returns that waited for it, and schedules
+// the nodes.
 func (b *batch) releaseNodes(k *core) {
 	for _, n := range b.nodes {
 		n.pendingBatches--
@@ -105,7 +107,7 @@ func (b *batch) releaseNodes(k *core) {
 	}
 }
 
-// proposeOps calls propose to append operations on n to the right batch, and returns that batch.
+// proposeOps calls propose to append operations on n to the batch that batchFor selects, schedules n, and returns that batch.
 func (k *core) proposeOps(n *node, durable bool, propose func([]queue.Op) []queue.Op) *batch {
 	b := k.batchFor(n, durable)
 	b.ops = propose(b.ops)
@@ -123,6 +125,7 @@ func (k *core) newBatch() *batch {
 	return &batch{}
 }
 
+// recycleBatch resets a finished batch and keeps it for newBatch, unless it is very large or enough are kept.
 func (k *core) recycleBatch(b *batch) {
 	if len(k.freeBatches) < 16 && cap(b.ops) <= 8192 {
 		b.reset()

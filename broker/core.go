@@ -55,7 +55,7 @@ type core struct {
 	dirty         []*conn         // connections that may have output to write
 }
 
-// lock takes the broker's lock, reads the clock and resets the work counters.
+// lock takes the broker's lock, reads the clock, resets the work counters, and returns the guarded state.
 func (b *Broker) lock() *core {
 	b.mu.Lock()
 	b.core.readClock()
@@ -113,6 +113,7 @@ func (b *Broker) runDeferred() {
 	}
 }
 
+// readClock updates k.now and k.elapsed.
 func (k *core) readClock() {
 	now := time.Now()
 	k.now, k.elapsed = now.UnixMilli(), now.Sub(k.startTime).Milliseconds()

@@ -17,8 +17,8 @@ type progress struct {
 	finished bool // the store has finished a batch since the last tick
 }
 
-// noteProgress runs at each tick. Waiting for disk space is not a stall. Neither is waiting for a cluster's quorum, which the
-// member handles by stepping down as leader.
+// noteProgress updates the times that Stalled checks, at each tick. Waiting for disk space is not a stall. Neither is waiting for a
+// cluster's quorum, which the member handles by stepping down as leader.
 func (k *core) noteProgress() {
 	p := &k.progress
 	p.locked.Store(k.elapsed)

@@ -21,7 +21,9 @@ func (b *Broker) SetTemplates(t []Template) {
 	}
 }
 
-// execute calls f with the lock held, and waits until the operations that it has proposed are applied.
+// execute calls f with the lock held, waits until the operations that it has proposed are applied, and returns f's error or the
+// store's. It fails without calling f if the broker is closed or runs elsewhere. After diskTimeout it returns an error, but the
+// operations may still take effect.
 func (b *Broker) execute(f func(*core) error) error {
 	if err := b.Where(); err != nil {
 		return err
@@ -67,7 +69,7 @@ func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 	})
 }
 
-// Declare creates queues. If one of the names is in use, it creates none.
+// Declare creates queues. If one of the names is in use, it creates none. After another error, the earlier queues may exist.
 func (b *Broker) Declare(definitions ...queue.Definition) error {
 	return b.execute(func(k *core) error {
 		names := make(map[string]bool, len(definitions))
@@ -92,7 +94,8 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 	})
 }
 
-// Update changes the definition of a queue. The queue keeps its messages, and its durability cannot change.
+// Update changes the definition of a queue, or of a topic and its subscriptions. The queue keeps its messages, except that a ring
+// queue drops the oldest to fit lower limits. Its durability cannot change.
 func (b *Broker) Update(d queue.Definition) error {
 	return b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
 		was := n.q.Definition
@@ -113,7 +116,8 @@ func (b *Broker) Update(d queue.Definition) error {
 	})
 }
 
-// update proposes a new definition. It must be called until it is done.
+// update proposes a new definition, and adjusts the queue's bridge, log consumers and replication to it. A ring queue is first
+// trimmed to the new limits, one chunk for each call, so update must be called until it is done.
 func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	was := n.q.Definition // an update keeps the replication state
 	d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
@@ -156,7 +160,8 @@ func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, e
 	}
 }
 
-// Delete deletes a queue and its messages. With ifEmpty the queue must have no messages, and with ifUnused no links.
+// Delete deletes a queue and its messages, or a topic. With ifEmpty the queue must have no messages, and with ifUnused no links.
+// For a topic, ifEmpty requires empty subscriptions, and ifUnused that there are none.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.topic != nil {

@@ -11,8 +11,8 @@ type wakeTimer struct {
 // maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the wall clock, which can jump.
 const maxWakeInterval = 10_000
 
-// wakeDelayed makes the messages that are due available, and sets the timer for the next one. It reports false if there are more
-// than one turn can handle: dispatch must then wait, or later messages would overtake them.
+// wakeDelayed makes the messages that are due available, removes expired ones, and sets the timer for the next. If there are more
+// than one turn can handle, it defers the node and reports false: dispatch must then wait, or later messages would overtake them.
 func (n *node) wakeDelayed(k *core) bool {
 	next := n.q.NextWake()
 	if next != 0 && next <= k.now {
@@ -31,6 +31,8 @@ func (n *node) wakeDelayed(k *core) bool {
 	return true
 }
 
+// setWakeTimer has the node scheduled at due, in Unix milliseconds, or after maxWakeInterval if that is sooner. It replaces the
+// previous setting.
 func (n *node) setWakeTimer(k *core, due int64) {
 	wait := time.Duration(min(due-k.now, maxWakeInterval)) * time.Millisecond
 	if n.wake != nil {

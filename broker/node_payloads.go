@@ -2,8 +2,8 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result, and finally then.
-// After a read error it fails the store and calls neither.
+// readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result (nil if damaged),
+// calls then, and schedules n. After a read error it fails the store and calls neither.
 func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
 	b, id, st := k.Broker, n.q.ID, k.store
 	b.running.Go(func() {

@@ -102,7 +102,8 @@ func (b *Broker) StaleReplicas() (count int) {
 	return count
 }
 
-// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source.
+// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source. It does nothing to a bridge
+// in any other state.
 func (b *Broker) ResumeBridge(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.bridge == nil {

@@ -37,7 +37,8 @@ type txnQueue struct {
 	reserved    bool // the queue has reserved space for the messages
 }
 
-// useQueue records that the transaction sends or acknowledges a message of n.
+// useQueue records that the transaction sends or acknowledges a message of n, and returns its totals for n. The first use
+// increments n.transactions.
 func (t *txn) useQueue(n *node, durable bool) *txnQueue {
 	s := t.queues[n]
 	if s == nil {
@@ -72,6 +73,7 @@ type txnAck struct {
 // txnOverhead is the memory that a transaction, or one piece of work in it, takes besides messages, in bytes.
 const txnOverhead = 512
 
+// newTxn returns a new transaction, counts it as open, and charges its overhead to payer.
 func (k *core) newTxn(id string, payer *account) *txn {
 	t := &txn{id: id, payer: payer, acks: map[deliveryKey]txnAck{}, queues: map[*node]*txnQueue{}}
 	t.charge(k, txnOverhead)
@@ -79,7 +81,8 @@ func (k *core) newTxn(id string, payer *account) *txn {
 	return t
 }
 
-// fail makes the transaction rollback-only, unless cause is nil. Its messages are dropped at once.
+// fail makes the transaction rollback-only and drops its messages at once. It does nothing if cause is nil, or if the transaction
+// has already failed or is being discharged.
 func (t *txn) fail(k *core, cause *amqp.Error) {
 	if cause == nil || t.failure != nil || t.discharging {
 		return
@@ -101,6 +104,7 @@ func (t *txn) releaseSpace() {
 	}
 }
 
+// charge adds n bytes to the transaction's size and to its payer's account. A negative n releases them.
 func (t *txn) charge(k *core, n int64) {
 	t.size += n
 	t.payer.charge(k, n)
@@ -122,8 +126,9 @@ func (t *txn) prepareDischarge(k *core, fail bool) (deliveries []deliveryKey, ro
 	return slices.SortedFunc(maps.Keys(t.acks), func(a, b deliveryKey) int { return int(a.id.Diff(b.id)) }), room
 }
 
-// discharge commits the transaction atomically, or with fail rolls it back. A commit that is not possible, as when the messages do
-// not all fit, becomes a rollback, and the error says why. The caller adds its response to the returned batch.
+// discharge commits the transaction atomically, or with fail rolls it back, and unregisters it. A commit that is not possible, as
+// when the messages do not all fit, becomes a rollback, and the error says why. The lock may be released meanwhile. The caller adds
+// its response to the returned batch.
 func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
 	defer t.unregister(k)
@@ -218,7 +223,8 @@ func (t *txn) fits() bool {
 	return true
 }
 
-// proposeMessages proposes all the transaction's messages to their queues, or none.
+// proposeMessages proposes all the transaction's messages to their queues. If a queue refuses one, it withdraws them all and
+// returns a rollback error.
 func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
 	for _, p := range t.messages {
@@ -235,8 +241,9 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	return nil
 }
 
-// commitLarge commits a large transaction that fits, and yields the lock at intervals. The commit is still atomic: its queues
-// reserve space and suspend dispatch, and the store batch is not submitted until the whole transaction is in it.
+// commitLarge commits a large transaction that fits, yielding the lock at intervals, and returns its batch. deliveries and room
+// come from prepareDischarge. The commit is still atomic: its queues reserve space and suspend dispatch, and the store batch is not
+// submitted until the whole transaction is in it.
 func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *batch {
 	if b := t.selectBatch(k); b == k.storeBatch {
 		b.ops = append(room, b.ops...)
@@ -272,7 +279,8 @@ func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *b
 	return t.selectBatch(k)
 }
 
-// finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back.
+// finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back: a delivery that the consumer
+// still holds stays unsettled, and any other counts as a failed delivery.
 func (t *txn) finishAck(k *core, at deliveryKey, fail bool) {
 	d := t.acks[at]
 	if !d.settled {
@@ -295,7 +303,8 @@ func (t *txn) finishAck(k *core, at deliveryKey, fail bool) {
 	}
 }
 
-// selectBatch returns the one batch for all the transaction's queues: the store batch if any of them needs it.
+// selectBatch returns the one batch for all the transaction's queues: the store batch if any of them needs it, in which case they
+// all join it.
 func (t *txn) selectBatch(k *core) *batch {
 	for n, s := range t.queues {
 		if k.batchFor(n, s.durable) == k.storeBatch {

@@ -2,7 +2,7 @@ package management
 
 import "qdrouter/config"
 
-// createBroker opens a broker and restores the waypoints of its stored queues.
+// createBroker opens a broker, applies its limits and restores the waypoints of its stored queues.
 func createBroker(a *Agent, e *entity) error {
 	a.mu.unwatch()
 	if err := a.server.CreateBroker(e.config); err != nil {
@@ -16,8 +16,8 @@ func createBroker(a *Agent, e *entity) error {
 // updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.
 func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
 
-// deleteBroker closes a broker. Its data stays on disk and is loaded if the broker is created again. It refuses if the broker holds
-// messages that exist only in memory.
+// deleteBroker closes a broker and deletes its waypoints and link routes. Its data stays on disk and is loaded if the broker is
+// created again. It refuses if the broker is part of a cluster, or has messages in a queue that is not stored on disk.
 func deleteBroker(a *Agent, e *entity) error {
 	name := e.config.Str("name")
 	if a.server.Cluster(name) != nil {
@@ -40,7 +40,7 @@ func deleteBroker(a *Agent, e *entity) error {
 	return a.server.DeleteBroker(name)
 }
 
-// refreshBroker adds the broker's state and statistics.
+// refreshBroker adds the broker's state and statistics to attrs, unless the broker is still being created.
 func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	b := a.server.Broker(e.config.Str("name"))
 	if b == nil {
@@ -68,7 +68,8 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	attrs["corruptMessages"] = int64(i.Store.Damaged)
 }
 
-// assignBroker returns the broker that an entity belongs to. If the router has no broker, it creates the default in-memory one.
+// assignBroker returns the broker that an entity belongs to, and sets the entity's broker attribute. If the router has no broker,
+// it creates the default in-memory one.
 func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error) {
 	owner, err = config.AssignBroker(e, a.brokers())
 	if err != nil {
@@ -97,7 +98,7 @@ func (a *Agent) brokerSection(name string) (*config.Entity, error) {
 	return owner.config, nil
 }
 
-// reconfigureBroker is configureBroker for a broker that has its entity.
+// reconfigureBroker calls configureBroker with the stored section of the named broker. It fails if there is no such broker.
 func (a *Agent) reconfigureBroker(name string, without *entity) error {
 	owner, err := a.brokerSection(name)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 // each member has its own line, indented by indent spaces per level (MG 4.10).
 func appendJSON(b []byte, v any, indent int) []byte { return appendNested(b, v, indent, 1) }
 
+// appendNested is appendJSON for a value at a nesting depth, counted from 1. It panics if the value has no JSON form.
 func appendNested(b []byte, v any, indent, depth int) []byte {
 	switch v := v.(type) {
 	case amqp.Map:

@@ -22,7 +22,7 @@ type queueRow struct {
 
 func (q *queueRow) identity() string { return q.broker + "/" + q.Definition.Name }
 
-// secondsSince returns the age of a Unix time in milliseconds, or 0 if that time is 0.
+// secondsSince returns the age in seconds of a time given in Unix milliseconds, or 0 if that time is 0 or in the future.
 func secondsSince(now time.Time, milliseconds int64) uint64 {
 	if milliseconds == 0 {
 		return 0
@@ -116,6 +116,7 @@ func queueRows(a *Agent, _ Asker) table {
 	return t
 }
 
+// queuesOf returns a row for each queue of the named broker.
 func (a *Agent) queuesOf(name string) []queueRow {
 	infos := a.server.Broker(name).Queues()
 	rows := make([]queueRow, len(infos))
@@ -192,11 +193,12 @@ func readQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	return queueMap(k, *q), nil
 }
 
+// queueMap returns a queue's attributes as the body of a reply.
 func queueMap(k *entityKind, q queueRow) amqp.Map {
 	return columnMap(k, &snapshot[queueRow]{[]queueRow{q}, queueColumns}, 0)
 }
 
-// createQueue answers CREATE.
+// createQueue answers CREATE: it creates the queue with its waypoint, and the default broker if the router has none.
 func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	e, err := a.requestedEntity(k, req)
 	if err != nil {
@@ -238,7 +240,8 @@ func (a *Agent) requestedEntity(k *entityKind, req *Request) (*config.Entity, er
 	return a.normalize(k.EntityType, attrs)
 }
 
-// declareQueue creates the queue that an entity describes, with its waypoint.
+// declareQueue creates the queue that an entity describes, with its waypoint, and the default broker if the router has none. If the
+// waypoint cannot be added, it deletes the queue again.
 func (a *Agent) declareQueue(e *config.Entity) error {
 	owner, err := a.assignBroker(e)
 	if err != nil {
@@ -301,6 +304,8 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	return readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
 }
 
+// changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the
+// broker's section.
 func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity) error {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
@@ -324,6 +329,8 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 	return nil
 }
 
+// deleteQueue answers DELETE: it deletes the queue and its waypoint, subject to the arguments ifUnused and ifEmpty. With drain, a
+// queue that has messages starts to drain instead.
 func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	if used := a.countConsumers(q); args["ifUnused"] == true && used > 0 {
 		return nil, badRequest("The queue '%s' is in use: its consumer count is %d", q.Definition.Name, used)

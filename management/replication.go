@@ -112,18 +112,21 @@ func createReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 	return a.readReplication(k, e)
 }
 
-// warnIfOpen warns about a source that is not in the file, and so was not checked with it.
+// warnIfOpen logs the warning of config.OpenSourceWarning, if any, for a source that the check of the configuration file did not
+// cover.
 func (a *Agent) warnIfOpen(source *queue.Definition) {
 	if warning := config.OpenSourceWarning(source); warning != "" {
 		a.warningf("replicationSource %s: %s", source.Name, warning)
 	}
 }
 
+// readReplication returns the reply to a READ of the source or bridge that e describes.
 func (a *Agent) readReplication(k *entityKind, e *config.Entity) (any, error) {
 	identity, _ := config.Identity(e, nil)
 	return coreRead(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
 }
 
+// hasReplication reports whether e's broker has a source or bridge with e's name.
 func (a *Agent) hasReplication(e *config.Entity) bool {
 	b := a.server.Broker(e.Str("broker"))
 	if q, ok := b.Queue(e.Str("name")); ok {
@@ -132,7 +135,8 @@ func (a *Agent) hasReplication(e *config.Entity) bool {
 	return slices.ContainsFunc(b.Bridges(), func(i broker.BridgeInfo) bool { return i.Definition.Name == e.Str("name") })
 }
 
-// applyReplication creates or updates a source or bridge to match its entity.
+// applyReplication creates or updates a source or bridge, and its link routes, to match its entity. It may raise the cluster's
+// required protocol version. It does nothing if the broker runs at another member.
 func (a *Agent) applyReplication(e *config.Entity) error {
 	b := a.server.Broker(e.Str("broker"))
 	if b.Where() != nil {
@@ -199,6 +203,7 @@ func (a *Agent) routeBridge(broker string, d *queue.Definition) error {
 	return nil
 }
 
+// deleteReplication answers DELETE of a source or bridge, and also deletes its link routes.
 func deleteReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 	name, owner, err := a.findReplication(k, req)
 	if err != nil {
@@ -231,6 +236,7 @@ func bridgeInfo(b *broker.Broker, name string) (broker.BridgeInfo, bool) {
 	return broker.BridgeInfo{}, false
 }
 
+// resumeBridge restarts the selected bridge after a gap. It fails if the bridge is neither stopped at a gap nor syncing.
 func resumeBridge(a *Agent, k *entityKind, req *Request) (any, error) {
 	name, owner, err := a.findReplication(k, req)
 	if err != nil {
@@ -246,6 +252,7 @@ func resumeBridge(a *Agent, k *entityKind, req *Request) (any, error) {
 	return nil, nil
 }
 
+// bridgeStatus formats a bridge's state for an error message, with the reason if there is one.
 func bridgeStatus(i *broker.BridgeInfo) string {
 	if i.Why == "" {
 		return string(i.State)
@@ -253,6 +260,7 @@ func bridgeStatus(i *broker.BridgeInfo) string {
 	return fmt.Sprintf("%s (%s)", i.State, i.Why)
 }
 
+// promoteBridge answers PROMOTE for all replicas of a bridge. It fails if there are none.
 func promoteBridge(a *Agent, k *entityKind, req *Request) (any, error) {
 	args, err := parseArguments(k, "PROMOTE", req)
 	if err != nil {
@@ -277,8 +285,9 @@ func promoteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 	return a.promote(b, q.Definition.Name, bridge, args)
 }
 
-// promote promotes one replica, or all replicas of a bridge. The reply has the state "done" if clients can use them already, and
-// otherwise "begun".
+// promote promotes the replica called name, or all replicas of the bridge called name. bridge is the bridge that feeds them, or "".
+// Without force, it refuses if that bridge is waiting or has stopped at a gap. The reply has the state "done" if clients can use
+// the replicas already, and otherwise "begun".
 func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]any) (any, error) {
 	force := args["force"] == true
 	if i, _ := bridgeInfo(b, bridge); !force && (i.State == broker.BridgeGap || i.State == broker.BridgeWaiting) {
@@ -321,6 +330,7 @@ func (a *Agent) QueueMoved(broker, queue string) {
 	}
 }
 
+// applyRoleChange adds or removes the waypoint of the queue that m names, or of all queues, to match its role. It takes a.mu.
 func (a *Agent) applyRoleChange(m roleChange) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 )
 
 // requesterOf returns the identity and permissions of a connection's client, for a request that does not carry them. A connection
-// that has closed has no permissions.
+// that has closed has no permissions. Connection 0 is the router itself, which has all.
 func (a *Agent) requesterOf(connection uint64) *access.Requester {
 	if connection == 0 {
 		return &access.Requester{Permissions: access.All}

@@ -42,6 +42,7 @@ func (t storedTable) Column(attribute string) func(i int) any {
 	return func(i int) any { return t.Value(i, attribute) }
 }
 
+// storedRows returns the function that lists the stored entities of kind k as a table.
 func storedRows(k *entityKind) func(*Agent, Asker) table {
 	return func(a *Agent, _ Asker) table {
 		var t storedTable
@@ -72,6 +73,7 @@ func newStore() store {
 		unapplied: map[sectionID]bool{}}
 }
 
+// add gives e the next number and adds it to the list and all indexes.
 func (s *store) add(e *entity) {
 	s.lastNumber++
 	e.number = s.lastNumber
@@ -99,7 +101,8 @@ func (s *store) replaceConfig(e *entity, c *config.Entity) {
 // entity returns the stored entity with the given identity, or nil.
 func (a *Agent) entity(identity string) *entity { return a.entities.byIdentity[identity] }
 
-// newEntity assigns an entity its identity and name, and checks that both are unused (MG 5, 6.5).
+// newEntity returns an entity for c with its identity and name, or an error if either is in use (MG 5, 6.5). It may use up a number
+// of the type, but does not store the entity.
 func (a *Agent) newEntity(k *entityKind, c *config.Entity) (*entity, error) {
 	e := &entity{kind: k, config: c}
 	e.identity, e.name = config.Identity(c, func() int64 {
@@ -217,7 +220,8 @@ func propertyOrBody(attrs map[string]any, key, property string, form func(string
 	return "", badRequest("Conflicting values for '%s': '%s' in the properties, '%s' in the body", key, property, body)
 }
 
-// normalize is config.Normalize for a request. It logs the warnings and combines all errors into one 400 reply.
+// normalize is config.Normalize for a request. It logs the warnings and combines all errors into one 400 reply. It returns the
+// entity even with an error.
 func (a *Agent) normalize(t *config.EntityType, attrs map[string]any) (*config.Entity, error) {
 	c, warnings, err := config.Normalize(t, attrs)
 	for _, w := range warnings {
@@ -300,7 +304,7 @@ func (a *Agent) delete(t target) error {
 	return a.removeEntity(a.entity(t.text("identity")))
 }
 
-// removeEntity runs the entity's onDelete hook and then removes it from the store.
+// removeEntity runs the entity's onDelete hook and then removes it from the store. If the hook fails, the entity stays.
 func (a *Agent) removeEntity(e *entity) error {
 	if e.kind.onDelete != nil {
 		if err := e.kind.onDelete(a, e); err != nil {

@@ -89,7 +89,8 @@ func recoveryAdvice(id string) string {
 	return "it resyncs when it finds a working cluster, or after qdcluster --add " + id + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
 }
 
-// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup].
+// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup], which may start Raft. It also returns nil
+// without starting Raft if the member has to wait, cannot join yet, or has failed or stopped.
 func (m *Member) bootstrapOrJoin() error {
 	self := m.Status()
 	if self.State == Failed || self.State == Stopped {

@@ -24,7 +24,8 @@ func (noLog) GetLog(uint64, *raft.Log) error { return raft.ErrLogNotFound }
 func (noLog) LastIndex() (uint64, error)     { return 0, nil }
 func (noLog) Close() error                   { return nil }
 
-// openLog opens the member's log, after creating or migrating it if necessary. The store is open.
+// openLog opens the member's log, after creating or migrating it if necessary. If the log is missing, it also deletes
+// snapshot.json. The store must be open.
 func (m *Member) openLog() (*raftlog.Log, error) {
 	log, err := raftlog.Open(m.opt.Dir)
 	switch {
@@ -43,7 +44,7 @@ func (m *Member) openLog() (*raftlog.Log, error) {
 	return raftlog.Open(m.opt.Dir)
 }
 
-// openLogReadOnly opens the log in dir without creating, changing or migrating a file.
+// openLogReadOnly opens the log in dir without creating, changing or migrating a file. A missing log yields noLog.
 func openLogReadOnly(dir string) (logReader, error) {
 	log, err := raftlog.OpenReadOnly(dir)
 	switch {

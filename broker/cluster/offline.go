@@ -115,7 +115,8 @@ func MarkClean(dir string) (r Report, err error) {
 	return r, err
 }
 
-// withOfflineMember opens dir as a member without goroutines, network or Raft, and calls do with it.
+// withOfflineMember opens dir as a member without goroutines, network or Raft, calls do with it, and closes it. It fails if the
+// store is missing or belongs to another user.
 func withOfflineMember(dir string, do func(*Member) error) error {
 	info, err := os.Stat(filepath.Join(dir, "queues.db"))
 	if err != nil {
@@ -136,6 +137,7 @@ func withOfflineMember(dir string, do func(*Member) error) error {
 	return errors.Join(do(m), m.closeData())
 }
 
+// report builds the member's Report from the contents of its store. Unapplied log entries that are unreadable count as damaged.
 func (m *Member) report(contents store.Contents) (r Report, err error) {
 	at, last := m.fsm.mark, m.lastEntry()
 	r = Report{Cluster: at.Cluster, Shutdown: m.shutdownID(), Applied: at.Index, Last: max(last.Index, at.Index), Term: max(last.Term, at.Term)}
@@ -170,8 +172,8 @@ func (m *Member) lastEntry() (l raft.Log) {
 	return l
 }
 
-// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the store has applied it. Such a
-// store is clean. There is no flag to reset: the next entry makes the store dirty.
+// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the store has applied it, and
+// otherwise "". Such a store is clean. There is no flag to reset: the next entry makes the store dirty.
 func (m *Member) shutdownID() string {
 	l := m.lastEntry()
 	e := entry(l.Data)

@@ -31,8 +31,8 @@ func (m *Member) acceptPeers() {
 	}
 }
 
-// readHello completes the TLS handshake, if there is one, and reads the hello. It logs TLS failures, and tells a peer that disagrees
-// about the use of TLS.
+// readHello completes the TLS handshake, if there is one, reads the hello into h, and removes c from the pending handshakes. It
+// logs TLS failures, and sends an error to a peer that disagrees about the use of TLS.
 func (m *Member) readHello(c net.Conn, h *hello) error {
 	defer m.handshakes.remove(c)
 	var err error
@@ -57,6 +57,7 @@ func (m *Member) readHello(c net.Conn, h *hello) error {
 	return err
 }
 
+// logRefusal logs a refused connection, throttled for each remote host.
 func (m *Member) logRefusal(c net.Conn, why error) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	m.logThrottled(fmt.Sprint("from ", host, errors.Is(why, ErrTLS)), "refused a connection from %s: %v", c.RemoteAddr(), why)
@@ -99,7 +100,8 @@ func (m *Member) servePeer(c net.Conn) {
 	}
 }
 
-// handleHello executes another member's request, or returns why it is refused.
+// handleHello records another member's protocol version and executes its request, or returns why it is refused. With an error, the
+// reply may be nil.
 func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
@@ -153,6 +155,7 @@ type pendingHandshakes struct {
 	conns []net.Conn
 }
 
+// add registers c. At the limit it first evicts the oldest connection by expiring its deadline.
 func (g *pendingHandshakes) add(c net.Conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

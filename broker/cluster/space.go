@@ -33,7 +33,8 @@ func (q *quorumSpace) remaining() int64 { return q.limit.Load() - q.appended.Loa
 // unlimited is the capacity of a member whose release does not report one. Sums with it do not overflow.
 const unlimited = math.MaxInt64 / 2
 
-// update sets the limit from the statuses of the other members. unapplied returns the size of the log after an index.
+// update sets limit and full from the statuses of the other members; both stay unchanged if no working voter has answered. members
+// is the number of voters, including this one. unapplied returns the bytes in the log after an index.
 func (q *quorumSpace) update(others []*Status, members int, unapplied func(index uint64) int64) {
 	needed := members / 2 // followers that make a majority with the leader
 	if needed == 0 {
@@ -89,7 +90,8 @@ func (m *Member) updateQuorumSpace(others []*Status) {
 	}
 }
 
-// transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly full.
+// transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly full. It waits for the transfer
+// and ignores a failure.
 func (m *Member) transferIfDiskFull(node *raft.Raft) {
 	if node.State() != raft.Leader || !m.fsm.store.Load().Full() {
 		return

@@ -31,9 +31,10 @@ type versionRange struct {
 	MinVersion int `json:",omitempty"`
 }
 
+// newest returns the highest version that the sender speaks, which is 1 if it sent none.
 func (r versionRange) newest() int { return max(r.Version, 1) }
 
-// checkPeer returns an error if two members have no version in common.
+// checkPeer returns an error if two members have no version in common. self and peerName name them in the error.
 func (r versionRange) checkPeer(self string, peer versionRange, peerName string) error {
 	const text = "incompatible cluster protocol: %s speaks version %d at most, but %s requires version %d or later; upgrade %[1]s"
 	switch {
@@ -69,7 +70,8 @@ type versions struct {
 	dirty  bool
 }
 
-// load reads the record. A damaged file is ignored, because the other members supply its contents again.
+// load reads the record from path. A missing file is an empty record. A damaged file is logged and ignored, because the other
+// members supply its contents again. A file that needs a newer release is an error.
 func (v *versions) load(path string, logf func(string, ...any)) error {
 	v.path, v.record = path, versionRecord{Format: versionsFormat, Members: map[string]int{}}
 	data, err := os.ReadFile(path)
@@ -131,7 +133,7 @@ func (v *versions) set(id string, version int) {
 	}
 }
 
-// keepOnly forgets former members.
+// keepOnly forgets the versions of members that are not in peers.
 func (v *versions) keepOnly(peers []Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -143,6 +145,7 @@ func (v *versions) keepOnly(peers []Peer) {
 	}
 }
 
+// all returns a copy of the last known versions, by member id.
 func (v *versions) all() map[string]int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -159,6 +162,7 @@ func (v *versions) required(cluster string) int {
 	return v.record.Required
 }
 
+// require raises the required version of a cluster, in memory until save. It replaces the requirement of any other cluster.
 func (v *versions) require(cluster string, version int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -172,7 +176,8 @@ func (m *Member) versionRange() versionRange {
 	return versionRange{Version, max(oldestVersion, m.versions.required(m.clusterID()))}
 }
 
-// versionOf returns the version that a member counts at.
+// versionOf returns the protocol version to assume for a member: its last known one, but at least the oldest that the cluster
+// accepts.
 func (m *Member) versionOf(id string) int {
 	if id == m.opt.Member {
 		return Version
@@ -190,9 +195,9 @@ func (m *Member) CommonVersion() int {
 	return common
 }
 
-// RequireVersion must be called before a feature is used that members below a protocol version cannot follow. While such a member
-// remains, it returns an error that names the feature and the members to upgrade. After it has succeeded, the cluster permanently
-// refuses older members, and further calls are cheap.
+// RequireVersion raises the cluster's minimum protocol version, and must be called before a feature that needs that version is
+// used. While an older member remains, it returns an error that names the feature and the members to upgrade. After it has
+// succeeded, the cluster permanently refuses older members, and further calls are cheap.
 func (m *Member) RequireVersion(version int, feature string) error {
 	if version <= m.versionRange().MinVersion {
 		return nil
@@ -211,7 +216,8 @@ func (m *Member) RequireVersion(version int, feature string) error {
 	return nil
 }
 
-// learnVersions records what the other members have reported. What they know of third members only fills gaps.
+// learnVersions records the versions that the other members have reported, forgets former members, and saves the record, ignoring a
+// failure. What the others know of third members only fills gaps.
 func (m *Member) learnVersions(answers []*Status) {
 	cluster := m.clusterID()
 	for _, s := range answers {

@@ -10,7 +10,8 @@ func (c *Consumer) Standby() bool {
 	return q.stats.Acquired > q.settling || (q.active != nil && !q.active.Relay)
 }
 
-// activate makes c the active consumer unless it is on standby, and reports whether it may get messages.
+// activate makes c the active consumer unless it is on standby or a browser, and reports whether it may get messages. The other
+// consumers then lose their message groups.
 func (c *Consumer) activate() bool {
 	q := c.queue
 	if c.Standby() {

@@ -52,6 +52,7 @@ func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing|
 
 func (e *entry) priority() int { return int(e.state >> priorityShift) }
 
+// arrived returns the arrival time in Unix milliseconds.
 func (e *entry) arrived() int64 { return int64(e.arrivedHigh)<<32 | int64(e.arrivedLow) }
 
 const (
@@ -81,6 +82,7 @@ type block struct {
 	due       []int64  // one element for each bit that is set in has[delayedSet]
 }
 
+// slot returns the slot of b that leads to message s.
 func (b *block) slot(s Seq) int { return int(s>>b.shift) & (slots - 1) }
 
 func (b *block) covers(s Seq) bool { return s>>b.shift>>slotBits == b.first>>b.shift>>slotBits }
@@ -99,6 +101,7 @@ func (b *block) add(set int, s Seq) {
 	}
 }
 
+// remove removes message s from one of the sets in has, in its leaf and in each ancestor whose child's set becomes empty.
 func (b *block) remove(set int, s Seq) {
 	for ; b != nil; b = b.parent {
 		b.has[set] &^= 1 << b.slot(s)
@@ -115,7 +118,8 @@ func (b *block) noteExpiry(at int64) {
 	}
 }
 
-// next returns the first message of a set whose sequence number is at least from.
+// next returns the first message of a set whose sequence number is at least from, or false if there is none. set is an index in
+// has: a priority, anyState or delayedSet.
 func (b *block) next(set int, from Seq) (Seq, bool) {
 	there := b.has[set]
 	if from > b.first {
@@ -161,6 +165,7 @@ func (b *block) findExpired(now int64) (Seq, bool) {
 	return 0, false
 }
 
+// next is block.next for the whole index.
 func (x *index) next(set int, from Seq) (Seq, bool) {
 	if x.root == nil {
 		return 0, false
@@ -208,7 +213,8 @@ func (x *index) find(s Seq) (b *block, place int) {
 	return b, b.entryIndex(slot)
 }
 
-// insert adds a message that is not in the index yet. The common case is the highest sequence number so far.
+// insert adds a message that is not in the index yet, and returns its leaf and its index in the leaf's entries. The common case is
+// the highest sequence number so far.
 func (x *index) insert(s Seq, e entry) (*block, int) {
 	b := x.searchRoot(s)
 	if b == nil || b != x.recent || !b.covers(s) {
@@ -270,6 +276,7 @@ func (x *index) setPayload(b *block, i int, payload []byte) {
 	b.payloads[i] = payload
 }
 
+// payload returns the payload of a leaf's entry i, or nil if it is not in memory.
 func (b *block) payload(i int) []byte {
 	if b.payloads == nil {
 		return nil
@@ -306,7 +313,7 @@ func (x *index) delete(b *block, s Seq) {
 	}
 }
 
-// leafFor returns the leaf for a message, and creates it if needed.
+// leafFor returns the leaf for a message, and creates it if needed. That may compact another leaf, which changes its entry indexes.
 func (x *index) leafFor(s Seq) *block {
 	if x.root == nil {
 		x.leaves++
@@ -388,6 +395,7 @@ type blockPool struct {
 
 const maxPooled = 64
 
+// take returns an empty block, reused or new, that covers s and has the given shift.
 func (p *blockPool) take(s Seq, shift uint8) *block {
 	from := &p.leaves
 	if shift > 0 {
@@ -421,6 +429,7 @@ func (p *blockPool) put(b *block) {
 	}
 }
 
+// takePayloads returns a slice of n nil payloads with capacity most, reusing one if possible.
 func (p *blockPool) takePayloads(n, most int) [][]byte {
 	if k := len(p.payloads); k > 0 && most == slots {
 		b := p.payloads[k-1]

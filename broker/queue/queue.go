@@ -98,7 +98,8 @@ func (q *Queue) Gone() bool { return q.gone }
 // Last returns the highest sequence number used so far.
 func (q *Queue) Last() Seq { return q.nextSeq - 1 }
 
-// Room returns how many more messages MaxCount allows. Proposed messages count as enqueued.
+// Room returns how many more messages MaxCount allows, or math.MaxInt64 for a ring queue or one without MaxCount. Proposed messages
+// count as enqueued.
 func (q *Queue) Room() int64 {
 	if q.Definition.MaxCount == 0 || q.Definition.Ring {
 		return math.MaxInt64
@@ -118,8 +119,9 @@ const (
 	Gone              // the queue was deleted
 )
 
-// Propose appends the operations that enqueue a message at the end of the queue. The message must not change until they are
-// applied; after that, only its Payload and Annotations are still referenced.
+// Propose appends the operations that enqueue a message at the end of the queue; a full ring queue first drops its oldest messages.
+// Unless the verdict is OK, it appends nothing. The message must not change until the operations are applied; after that, only its
+// Payload and Annotations are still referenced.
 func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	d := q.Definition
 	if q.gone {
@@ -202,7 +204,8 @@ func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	return b, true
 }
 
-// Set appends the operations that replace the queue's definition. The new definition takes effect at once.
+// Set appends the operations that replace the queue's definition. The new definition takes effect at once. Set fails if the queue
+// is deleted, or if d changes its name or durability.
 func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	if q.gone {
 		return b, errors.New("the queue is deleted")
@@ -238,13 +241,15 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 }
 
 // Modify appends the operation that updates a message after a delivery: failed increments its delivery count, and annotations,
-// unless nil, replace its Annotations. The message stays acquired; the caller releases it when the operation is applied. If the
-// message has reached MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter it.
+// unless nil, replace its Annotations. The message stays acquired; the caller releases it when the operation is applied. If a
+// failed message reaches MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter it. It also
+// appends nothing if the message is gone.
 func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, exhausted bool) {
 	return q.ModifyAt(b, s, failed, annotations, 0)
 }
 
-// ModifyAt is Modify for a caller that knows the time: it also delays a failed message by the queue's Backoff.
+// ModifyAt is Modify, but also delays a failed message by the queue's Backoff, counted from now in Unix milliseconds. If now is 0,
+// there is no delay.
 func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int64) (_ []Op, exhausted bool) {
 	blk, i := q.index.find(s)
 	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
@@ -266,7 +271,7 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	return append(b, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Annotations: annotations}), false
 }
 
-// annotate gives a message its stored annotations, which may include a delay.
+// annotate gives a message its stored annotations. It ends any current delay, and starts the one that they include, if any.
 func (q *Queue) annotate(b *block, i int, s Seq, stored []byte) {
 	d, annotations := SplitDelay(stored)
 	q.setAnnotations(s, annotations)
@@ -290,7 +295,7 @@ func (q *Queue) setAnnotations(s Seq, annotations []byte) {
 	q.annotations[s] = annotations
 }
 
-// Get returns a message in any state. Its Payload is nil if only the store has it.
+// Get returns a message in any state, or false if the queue does not have it. Its Payload is nil if only the store has it.
 func (q *Queue) Get(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
 	if b == nil {
@@ -312,7 +317,8 @@ func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 	}
 }
 
-// Expired returns an available message whose TTL has passed, for the caller to remove.
+// Expired returns an available message whose TTL has passed at now, in Unix milliseconds, for the caller to remove. It returns
+// false if there is none.
 func (q *Queue) Expired(now int64) (Seq, bool) {
 	if q.index.root == nil || q.gone {
 		return 0, false
@@ -320,7 +326,8 @@ func (q *Queue) Expired(now int64) (Seq, bool) {
 	return q.index.root.findExpired(now)
 }
 
-// NextExpiry returns when to call Expired next: no available message expires earlier. It returns 0 if none of them expires.
+// NextExpiry returns when to call Expired next, in Unix milliseconds: no available message expires earlier. It returns 0 if none of
+// them expires.
 func (q *Queue) NextExpiry() int64 {
 	if q.index.root == nil || q.index.root.soonest == never {
 		return 0
@@ -328,7 +335,8 @@ func (q *Queue) NextExpiry() int64 {
 	return q.index.root.soonest
 }
 
-// insert adds a message to the index in state st, and counts it. It does not make the message available.
+// insert adds a message to the index in state st, counts it, and starts the delay in its annotations, if any. It returns the leaf
+// and the index in its entries. It does not make the message available.
 func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
 		st |= durable
@@ -354,13 +362,15 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	return b, i
 }
 
-// uncountSettling must be called before a message's acquired or dequeuing flag is cleared.
+// uncountSettling decrements q.settling if e is both acquired and being dequeued. Call it before either flag is cleared.
 func (q *Queue) uncountSettling(e *entry) {
 	if e.state&(acquired|dequeuing) == acquired|dequeuing {
 		q.settling--
 	}
 }
 
+// deleteEntry removes an unavailable message from the index, with its delay, group membership, payload and annotations. It does not
+// change count or size.
 func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 	if b.entries[i].state&delayed != 0 {
 		q.forgetDelay(b, s)
@@ -398,6 +408,7 @@ func (q *Queue) makeAvailable(b *block, i int, s Seq) {
 	}
 }
 
+// messageAt returns message s, entry i of leaf b. The annotations of a delayed message include its delay.
 func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{

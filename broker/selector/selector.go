@@ -83,7 +83,7 @@ var fields = map[string]identifier{
 }
 
 // Match reports whether an encoded message with the given delivery count matches the selector. It reads each section that it needs
-// once. A malformed message does not match.
+// once. A malformed message does not match, nor does one whose evaluation exceeds the step budget.
 func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
 	return s.match(message, deliveryCount, amqp.Opt[int64]{})
 }
@@ -94,6 +94,7 @@ func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int
 	return s.match(message, deliveryCount, amqp.Some(expires))
 }
 
+// match implements Match and, if expires is set, MatchQueued. It overwrites the identifiers' values and the step count.
 func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64]) bool {
 	sections, err := amqp.WalkMessage(message, s.depth, true)
 	s.steps, s.budget = len(s.identifiers), baseSteps+sections.End
@@ -136,7 +137,8 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 	return v.kind == kindBool && v.truth && s.steps <= s.budget
 }
 
-// setExpiry makes the expiry fields agree with the time at which the message expires.
+// setExpiry adjusts the expiry identifiers to the queued message's expiry, in Unix milliseconds. With 0 it clears them; otherwise
+// it only fills in a missing JMSExpiration.
 func (s *Selector) setExpiry(expires int64) {
 	for _, i := range s.fields {
 		switch n := &s.identifiers[i]; n.text {

@@ -36,7 +36,8 @@ type backups struct {
 	refusal error
 }
 
-// Backup writes a backup of everything that was applied before the call. The store continues to work meanwhile.
+// Backup writes a backup of everything that was applied before the call. The store continues to work meanwhile, and cancels the
+// backup with an error if it would block the store or fill the disk. ctx limits only the initial checkpoint.
 func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	h.Created = time.Now()
 	if err := s.checkpointForBackup(ctx); err != nil {
@@ -56,7 +57,7 @@ func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) 
 	return Guarded(func() error { return b.copy(h, s.file) })
 }
 
-// checkpointForBackup is Checkpoint, but does not wait for disk space.
+// checkpointForBackup is Checkpoint, but returns errBackupSpace instead of waiting for disk space, and stops waiting when ctx ends.
 func (s *Store) checkpointForBackup(ctx context.Context) error {
 	done := make(chan error, 1)
 	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})
@@ -77,6 +78,8 @@ func (s *Store) checkpointForBackup(ctx context.Context) error {
 // backupReleaseEvery is how many bytes a backup reads before it releases the mapped pages, which count as resident memory.
 const backupReleaseEvery = 64 << 20
 
+// copy writes the header, the records of b's transaction and a summary to b.out. It omits summary buckets and all meta keys except
+// the format. The caller holds b.mu.
 func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
@@ -106,7 +109,8 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	return w.Finish(summary)
 }
 
-// Write passes a chunk on. After an error the caller must not touch the transaction's pages.
+// Write writes a chunk to b.out, releasing b.mu meanwhile. It also fails if the backup was cancelled. After an error the caller
+// must not touch the transaction's pages.
 func (b *backup) Write(chunk []byte) (int, error) {
 	b.mu.Unlock()
 	n, err := b.out.Write(chunk)
@@ -136,7 +140,7 @@ func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
 }
 
-// parseBucketName is the inverse of bucketNameOf.
+// parseBucketName is the inverse of bucketNameOf. ok is false for any other name, or a kind that the queue cannot have.
 func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
 	if len(name) != len(bucketName{}) {
 		return 0, 0, false
@@ -169,7 +173,8 @@ type recordKey struct {
 	kind  kind
 }
 
-// verifyRecord reports whether a record is intact and belongs under that key in the bucket of that kind and queue.
+// verifyRecord returns the decoded key, and reports whether the record is intact and belongs under that key in the bucket of that
+// kind and queue.
 func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool) {
 	size := 8
 	if k == framePiece {
@@ -187,6 +192,7 @@ func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool
 	return r, err == nil
 }
 
+// begin opens b's read transaction and registers b, which prevents compaction until it ends. It fails while backups are refused.
 func (all *backups) begin(b *backup, f *dbFile) (err error) {
 	all.pinned.RLock()
 	all.mu.Lock()

@@ -44,7 +44,7 @@ var (
 	keyMark       = []byte("mark")
 )
 
-// openFile opens the file at path, or creates it.
+// openFile opens and checks the file at path, or creates it. It deletes the leftover of an interrupted compaction.
 func openFile(path string) (*dbFile, error) {
 	if err := os.RemoveAll(path + ".new"); err != nil { // left by an interrupted compaction
 		return nil, err
@@ -160,7 +160,8 @@ func initOrCheckLayout(tx *bbolt.Tx) error {
 	return putVersion(tx, format.First)
 }
 
-// checkLength refuses a truncated file, because bbolt would read past its end. The offsets are those of bbolt's meta page.
+// checkLength refuses a file that has no valid meta page or is truncated, because bbolt would read past its end. A missing or empty
+// file passes. The offsets are those of bbolt's meta page.
 func checkLength(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -220,7 +221,7 @@ func (f *dbFile) view(read func(*bbolt.Tx) error) error {
 	return Guarded(func() error { return f.db.View(read) })
 }
 
-// update runs a write transaction. Only one goroutine may call it at a time.
+// update runs a write transaction, and then measures the file. Only one goroutine may call it at a time.
 func (f *dbFile) update(write func(*bbolt.Tx) error) error {
 	defer f.measure()
 	return Guarded(func() error {
@@ -291,7 +292,8 @@ func (f *dbFile) reserve(pending, margin int64) error {
 	return err
 }
 
-// trim frees the space that is more than margin behind the last page. No transaction may be writing.
+// trim frees the space that is more than margin bytes behind the last page. Unless margin is 0, it leaves an excess of up to two
+// growth steps. No transaction may be writing.
 func (f *dbFile) trim(margin int64) error {
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
@@ -312,6 +314,7 @@ func bucketNameOf(k kind, q queue.ID) (n bucketName) {
 	return n
 }
 
+// bucketOf returns the bucket of a queue's records of kind k, or nil if there is none.
 func bucketOf(tx *bbolt.Tx, k kind, q queue.ID) *bbolt.Bucket {
 	name := bucketNameOf(k, q)
 	return tx.Bucket(name[:])

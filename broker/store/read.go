@@ -9,6 +9,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
+// parseRecord verifies the record of a message and decodes it into m.
 func parseRecord(record []byte, q queue.ID, seq queue.Seq, m *queue.Message) error {
 	b, err := contentOf(record, frameMessage, q, seq)
 	if err != nil {
@@ -17,6 +18,7 @@ func parseRecord(record []byte, q queue.ID, seq queue.Seq, m *queue.Message) err
 	return parseMessage(b, m)
 }
 
+// pieceOf returns the record of piece i of a large message, or nil if it is missing.
 func pieceOf(tx *bbolt.Tx, q queue.ID, seq queue.Seq, i uint32) []byte {
 	if pieces := bucketOf(tx, framePiece, q); pieces != nil {
 		return pieces.Get(pieceKey(seq, i))
@@ -42,7 +44,8 @@ func filePayload(tx *bbolt.Tx, m *queue.Message, q queue.ID, seq queue.Seq) ([]b
 	})
 }
 
-// payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the record of a piece.
+// payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the record of a piece. A missing or
+// damaged piece yields ErrDamaged.
 func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queue.Seq) ([]byte, error) {
 	if m.Payload != nil {
 		return append(make([]byte, 0, m.Size), m.Payload...), nil
@@ -107,7 +110,8 @@ func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) er
 	return nil
 }
 
-// readJournals calls keep for each payload that is in a journal.
+// readJournals calls keep for each payload that is in a journal, with its index in seqs. Damage is passed to keep; any other error
+// is returned.
 func (s *Store) readJournals(q queue.ID, seqs []queue.Seq, keep func(int, []byte, error)) error {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()

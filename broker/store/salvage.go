@@ -149,7 +149,8 @@ type location struct {
 	uncertain bool // the message may have been consumed
 }
 
-// scanStore reads the store in dir, and calls use while its files are open.
+// scanStore reads the store in dir, and calls use while its files are open. For repair, see scanner.repair. It fails if the store
+// is missing, in use, unfinished or of a newer format.
 func scanStore(dir string, repair bool, use func(*scanner) error) error {
 	if err := cmp.Or(checkUnused(dir), checkFinished(dir)); err != nil {
 		return err
@@ -191,6 +192,7 @@ func scanStore(dir string, repair bool, use func(*scanner) error) error {
 	return use(s)
 }
 
+// queue returns the scanned queue with that id, and creates it if necessary.
 func (s *scanner) queue(id queue.ID) *scannedQueue {
 	q := s.queues[id]
 	if q == nil {
@@ -221,6 +223,7 @@ func (s *scanner) recordLostChanges(format string, args ...any) {
 	}
 }
 
+// markAllUncertain marks every message found so far as possibly consumed.
 func (q *scannedQueue) markAllUncertain() {
 	for seq, l := range q.messages {
 		l.uncertain = true
@@ -228,7 +231,8 @@ func (q *scannedQueue) markAllUncertain() {
 	}
 }
 
-// read returns the record at l. A disk that is failing may not return the same bytes twice.
+// read returns the record at l and its content. It verifies the record again, because a failing disk may not return the same bytes
+// twice.
 func (s *scanner) read(l location, k kind, id queue.ID, seq queue.Seq) (record, content []byte, err error) {
 	record = make([]byte, l.size)
 	s.sources[l.source].ReadAt(record, l.at)
@@ -238,7 +242,7 @@ func (s *scanner) read(l location, k kind, id queue.ID, seq queue.Seq) (record, 
 	return record, content, err
 }
 
-// pieceCount returns the number of pieces of a large message.
+// pieceCount returns the number of pieces of a large message, or 0 if its record cannot be read.
 func (s *scanner) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
 	var m queue.Message
 	if _, content, err := s.read(l, frameMessage, id, seq); err == nil {
@@ -291,7 +295,8 @@ func (s *scanner) finish() SalvageReport {
 	return *r
 }
 
-// dropIncomplete counts large messages that lack a piece as lost, and forgets records without a message.
+// dropIncomplete replaces missing pieces of large messages by spares where possible, and drops the other such messages as lost. It
+// also updates q.last and forgets records without a message.
 func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 	for seq, l := range q.messages {
 		q.last = max(q.last, seq)
@@ -319,7 +324,7 @@ func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 	})
 }
 
-// write fills a new store.
+// write copies the recovered payloads, queues, messages and duplicate ids into a new store.
 func (s *scanner) write(b *builder) error {
 	if len(s.copies) > 0 {
 		s.version = max(s.version, sharedVersion) // the stored version may be lost
@@ -347,6 +352,7 @@ func (s *scanner) write(b *builder) error {
 	return nil
 }
 
+// writeRecords copies a queue's messages, pieces and changes into the new store, one bucket for each kind.
 func (s *scanner) writeRecords(b *builder, id queue.ID, q *scannedQueue) error {
 	var sum uint64
 	keys := slices.AppendSeq(make([]recordKey, 0, len(q.others)+len(q.messages)), maps.Keys(q.others))
@@ -399,7 +405,8 @@ func writeIDs(b *builder, queueID queue.ID, q *scannedQueue) error {
 	return nil
 }
 
-// locate returns the location of an intact record, unless it is a message that this release cannot use.
+// locate returns the location of an intact record, and for a message also its decoded form. ok is false for a message that this
+// release cannot use; a newer format is remembered in s.newer.
 func (s *scanner) locate(k kind, record []byte, source uint8, at int64) (l location, m queue.Message, ok bool) {
 	l = location{at: at, size: uint32(len(record)), checksum: binary.BigEndian.Uint32(record), source: source}
 	if k != frameMessage {

@@ -54,7 +54,7 @@ func (l *latencyHistogram) add(d time.Duration) {
 	l[min(4*log+int(us>>(log-2)&3), len(l)-1)]++
 }
 
-// quantile returns the upper bound of the bucket that contains the quantile q.
+// quantile returns the upper bound of the bucket that contains the quantile q (0 to 1), or 0 if the histogram is empty.
 func (l *latencyHistogram) quantile(q float64) time.Duration {
 	var total, sum uint64
 	for _, n := range l {

@@ -91,6 +91,7 @@ func (a *Agent) QueryWith(ctx context.Context, entityType string, attributes []s
 	return a.query(ctx, entityType, attributes, 0, strings.Join(any, ","))
 }
 
+// query implements Query and QueryWith. withAny is QueryWith's attribute list, separated by commas; "" keeps all rows.
 func (a *Agent) query(ctx context.Context, entityType string, attributes []string, limit int, withAny string) (*Table, error) {
 	names := make([]any, len(attributes))
 	for i, name := range attributes {

@@ -21,18 +21,20 @@ func (g frameHandler) Flush() {}
 // Follow does nothing.
 func (g frameHandler) Follow(*amqp.Session) {}
 
+// RemoteOpen records the router's idle timeout.
 func (g frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	g.idleTimeout = time.Duration(o.IdleTimeout.V) * time.Millisecond
 	return nil
 }
 
+// RemoteBegin records that the router has answered the client's begin. It ignores other sessions.
 func (g frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	g.begun = g.begun || s == g.session
 	return nil
 }
 
-// RemoteAttach handles the reply to the client's attach, and refuses links that the router initiates. A reply without a terminus is
-// a refusal, whose reason follows in a detach (part 2 §2.6.3).
+// RemoteAttach records the reply to the client's attach. It refuses links that the router initiates, except autolinks, which it
+// leaves unanswered. A reply without a terminus is a refusal, whose reason follows in a detach (part 2 §2.6.3).
 func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	e, ours := l.Owner.(*localLink)
 	switch {
@@ -56,7 +58,8 @@ func (g frameHandler) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
 
 func (g frameHandler) SessionFlow(*amqp.Session) {}
 
-// Transfer reassembles messages from transfer frames.
+// Transfer reassembles messages from transfer frames, and queues complete ones on their link. It drops an aborted delivery and
+// replaces its credit.
 func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	e, ours := l.Owner.(*localLink)
 	if !ours {
@@ -82,7 +85,8 @@ func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 	return nil
 }
 
-// Disposition records the outcome of the newest request.
+// Disposition records the outcome of the newest request, and settles it if the router has not. Settlement without an outcome counts
+// as accepted.
 func (g frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
 	if s != g.session || d.Role != amqp.RoleReceiver || g.lastID.Before(first) || last.Before(g.lastID) {
@@ -108,6 +112,7 @@ func (g frameHandler) LinkFailed(l *amqp.Link, err *amqp.Error) {
 	}
 }
 
+// RemoteDetach records the detach as the link's error, and answers it.
 func (g frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if e, ours := l.Owner.(*localLink); ours {
 		e.err = &remoteCloseError{link: true, reason: d.Error.Clone()}
@@ -115,12 +120,14 @@ func (g frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	l.Detach(d.Closed, nil)
 }
 
+// RemoteEnd records the end of the client's session as the connection's error, unless it has one.
 func (g frameHandler) RemoteEnd(s *amqp.Session, e *amqp.End) {
 	if s == g.session && g.err == nil {
 		g.err = fmt.Errorf("session %v", &remoteCloseError{reason: e.Error})
 	}
 }
 
+// RemoteClose records the close as the connection's error, unless it has one.
 func (g frameHandler) RemoteClose(c *amqp.Close) {
 	if g.err == nil {
 		g.err = &remoteCloseError{reason: c.Error.Clone()}
