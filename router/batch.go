@@ -162,6 +162,7 @@ type senderDisposition struct {
 
 var batchPool = sync.Pool{New: func() any { return new(batch) }}
 
+// newBatch returns an empty batch from the pool, set to the current time.
 func (r *Router) newBatch() *batch {
 	b := batchPool.Get().(*batch)
 	b.setTime(r.now())
@@ -189,7 +190,7 @@ func (b *batch) release() {
 	batchPool.Put(b)
 }
 
-// setTime sets the timestamp used for all work in the batch.
+// setTime sets the timestamp used for all work in the batch, in nanoseconds on the router's clock.
 func (b *batch) setTime(now int64) { b.now, b.second = now, uint32(now/1e9) }
 
 // workFor returns the pending work for a connection and schedules the connection for run.
@@ -289,7 +290,8 @@ func (b *batch) hasWork() bool {
 // scheduleFlush makes run visit a connection and write its output.
 func (b *batch) scheduleFlush(c *Conn) { b.workFor(c) }
 
-// addInDisposition queues a disposition for the sender of d. It extends the previous range where possible.
+// addInDisposition queues a disposition for the sender of d, unless d has no incoming link. It extends the previous range where
+// possible. With noPath, the sender's credit is withheld.
 func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bool) {
 	if d.in == nil {
 		return
@@ -307,6 +309,7 @@ func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bo
 	w.inDispositions = append(w.inDispositions, inDisposition{sess, d.id, d.id, state, settled, noPath})
 }
 
+// sameRaw reports whether a and b are the same slice, or both empty. It does not compare their bytes.
 func sameRaw(a, b amqp.Raw) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
@@ -339,8 +342,8 @@ func (b *batch) resumeSession(s *session) {
 	w.resumes = append(w.resumes, s)
 }
 
-// reportOutcome passes the state of one copy to the delivery's sender. state may be nil. The sender of a multicast gets only the
-// combined outcome of all copies.
+// reportOutcome passes the state of one copy to the delivery's sender, or to the control link if the copy is a settled command.
+// state may be nil. The sender of a multicast gets only the combined outcome of all copies.
 func (b *batch) reportOutcome(st *deliveryCopy, state amqp.Raw, settled bool) {
 	d := st.d
 	if st.isUnicast() {

@@ -57,8 +57,9 @@ func (c *Conn) lock() *lockedConn {
 
 func (c *Conn) unlock() { c.mu.Unlock() }
 
-// flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. It then fills the freed space from
-// the link queues; the work that this causes on other connections is added to b.
+// flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. A new goroutine writes what the
+// socket does not accept at once. Freed space is filled from the link queues; the work that this causes on other connections is
+// added to b. A write error or too much unread output cuts the connection.
 func (c *lockedConn) flushAndUnlock(b *batch) {
 	if c.writing || c.dead {
 		cut := c.writing && !c.checkOutputLimit()
@@ -134,7 +135,7 @@ func (c *lockedConn) reuseBuffer(out []byte) {
 }
 
 // writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at once, and then flushes later output.
-// If pieces is set, urgent frames are interleaved with out.
+// If pieces is set, urgent frames are interleaved with out. A write error cuts the connection.
 func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
@@ -222,8 +223,8 @@ func (c *lockedConn) chargeOutput() (more int) {
 	return more
 }
 
-// checkOutputLimit reports whether the unread output is within its limits. If not, it records the error and the caller must cut the
-// connection.
+// checkOutputLimit charges the unread output to the peer's account, and reports whether it is within its limits. If not, it records
+// the error and the caller must cut the connection.
 func (c *lockedConn) checkOutputLimit() bool {
 	if len(c.eng.Out) <= outputHighWater && c.outputCharged == 0 {
 		return true
@@ -236,7 +237,7 @@ func (c *lockedConn) checkOutputLimit() bool {
 	return false
 }
 
-// endWrite marks the end of a write and wakes Done if it is waiting.
+// endWrite marks the end of a write, updates the charge for unread output, and wakes Done if it is waiting.
 func (c *lockedConn) endWrite() {
 	c.writing, c.writingBytes = false, 0
 	if c.outputCharged != 0 {
@@ -289,7 +290,7 @@ func (c *lockedConn) ensureOutputBuffer() {
 	}
 }
 
-// resumeBlockedLinks sends the deliveries that were waiting for output space or session window.
+// resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and then advances the lanes.
 func (c *lockedConn) resumeBlockedLinks(b *batch) {
 	list := c.blockedLinks
 	c.blockedLinks, c.blockedSpare = c.blockedSpare, nil

@@ -15,8 +15,8 @@ type dispositionCache struct {
 	final bool // state is an outcome, so later states are ignored (RT F76)
 }
 
-// applyUncached calls apply for the parts of first..last that may not have this state yet. apply returns the last delivery that it
-// found.
+// applyUncached calls apply for the parts of first..last that may not have this state yet, and updates the cache. final says that
+// state is an outcome. apply returns the last delivery that it found.
 func (s *dispositionCache) applyUncached(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
 	next := s.first + amqp.Serial(s.n)
 	known := s.n > 0 && s.n < 1<<30 && (s.final || !final && bytes.Equal(s.state, state))
@@ -61,8 +61,8 @@ const (
 	uncountedUpdates   = 64 // a frame that touches at most this many deliveries is not counted
 )
 
-// allow charges a disposition for the deliveries that it touched, and reports whether the peer is within its limit. next is the id of
-// the session's next transfer.
+// allow charges a disposition for the deliveries that it touched, and reports whether the peer is within its limit. unsettled is
+// the session's number of unsettled deliveries, which caps the allowance, and next is the id of its next transfer.
 func (p *dispositionLimit) allow(touched, unsettled int, next amqp.Serial) bool {
 	if touched <= uncountedUpdates {
 		return true

@@ -65,8 +65,8 @@ func (r *Router) watchHeartbeats(c *Conn, on bool) {
 	r.heartbeatMu.Unlock()
 }
 
-// checkHeartbeats cuts the connections whose heartbeat has timed out. It returns the time of the next check, or 0 if none is
-// needed.
+// checkHeartbeats cuts the connections whose heartbeat has timed out, but restarts the timeout if a heartbeat may still be unread
+// or in transit. It returns the time of the next check, or 0 if none is needed. Times are nanoseconds on the router's clock.
 func (r *Router) checkHeartbeats(now int64) (next int64) {
 	var silent []uint64
 	awake := r.resumedAt.Load()
@@ -100,7 +100,8 @@ func (r *Router) checkHeartbeats(now int64) (next int64) {
 // heartbeatInterval is how often an edge router sends a heartbeat (IR 6.8).
 const heartbeatInterval = 2 * time.Second
 
-// scheduleHeartbeat sends a heartbeat after d, and then one every heartbeatInterval. It abandons an uplink that is unresponsive.
+// scheduleHeartbeat sends a heartbeat on p after d, and then one every heartbeatInterval until p is closed or replaced. It skips a
+// heartbeat if there is no credit, and abandons an uplink that is unresponsive.
 func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
 	e.heartbeatTimer = e.r.after(d, func() {
 		if e.heartbeatLink != p || p.link.closed {

@@ -92,7 +92,8 @@ func (r *core) publishExchange(x *exchange) {
 	r.publishAddress(x.addr)
 }
 
-// acquireHop returns a next hop, and keeps its address in the table until releaseHop.
+// acquireHop returns the next hop for an address as written in the configuration, or false if the address is invalid. It creates
+// the table entry if necessary, keeps it until releaseHop, and updates the edge proxies.
 func (r *core) acquireHop(written string, phase int) (*hop, bool) {
 	key, ok := r.home.Key(written, '0'+byte(phase))
 	if !ok {
@@ -105,6 +106,7 @@ func (r *core) acquireHop(written string, phase int) (*hop, bool) {
 	return h, true
 }
 
+// releaseHop undoes acquireHop, and drops the address if it is then unused. h may be nil.
 func (r *core) releaseHop(h *hop) {
 	if h != nil {
 		h.addr.refs--
@@ -181,7 +183,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 	return cfg, err
 }
 
-// DeleteExchange removes an exchange and its bindings. Its address becomes an ordinary address (RT X8).
+// DeleteExchange removes an exchange and its bindings, or returns ErrNotFound. Its address becomes an ordinary address (RT X8).
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(r *core) {
@@ -276,7 +278,7 @@ func (r *core) validateBinding(x *exchange, cfg *Binding) error {
 	return nil
 }
 
-// DeleteBinding removes a binding.
+// DeleteBinding removes a binding, or returns ErrNotFound.
 func (r *Router) DeleteBinding(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(r *core) {

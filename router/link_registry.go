@@ -18,6 +18,7 @@ type linkShard struct {
 
 func (t *linkRegistry) shardFor(id uint64) *linkShard { return &t[id%uint64(len(t))] }
 
+// find returns the index in live at which the link with that id is or would be, and whether it exists. The caller holds p.mu.
 func (p *linkShard) find(id uint64) (i int, here bool) {
 	return slices.BinarySearchFunc(p.live, id, func(l *link, id uint64) int { return cmp.Compare(l.id, id) })
 }

@@ -11,7 +11,8 @@ import "qdrouter/amqp"
 
 func (st *deliveryCopy) isOrphan() bool { return st.silence == copyOrphaned }
 
-// orphanDeliveries ends the unsettled deliveries of an in-link. If they have copies, only the reader may call it.
+// orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their copies; multicast copies are
+// settled as modified instead. If the deliveries have copies, only the reader may call it.
 func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
@@ -32,7 +33,8 @@ func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	}
 }
 
-// markOrphan handles a copy whose in-link has ended, and reports whether it is to be settled now.
+// markOrphan marks a copy whose in-link has ended as an orphan, and reports whether it is to be settled now. It drops an unsent
+// copy that came from a queue, and adds a sent one that is to be settled to the session's forgotten ids.
 func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 	in, out := st.d.in, st.out
 	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
@@ -58,7 +60,7 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 	return true
 }
 
-// dropUnsent removes a copy from its link's queue.
+// dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and load. It reports no outcome.
 func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
 	out := st.out
 	it := out.queue.find(uint32(st.id))

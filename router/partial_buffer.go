@@ -34,7 +34,7 @@ type retainedBuffer struct {
 	charged int
 }
 
-// appendPart adds a frame's payload to a message, and reports false if there is no memory for it.
+// appendPart adds a frame's payload to a message, and reports false if there is no memory for it. more is the transfer's more flag.
 func (c *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
 	if c.joinInPlace(in, p, payload, more) {
 		return true
@@ -77,15 +77,17 @@ func (c *connReader) offsetOf(payload []byte) (offset int, ok bool) {
 	return int(at), at < readBufferSize
 }
 
-// leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read.
+// leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read. It refuses the message if there is no
+// memory.
 func (c *connReader) leaveReadBuffer() {
 	if in := c.joining.in; in != nil && !c.growBuffer(in, in.partial, 0, true) {
 		c.refusePartial(in, in.partial, c.noMemoryOutcome(in, in.partial, 0), true)
 	}
 }
 
-// growBuffer moves a message to a buffer with space for n more bytes, and reports false if there is no memory. It doubles the
-// capacity, within the message's limits, because append grows a long slice by only a quarter.
+// growBuffer moves a message to a buffer with space for n more bytes and charges it to the peer, or reports false if there is no
+// memory. more says that further frames follow. It doubles the capacity, within the message's limits, because append grows a long
+// slice by only a quarter.
 func (c *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool) bool {
 	need := len(p.buf) + n
 	first := p.buf == nil || c.joining.in == in
@@ -148,6 +150,7 @@ func (c *connReader) freePartial(p *partialDelivery) {
 	c.chargeBuffer(p)
 }
 
+// dropBuffer releases p's buffer, or ends its joining in the read buffer. It leaves the charge unchanged.
 func (c *connReader) dropBuffer(p *partialDelivery) {
 	if p.in == c.joining.in {
 		c.joining.in = nil

@@ -103,7 +103,9 @@ func (d *directEnd) exhausted() bool {
 	return !d.attaching && !d.choked
 }
 
-// updateCredit sets the credit of an incoming link to exactly the credit on offer.
+// updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer pause or the listener's
+// linkCapacity. It also passes on the drain flag and records since when the link has had no credit. It skips a link that is closed
+// or whose credit is withheld.
 func (c *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.withheld {
 		return
@@ -133,7 +135,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	}
 }
 
-// senderDrained reports to the outgoing link that a broker has drained n credit.
+// senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
 func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
 	if x := in.brokerLink; x != nil {
 		x.routed += n
@@ -156,15 +158,16 @@ func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	}
 }
 
-// afterDirectTransmit updates the offers after a delivery has come through a broker link. That is needed only with several shards
-// or a pending drain.
+// afterDirectTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
+// with several shards or a pending drain.
 func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
 	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drainAnswered)) {
 		c.sendQueued(out, b)
 	}
 }
 
-// assignBrokerLink chooses the broker link of a message, and enlists the message in its transaction.
+// assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
+// m.via to the chosen broker link (nil if there is none or m is refused), and uses one credit of that link.
 func (c *lockedConn) assignBrokerLink(m *message, b *batch) {
 	d := m.in.direct
 	if m.route != nil {
@@ -216,7 +219,8 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	return best
 }
 
-// composeDirect fills in a copy of a message that passes through a broker link. A queue stores no router annotations.
+// composeDirect fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
+// router's annotations, which a queue does not store.
 func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
 	x := m.via
 	o.via = x
@@ -240,8 +244,9 @@ func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
 	o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]
 }
 
-// returnUnsent releases messages to their queue that have waited for a consumer without credit. They were in flight when it revoked
-// the credit, or another shard has used it. It returns the time of the next check, or 0 for none.
+// returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
+// it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
+// or 0 for none.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 	if !out.direct.consumer || out.noCreditSince == 0 {
 		return 0

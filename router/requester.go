@@ -99,8 +99,8 @@ var errTenantAgent = &amqp.Error{
 	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
 }
 
-// checkReservedAddress refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose
-// messages list the addresses of all users.
+// checkReservedAddress returns the denial of a restricted peer's link to an agent that it may not use, or from the routing
+// protocol, whose messages list the addresses of all users. It returns nil for any other link.
 func (c *Conn) checkReservedAddress(a *amqp.Attach) *denial {
 	to := terminusOf(a).address
 	if a.Role == amqp.RoleReceiver {

@@ -41,7 +41,8 @@ func (c *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	return (l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()) && !l.running && !(passes && l.bypassing) && !c.dead && !s.s.Ended()
 }
 
-// appendToLane adds an entry at the end of the session's lane.
+// appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the lane was idle. If more than
+// laneMax dispositions and flows then wait, it sends them at once.
 func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
@@ -60,7 +61,8 @@ func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	}
 }
 
-// deferTransfer puts a message on a routed link, or a part of one, into the lane.
+// deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes that o does not own, takes over
+// o's span, and charges the transfer as queued until it is sent.
 func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	cp, out, n := *o, o.out, len(o.parts[0])
 	o.span = nil // cp takes over the span
@@ -124,7 +126,8 @@ func (c *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	out.pair.waitingTransfers = nil
 }
 
-// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers.
+// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers. Later ones also bypass the lane until
+// transfers move again.
 func (c *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
 	l.bypassing, l.running, l.bypassable = true, true, 0
@@ -140,7 +143,8 @@ func (c *lockedConn) bypassLane(s *session, b *batch) {
 	l.entries, l.running = kept, false
 }
 
-// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait.
+// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and flushes the output. The caller must
+// hold no connection's lock.
 func (c *Conn) expireLaneWaits(now int64) {
 	if due := c.laneDue.Load(); due == 0 || now < due {
 		return
@@ -246,6 +250,7 @@ func (c *lockedConn) mustDeferCommit(out *outLink) bool {
 	return out.pair != nil && out.pair.toCoordinator && out.sess.enlisted[out.pair.in.sess] > 0
 }
 
+// deferCommit registers a link to a coordinator as waiting, until delistQueued makes it ready.
 func (c *lockedConn) deferCommit(out *outLink) {
 	s := out.sess
 	if s.deferredCommits == nil {

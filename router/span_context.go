@@ -16,8 +16,8 @@ type TraceContext struct {
 	State  string  // tracestate, passed on unchanged
 }
 
-// findTraceContext returns the context of a sampled trace. It looks in the application properties, as W3C specifies, and then in
-// the message annotations that Proton and Hono use.
+// findTraceContext returns the context of a sampled trace in the encoded message b, or false if there is none. It looks in the
+// application properties, as W3C specifies, and then in the message annotations that Proton and Hono use.
 func findTraceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 	if c, ok = contextFromMap(s.ApplicationProperties.Value(b)); ok {
 		return c, true
@@ -51,8 +51,8 @@ func (in *inLink) seenUnsampled(b []byte) bool {
 	return at > 0 && last < len(b) && b[last] == '0' && string(b[at:at+len(head)]) == head
 }
 
-// mayBeSampled rules out most messages by a byte search, which is faster than decoding their properties. It remembers the key's
-// offset.
+// mayBeSampled reports whether the application properties of message b may have a sampled traceparent. It uses a byte search, which
+// is faster than decoding them, and remembers the key's offset for seenUnsampled.
 func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 	if !properties.Present() {
 		return false
@@ -132,7 +132,8 @@ func isSampled(digit byte) bool {
 	return (digit >= '0' && digit <= '9' && digit&1 != 0) || (digit >= 'a' && digit <= 'f' && digit&1 == 0)
 }
 
-// parseJaeger reads Jaeger's trace:parent:grandparent:flags, whose ids have no leading zeros.
+// parseJaeger reads Jaeger's trace:parent:grandparent:flags, whose ids have no leading zeros, into c. It returns false if s is
+// invalid or not sampled.
 func (c *TraceContext) parseJaeger(s string) bool {
 	part := strings.Split(s, ":")
 	if len(part) != 4 || len(part[0]) > 32 || len(part[1]) > 16 || part[3] == "" || !isSampled(part[3][len(part[3])-1]) {

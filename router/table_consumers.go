@@ -26,7 +26,7 @@ func (s *consumerSet) appendTo(links []*outLink) []*outLink {
 	return links
 }
 
-// with returns the set with out added. It appends in place, beyond the length that readers of s see.
+// with returns the set with out added, and sets out.consumerIndex. It appends in place, beyond the length that readers of s see.
 func (s consumerSet) with(out *outLink) consumerSet {
 	out.consumerIndex = s.n
 	last := s.n / chunkLinks

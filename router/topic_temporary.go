@@ -47,7 +47,8 @@ func (d *queueDirectory) nearestHost() (best queuelink.Host) {
 	return best
 }
 
-// createTemporary handles a client's attach if it asks for a temporary node and a broker is online, and reports whether it did.
+// createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
+// online, and reports whether it did. It writes the node's address into a.Target.
 func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
@@ -91,7 +92,9 @@ type temporaryInlet struct {
 	link   *Link // nil once it has ended
 }
 
-// openInlet is called at the host's router when a temporary node has been created through x.
+// openInlet holds the address of a temporary node that was created through x, and attaches the inlet's link to it. It advertises
+// the node if that is not at the host that its name states. It runs at the host's router. If the attach fails, the inlet has no
+// link.
 func (r *core) openInlet(x *brokerLink) *temporaryInlet {
 	t := &temporaryInlet{r: r, record: queuelink.Record{Kind: queuelink.Live, Host: x.host, Name: x.queue}}
 	if first, _, _ := queuelink.ParseTemporaryName(x.queue); first != x.host {
@@ -107,7 +110,7 @@ func (r *core) openInlet(x *brokerLink) *temporaryInlet {
 	return t
 }
 
-// Attached implements LinkOwner.
+// Attached implements LinkOwner. It binds the link to the node's address, unless the broker has refused it.
 func (t *temporaryInlet) Attached(a *amqp.Attach) {
 	if !t.link.isRefusal(a) {
 		t.link.Bind(t.hold, a, false)
@@ -127,6 +130,7 @@ func (t *temporaryInlet) detach() {
 	}
 }
 
+// close detaches the link, releases the address and withdraws the advertised record.
 func (t *temporaryInlet) close() {
 	t.detach()
 	t.hold.Release()

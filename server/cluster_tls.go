@@ -15,7 +15,8 @@ import (
 	"qdrouter/security/certs"
 )
 
-// configureMemberTLS sets how the members of a cluster connect to each other and, with an sslProfile, how they authenticate.
+// configureMemberTLS sets o.Dial for the connections between the members of a cluster. If profile names an sslProfile, it also sets
+// o.Authorize and wraps o.Listener in TLS.
 func (s *Server) configureMemberTLS(profile string, o *cluster.Options) {
 	o.Dial = dialTCP
 	if profile == "" {
@@ -60,7 +61,8 @@ func (t memberTLS) dial(ctx context.Context, address string) (net.Conn, error) {
 	return tls.Client(c, settings), nil
 }
 
-// authorize checks that the caller on an accepted connection, whose chain is already verified, is the member at an address.
+// authorize checks that the caller on an accepted connection, whose chain is already verified, is the member at an address. For a
+// client-only certificate it connects to that address, for up to a second, to compare certificates.
 func (t memberTLS) authorize(ctx context.Context, c net.Conn, address string) error {
 	caller := c.(*tls.Conn).ConnectionState().PeerCertificates[0]
 	host, _, _ := net.SplitHostPort(address)

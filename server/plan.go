@@ -27,6 +27,8 @@ type listenerPlan struct {
 	warnings         []string                 // the ways in which the listener will differ from its configuration
 }
 
+// planListener derives the plan of a listener from its entity. Only invalid connection options are an error; other problems become
+// warnings.
 func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (listenerPlan, error) {
 	options, err := listenerOptions(e)
 	if err != nil {

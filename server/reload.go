@@ -14,7 +14,8 @@ import (
 const maxListedChanges = 50
 
 // Reload applies the differences between the current configuration and cfg (CFG A27). Settings that need a restart keep their
-// values and are listed in one warning. If Reload returns an error, which may join several, nothing has changed.
+// values and are listed in one warning. If Reload returns an error, which may join several, nothing has changed. Changes that fail
+// while they are applied are logged, not returned.
 func (s *Server) Reload(cfg *config.Config) error {
 	s.reloadMu.Lock()
 	defer s.reloadMu.Unlock()
@@ -65,7 +66,8 @@ func joinTruncated(items []string, separator string) string {
 	return strings.Join(items, separator)
 }
 
-// warnUnimplemented logs the configured settings that this version ignores.
+// warnUnimplemented logs the configured settings that this version ignores, and remembers them so that Reload does not repeat the
+// warning.
 func (s *Server) warnUnimplemented(settings []string) {
 	s.unimplemented = settings
 	if len(settings) > 0 {

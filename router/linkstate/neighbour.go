@@ -16,8 +16,8 @@ type link struct {
 	echoes       int       // HELLOs received with this router's own id and instance
 }
 
-// linkUp sends a HELLO at once. 1.19 waits for the next tick, so two such routers need up to three ticks to become neighbours. It
-// answers only at its ticks, but accepts a HELLO at any time.
+// linkUp registers a control link and sends a HELLO on it at once. 1.19 waits for the next tick, so two such routers need up to
+// three ticks to become neighbours. It answers only at its ticks, but accepts a HELLO at any time.
 func (e *Engine) linkUp(ev LinkUp) {
 	e.links[ev.Link] = &link{id: ev.Link, cost: max(1, ev.Cost), age: e.nextAge()}
 	e.sendHelloOn(ev.Link)
@@ -29,8 +29,9 @@ func (e *Engine) nextAge() int {
 	return e.linkCount
 }
 
-// linkDown drops a neighbour as soon as its last link is down (IR 1.11). The first loss after a tick is advertised at once, and
-// later ones wait for the next tick. Several losses in a row, as when a host dies, therefore cause only two computations.
+// linkDown forgets a control link, and drops its neighbour if that was its last link (IR 1.11). The first loss after a tick is
+// advertised at once, and later ones wait for the next tick. Several losses in a row, as when a host dies, therefore cause only two
+// computations.
 func (e *Engine) linkDown(id LinkID) {
 	l := e.links[id]
 	if l == nil {
@@ -94,7 +95,7 @@ func (e *Engine) tickHello() {
 	e.sendHelloOn(0)
 }
 
-// sendHelloOn sends a HELLO on one link, or on all links if on is 0.
+// sendHelloOn sends a HELLO on one link, or on all links if on is 0. It sends nothing before cfg.Start.
 func (e *Engine) sendHelloOn(on LinkID) {
 	if e.now.Before(e.cfg.Start) {
 		return
@@ -124,8 +125,9 @@ func (e *Engine) detectClone(id LinkID) bool {
 	return l.echoes > 2
 }
 
-// helloReceived follows IR 2.7. A HELLO on a connection that has no outgoing control link yet is ignored, because it could not be
-// answered.
+// helloReceived records that the sender was heard, and answers its first HELLO on the link (IR 2.7). If the HELLO lists this
+// router, the sender becomes or stays a neighbour. Another router with this router's id is reported once as a Duplicate. A HELLO on
+// a connection that has no outgoing control link yet is ignored, because it could not be answered.
 func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
 		if !e.dupReported && (m.Instance != e.cfg.Instance || e.detectClone(id)) {
@@ -178,8 +180,9 @@ func (e *Engine) unlink(l *link) {
 	e.chooseLink(n)
 }
 
-// chooseLink selects the cheapest of a neighbour's links, and among equals the oldest (IR 1.11). It updates this router's link
-// state to match. 1.19 uses the link with the latest HELLO.
+// chooseLink sets n.link to the cheapest of a neighbour's links, and among equals the oldest (IR 1.11). Without links, n ceases to
+// be a neighbour. After a change it updates this router's link state and reports the routes. 1.19 uses the link with the latest
+// HELLO.
 func (e *Engine) chooseLink(n *node) {
 	var best *link
 	for _, l := range n.links {
@@ -212,6 +215,7 @@ func (e *Engine) chooseLink(n *node) {
 	e.reportRoutes()
 }
 
+// setOwnPeers replaces this router's link state, marks it as changed, and schedules a route computation.
 func (e *Engine) setOwnPeers(peers []Peer) {
 	e.peers = peers
 	e.ownChanged, e.recompute = true, true

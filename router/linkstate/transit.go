@@ -9,8 +9,8 @@ import (
 // that end at the router keep their cost, and a path through it is still used if there is no other. OSPF's stub routers do the same.
 const transitPenalty = 1 << 20
 
-// avoidTransit advertises the raised costs at once. The router's own paths keep the real costs, so it still forwards the messages
-// of routers that have not heard the news.
+// avoidTransit raises the advertised link costs by transitPenalty and announces them at once. The router's own paths keep the real
+// costs, so it still forwards the messages of routers that have not received the change.
 func (e *Engine) avoidTransit() {
 	e.noTransit, e.ownChanged = true, true
 	e.commitChanges()

@@ -57,7 +57,7 @@ type Decision struct {
 	NextStep  int64 // unless ScanQueue is set; 0 = only after the peer has sent a flow
 }
 
-// Step returns the state of a link at the time now. It never returns an earlier state.
+// Step returns the state of a link at the time now, and what the router is to do next. It never returns an earlier state than s.
 func (s State) Step(now int64, o Observation) Decision {
 	var stallsAt int64
 	switch {
@@ -88,7 +88,8 @@ func (s State) Step(now int64, o Observation) Decision {
 	return Decision{State: s, ScanQueue: true}
 }
 
-// Resume returns the state of a link whose session window and socket accept data again. Without credit it remains stalled.
+// Resume returns the state of a link whose session window and socket accept data again. Unless canSend is set, as when it has no
+// credit, a stalled link remains stalled.
 func (s State) Resume(canSend bool) State {
 	if canSend {
 		return Flowing
