@@ -94,8 +94,8 @@ func (k *core) joinStoreBatch(n *node) {
 	}
 }
 
-// releaseNodes records in the batch's nodes that it is no longer pending, finishes the returns that waited for it, and schedules
-// the nodes.
+// releaseNodes records in the batch's nodes that it is no longer pending, lifts the hold for the messages that it has returned, and
+// schedules the nodes.
 func (b *batch) releaseNodes(k *core) {
 	for _, n := range b.nodes {
 		n.pendingBatches--
