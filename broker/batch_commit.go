@@ -8,7 +8,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// submitBatches sends storeBatch to the store and applies memoryBatch. It reports whether there was anything to submit.
+// submitBatches sends storeBatch to the store, unless a transaction is still being committed, and applies memoryBatch, which may
+// yield the lock. Each is replaced by a new batch. It reports whether it submitted either.
 func (k *core) submitBatches() bool {
 	slow := !k.storeBatch.empty() && k.committingTxns == 0
 	if k.memoryBatch.empty() && !slow {
@@ -36,8 +37,8 @@ func (k *core) submitBatches() bool {
 	return true
 }
 
-// applyBatch applies a batch's operations and sends its outcomes. A long batch yields the lock at intervals; dispatch from its
-// queues is suspended meanwhile, so consumers never see part of it.
+// applyBatch applies a batch's operations, requeues its returned messages, sends its outcomes, runs its callbacks and recycles it.
+// A long batch yields the lock at intervals; dispatch from its queues is suspended meanwhile, so consumers never see part of it.
 func (k *core) applyBatch(b *batch) {
 	long := len(b.ops)+len(b.returns) > maxDispatchWork
 	if long {
@@ -74,7 +75,8 @@ func (k *core) applyBatch(b *batch) {
 }
 
 // abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are undone, also in transient queues,
-// so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection.
+// so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection, and the callbacks get the store's
+// error. In a cluster, only the callbacks run.
 func (k *core) abandonBatch(b *batch) {
 	if k.opts.Store != nil { // in a cluster, peers get no outcome: only the new leader knows whether the batch was committed
 		for _, f := range b.callbacks {
@@ -123,7 +125,7 @@ type commitResult struct {
 	err error
 }
 
-// add is called by the store, in the order of the batches.
+// add queues the result of a batch's commit and wakes applyCommitted. The store calls it in the order of the batches.
 func (c *commitQueue) add(b *batch, err error) {
 	c.mu.Lock()
 	c.done = append(c.done, commitResult{b, err})
@@ -135,7 +137,7 @@ func (c *commitQueue) add(b *batch, err error) {
 }
 
 // applyCommitted applies committed batches until the broker closes. It takes all finished batches at once, while the store writes
-// the next ones.
+// the next ones. A failed commit fails the store, and its batch is abandoned.
 func (b *Broker) applyCommitted() {
 	var spare []commitResult
 	for {
@@ -167,8 +169,9 @@ func (b *Broker) applyCommitted() {
 	}
 }
 
-// failStore makes the durable queues unusable, because the contents of the disk are unknown after an error. Their links are
-// detached, and senders stay responsible for the messages that were not accepted. Transient queues keep working.
+// failStore records the store's first error and makes the durable queues unusable, because the contents of the disk are now
+// unknown. Their links are detached, and senders stay responsible for the messages that were not accepted. Transient queues keep
+// working. In a cluster it closes all connections instead.
 func (k *core) failStore(err error) {
 	if k.storeErr != nil {
 		return
@@ -192,6 +195,7 @@ func (k *core) failStore(err error) {
 // storeFailed reports whether the queue is durable and the store has failed, so that its contents are unknown.
 func (n *node) storeFailed(k *core) bool { return k.storeErr != nil && n.q.Definition.Durable }
 
+// errStoreFailed returns the store's error for a peer. The store must have failed.
 func (k *core) errStoreFailed() *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInternalError, Description: "the store of the broker failed: " + k.storeErr.Error()}
 }

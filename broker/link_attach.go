@@ -9,8 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach answers a peer's attach. A refusal is an attach without the broker's terminus, followed by a detach with the error
-// (AMQP 1.0 part 2 §2.6.3).
+// RemoteAttach answers a peer's attach, unless the broker initiated the link. A refusal is an attach without the broker's terminus,
+// followed by a detach with the error (AMQP 1.0 part 2 §2.6.3). The result is not that refusal but the error of chargeLinks.
 func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k := e.core()
 	e.markDirty(k)
@@ -27,7 +27,8 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.chargeLinks()
 }
 
-// answerAttach attaches or refuses a link. denial is the guard's verdict.
+// answerAttach answers the attach a by attaching or refusing the link el. denial is the guard's refusal, or nil if it allows the
+// link.
 func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *amqp.Error) {
 	e := s.c
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
@@ -84,7 +85,8 @@ func (c *conn) maxMessageSize() uint64 {
 	return most
 }
 
-// attachIn attaches a link on which the peer sends. a is the peer's attach, and r the response to complete.
+// attachIn attaches a link on which the peer sends, and creates its queue if necessary. a is the peer's attach, and r the response,
+// which it completes and sends. If it returns a refusal, it has sent nothing.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	user := account{user: s.c.userOf(k, a)}
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
@@ -157,7 +159,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	return nil
 }
 
-// attachOut attaches a link on which the peer receives. a is the peer's attach, and r the response to complete.
+// attachOut attaches a link on which the peer receives, and creates its queue or topic subscription if necessary. a is the peer's
+// attach, and r the response, which it completes and sends. If a subscription is still being stored, the response follows its
+// commit. The caller sends a refusal.
 func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	if a.Source == nil && len(k.topics.byName) == 0 && k.templates.Len() == 0 { // it cannot be meant to resume a subscription
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
@@ -239,7 +243,8 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 // stateFailed is the outcome modified with delivery-failed. It is the default outcome of a consumer's link.
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
-// resolveTerminus returns the queue for a link's source or target. It creates a dynamic queue, or one that a template covers.
+// resolveTerminus returns the queue or topic at the broker's end of the link that a attaches. On behalf of creator, it creates a
+// dynamic node, one that a template covers, or a temporary one if a router's action is Create.
 func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action queuelink.Action) (*node, *amqp.Error) {
 	var dynamic bool
 	var properties, capabilities amqp.Raw
@@ -271,7 +276,8 @@ func (k *core) uniqueName(prefix string) string {
 	return fmt.Sprintf("%s%x-%d", prefix, k.startMillis, k.nameCounter)
 }
 
-// parseLifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10).
+// parseLifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10). A missing or unknown policy gives
+// WithLink.
 func parseLifetime(properties amqp.Raw) queue.Lifetime {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
@@ -293,7 +299,8 @@ func parseLifetime(properties amqp.Raw) queue.Lifetime {
 	return queue.WithLink
 }
 
-// RemoteDetach answers a peer's detach.
+// RemoteDetach releases a link that the peer has detached, and answers the detach. A consumer's closing detach without an error
+// also unsubscribes it.
 func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	k := e.core()
 	e.markDirty(k)

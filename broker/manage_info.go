@@ -68,7 +68,7 @@ func (b *Broker) Queues() []QueueInfo {
 	return list
 }
 
-// Queue returns the queue with the given name; ok is false if there is none.
+// Queue returns the queue with the given name; ok is false if there is none, or it is internal.
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
@@ -90,6 +90,7 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 	return n.info(k), true
 }
 
+// info returns the queue's definition and statistics. Waypoint links do not count as producers or consumers.
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
 	i.Replica = k.replicaState(n.q)

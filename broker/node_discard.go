@@ -41,7 +41,8 @@ func (d *discardState) backlogged() bool {
 	return d.expiring >= maxExpiring || len(d.unread) >= chunkMessages
 }
 
-// expire discards messages whose TTL has passed, up to one work quantum. A replica expires nothing: its source site does.
+// expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
+// nothing: its source site does.
 func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
@@ -61,7 +62,8 @@ func (n *node) expire(k *core) {
 	}
 }
 
-// expireLater defers the rest of the expiry, and counts the current batch until it is committed.
+// expireLater defers the rest of the expiry. If the queue has joined storeBatch, that batch counts in discards.expiring until the
+// store has finished it.
 func (n *node) expireLater(k *core) {
 	n.deferService(k)
 	if n.lastBatch == k.storeBatch {
@@ -70,7 +72,8 @@ func (n *node) expireLater(k *core) {
 	}
 }
 
-// readDiscards starts reads for the queue's unread messages, and for those of queues that have waited longer.
+// readDiscards adds the queue to the waiting list if it has unread messages. It then starts reads for the waiting queues, oldest
+// first, up to maxDiscardReads.
 func (n *node) readDiscards(k *core) {
 	all := &k.discardReads
 	if len(n.discards.unread) > 0 && !n.discards.reading {
@@ -84,7 +87,8 @@ func (n *node) readDiscards(k *core) {
 	}
 }
 
-// startDiscardRead reads the oldest unread messages and discards them.
+// startDiscardRead reads the payloads of a chunk of the oldest unread messages in the background, and then discards those messages.
+// If the queue is deleted, the store has failed or the broker is closed, it only clears the list.
 func (n *node) startDiscardRead(k *core) {
 	d := &n.discards
 	if n.q.Gone() || n.storeFailed(k) || k.closed {
@@ -122,7 +126,8 @@ func (n *node) startDiscardRead(k *core) {
 }
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
-// address, if the queue has one.
+// address, if the queue has one. The move is deferred if the payload is only on disk, and the message is lost if the move is
+// refused. A queue that is live at another site releases the message instead.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message

@@ -19,6 +19,8 @@ type Template struct {
 	Unlisted   bool             // routers do not advertise it
 }
 
+// addNode creates and registers the node of a queue, in place of any with the same name. It also sets up the queue's replication
+// log or bridge, if it has that role.
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
@@ -41,7 +43,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 	return n
 }
 
-// removeNode unregisters the node of a deleted queue.
+// removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge, if it has one.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
 	k.topics.remove(k, n)
@@ -67,7 +69,8 @@ func (k *core) lookup(name string) *node {
 	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
 }
 
-// findOrCreate returns the node of an address, and creates it if a template matches. See createOnDemand for creator.
+// findOrCreate returns the node of an address, and creates it if a template matches. creator is nil when the broker itself needs a
+// queue; a topic is then refused. With a creator, the queue of a subscription is refused. See also createOnDemand.
 func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) {
 	switch n := k.lookup(name); {
 	case n == nil:
@@ -97,7 +100,8 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 
 func errIsTopic(name string) *amqp.Error { return errNotAllowed("%q is a topic, not a queue", name) }
 
-// declare creates a queue. It can be used at once, before the store has committed it.
+// declare creates a queue, and announces the existing queues to it if it is a replication log. It can be used at once, before the
+// store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	if e := k.requireFormatOf(d); e != nil {
 		return nil, e
@@ -123,7 +127,7 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	return n, nil
 }
 
-// delete deletes the queue and detaches its links.
+// delete deletes the queue, or the topic with its subscriptions, and detaches its links.
 func (n *node) delete(k *core) {
 	if n.topic != nil {
 		n.deleteSubscriptions(k)
@@ -147,7 +151,7 @@ func (n *node) notifyDeleted(k *core) {
 	n.detachLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the %s %q was deleted", kind, n.q.Definition.Name)})
 }
 
-// signalGone closes the channel that [Broker.Gone] has returned, and stops the node's timer.
+// signalGone closes the channel that [Broker.Gone] has returned, and stops the expiry timer of a subscription.
 func (n *node) signalGone() {
 	if n.subscription != nil {
 		n.subscription.stopExpiry()

@@ -92,7 +92,8 @@ type brokerInitiatedLink interface {
 	remoteDetached(*core, *amqp.Error)
 }
 
-// poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and checks for gaps.
+// poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and checks for gaps and unanswered
+// requests. After an unreadable event it detaches the links, so that the event is fetched again.
 func (b *bridge) poll(k *core) {
 	if b.s == nil {
 		if k.uplink != nil && k.elapsed >= b.retryAt && (b.stats.State != BridgeGap || len(b.nextRequest.Take) > 0) {
@@ -121,7 +122,8 @@ func (b *bridge) poll(k *core) {
 	}
 }
 
-// attach begins a session with the bridge's two links, and prepares the first request.
+// attach begins a session with the bridge's two links on the uplink, grants credit and prepares the first request. If the session
+// cannot begin, it schedules a retry.
 func (b *bridge) attach(k *core) {
 	c := k.uplink
 	c.markDirty(k)
@@ -154,7 +156,8 @@ func (b *bridge) attach(k *core) {
 	}
 }
 
-// detach ends the bridge's session. The source will redeliver the unsettled events.
+// detach ends the bridge's session, if it has one, and drops the buffered events, which the source will redeliver. A request in
+// flight becomes pending again. poll may attach again after bridgeRetryDelay.
 func (b *bridge) detach(k *core) {
 	if b.s == nil {
 		return
@@ -175,7 +178,8 @@ func (b *bridge) detach(k *core) {
 	}
 }
 
-// retryLater detaches the links until bridgeRetryDelay has passed.
+// retryLater detaches the links until bridgeRetryDelay has passed. Unless the bridge is stopped at a gap, its state becomes
+// BridgeConnecting with the reason why.
 func (b *bridge) retryLater(k *core, why string) {
 	b.detach(k)
 	b.retryAt = k.elapsed + bridgeRetryDelay
@@ -192,7 +196,7 @@ func (b *bridge) setState(k *core, s BridgeState, why string) {
 	b.stats.State, b.stats.Why = s, why
 }
 
-// remoteDetached handles a link that the peer has refused or detached.
+// remoteDetached ends the session and schedules a retry, because the peer has refused or detached a link. e may be nil.
 func (b *bridge) remoteDetached(k *core, e *amqp.Error) {
 	why := "the link to " + b.settings().Source + " was detached"
 	if e != nil {
@@ -201,7 +205,7 @@ func (b *bridge) remoteDetached(k *core, e *amqp.Error) {
 	b.retryLater(k, why)
 }
 
-// cleanUp handles a link that has ended with its session or connection.
+// cleanUp resets the bridge when a link has ended with its session or connection. The next poll may attach again without a delay.
 func (b *bridge) cleanUp(k *core) {
 	if b.s != nil {
 		b.retryLater(k, "the connection to the router was lost")
@@ -231,7 +235,9 @@ func (b *bridge) sendRequest(k *core) {
 	b.out.Send(&amqp.OutDelivery{Tag: k.lastTag}, b.sentRequest.encode(), nil, nil)
 }
 
-// handleRequestOutcome handles the source's outcome for the request in flight.
+// handleRequestOutcome handles the source's outcome for the request in flight, and ignores a non-terminal state. After accepted,
+// the bridge calls onAccepted, applies the buffered events and sends the next request; if it is stopped at a gap, it detaches
+// instead. Any other outcome detaches it for a retry.
 func (b *bridge) handleRequestOutcome(k *core, state amqp.Raw) {
 	code, _ := amqp.StateCode(state)
 	if !b.awaitingOutcome || code < amqp.CodeAccepted || code > amqp.CodeModified {

@@ -25,7 +25,8 @@ func (d *delivery) abandonedOutcome() amqp.Raw {
 	return d.l.defaultOutcome
 }
 
-// requeue returns a message that was released or modified to its queue. The result is the batch that does so.
+// requeue returns a message that was released or modified to its queue, with the changes in m. A message that has reached its
+// delivery limit is discarded instead. The result is the batch that does so.
 func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
 	n := d.l.n
 	var annotations []byte
@@ -69,7 +70,7 @@ func (n *node) finishReturns(b *batch) {
 	}
 }
 
-// holdFrom stops the delivery of the messages behind seq, unless the hold starts earlier.
+// holdFrom stops the delivery of the messages behind seq, unless the hold already starts earlier.
 func (n *node) holdFrom(seq queue.Seq) {
 	if n.firstReturning == 0 || n.q.Precedes(seq, n.firstReturning) {
 		n.firstReturning = seq

@@ -10,7 +10,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// handleTxnCommand handles a message to the broker's own coordinator, or on a router's control link.
+// handleTxnCommand executes a declare or discharge sent to the broker's own coordinator, or a command on a router's control link.
+// id and settled describe its delivery. A discharge is accepted when its batch takes effect. An error rejects the delivery or, see
+// failByDetach, ends the link.
 func (l *inLink) handleTxnCommand(k *core, id amqp.Serial, settled bool, payload []byte) {
 	if l.client != nil {
 		l.handleClientCommand(k, id, payload)
@@ -36,7 +38,7 @@ func (l *inLink) handleTxnCommand(k *core, id amqp.Serial, settled bool, payload
 	}
 }
 
-// failByDetach reports a failed commit by ending the link, if the client needs that, and reports whether it did.
+// failByDetach detaches the link with err if the client learns of a failed commit only that way, and reports whether it did.
 func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 	v, _ := l.s.c.e.Remote.Properties.Value()
 	if open, _ := v.(amqp.Map); !queuelink.FailsByDetach(open) {
@@ -46,6 +48,8 @@ func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 	return true
 }
 
+// declareTxn starts a transaction, settles the delivery id with the outcome declared, and returns its credit. At the limit of
+// transactions or memory it returns an error, which the caller must send.
 func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	c := l.s.c
 	open := len(c.txns)
@@ -70,7 +74,8 @@ func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	return nil
 }
 
-// rollBackAll rolls back the transactions of a coordinator link or control link that has ended.
+// rollBackAll rolls back the transactions of a coordinator link or control link that has ended, except those that are being
+// discharged.
 func (l *inLink) rollBackAll(k *core) {
 	if c := l.client; c != nil {
 		c.loseControlLink(k)

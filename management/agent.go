@@ -219,13 +219,14 @@ func (a *Agent) receive(r *router.Request) {
 	a.enqueue(queuedRequest{r.Message, r.Connection, r.Settle, r})
 }
 
+// enqueue queues a request for the agent. Requests that the queue evicts are settled as released.
 func (a *Agent) enqueue(r queuedRequest) {
 	for _, evicted := range a.queue.push(r) {
 		evicted.settle(amqp.StateReleased) // not processed, so the sender may retry
 	}
 }
 
-// run serves the queue until Close.
+// run serves requests, applies changes of replication roles and expires page cursors, until Close.
 func (a *Agent) run() {
 	// The timer runs only while there may be page cursors to expire.
 	expiry := time.NewTimer(cursorTimeout)
@@ -260,7 +261,9 @@ func (a *Agent) run() {
 // logFlushTimeout bounds how long an error reply waits for its log lines to be written. It is reached only if the disk hangs.
 const logFlushTimeout = 50 * time.Millisecond
 
-// serve decodes and settles one request. It then executes the request, but only if it has a reply-to (MG 2.2).
+// serve decodes one request and settles it, as rejected if it is invalid or refused. It then executes the request and replies, but
+// only if it has a reply-to (MG 2.2). A page of a large table is encoded on another goroutine; serve blocks while maxEncoders of
+// those are running.
 func (a *Agent) serve(r queuedRequest) {
 	memory := new(requestMemory)
 	if r.origin != nil {
@@ -330,6 +333,7 @@ func (a *Agent) replyThrottled(req *Request, resp *Response, memory *requestMemo
 	a.throttle.recordWork(start, a.now())
 }
 
+// reply encodes the response, releases the request's memory, and sends the reply to the request's reply-to address.
 func (a *Agent) reply(req *Request, resp *Response, memory *requestMemory) {
 	message := resp.append(nil, req, memory)
 	memory.release() // from here on, the router charges the reply to its outgoing connection

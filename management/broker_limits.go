@@ -7,8 +7,8 @@ import (
 	"qdrouter/config"
 )
 
-// configureBroker gives a broker its limits and all its templates, except one that is being deleted. Dynamic and template
-// queues that it creates from now on have the defaults of its section.
+// configureBroker gives the broker of section its limits and all its templates except without, which is being deleted or is nil.
+// Dynamic and template queues that it creates from now on have the defaults of its section.
 func (a *Agent) configureBroker(section *config.Entity, without *entity) error {
 	name := section.Str("name")
 	var templates []broker.Template

@@ -15,7 +15,7 @@ import (
 	"qdrouter/config"
 )
 
-// refreshCluster adds the status of this router's cluster member.
+// refreshCluster adds the status of this router's cluster member to attrs, the attributes of the brokerCluster e.
 func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	m := a.server.Cluster(e.config.Str("broker"))
 	if m == nil {
@@ -61,6 +61,7 @@ var memberColumns = columns[memberRow]{
 
 var longMember = config.LongName("brokerMember")
 
+// memberRows returns one row for each member of each cluster that this router belongs to.
 func memberRows(a *Agent, _ Asker) table {
 	t := &snapshot[memberRow]{columns: memberColumns}
 	a.eachCluster(func(name string, m *cluster.Member) {
@@ -76,6 +77,7 @@ func memberRows(a *Agent, _ Asker) table {
 	return t
 }
 
+// eachCluster calls f with the name and local member of each brokerCluster, except one whose member is still being created.
 func (a *Agent) eachCluster(f func(name string, m *cluster.Member)) {
 	for e := range a.entities.list.All() {
 		if e.kind.Name != "brokerCluster" {
@@ -87,7 +89,8 @@ func (a *Agent) eachCluster(f func(name string, m *cluster.Member)) {
 	}
 }
 
-// memberOp builds an operation on the cluster member that a request selects.
+// memberOp returns the handler of an operation that calls do, through runMemberAction, with the cluster member that a request
+// selects by name or identity. The request fails unless exactly one member matches.
 func memberOp(do func(o cluster.Operator, id string) error) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
 		key, err := selectorKey(req)
@@ -112,7 +115,8 @@ func memberOp(do func(o cluster.Operator, id string) error) coreOp {
 	}
 }
 
-// addMember answers ADD, the only operation whose member need not be in the cluster yet.
+// addMember answers ADD by adding the named member to its cluster; see [cluster.Operator.Add] and runMemberAction. The request
+// fails unless it selects exactly one cluster.
 func addMember(a *Agent, k *entityKind, req *Request) (any, error) {
 	key, err := selectorKey(req)
 	if err != nil {
@@ -135,6 +139,7 @@ func addMember(a *Agent, k *entityKind, req *Request) (any, error) {
 	return a.runMemberAction(req, req.text(key), found[0])
 }
 
+// operatorOf returns the Operator for the request's user, or for "anonymous".
 func operatorOf(m *cluster.Member, req *Request) cluster.Operator {
 	return m.As(cmp.Or(req.requester.User, "anonymous"))
 }
@@ -151,8 +156,9 @@ type memberOps struct {
 	lastError string // cleared when the next such operation begins
 }
 
-// runMemberAction runs an operation on a member. If it outlasts memberOpWait, the reply has the state "begun", and the result
-// appears later in the attributes of the brokerCluster and in the log.
+// runMemberAction runs an operation on a member, and returns its error or a reply body with the state "done". If it outlasts
+// memberOpWait, it continues in the background and the state is "begun". A later failure then appears in the attributes of the
+// brokerCluster and in the log. The caller must hold a.mu.
 func (a *Agent) runMemberAction(req *Request, member string, action memberAction) (any, error) {
 	op, done := req.text("operation"), make(chan error, 1)
 	go func() { done <- action.run() }()
@@ -188,7 +194,8 @@ func (a *Agent) runMemberAction(req *Request, member string, action memberAction
 // the client receives the reason for a refusal.
 const memberOpWait = 1500 * time.Millisecond
 
-// BrokerOpened puts a clustered broker into service when this router has become the leader.
+// BrokerOpened puts a clustered broker into service when this router has become the leader: it applies the broker's limits,
+// templates and configuration file, and restores its waypoints.
 func (a *Agent) BrokerOpened(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -200,6 +207,7 @@ func (a *Agent) BrokerOpened(name string) {
 	a.restoreWaypoints(name)
 }
 
+// queuesInFile returns the broker's queue and topic sections in the configuration that was loaded last.
 func (a *Agent) queuesInFile(broker string) []*config.Entity {
 	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("queue"), a.currentConfig.Of("topic")), func(e *config.Entity) bool { return e.Str("broker") != broker })
 }

@@ -18,7 +18,8 @@ type drainer interface {
 var errDrainNotPermitted = &Error{StatusForbidden,
 	"DRAIN needs full management rights: managementScope router or network, allowManagementChanges and allowAdminStatusUpdate"}
 
-// drainRouter answers DRAIN. It replies when the drain has started, because the requester's connection will be closed too.
+// drainRouter answers DRAIN by starting to drain this router, which needs full management rights. It replies when the drain has
+// started, because the requester's connection will be closed too.
 func drainRouter(a *Agent, k *entityKind, req *Request) (any, error) {
 	if who := req.requester; who.Scope < access.Router || !who.Change || !who.CloseConnections {
 		return nil, errDrainNotPermitted

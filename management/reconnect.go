@@ -24,8 +24,8 @@ func reconnectRows(a *Agent, _ Asker) table {
 	return &snapshot[router.Reconnect]{a.core.Reconnects(), reconnectColumns}
 }
 
-// createReconnect answers CREATE. Unlike other core types, it refuses unknown attributes: ignoring a misspelled filter would
-// disconnect more clients than intended.
+// createReconnect answers CREATE by starting to disconnect the clients that the attributes select, and returns the new entity.
+// Unlike other core types, it refuses unknown attributes: ignoring a misspelled filter would disconnect more clients than intended.
 func createReconnect(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.requester.CloseConnections {
 		return nil, errNotPermitted

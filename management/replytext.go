@@ -66,6 +66,7 @@ func repairArray(b []byte) {
 	}
 }
 
+// repairString replaces each byte of b that is not valid UTF-8 with a question mark, in place.
 func repairString(b []byte) {
 	if utf8.Valid(b) {
 		return

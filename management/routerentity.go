@@ -117,8 +117,8 @@ func routerRows(a *Agent, _ Asker) table {
 	}}, routerColumns}
 }
 
-// refreshRouter completes the configuration view. Its counters stay 0: old
-// clients compare them with the rows of a query that shows no live types (MG 4.2).
+// refreshRouter adds the router's id, area, host name and current messageMemory to attrs, its configuration view. The counters are
+// set to 0: old clients compare them with the rows of a query that shows no live types (MG 4.2).
 func refreshRouter(a *Agent, _ *entity, attrs map[string]any) {
 	attrs["id"] = a.routerID
 	attrs["area"] = area

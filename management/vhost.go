@@ -33,6 +33,7 @@ func vhostStatsRows(a *Agent, _ Asker) table {
 	return t
 }
 
+// peersBy converts the lists of peers by user or by host to an attribute value.
 func peersBy(names map[string][]string) map[string]any {
 	m := make(map[string]any, len(names))
 	for name, peers := range names {
@@ -41,7 +42,8 @@ func peersBy(names map[string][]string) map[string]any {
 	return m
 }
 
-// changeVhosts validates the removal and addition of vhosts. Calling commit applies all of it at once.
+// changeVhosts validates the removal and addition of vhosts. Nothing changes until the caller calls commit, which applies all of it
+// at once.
 func (a *Agent) changeVhosts(removed, added []*config.Entity) (commit func(), err error) {
 	if commit, err = a.policy.Change(nil, removed, added); err != nil {
 		return nil, policyError(err)
@@ -49,7 +51,7 @@ func (a *Agent) changeVhosts(removed, added []*config.Entity) (commit func(), er
 	return commit, nil
 }
 
-// policyError converts the refusal of a vhost to its error reply (MG 7.13).
+// policyError converts a config.Problem with a vhost to its error reply (MG 7.13), and returns any other error unchanged.
 func policyError(err error) error {
 	var p *config.Problem
 	if errors.As(err, &p) {
@@ -66,6 +68,8 @@ func updateVhost(a *Agent, e *entity) error {
 
 func deleteVhost(a *Agent, e *entity) error { return a.changeVhost(e.config, nil) }
 
+// changeVhost replaces the first vhost with the second in the policy. The first is nil for a creation, and the second for a
+// deletion.
 func (a *Agent) changeVhost(was, is *config.Entity) error {
 	list := func(e *config.Entity) (l []*config.Entity) {
 		if e != nil {

@@ -77,7 +77,8 @@ func (v *Visitor) Settings() brokerconn.Settings {
 	}
 }
 
-// Admitted makes the connection visible to management, and returns the address space of its tenant.
+// Admitted makes the connection visible to management, records the event that it opened, and returns the address space of its
+// tenant.
 func (v *Visitor) Admitted(c brokerconn.Conn) address.Space {
 	v.conn, v.openedAt = c, v.r.now()
 	v.r.visitors.add(v)
@@ -88,7 +89,8 @@ func (v *Visitor) Admitted(c brokerconn.Conn) address.Space {
 // NextLinkID returns the identity of a new link.
 func (v *Visitor) NextLinkID() uint64 { return v.r.NextIdentity() }
 
-// unregister removes a connection that has ended from management.
+// unregister removes a connection that has ended from management, records the event that it closed, and notifies the reconnects
+// that wait for it.
 func (v *Visitor) unregister() {
 	v.r.visitors.remove(v)
 	reason := ""
@@ -109,11 +111,13 @@ func (v *Visitor) unregister() {
 	})
 }
 
+// event returns an event about this connection, without recording it.
 func (v *Visitor) event(what, reason string) Failure {
 	return Failure{What: what, Reason: reason, Where: v.o.Listener, ConnectionID: v.o.ID, Host: v.o.Host, Container: v.container, User: v.o.User}
 }
 
-// withVisitors adds the rows of visitors to those of the router's own connections, oldest first.
+// withVisitors adds the rows of visitors to list, the router's own connections, oldest first. If only is not empty, it adds just
+// the visitors with those identities.
 func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []ConnectionInfo {
 	own := len(list)
 	for _, v := range r.visitors.all(only...) {
@@ -135,7 +139,8 @@ func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []Connection
 	return list
 }
 
-// withVisitorLinks adds the rows of visitors' links to those of the router's own links, oldest first.
+// withVisitorLinks adds the rows of visitors' links to list, the router's own links, oldest first. If only is not empty, it adds
+// just the links with those identities.
 func (r *Router) withVisitorLinks(list []LinkInfo, only []uint64) []LinkInfo {
 	own := len(list)
 	if len(only) > 0 && own == len(only) {
@@ -177,7 +182,8 @@ func (s *RouterStats) addVisitors(all []*Visitor) {
 	}
 }
 
-// killVisitor is KillConnection for a visitor.
+// killVisitor closes the connection of the visitor id at the request of the connection by. It returns ErrNotFound if there is no
+// such visitor.
 func (r *Router) killVisitor(id, by uint64) error {
 	v := r.visitors.get(id)
 	if v == nil {
@@ -189,7 +195,8 @@ func (r *Router) killVisitor(id, by uint64) error {
 	return nil
 }
 
-// closeGracefully closes the connection for its client to reconnect, once its deliveries are settled or settleWait has passed.
+// closeGracefully quiesces the connection and returns. A timer closes it, for its client to reconnect, once its deliveries are
+// settled or settleWait has passed. A reason other than "" is sent as a connection-forced error. Later calls do nothing.
 func (v *Visitor) closeGracefully(r *core, reason string) {
 	if v.leaving.Swap(true) {
 		return

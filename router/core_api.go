@@ -136,6 +136,7 @@ func oldestFirst(conns map[uint64]*Conn) []*Conn {
 	return slices.SortedFunc(maps.Values(conns), func(a, b *Conn) int { return cmp.Compare(a.o.ID, b.o.ID) })
 }
 
+// notifyOpened calls w.Opened for each connection while the watch is active, and remembers the connection for w.Closed.
 func (w *Watch) notifyOpened(open []*Conn) {
 	for _, c := range open {
 		if w.active {
@@ -159,7 +160,8 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 	return list
 }
 
-// connOpened registers an open connection and notifies its watches. The connection's reader posts the call.
+// connOpened registers an open connection and notifies its watches. It also reports an uplink to the edge logic, and an embedded
+// broker to the queue directory. The connection's reader posts the call.
 func (r *core) connOpened(c *Conn) {
 	r.open.all[c.o.ID] = c
 	if c.o.Role.OfRouters() {
@@ -180,7 +182,8 @@ func (r *core) connOpened(c *Conn) {
 	}
 }
 
-// connClosed unregisters a connection and notifies its watches. A second call for the same connection does nothing.
+// connClosed undoes connOpened, withdraws the queue records that an edge router sent over the connection, and notifies the watches.
+// A second call for the same connection does nothing.
 func (r *core) connClosed(c *Conn) {
 	if r.open.all[c.o.ID] == nil {
 		return

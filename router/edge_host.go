@@ -166,7 +166,8 @@ func (r *core) updateTracking(a *addressEntry) {
 	}
 }
 
-// queueTrackingUpdate queues an update for the edge router at c if the address's reachability has changed for it.
+// queueTrackingUpdate recomputes f.reachable for the edge router at c. If an update is needed, it queues one and sends as far as
+// there is credit.
 func (r *core) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
 	if f.needsUpdate() && !f.queued {
@@ -176,7 +177,7 @@ func (r *core) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	}
 }
 
-// sendTrackingUpdates sends the pending updates, as far as there is credit.
+// sendTrackingUpdates sends the pending queue directory records and then the pending updates, as far as there is credit.
 func (r *core) sendTrackingUpdates(t *edgeTracker) {
 	if t.out == nil || len(t.pending)+len(t.records) == 0 {
 		return
@@ -204,8 +205,9 @@ func (r *core) sendTrackingUpdates(t *edgeTracker) {
 // appears in two places until its former interior router notices the loss.
 const duplicateEdgeDelay = 30 * time.Second
 
-// checkDuplicateEdge reports a failure if two edge routers have the same id, as happens when a site's configuration is copied.
-// Replies to the clients of one may then go to the other. If again is set, the duplicate must be confirmed by a second check.
+// checkDuplicateEdge schedules a check, after duplicateEdgeDelay, that records a failure if the edge router address a has several
+// destinations. Two edge routers then have the same id, as happens when a site's configuration is copied, and replies to the
+// clients of one may go to the other. If again is set, the duplicate must be confirmed by a second check.
 func (r *core) checkDuplicateEdge(a *addressEntry, again bool) {
 	r.after(duplicateEdgeDelay, func() {
 		f := a.fwd.Load()
@@ -222,7 +224,8 @@ func (r *core) checkDuplicateEdge(a *addressEntry, again bool) {
 
 // Address lookup: an edge router asks whether a client's link is to be link-routed (IR 6.6).
 
-// handleLookup answers a lookup request. Queue directory records arrive at the same address.
+// handleLookup replies to a lookup request and settles it. It also receives queue directory records, which arrive at the same
+// address, and rejects any other message.
 func (r *core) handleLookup(q *Request) {
 	x, ok := decodeLookupRequest(q.Message)
 	if !ok && r.receiveRecords(q) {

@@ -105,7 +105,8 @@ type failureHistory struct {
 	f  Failures
 }
 
-// NoteFailure records a failure that happens now. A Count above 1 records that many occurrences.
+// NoteFailure records a failure that happens now in the event history, the counters and the recent failures. A Count above 1 stands
+// for that many occurrences, but adds only 1 to a counter.
 func (r *Router) NoteFailure(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
 	f.sanitize()

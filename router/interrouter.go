@@ -54,7 +54,8 @@ func (r *core) startRouting() {
 	local("qdrouter.ma", address.Topological, Multicast)
 }
 
-// receiveControl decodes a control message for address a in the reader, and posts it to the core.
+// receiveControl decodes a control message for address a in the reader, and posts it to the core, which passes it to the link-state
+// engine and relays a multicast address update. A malformed message is dropped.
 func (r *Router) receiveControl(q *Request, a *addressEntry) {
 	m, err := control.Decode(q.Message)
 	if err != nil {
@@ -144,7 +145,7 @@ func (r *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) boo
 	b.finish()
 }
 
-// addControl adds to the batch a control message for the neighbour via.
+// addControl adds to the batch a control message for the neighbour via. The message is dropped if via has no control link.
 func (b *batch) addControl(via *neighbour, msg []byte) {
 	out := via.control.Load()
 	if out == nil {
@@ -226,7 +227,8 @@ func (r *core) describeSource(id linkstate.LinkID) string {
 	}
 }
 
-// applyRoute stores a route that the link-state engine has computed.
+// applyRoute stores a route that the link-state engine has computed, and ignores one to an unknown router. If the router is a
+// neighbour, it also records its id and index with the direct connection.
 func (r *core) applyRoute(info *linkstate.Node) {
 	n := r.nodes[info.ID]
 	if n == nil {
@@ -294,6 +296,7 @@ func treatmentOf(d Distribution) linkstate.Treatment {
 	return linkstate.TreatBalanced
 }
 
+// distributionFrom returns the distribution of a treatment, or Balanced and false for an unknown one.
 func distributionFrom(t linkstate.Treatment) (Distribution, bool) {
 	switch t {
 	case linkstate.TreatFlood:

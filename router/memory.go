@@ -59,8 +59,9 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 	return amqp.StateReleased
 }
 
-// canQueue reports whether there is memory to queue a message for the peer. Control messages are always queued: they are few, and
-// routing depends on them.
+// canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if not. While memory is tight, it
+// also records this connection in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
+// on them.
 func (c *Conn) canQueue(o *outTransfer) bool {
 	if !c.r.budget.Tight() || o.out.kind == linkControl {
 		return true
@@ -112,14 +113,14 @@ func (r *Router) requestMemoryCheck() {
 	}
 }
 
-// countMemoryRefusal records that a message was refused for lack of memory.
+// countMemoryRefusal records that a message was refused for lack of memory, and requests a memory check.
 func (r *Router) countMemoryRefusal() {
 	r.memory.refused.Add(1)
 	r.requestMemoryCheck()
 }
 
 // handleMemoryPressure grants withheld credit and reclaims memory. It runs on the timer goroutine, and returns the time of its next
-// call, or 0 if it waits for requestMemoryCheck.
+// call, or 0 if it waits for requestMemoryCheck. Times are nanoseconds on the router's clock.
 func (r *Router) handleMemoryPressure(now int64) (next int64) {
 	m := &r.memory
 	if !m.due.Load() {
@@ -187,7 +188,8 @@ func (r *Router) checkMemoryHolders(now int64) {
 	}
 }
 
-// reportMemoryRefusals logs and records n refusals. most is the connection that holds the most memory, kept bytes.
+// reportMemoryRefusals records n refusals as a failure, and logs at most one line per refusalLogInterval. most is the connection
+// that holds the most memory, kept bytes, or nil.
 func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m := &r.memory
 	m.unlogged += n
@@ -205,8 +207,8 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m.lastLogged, m.unlogged = now, 0
 }
 
-// reclaimMemory returns a connection's unsent messages to their publishers. If it still holds more than its share, for example in
-// partial messages, it is closed.
+// reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links
+// and control links. If the connection still holds more than its share, for example in partial messages, it is closed.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0

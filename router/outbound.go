@@ -36,7 +36,7 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 }
 
-// transmitWhole is transmit for a complete message.
+// transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or there is no memory to queue it.
 func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
 	if out.closed || (out.pair != nil && out.pair.pendingDetach != nil) || c.dead {
@@ -116,7 +116,9 @@ func (c *lockedConn) canTransfer(s *session) bool {
 	return s.s.OutWindow() > 0 && len(c.eng.Out) < outputHighWater
 }
 
-// finishSend accounts for a delivery whose last frame has been encoded.
+// finishSend accounts for a delivery whose last frame has been encoded. A presettled one (settled) returns credit to creditTo,
+// which may be nil. On a link that presettles, the copy st is reported as accepted. Otherwise the consumer is watched for an
+// outcome. at is the arrival time, in seconds on the router's clock.
 func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, creditTo *inLink, at uint32, b *batch) {
 	out.counts.Deliveries++
 	c.counts.LastDelivery = b.now
@@ -138,7 +140,9 @@ func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, cr
 	}
 }
 
-// abandonCopy settles or drops a copy that cannot be sent, because its link has closed (RT 2.9) or there is no memory to queue it.
+// abandonCopy ends a copy that cannot be sent, for example because its link has closed (RT 2.9) or there is no memory to queue it.
+// It returns credit to creditTo. A presettled copy (settled) is counted as dropped; otherwise st is settled with outcome. st and
+// creditTo may be nil.
 func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
 	out.releaseLoad(st)
 	if creditTo != nil {
@@ -154,12 +158,10 @@ func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled boo
 	}
 }
 
-// enqueue appends a delivery to the link's queue.
-//
-// A queued presettled delivery holds its sender's credit, so a consumer that is merely behind applies backpressure. Once the link
-// has stalled, the credit is returned and overload drops the older deliveries (RT F93). Overload applies from the start to
-// deliveries that hold no credit: further copies of a multicast, this router's own messages, and those from other routers, which
-// regain their credit on receipt (RT E46).
+// enqueue appends a delivery to the link's queue and charges the connection for its memory. A queued presettled delivery holds its
+// sender's credit, so a consumer that is merely behind applies backpressure. Once the link has stalled, the credit is returned and
+// overload drops the older deliveries (RT F93). Overload applies from the start to deliveries that hold no credit: further copies
+// of a multicast, this router's own messages, and those from other routers, which regain their credit on receipt (RT E46).
 func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 	if c.canSkipCopy(out) && it.skippable() {
 		c.skipCopy(out, &it, b)
@@ -212,7 +214,7 @@ func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 	}
 }
 
-// popQueue removes the delivery at the head of a link's queue.
+// popQueue removes the delivery at the head of a link's queue and frees its resources. A streaming link may become idle.
 func (c *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	c.releaseQueued(out, it)
@@ -349,7 +351,8 @@ func (c *lockedConn) unblockLane(out *outLink) {
 	}
 }
 
-// sendHead sends as much as possible of the delivery at the head of a queue, and reports whether it is finished.
+// sendHead sends as much as possible of it, the delivery at the head of a queue, and reports whether it is completely sent or
+// aborted. The caller then removes it from the queue.
 func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
 		c.abortQueued(out, it, b)
@@ -386,8 +389,8 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	return true
 }
 
-// startDelivery fills in od and starts the delivery unless it has started already. If it returns true, the first frame must follow
-// at once.
+// startDelivery fills in od and, unless the delivery has started already, starts it and tracks it as unsettled if necessary. It
+// reports whether it started the delivery; the first frame must then follow at once.
 func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
 	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: it.state}
 	if it.started {

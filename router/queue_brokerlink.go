@@ -45,7 +45,8 @@ func (l *link) isBrokerLink() bool {
 	return !l.conn.servesClients() && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
 }
 
-// attachBrokerLink attaches a link towards a host that has a route.
+// attachBrokerLink sends the attach a towards a host, which must have a route, and adds the new link to the binding. A failure is
+// passed to linkFailed.
 func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	r := b.r
 	to, cost := r.queues.routeAndCost(host)
@@ -68,7 +69,8 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	b.publishLinks()
 }
 
-// attachToBroker attaches a router-owned link, in the session that is dedicated to the client's session near.
+// attachToBroker attaches a router-owned link on the connection to, in the session that is dedicated to the client's session near.
+// It overwrites a.Name with a generated name. The caller must call releaseSession when the link ends.
 func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
 	a.Name = brokerLinkPrefix + RandomName()
 	var chosen *session
@@ -88,9 +90,9 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 	return nil, errNoRoute
 }
 
-// brokerSession returns the session for one more broker link of a client's session. Each client session gets its own, so that a
-// client which stops reading a large message blocks no other. Half of the channels are left to the peer; beyond that, clients share
-// a session.
+// brokerSession returns the session for one more broker link of the client's session near, begins it if necessary, and counts the
+// link. Each client session gets its own, so that a client which stops reading a large message blocks no other. Half of the
+// channels are left to the peer; beyond that, clients share a session.
 func (c *lockedConn) brokerSession(near *session) (*session, error) {
 	s := c.brokerSessions[near]
 	if s == nil || s.s.Ended() || !s.s.Room() {
@@ -148,7 +150,8 @@ func (b *queueBinding) publishLinks() {
 	})
 }
 
-// Attached implements LinkOwner.
+// Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into service, answers the client's attach
+// and resumes the client's waiting commits. A subscriber is answered only when all its broker links are up.
 func (x *brokerLink) Attached(a *amqp.Attach) {
 	if x.link.isRefusal(a) {
 		return // the detach with the reason follows
@@ -178,7 +181,8 @@ func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, e
 // Lost implements LinkOwner.
 func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 
-// abandon ends the link at once, even if deliveries are in flight.
+// abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
+// retired, it passes err to the binding's linkFailed.
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
 	x.failure = err
@@ -190,7 +194,8 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	b.r.resumeCommits(b.client.conn)
 }
 
-// stopNewDeliveries marks the link as retired and removes it from its binding.
+// stopNewDeliveries marks the link as retired, removes it from its binding and, for a consumer, withdraws its credit. A second call
+// does nothing.
 func (x *brokerLink) stopNewDeliveries() {
 	if x.retired {
 		return
@@ -204,12 +209,14 @@ func (x *brokerLink) stopNewDeliveries() {
 	}
 }
 
-// retire detaches the link once its in-flight deliveries have arrived and, if the client is still attached, are settled.
+// retire stops new deliveries, and detaches the link once those in flight have arrived and, if the client is still attached, are
+// settled. It does not block.
 func (x *brokerLink) retire() {
 	x.stopNewDeliveries()
 	x.detachWhenIdle(time.Millisecond)
 }
 
+// detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	switch {
 	case x.ended:
@@ -237,8 +244,9 @@ func (x *brokerLink) idle() bool {
 	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)
 }
 
-// detach sends the router's detach. It carries no error: the deliveries that a client has seen already have their outcomes, and the
-// broker must not count the unseen ones as failed.
+// detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. The detach
+// carries no error: the deliveries that a client has seen already have their outcomes, and the broker must not count the unseen
+// ones as failed.
 func (x *brokerLink) detach() {
 	if x.ended {
 		return

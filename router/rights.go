@@ -70,6 +70,7 @@ type Denials struct {
 	Of *Denials // the totals of all vhosts, which are incremented too; may be nil
 }
 
+// count increments the counter that which selects, in d and in its totals. d may be nil.
 func (d *Denials) count(which func(*Denials) *atomic.Int64) {
 	for ; d != nil; d = d.Of {
 		which(d).Add(1)
@@ -96,8 +97,9 @@ func (d *Disallowed) Error() string { return fmt.Sprintf("%v: %s", d.Told, d.Why
 // Unwrap returns the error that was sent to the peer.
 func (d *Disallowed) Unwrap() error { return d.Told }
 
-// admitConnection applies policy to the peer's open and stores the result in said. On an incoming connection it runs before the
-// router's open is sent. A refused peer receives an open and a close, and has closeWait to answer (CFG P11).
+// admitConnection applies policy to the peer's open, stores the result in said, and reports whether the peer is admitted. On an
+// incoming connection it runs before the router's open is sent, and sets the limits in that frame. A refused peer is logged,
+// receives an open and a close, and has closeWait to answer (CFG P11).
 func (e frameHandler) admitConnection(o *amqp.Open, said *remotePeer) (ok bool) {
 	c := e.Conn
 	if c.r.opts.Admit == nil {
@@ -176,8 +178,9 @@ func (c *lockedConn) linkCounter(ours amqp.Role) *int {
 	return &c.peerLinkCounts[1]
 }
 
-// admitLink applies policy to a link of a restricted peer, and counts the link if it is allowed. The check is in the reader because
-// that sees attaches and detaches in the peer's order, while the core may lag.
+// admitLink checks a peer's attach against its rights and the reserved addresses. It counts an allowed link and returns nil, or
+// logs and returns the denial. The check is in the reader because that sees attaches and detaches in the peer's order, while the
+// core may lag.
 func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
 	n := c.linkCounter(l.l.Role)
@@ -219,7 +222,8 @@ var (
 	rejectOversized = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
 )
 
-// checkUserID returns a rejection if the message's user-id is not the connection's user, and otherwise nil (CFG U6, RT E55).
+// checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set and is not the connection's user.
+// Otherwise it returns nil (CFG U6, RT E55).
 func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 	id, _, err := s.UserID(payload)
 	switch {
@@ -272,8 +276,8 @@ func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 
 var errOversized = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}
 
-// closeAndLinger sends a close frame, then reads and discards the peer's frames until it answers or wait has passed. This ensures
-// that a peer that is still sending receives the error.
+// closeAndLinger sends a close frame with e and sets the connection's timer, without blocking. The reader then discards the peer's
+// frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
 func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
 	c.abortReason.Store(e)

@@ -51,6 +51,7 @@ func (r *core) scheduleStrayScan() {
 	}
 }
 
+// scanForStrays starts to detach the strays of the addresses in r.strays, and resets it.
 func (r *core) scanForStrays() {
 	look := r.strays
 	r.strays = strayScan{}
@@ -64,8 +65,8 @@ func (r *core) scanForStrays() {
 // linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
 const linksPerTurn = 200
 
-// detachStraysOf detaches the strays of the addresses in list. links are the remaining links of list[0], or nil if that address has
-// not been started.
+// detachStraysOf detaches the strays of the addresses in list. After linksPerTurn steps it posts the rest to the core and returns.
+// links are the remaining links of list[0], or nil if that address has not been started.
 func (r *core) detachStraysOf(list []*addressEntry, links []*link) {
 	for range linksPerTurn {
 		if len(list) == 0 {
@@ -102,7 +103,7 @@ func (r *core) hasStrays(a *addressEntry) bool {
 	return a.outs.len() > 0 && r.routeServes(false, text)
 }
 
-// routeServes reports whether a link to the address would now be routed to a destination.
+// routeServes reports whether a link to the address text would now be routed to a destination. sends is true for a client's sender.
 func (r *core) routeServes(sends bool, text string) bool {
 	_, now := r.routing.Serves(sends, text, r.reachableRouter)
 	return now

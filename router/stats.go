@@ -40,6 +40,7 @@ func (s *RouterStats) addLink(l *link, k *linkCounts) {
 	}
 }
 
+// addIn adds the counters k of an incoming link. Deliveries from another router count neither as ingress nor as presettled.
 func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.DroppedPresettled += k.DroppedPresettled
 	s.Accepted += k.Accepted
@@ -61,6 +62,8 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	}
 }
 
+// addOut adds the counters k of an outgoing link. Its deliveries count as transit towards another router, not at all on a control
+// link, and otherwise as egress.
 func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	role := out.conn.o.Role
 	s.Stuck += k.Stuck
@@ -133,7 +136,8 @@ func (r *Router) Stats() RouterStats {
 	return s
 }
 
-// memoryUsage returns the virtual and resident size of the process in bytes, or 0 if the system does not report them.
+// memoryUsage returns the virtual and resident size of the process in bytes, or 0 if the system does not report them. The virtual
+// size excludes sharedMappings.
 func memoryUsage() (virtual, resident uint64) {
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -148,8 +152,8 @@ func memoryUsage() (virtual, resident uint64) {
 	return virtual - min(virtual, sharedMappings()), pages[1] * size
 }
 
-// sharedMappings returns the address space of read-only shared mappings. A broker's store maps far more than its file
-// has, which would hide the size of everything else.
+// sharedMappings returns the size, in bytes, of the process's read-only shared mappings. A broker's store maps far more than its
+// file has, which would hide the size of everything else.
 func sharedMappings() (size uint64) {
 	maps, _ := os.ReadFile("/proc/self/maps") // without it nothing is subtracted
 	for line := range strings.Lines(string(maps)) {
@@ -263,13 +267,14 @@ func (r *Router) Links(only ...uint64) []LinkInfo {
 	return r.withVisitorLinks(list, only)
 }
 
+// fillInfo sets the counters and the settle rate in i. now is in nanoseconds on the router's clock.
 func (k *linkCounts) fillInfo(i *LinkInfo, now int64) {
 	i.LinkCounts = k.LinkCounts
 	i.Stuck = min(k.Stuck, k.Undelivered+k.Unsettled)
 	i.SettleRate = k.rate.perSecond(uint32(now / 1e9))
 }
 
-// info returns the link's management row.
+// info returns the link's management row at now, in nanoseconds on the router's clock. It locks the link's connection.
 func (l *link) info(now int64) LinkInfo {
 	s := l.conn.lock()
 	defer s.unlock()
@@ -305,6 +310,8 @@ func (c *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 	}
 }
 
+// fillOutLinkInfo sets the fields of i that are specific to an outgoing link. The counters must be set already: entry 0 of the
+// ingress histogram is derived from them.
 func (c *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
 	i.Capacity, i.CreditAvailable = uint32(out.capacity), out.l.Credit()
 	if out.addr != nil {

@@ -45,7 +45,8 @@ func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 	return c
 }
 
-// send sends a command. It waits in the link until the broker has given credit.
+// send sends a command for d, and records d as pending until the broker answers. The command waits in the link until the broker has
+// given credit.
 func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	c.next++
 	c.pending[c.next], d.control = d, c
@@ -61,7 +62,8 @@ func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	b.finish()
 }
 
-// commandSettled is called, with the link's connection locked, when a command has its outcome.
+// commandSettled posts the outcome of the command id to the core, which passes it to the pending discharge. It is called with the
+// link's connection locked.
 func (c *controlLink) commandSettled(id amqp.Serial, state amqp.Raw) {
 	c.r.postCall(func(*core) {
 		if d := c.pending[id]; d != nil {
@@ -71,7 +73,8 @@ func (c *controlLink) commandSettled(id amqp.Serial, state amqp.Raw) {
 	})
 }
 
-// Attached implements LinkOwner.
+// Attached implements LinkOwner. Unless the broker has refused the link, it records the broker's position, puts the link into
+// service and resumes the client's waiting commits.
 func (c *controlLink) Attached(a *amqp.Attach) {
 	if c.link.isRefusal(a) {
 		return
@@ -88,7 +91,9 @@ func (c *controlLink) Detached(_ bool, err *amqp.Error) { c.fail(cmp.Or(err, err
 // Lost implements LinkOwner.
 func (c *controlLink) Lost(bool) { c.fail(errLinkLost) }
 
-// fail handles the loss of the link. The broker rolls back every transaction that it has not been asked to commit.
+// fail closes the lost link. It fails the client's open transactions at that broker, finishes their waiting discharges as rolled
+// back, and gives the commands in flight a nil answer. The broker rolls back every transaction that it has not been asked to
+// commit.
 func (c *controlLink) fail(err *amqp.Error) {
 	c.close()
 	const lost = "the link to %v was lost during the transaction: %s"
@@ -110,6 +115,7 @@ func (c *controlLink) fail(err *amqp.Error) {
 	}
 }
 
+// close unregisters and detaches the link, and releases its session. It does not answer pending commands.
 func (c *controlLink) close() {
 	delete(c.transactions.controls, c.host)
 	delete(c.r.queues.controls, c)

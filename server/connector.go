@@ -108,7 +108,8 @@ func (c *connector) run(ctx context.Context) {
 	}
 }
 
-// attempt makes one connection, serves it until it ends, and returns the delay before the next attempt.
+// attempt makes one connection, serves it until it ends, and returns the delay before the next attempt. It updates the connector's
+// status, and logs and records a failure.
 func (c *connector) attempt(ctx context.Context) time.Duration {
 	id := c.nextID() // each attempt has its own connection id (CFG L14)
 	c.mu.Lock()
@@ -176,7 +177,7 @@ func (c *connector) setStatus(status, msg string) {
 	}
 }
 
-// recordFailure counts a failure and records its reason with the router.
+// recordFailure counts a failure of the connection id and records its reason with the router.
 func (c *connector) recordFailure(id uint64, why string) {
 	c.noteFailure(router.Failure{What: router.ConnectorFailed, Reason: why, Where: c.hostPort, ConnectionID: id})
 	c.mu.Lock()
@@ -288,7 +289,8 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	}
 }
 
-// CreateConnector adds a connector and, in a running server, starts it.
+// CreateConnector adds a connector and logs the warnings about its settings. In a running server it starts the connector and
+// retries the listeners that are not bound yet. It always returns nil.
 func (s *Server) CreateConnector(e *config.Entity) error {
 	c := s.newConnector(e)
 	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
@@ -309,6 +311,7 @@ func (s *Server) CreateConnector(e *config.Entity) error {
 	return nil
 }
 
+// startConnector runs c on a new goroutine, unless the server is not running or c is already started or deleted.
 func (s *Server) startConnector(c *connector) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -320,7 +323,8 @@ func (s *Server) startConnector(c *connector) {
 	s.connecting.Go(func() { c.run(ctx) })
 }
 
-// DeleteConnector closes a connector's connection and stops it from reconnecting (CFG L7).
+// DeleteConnector removes a connector and starts to close its connection, without waiting (CFG L7). It fails if there is no such
+// connector.
 func (s *Server) DeleteConnector(identity string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -335,7 +339,8 @@ func (s *Server) DeleteConnector(identity string) error {
 	return nil
 }
 
-// ConnectorStatus returns the read-only attributes of a connector entity (CFG 3.3).
+// ConnectorStatus returns the read-only attributes of a connector entity (CFG 3.3), or the zero value if there is no such
+// connector.
 func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
 	s.mu.Lock()
 	c, ok := s.connectors.Named(identity)

@@ -63,7 +63,8 @@ func drainProblems(cfg *config.Config) []*config.Problem {
 }
 
 // Drain starts to move the router's clients, transit traffic and cluster leadership elsewhere. Run returns when that is done or the
-// time limit has passed. timeoutSeconds is that limit, or 0 for the configured one. Drain returns the limit that applies.
+// time limit has passed. timeoutSeconds is that limit, or 0 for the configured one. Drain returns the limit that applies. It fails
+// if the limit is out of range or a drain has already started.
 func (s *Server) Drain(timeoutSeconds int64) (time.Duration, error) {
 	timeoutSeconds = cmp.Or(timeoutSeconds, s.cfg.Router().Int("drainTimeoutSeconds"), defaultDrainSeconds)
 	if err := checkDrainSeconds(timeoutSeconds); err != nil {
@@ -94,6 +95,8 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 	return ctx
 }
 
+// runDrain diverts transit traffic, closes the client listeners, hands over cluster leadership and closes the clients. It then
+// pauses the remaining queue traffic and waits for it to settle. The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
@@ -107,8 +110,8 @@ func (s *Server) runDrain(ctx context.Context) {
 	s.closeClients(ctx) // those that were still in their handshake
 }
 
-// closeClientListeners makes clients and edge routers that reconnect go elsewhere. Interior routers may still connect, and HTTP
-// listeners still answer the probes.
+// closeClientListeners closes the listeners for clients and edge routers, so that those reconnect elsewhere. Interior routers may
+// still connect, and HTTP listeners still answer the probes.
 func (s *Server) closeClientListeners() {
 	s.mu.Lock()
 	listeners := slices.Collect(s.listeners.All())
@@ -120,7 +123,8 @@ func (s *Server) closeClientListeners() {
 	}
 }
 
-// handOverClusters transfers the leadership of each cluster that this router leads.
+// handOverClusters transfers the leadership of each cluster that this router leads and that has other members, and waits for the
+// transfers. Failures are only logged.
 func (s *Server) handOverClusters(ctx context.Context) {
 	s.mu.Lock()
 	brokers := maps.Clone(s.brokers)
@@ -139,7 +143,8 @@ func (s *Server) handOverClusters(ctx context.Context) {
 	transfers.Wait()
 }
 
-// handOver pauses a broker's clients, so that no send is in flight, and makes the most advanced follower the leader.
+// handOver pauses a broker's clients, so that no send is in flight, and makes the most advanced follower the leader. It fails if no
+// follower has caught up. If the transfer fails, it resumes the clients.
 func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member) error {
 	followers := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
 	if len(followers) == 0 {
@@ -158,7 +163,7 @@ func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member)
 }
 
 // closeClients closes the connections of clients one after another, so that the other routers are not flooded with logins, and
-// waits for them to end. The last close starts within a third of the remaining time.
+// waits until they or ctx end. ctx must have a deadline; the last close starts within a third of the remaining time.
 func (s *Server) closeClients(ctx context.Context) {
 	ids := s.router.ClientConnections()
 	if len(ids) == 0 || ctx.Err() != nil {
@@ -184,7 +189,7 @@ func (s *Server) closeClients(ctx context.Context) {
 	}
 }
 
-// waitIdle samples some links until they have been idle for drainQuietPeriod, or for at most limit.
+// waitIdle polls sample until the traffic has been unchanged and not busy for drainQuietPeriod, limit has passed, or ctx ends.
 func waitIdle(ctx context.Context, limit time.Duration, sample func() router.Traffic) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

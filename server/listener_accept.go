@@ -14,7 +14,7 @@ func (s *Server) recordRefusal(l *listener, from, reason string) {
 	s.router.NoteFailure(router.Failure{What: router.ConnectionRefused, Reason: reason, Where: l.hostPort(), Host: from})
 }
 
-// serveAMQP runs an accepted connection on a new goroutine, if the connection limit allows it.
+// serveAMQP runs an accepted connection on a new goroutine, or closes it if the connection limit is reached.
 func (s *Server) serveAMQP(l *listener, in *transport.Incoming, nc net.Conn) {
 	p := s.admit(l, nc)
 	if p == nil {
@@ -26,7 +26,8 @@ func (s *Server) serveAMQP(l *listener, in *transport.Incoming, nc net.Conn) {
 	})
 }
 
-// admit counts an accepted connection against maxConnections. At the limit it closes the connection and returns nil.
+// admit counts an accepted connection against maxConnections, and returns the slot that the caller must release. At the limit it
+// closes the connection, records and logs the refusal, and returns nil.
 func (s *Server) admit(l *listener, nc net.Conn) *connSlot {
 	p, n := s.limiter.acquire(func() { abortConn(nc) })
 	if p == nil { // nothing is sent to the peer (CFG P3)
@@ -38,7 +39,8 @@ func (s *Server) admit(l *listener, nc net.Conn) *connSlot {
 	return p
 }
 
-// abortConn ends a connection without waiting for its reader, as Close would.
+// abortConn shuts down both directions of a TCP connection, because Close would wait for its reader. It closes any other kind of
+// connection.
 func abortConn(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		tcp.CloseRead()

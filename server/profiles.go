@@ -47,6 +47,7 @@ func profilesOf(cfg *config.Config) *profileSet {
 	return ps
 }
 
+// set creates a profile from an sslProfile entity and stores it, in place of any with the same name.
 func (ps *profileSet) set(e *config.Entity) *profile {
 	p := &profile{Profile: security.NewProfile(security.ProfileSettings{
 		Ciphers:            e.Str("ciphers"),
@@ -78,14 +79,15 @@ func (ps *profileSet) names() []string {
 	return slices.Sorted(maps.Keys(ps.byName))
 }
 
+// get returns the profile with that name, or nil.
 func (ps *profileSet) get(name string) *profile {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.byName[name]
 }
 
-// resolver returns a function that yields the current profile with the given name, or nil if name is empty. After the profile is
-// deleted, the function keeps returning the last one (CFG S1).
+// resolver returns nil if name is empty, and otherwise a function that yields the current profile with that name. The function
+// yields security.NoProfile until the profile exists, and keeps returning the last one after it is deleted (CFG S1).
 func (ps *profileSet) resolver(name string) func() *security.Profile {
 	if name == "" {
 		return nil
@@ -104,7 +106,8 @@ func (ps *profileSet) resolver(name string) func() *security.Profile {
 	return current
 }
 
-// CreateProfile adds or replaces an sslProfile. It applies to the future connections of every entity that names the profile.
+// CreateProfile adds or replaces an sslProfile. It applies to the future connections of every entity that names the profile. It
+// fails only for an invalid uidNameMappingFile; other faults are logged.
 func (s *Server) CreateProfile(e *config.Entity) error {
 	if err := checkNameMappingFile(e); err != nil {
 		return err
@@ -123,7 +126,8 @@ func (s *Server) CreateProfile(e *config.Entity) error {
 // DeleteProfile removes an sslProfile.
 func (s *Server) DeleteProfile(name string) { s.profiles.remove(name) }
 
-// ProfileDaysLeft returns the days until the profile's certificate chain expires. ok is false if it has no certificate.
+// ProfileDaysLeft returns the days until the profile's certificate chain expires. ok is false if there is no such profile or it has
+// no certificate.
 func (s *Server) ProfileDaysLeft(name string) (days int64, ok bool) {
 	p := s.profiles.get(name)
 	if p == nil {
@@ -154,8 +158,8 @@ func (s *Server) checkProfiles(now time.Time) {
 	}
 }
 
-// checkProfile logs the faults of a profile's files and the certificates that expire soon, and records an event if the certificate
-// has been replaced.
+// checkProfile reports the faults of a profile's files and, at most once per expiryLogInterval, the certificates that expire soon.
+// It records an event if the certificate has been replaced.
 func (s *Server) checkProfile(name string, p *profile, now time.Time) {
 	for _, fault := range p.Faults() {
 		s.reportProfileFault(name, fault)
@@ -178,6 +182,7 @@ func (s *Server) checkProfile(name string, p *profile, now time.Time) {
 	}
 }
 
+// reportProfileFault logs a fault of the named profile as a warning, and records it as an event.
 func (s *Server) reportProfileFault(name string, f security.Fault) {
 	text := fmt.Sprintf("sslProfile %s %s: %s", name, f.Attr, f.Text)
 	s.logf(logging.ConnMgr, logging.Warning, "%s", text)

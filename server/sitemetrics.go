@@ -26,6 +26,8 @@ var bridgeMetrics = []struct {
 	{"qdr_replication_gaps_total", "gaps detected in the sequence of replication events", true, func(b *broker.BridgeInfo) float64 { return float64(b.Gaps) }},
 }
 
+// bridgeSamples returns the replication metrics of the broker b, labelled with its name: those of each bridge, and the number of
+// stale replicas.
 func bridgeSamples(name string, b *broker.Broker) (samples []web.Sample) {
 	bridges := b.Bridges()
 	if stale := b.StaleReplicas(); stale > 0 || len(bridges) > 0 {

@@ -60,7 +60,8 @@ func isDisconnect(err error) bool {
 	return lost
 }
 
-// PolicyError returns the error for a refusal that is logged but not sent to the peer (CFG R4 to R6).
+// PolicyError returns a policy-error with the description text, for a refusal that is logged but not sent to the peer (CFG R4 to
+// R6).
 func PolicyError(text string) error {
 	return &amqp.Error{Condition: "amqp:connection:policy-error", Description: text}
 }

@@ -22,7 +22,8 @@ type guardedLog struct {
 // StoreLog implements raft.LogStore.
 func (w *guardedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder, and fails the member if an
+// entry has an unknown type or contradicts the store. On a full disk it releases the log's reserve and retries once.
 func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 	size := 0
 	for _, l := range list {
@@ -57,7 +58,8 @@ func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 // maxUnapplied is how many bytes of entries may wait for a busy store. Raft holds them in memory.
 const maxUnapplied = 32 << 20
 
-// awaitStore applies backpressure to the leader while this member's store is slower than its log.
+// awaitStore blocks while the store is writing and more than maxUnapplied bytes of entries wait for it. This applies backpressure
+// to the leader.
 func (w *guardedLog) awaitStore() {
 	for w.m.storeWrite.since.Load() != nil && w.m.segments.Load().Excess(maxUnapplied) > w.m.fsm.lastReceived.Load() {
 		time.Sleep(5 * time.Millisecond)
@@ -84,8 +86,9 @@ func (w *guardedLog) SetUint64(key []byte, value uint64) error {
 	return nil
 }
 
-// write calls do, and fails the member at any disk error other than a lack of space. Raft would retry, but a successful fsync does
-// not prove that the data of an earlier, failed one is on disk.
+// write calls do and returns its error, or returns the member's failure without calling do. Any disk error other than a lack of
+// space fails the member. Raft would retry, but a successful fsync does not prove that the data of an earlier, failed one is on
+// disk.
 func (w *guardedLog) write(do func() error) error {
 	err := w.m.failure()
 	if err == nil && w.m.opt.Fault != nil {
@@ -124,8 +127,9 @@ func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 // isPlaceholder reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
 func isPlaceholder(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
 
-// snapshotEntry gives a follower a placeholder with the term of its snapshot's last entry. Once the log has later entries, Raft
-// looks for that term only in the log. It would then reject the entries after the snapshot, and be sent the same snapshot forever.
+// snapshotEntry sets l to a placeholder with the term of the snapshot's last entry, if this member is a follower and index is that
+// entry. Otherwise it returns raft.ErrLogNotFound. Once the log has later entries, Raft looks for that term only in the log.
+// Without the placeholder it would reject the entries after the snapshot, and be sent the same snapshot forever.
 func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
 	if node := m.raft.Load(); node == nil || node.State() != raft.Follower {
 		return raft.ErrLogNotFound
@@ -138,7 +142,8 @@ func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// snapshotPastDamage takes a snapshot that covers a damaged, applied entry, so that no follower needs the entry any more.
+// snapshotPastDamage takes a snapshot if GetLog has found a damaged, applied entry since the last call, so that no follower needs
+// the entry any more.
 func (m *Member) snapshotPastDamage(node *raft.Raft) {
 	index := m.damagedApplied.Swap(0)
 	if index == 0 {

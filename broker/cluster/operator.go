@@ -34,7 +34,7 @@ func (m *Member) Stop(id string) error { return m.As("").Stop(id) }
 // StopAll is [Operator.StopAll] without a user.
 func (m *Member) StopAll() error { return m.As("").StopAll() }
 
-// requester names the origin of a request in the log.
+// requester describes the origin of a request, for log lines. user may be "".
 func requester(member, user string) string {
 	if user == "" {
 		return fmt.Sprintf("member %.64q", member)
@@ -53,7 +53,7 @@ func (o Operator) findPeer(id string) (Peer, error) {
 	return Peer{}, fmt.Errorf("there is no member %s", id)
 }
 
-// Transfer makes a member the leader.
+// Transfer makes the member id the leader, and waits up to commitTimeout for it to win the election.
 func (o Operator) Transfer(id string) error {
 	p, err := o.findPeer(id)
 	if err != nil {
@@ -133,6 +133,7 @@ func (o Operator) StopAll() error {
 	return nil
 }
 
+// stopOthers asks all peers except this member to stop, in parallel, and waits for their answers. Failures are only logged.
 func (o Operator) stopOthers(peers []Peer) {
 	var asking sync.WaitGroup
 	for _, p := range peers {

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// address returns this member's configured address.
+// address returns this member's configured address, or "" if it has none.
 func (m *Member) address() string {
 	a, _ := m.ServerAddr(raft.ServerID(m.opt.Member))
 	return string(a)
@@ -39,7 +39,7 @@ func (m *Member) peers() []Peer {
 	return list
 }
 
-// addressOf returns where a member is: the configuration overrides the address that the log has.
+// addressOf returns a member's configured address or, if it has none, logged, its address in the Raft log.
 func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
 	if configured, err := m.ServerAddr(id); err == nil {
 		return string(configured)
@@ -51,7 +51,8 @@ func hasPeer(peers []Peer, id string) bool {
 	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
 }
 
-// pollPeers requests the status of all other members in parallel. It omits the members that do not answer.
+// pollPeers requests the status of all other members in parallel. It omits the members that do not answer, and records their
+// errors.
 func (m *Member) pollPeers() (list []*Status) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -79,8 +80,8 @@ func (m *Member) pollPeers() (list []*Status) {
 // pollInterval is how often a member requests the status of its peers.
 const pollInterval = time.Second
 
-// monitorPeers polls the peers until the member closes. From their answers it tracks protocol versions and disk capacity, and
-// starts a resync when this member's data has diverged, is damaged or has filled its disk.
+// monitorPeers polls the peers until the member closes. It keeps their last statuses, tracks protocol versions and disk capacity,
+// and starts a resync when this member's data has diverged, is damaged or has filled its disk.
 func (m *Member) monitorPeers() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

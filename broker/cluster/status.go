@@ -175,8 +175,9 @@ func (s *Status) inService() bool { return s.State == Active || s.State == Ready
 // InSync reports whether the member is the leader, or a follower that has caught up.
 func (s *Status) InSync() bool { return s.State == Active || s.State == Ready }
 
-// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses. It
-// suggests --recover only if no peer is known to be in service.
+// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses.
+// refused, if not nil, is added to the reason when no majority is reachable. It suggests --recover only if no peer is known to be
+// in service.
 func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
 	add := "qdcluster --add " + self.Member + " at the router of "
 	for _, s := range others {

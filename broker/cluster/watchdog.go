@@ -31,7 +31,8 @@ func (t *writeTimer) end() { t.since.Store(nil) }
 // minDiskRate is the rate, in bytes per second, below which a disk that stores a large batch counts as hanging.
 const minDiskRate = 2 << 20
 
-// extendFor grants the time that a large batch may keep the disk busy. That also delays the writes after it.
+// extendFor starts a grace period for the time that writing bytes takes at minDiskRate, unless a longer one is running. It also
+// covers the writes that follow.
 func (t *writeTimer) extendFor(bytes int64) {
 	until := time.Now().Add(time.Duration(bytes/minDiskRate) * time.Second)
 	if before := t.graceUntil.Load(); before == nil || until.After(*before) {
@@ -39,6 +40,8 @@ func (t *writeTimer) extendFor(bytes int64) {
 	}
 }
 
+// overdue reports whether a write is in progress, and more than limit has passed since both its start and the end of the grace
+// period.
 func (t *writeTimer) overdue(limit time.Duration) bool {
 	since, exempt := t.since.Load(), t.graceUntil.Load()
 	return since != nil && time.Since(*since) > limit && (exempt == nil || time.Since(*exempt) > limit)
@@ -50,8 +53,8 @@ type commitProgress struct {
 	since     time.Time // zero = no entry is waiting to commit
 }
 
-// stalledFor samples a Raft node, which may be nil. It returns how long the node has been the leader with pending entries and no
-// new commit.
+// stalledFor samples a Raft node and updates p. It returns how long the node has been the leader with pending entries and no new
+// commit, or 0 if it is nil or not in that state.
 func (p *commitProgress) stalledFor(node *raft.Raft) time.Duration {
 	if node == nil || node.State() != raft.Leader || node.CommitIndex() == node.LastIndex() {
 		*p = commitProgress{}

@@ -1,5 +1,6 @@
 package queue
 
+// applySetFlow applies a change of the flow state. One that this queue proposed is in effect already, and is only counted off.
 func (q *Queue) applySetFlow(stopped bool, count uint64) {
 	if q.pendingFlowOps > 0 {
 		q.pendingFlowOps--
@@ -8,6 +9,7 @@ func (q *Queue) applySetFlow(stopped bool, count uint64) {
 	q.flow = flowState{stopped, count}
 }
 
+// withdrawFlow undoes a proposed change of the flow state. stopped is the value that was proposed.
 func (q *Queue) withdrawFlow(stopped bool) {
 	q.pendingFlowOps--
 	q.flow.stopped = !stopped
@@ -16,6 +18,8 @@ func (q *Queue) withdrawFlow(stopped bool) {
 	}
 }
 
+// applySet applies a new definition and resizes the duplicate window. A definition that this queue proposed is in effect already,
+// and is not set again.
 func (q *Queue) applySet(d *Definition) {
 	q.duplicates = q.duplicates.resized(d.DuplicateWindow)
 	if q.pendingSetOps > 0 {
@@ -25,6 +29,8 @@ func (q *Queue) applySet(d *Definition) {
 	q.Definition = d
 }
 
+// applyRedeliver sets the delivery-count and annotations of a message, if it exists, and clears its offered state. The annotations
+// may include a [Delay].
 func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
 	if b, i := q.index.find(s); b != nil {
 		b.entries[i].deliveryCount = count
@@ -33,7 +39,8 @@ func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
 	}
 }
 
-// applyEnqueue applies an Enqueue, which makes the message available.
+// applyEnqueue applies an Enqueue: it inserts the message unless this queue proposed it, records its duplicate id and makes it
+// available. It may evict the payload from memory.
 func (q *Queue) applyEnqueue(s Seq, m *Message) {
 	b, i := q.index.find(s)
 	if b == nil {
@@ -58,6 +65,7 @@ func (q *Queue) applyEnqueue(s Seq, m *Message) {
 	q.maybeEvict(b, i)
 }
 
+// withdrawEnqueue undoes a proposed Enqueue by deleting the message.
 func (q *Queue) withdrawEnqueue(s Seq, m *Message) {
 	if b, i := q.index.find(s); b != nil {
 		delete(q.proposedIDs, m.Duplicate)
@@ -88,6 +96,7 @@ func (q *Queue) applyDequeue(s Seq, r Reason) {
 	q.deleteEntry(b, i, s)
 }
 
+// withdrawDequeue undoes a proposed Dequeue, which makes the message available again.
 func (q *Queue) withdrawDequeue(s Seq) {
 	if b, i := q.index.find(s); b != nil {
 		e := &b.entries[i]

@@ -21,7 +21,8 @@ const (
 	delayEntrySize      = len(delayKey) + 16
 )
 
-// Annotate returns an encoded map, which may be nil, with the delay added.
+// Annotate returns annotations, an encoded map or nil, with the delay added as the first entry. If Due is 0, it returns them
+// unchanged.
 func (d Delay) Annotate(annotations []byte) []byte {
 	if d.Due == 0 {
 		return annotations
@@ -39,7 +40,8 @@ func (d Delay) Annotate(annotations []byte) []byte {
 	return append(b, entries...)
 }
 
-// SplitDelay is the inverse of [Delay.Annotate].
+// SplitDelay is the inverse of [Delay.Annotate]. d is zero if the annotations have no delay, and rest is nil if they have nothing
+// else.
 func SplitDelay(annotations []byte) (d Delay, rest []byte) {
 	if d = parseDelay(annotations); d.Due == 0 {
 		return Delay{}, annotations
@@ -51,9 +53,10 @@ func SplitDelay(annotations []byte) (d Delay, rest []byte) {
 	return d, append(beginMap(binary.BigEndian.Uint32(annotations[5:])-2, len(entries)), entries...)
 }
 
-// Due returns the time until which the message is delayed, or 0.
+// Due returns the time until which the message is delayed, in Unix milliseconds, or 0.
 func (m *Message) Due() int64 { return parseDelay(m.Annotations).Due }
 
+// parseDelay returns the delay at the start of encoded annotations, or the zero Delay if there is none.
 func parseDelay(b []byte) Delay {
 	if len(b) < map32Head+delayEntrySize || b[0] != codeMap32 || string(b[map32Head:][:len(delayKey)]) != delayKey {
 		return Delay{}

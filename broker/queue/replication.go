@@ -71,7 +71,7 @@ func (q *Queue) Succeeds(next Seq) bool { return q.nextSeq > next+promotionGap/2
 // Next returns the sequence number that the next message gets.
 func (q *Queue) Next() Seq { return q.nextSeq }
 
-// From returns the first message, in any state, whose sequence number is at least s.
+// From returns the lowest sequence number, at least s, of a message in any state, or false if there is none.
 func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
 
 // Leaving reports whether the message is dequeued, or its Dequeue is proposed.
@@ -80,7 +80,8 @@ func (q *Queue) Leaving(s Seq) bool {
 	return b == nil || b.entries[i].state&dequeuing != 0
 }
 
-// Place appends the operations that enqueue a message at sequence number s, ignoring the limits. It appends nothing if s is in use.
+// Place inserts a message at sequence number s, ignoring the limits, and appends the operations that make it available. It does
+// nothing if s is in use or the queue is deleted.
 func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
 	if there, _ := q.index.find(s); there != nil || q.gone {
 		return b
@@ -90,14 +91,14 @@ func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m}))
 }
 
-// Advance appends the operation that makes later messages get sequence numbers above s.
+// Advance makes later messages get sequence numbers above s, and appends the operation that records this.
 func (q *Queue) Advance(b []Op, s Seq) []Op {
 	q.nextSeq = max(q.nextSeq, s+1)
 	return append(b, Op{Kind: Advance, Queue: q.ID, Seq: s})
 }
 
-// SetRole appends the operations that change the queue's role. A replica that becomes Live skips a range of sequence numbers, to
-// leave space for the messages still in flight from its source.
+// SetRole changes the queue's role and appends the operations that record this. A replica that becomes Live skips a range of
+// sequence numbers, to leave space for the messages still in flight from its source.
 func (q *Queue) SetRole(b []Op, r Role) []Op {
 	d := *q.Definition
 	if d.Role == Copy && r == Live {
@@ -108,7 +109,7 @@ func (q *Queue) SetRole(b []Op, r Role) []Op {
 	return b
 }
 
-// Claim appends the operations that set [Definition.Claims].
+// Claim sets [Definition.Claims] and, if that is a change, appends the operations that record it.
 func (q *Queue) Claim(b []Op, claims bool) []Op {
 	if d := *q.Definition; d.Claims != claims {
 		d.Claims = claims
@@ -117,7 +118,7 @@ func (q *Queue) Claim(b []Op, claims bool) []Op {
 	return b
 }
 
-// Full reports whether a message of that size exceeds a limit. A ring queue is never full.
+// Full reports whether one more message of size bytes would exceed a limit. A ring queue is never full.
 func (q *Queue) Full(size uint32) bool {
 	return !q.Definition.Ring && q.Definition.checkLimits(q.count, q.size, size) != OK
 }

@@ -34,6 +34,7 @@ func number(n int64) value  { return value{kind: kindInt, integer: n} }
 func text(s string) value   { return value{kind: kindText, text: []byte(s)} }
 func (v value) isNum() bool { return v.kind == kindInt || v.kind == kindFloat }
 
+// float returns a numeric value as a float64.
 func (v value) float() float64 {
 	if v.kind == kindInt {
 		return float64(v.integer)
@@ -78,7 +79,8 @@ func scalar(r amqp.Raw) any {
 	return v
 }
 
-// apply converts a value that is not a message id or correlation id.
+// apply converts a field's value to the form that Jakarta Messaging defines for it. Message ids and correlation ids are left to
+// decodeField.
 func (a conversion) apply(v value) value {
 	switch {
 	case a == asDeliveryMode && v.truth:
@@ -148,7 +150,8 @@ func (v value) spelledAs(other value) bool {
 	return bytes.Equal(wire, other.text) || bytes.Equal(wire, wireID(other.text))
 }
 
-// eval evaluates a node with the current values of the identifiers.
+// eval evaluates a node with the current values of the identifiers. It spends steps of the budget, and returns unknown once that is
+// exhausted.
 func (s *Selector) eval(n *node) value {
 	if !s.spend(1) {
 		return value{}
@@ -205,7 +208,8 @@ func (s *Selector) eval(n *node) value {
 	return s.compare(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
 }
 
-// compare evaluates a comparison. The result is unknown if an operand is unknown, and false if their types differ.
+// compare evaluates a comparison, and spends steps of the budget. The result is unknown if an operand is unknown, and false if
+// their types cannot be compared. Integers and floats can.
 func (s *Selector) compare(op string, a, b value) value {
 	s.spend(1 + min(len(a.text), len(b.text))/bytesPerStep)
 	var c int

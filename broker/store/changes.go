@@ -37,6 +37,7 @@ type duplicateID struct {
 	hash uint64
 }
 
+// forQueue returns the changes of a queue, and adds an empty entry if it has none.
 func (c journalChanges) forQueue(q queue.ID) *queueChanges {
 	qc := c[q]
 	if qc == nil {
@@ -46,6 +47,7 @@ func (c journalChanges) forQueue(q queue.ID) *queueChanges {
 	return qc
 }
 
+// add records an enqueue whose frame is at journal offset at. It replaces an earlier record of the same message.
 func (c *queueChanges) add(seq queue.Seq, at int64) {
 	c.last = max(c.last, seq)
 	if n := len(c.added); n > c.first && c.added[n-1].seq >= seq {
@@ -78,6 +80,7 @@ func (c *queueChanges) remove(seq queue.Seq) bool {
 	return true
 }
 
+// setChange records the journal offset of a message's latest change frame.
 func (c *queueChanges) setChange(seq queue.Seq, at int64) {
 	if c.changed == nil {
 		c.changed = map[queue.Seq]int64{}
@@ -85,7 +88,8 @@ func (c *queueChanges) setChange(seq queue.Seq, at int64) {
 	c.changed[seq] = at
 }
 
-// find returns the index at which a message is, or would be, in c.added. The oldest message is the common case.
+// find returns the index at which a message is, or would be, in c.added, and whether it is there. It searches from c.first; the
+// entry may be one that was dequeued.
 func (c *queueChanges) find(seq queue.Seq) (int, bool) {
 	if c.first < len(c.added) && c.added[c.first].seq == seq {
 		return c.first, true
@@ -107,6 +111,7 @@ func (c journalChanges) offsetOf(q queue.ID, seq queue.Seq) (int64, bool) {
 	return qc.added[i].at, true
 }
 
+// addDuplicateID records a message's duplicate-detection id, unless hash is 0.
 func (c *queueChanges) addDuplicateID(seq queue.Seq, hash uint64) {
 	if hash != 0 {
 		c.ids = append(c.ids, duplicateID{seq, hash})

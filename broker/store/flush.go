@@ -13,7 +13,8 @@ import (
 )
 
 // flushJournal writes the net changes of a journal to the file, and resets the journal for reuse. last is the number of its last
-// commit.
+// commit. It first cancels backups that could block the flush or make it fill the disk. On a full disk it flushes the removals
+// separately and tries again, and backups are refused until a flush succeeds.
 func (s *Store) flushJournal(j *journal, last uint64) error {
 	if err := s.opt.Fault(StepCarry); err != nil {
 		return err
@@ -36,7 +37,7 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 	return nil
 }
 
-// flushAtomically writes all changes of a journal in one transaction.
+// flushAtomically writes all changes of a journal in one transaction, with its mark and last, the number of its last commit.
 func (s *Store) flushAtomically(j *journal, last uint64) error {
 	return j.viewWritten(func(data []byte) error {
 		return s.file.update(func(tx *bbolt.Tx) error {
@@ -123,10 +124,12 @@ func (s *Store) payloadFlusher(tx *bbolt.Tx, data []byte) queueFlusher {
 	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
 }
 
+// forQueue returns the flusher of another queue in the same transaction.
 func (c *queueFlusher) forQueue(id queue.ID) queueFlusher {
 	return queueFlusher{store: c.store, tx: c.tx, queue: id, data: c.data, copies: c.copies}
 }
 
+// flush writes the queue's record and all its changes to the file, or deletes the queue.
 func (c *queueFlusher) flush(qc *queueChanges) error {
 	if qc.deleted {
 		return c.deleteQueue()
@@ -164,6 +167,7 @@ func (c *queueFlusher) bucket(k kind) *bbolt.Bucket {
 	return b
 }
 
+// makeBucket is bucket, but creates the bucket if it does not exist.
 func (c *queueFlusher) makeBucket(k kind) (*bbolt.Bucket, error) {
 	if b := c.bucket(k); b != nil {
 		return b, nil
@@ -176,6 +180,7 @@ func (c *queueFlusher) makeBucket(k kind) (*bbolt.Bucket, error) {
 	return b, err
 }
 
+// deleteQueue deletes the queue's record and buckets, and releases its references to shared payloads.
 func (c *queueFlusher) deleteQueue() error {
 	forEachCopy(c.tx, c.queue, func(_, id queue.Seq) { c.copies[id]-- })
 	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
@@ -186,6 +191,7 @@ func (c *queueFlusher) deleteQueue() error {
 	return c.tx.Bucket(bucketQueues).Delete(queueKey(c.queue))
 }
 
+// deleteBucket deletes the queue's bucket of that kind, if it exists.
 func (c *queueFlusher) deleteBucket(k kind) error {
 	if c.bucket(k) == nil {
 		return nil
@@ -250,7 +256,8 @@ func (c *queueFlusher) addPieces(seq queue.Seq, data []byte) error {
 	}
 }
 
-// removeMessages deletes messages from the file, with their changes and pieces.
+// removeMessages deletes messages from the file, with their changes and pieces, and releases their references to shared payloads.
+// It sorts gone in place.
 func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	messages, changes, pieces := c.bucket(frameMessage), c.bucket(frameChange), c.bucket(framePiece)
 	if messages == nil {
@@ -284,8 +291,8 @@ func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	return messages.SetSequence(sum)
 }
 
-// putChanges stores the new delivery-counts and annotations of messages that are in the file. It writes them in key order, because
-// each insert makes bbolt move all later keys of the same transaction.
+// putChanges stores the new delivery-counts and annotations of messages that are in the file. all has the journal offset of each
+// change. It writes them in key order, because each insert makes bbolt move all later keys of the same transaction.
 func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	messages := c.bucket(frameMessage)
 	if len(all) == 0 || messages == nil {
@@ -307,7 +314,7 @@ func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	return nil
 }
 
-// putDuplicateIDs stores duplicate-detection ids, and deletes those that have left the window.
+// putDuplicateIDs stores duplicate-detection ids, and deletes the oldest so that at most window remain.
 func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	if window == 0 {
 		return c.deleteBucket(recordID)

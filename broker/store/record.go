@@ -100,7 +100,7 @@ func cutFrame(b []byte) (f frame, rest []byte, ok bool) {
 	return frame(b[:end:end]), b[end:], true
 }
 
-// contentOf verifies the checksum of a record of the file, and returns the record's content.
+// contentOf verifies the checksum of a record of the file, and returns the record's content or ErrDamaged.
 func contentOf(record []byte, k kind, q queue.ID, seq queue.Seq) ([]byte, error) {
 	var prefix [prefixSize]byte
 	if len(record) < checksumSize ||
@@ -195,8 +195,8 @@ func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill fun
 	return b
 }
 
-// parseMessage decodes the content of a message record. Payload and Annotations alias b; Payload is nil if it is in pieces, or
-// if it is shared; Shared is then its id.
+// parseMessage decodes the content of a message record into m. Payload and Annotations alias b; Payload is nil if it is in pieces,
+// or if it is shared; Shared is then its id. It fails for malformed content or an unknown flag.
 func parseMessage(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	flags := r.readByte()
@@ -243,7 +243,7 @@ func appendChange(b []byte, op *queue.Op) []byte {
 	return finishFrame(b, at)
 }
 
-// parseChange decodes the content of a change record into m.
+// parseChange sets the DeliveryCount and Annotations of m from the content of a change record. Annotations alias b.
 func parseChange(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	m.DeliveryCount = uint32(r.uvarint())
@@ -263,7 +263,8 @@ type queueRecord struct {
 	StoppedCount uint64    `json:",omitempty"`
 }
 
-// appendQueue appends s as JSON: definitions gain and lose attributes from version to version, and change rarely.
+// appendQueue appends the frame with a queue's state. Its content is JSON, because definitions gain and lose attributes from
+// version to version, and change rarely.
 func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 	at := len(b)
 	text, err := json.Marshal(s)
@@ -273,11 +274,13 @@ func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 	return finishFrame(append(beginFrame(b, frameQueue, q, 0), text...), at)
 }
 
+// parseQueue decodes the content of a queue record.
 func parseQueue(b []byte) (*queueRecord, error) {
 	s := new(queueRecord)
 	return s, format.UnmarshalJSON("a stored queue", b, s, FormatVersion)
 }
 
+// appendID appends the frame of a duplicate-detection id.
 func appendID(b []byte, q queue.ID, i duplicateID) []byte {
 	at := len(b)
 	return finishFrame(binary.BigEndian.AppendUint64(beginFrame(b, recordID, q, i.seq), i.hash), at)
@@ -294,6 +297,8 @@ type fieldReader struct {
 	bad bool
 }
 
+// readBytes takes the next n bytes, without copying them. If fewer remain, it marks the reader as bad and returns up to 8 zero
+// bytes.
 func (r *fieldReader) readBytes(n uint64) []byte {
 	if n > uint64(len(r.b)) {
 		r.bad = true
@@ -326,6 +331,7 @@ func (r *fieldReader) varint() int64 {
 	return v
 }
 
+// end returns ErrDamaged if a value was missing or bytes remain.
 func (r *fieldReader) end() error {
 	if r.bad || len(r.b) > 0 {
 		return ErrDamaged

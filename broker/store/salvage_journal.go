@@ -18,7 +18,9 @@ type journalCommit struct {
 	source uint8 // index of scanner.sources
 }
 
-// readJournals returns the commits that the file lacks and those that it contains, each in order.
+// readJournals returns the commits that the file lacks (recent) and those that it contains (old), each in order. missing names the
+// journals that were not found. It records lost journal data in s.journalLoss and an unclean stop in the report. It takes the salt
+// from the journals if the file's root is missing, and clears rootUnproven if the commits continue from the root.
 func (s *scanner) readJournals(journals []boltpage.File, missing []string) (recent, old []journalCommit) {
 	var all []journalCommit
 	var foreign, truncated, trimmed bool
@@ -77,8 +79,9 @@ func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	}
 }
 
-// commitsWithRemains returns the commits of a journal. The pages between two commits with a gap in their numbers are the
-// remains of those whose headers were destroyed, and count as one damaged commit.
+// commitsWithRemains returns the commits of a journal that have the given salt. source is the journal's index in scanner.sources.
+// The pages between two commits with a gap in their numbers are the remains of those whose headers were destroyed, and count as one
+// damaged commit.
 func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCommit) {
 	for _, cm := range scanCommits(data, salt, 0) {
 		if len(all) > 0 {
@@ -109,7 +112,8 @@ func (cm *journalCommit) intactFrames() iter.Seq2[frame, int64] {
 	}
 }
 
-// replay applies the commits that the file lacks.
+// replay applies the intact frames of the commits that the file lacks, and records the changes that are lost. Unless s.repair is
+// set, it stops at a missing or damaged commit that may never have been synced.
 func (s *scanner) replay(recent []journalCommit) {
 	if s.rootUnproven {
 		s.recordLostChanges("The meta pages or the root of queues.db are damaged, so the recovered state may not be the latest.")
@@ -142,6 +146,8 @@ func (s *scanner) replay(recent []journalCommit) {
 	}
 }
 
+// applyFrame applies a journal frame to the scanned state, and skips an invalid one. The frame is at offset at of
+// s.sources[source].
 func (s *scanner) applyFrame(f frame, source uint8, at int64) {
 	if !s.usable(f.validate()) {
 		return

@@ -153,6 +153,8 @@ func Open(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
+// open locks the directory, opens the file and the journals, and recovers the journals' commits. It returns the committer, not yet
+// running. After an error, the caller must call closeFiles.
 func (s *Store) open() (c *committer, err error) {
 	if s.lock, err = lockDir(s.dir); err != nil {
 		return nil, err
@@ -180,7 +182,7 @@ func (s *Store) open() (c *committer, err error) {
 	return c, nil
 }
 
-// closeFiles closes the files that are open, and so unlocks the directory.
+// closeFiles closes the files that are open, and so unlocks the directory. Backups are refused from then on.
 func (s *Store) closeFiles() error {
 	s.backups.refuse(ErrClosed)
 	var errs []error
@@ -215,7 +217,7 @@ func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 
 const lazySyncDelay = 10 * time.Millisecond
 
-// enqueue passes b to the committer.
+// enqueue passes b to the committer. If the store has closed, b.done gets ErrClosed on a new goroutine.
 func (s *Store) enqueue(b batch) {
 	s.mu.Lock()
 	ended := s.ended

@@ -95,12 +95,14 @@ func (p *paths) remove(index int) {
 	p.transit[index] = nil
 }
 
+// newTree returns a tree for size routers in which only origin is reached.
 func newTree(size, origin int) tree {
 	t := tree{dist: make([]int64, size), prev: make([]int32, size)}
 	t.reset(origin)
 	return t
 }
 
+// reset makes every router except origin unreached.
 func (t *tree) reset(origin int) {
 	for i := range t.dist {
 		t.dist[i], t.prev[i] = unreached, -1
@@ -160,7 +162,7 @@ func (p *paths) setInEdge(from, to int, cost int64) {
 	}
 }
 
-// listedByOthers reports whether a router other than this one and itself has an edge to index.
+// listedByOthers reports whether any router except router 0 and index itself has an edge to index.
 func (p *paths) listedByOthers(index int) bool {
 	for _, e := range p.in[index] {
 		if e.node != 0 && int(e.node) != index {
@@ -215,6 +217,7 @@ func (p *paths) update() {
 	}
 }
 
+// cost returns the current cost of an edge, or 0 if it does not exist.
 func (p *paths) cost(k edgeKey) int64 {
 	for _, e := range p.out[k.from] {
 		if e.node == k.to {
@@ -282,8 +285,9 @@ func (p *paths) detachSubtree(t *tree, v int32) {
 	}
 }
 
-// relax makes u the predecessor of v if that is cheaper, or as cheap and u comes first in the
-// order of IR 3.2. Costs are at least 1, so nothing ties with the origin.
+// relax makes u the predecessor of v, over an edge of that cost, if that is cheaper, or as cheap and u comes first in the order of
+// IR 3.2. It reports whether it did, and pushes v on the heap if its distance has decreased. Costs are at least 1, so nothing ties
+// with the origin.
 func (p *paths) relax(t *tree, u, v int32, cost int64) bool {
 	d := t.dist[u] + cost
 	if d > t.dist[v] {
@@ -315,6 +319,7 @@ func (p *paths) runDijkstra(t *tree) {
 	}
 }
 
+// push adds an item to p.heap, a min-heap by distance.
 func (p *paths) push(it heapItem) {
 	h := append(p.heap, it)
 	i := len(h) - 1
@@ -329,6 +334,7 @@ func (p *paths) push(it heapItem) {
 	p.heap = h
 }
 
+// pop removes and returns the item of p.heap with the smallest distance. The heap must not be empty.
 func (p *paths) pop() heapItem {
 	h := p.heap
 	top, last := h[0], h[len(h)-1]
@@ -386,7 +392,8 @@ func (p *paths) updateOwnPaths(moved []bool) {
 	}
 }
 
-// updateTransit finds the destinations that origin o reaches through this router, and makes o a valid origin of exactly those.
+// updateTransit finds the destinations that origin o reaches through this router, and makes o a valid origin of exactly those. See
+// flipOrigin for owned.
 func (p *paths) updateTransit(o int, owned []bool) {
 	t := &p.trees[o]
 	var row Set
@@ -416,7 +423,8 @@ func (p *paths) updateTransit(o int, owned []bool) {
 	}
 }
 
-// flipOrigin toggles o in the valid origins of d. It first copies the set unless owned[d] is set.
+// flipOrigin toggles o in the valid origins of d. Unless owned[d] is set, it first copies the set, which may have been handed out,
+// and sets owned[d].
 func (p *paths) flipOrigin(d, o int, owned []bool) {
 	if !owned[d] {
 		owned[d] = true

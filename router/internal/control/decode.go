@@ -10,7 +10,7 @@ import (
 )
 
 // Decode parses a message of the router control protocol (IR 2.3). Keys may be strings or symbols, and integers may have any width.
-// Unknown keys are ignored (IR 2.4).
+// Unknown keys are ignored (IR 2.4). An error wraps [ErrIgnored] if the message is to be dropped silently.
 func Decode(msg []byte) (linkstate.Message, error) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
@@ -132,7 +132,7 @@ func (d *bodyReader) requiredInt(key string) int64 {
 	return n
 }
 
-// list returns a list of strings. It is nil only if the field is absent or malformed.
+// list returns a list of strings, or nil if the field is absent. If the field is not a list, it returns nil and sets d.malformed.
 func (d *bodyReader) list(key string) []string {
 	v := d.value(key)
 	if v == nil {
