@@ -66,8 +66,9 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	return c
 }
 
-// run reads the connection until it ends, and then releases its sessions and its account. It returns nil after an orderly close or
-// EOF.
+// run reads the connection until it ends. It then releases its sessions and its account, notifies the guard, and waits for the last
+// writes. An *amqp.Error from the read is sent in a close frame. It returns nil after an orderly close, EOF, or a close by the
+// supervisor.
 func (c *conn) run() error {
 	err := c.wire.read(c.input)
 	k := c.b.lock()
@@ -124,7 +125,8 @@ func (c *conn) input(b []byte) (n int, err error) {
 	return n, err
 }
 
-// processFrames passes b to the AMQP engine under the broker's lock.
+// processFrames takes the broker's lock, passes b to the AMQP engine, and returns the bytes consumed. The error is errClosedByPeer
+// after the peer's close frame, and net.ErrClosed if the connection has ended.
 func (c *conn) processFrames(b []byte) (n int, err error) {
 	k := c.b.lock()
 	defer k.unlock()

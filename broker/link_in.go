@@ -59,7 +59,8 @@ func (l *inLink) grantUnboundCredit(k *core) {
 	}
 }
 
-// sendCredit sends a flow with the link's credit. With echo, the flow asks the peer to reply.
+// sendCredit sends a flow with the link's credit, which is 0 on a quiesced connection except for a control link. With echo, the
+// flow asks the peer to reply.
 func (l *inLink) sendCredit(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.s.c.quiesced && !l.control {
@@ -71,7 +72,8 @@ func (l *inLink) sendCredit(k *core, echo bool) {
 	l.e.Allow(credit, echo)
 }
 
-// Transfer handles one frame of an incoming message.
+// Transfer handles one frame of an incoming message, and processes the message after its last frame. A message that exceeds the
+// maximum size detaches the link. The result is always nil.
 func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	k := e.core()
 	if el.Session.WindowLow() {
@@ -129,6 +131,7 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	return nil
 }
 
+// budget returns the source of the link's credit: the budget of its queue, or that of its session if it has no queue.
 func (l *inLink) budget() *queue.Budget {
 	if l.n != nil {
 		return &l.n.budget
@@ -136,6 +139,7 @@ func (l *inLink) budget() *queue.Budget {
 	return &l.s.budget
 }
 
+// countReceived counts one delivery against the link's credit. It schedules a flow if the peer has exceeded its credit.
 func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
 	if l.e.Overdrawn() {
@@ -157,7 +161,9 @@ func (l *inLink) returnCredit(k *core, n int64) {
 	}
 }
 
-// handleMessage processes a complete message. p is nil if it had one frame, whose payload still belongs to the connection's reader.
+// handleMessage passes a complete message to the coordinator, a replication log, a transaction, a topic or a queue, or refuses it.
+// A refusal also fails the message's transaction. p is nil if the message had one frame, whose payload still belongs to the
+// connection's reader.
 func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *partialMessage) {
 	l.countReceived(k)
 	l.counts.Delivery(t.Settled.V)
@@ -206,7 +212,7 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 }
 
 // resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
-// the message's to field names.
+// the message's to field names. It may create the queue. The error is the refusal for the message, which may come from the guard.
 func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) {
 	if l.uncreatedQueue != "" {
 		return k.findForClient(l.uncreatedQueue, &l.ownAccount)
@@ -234,7 +240,8 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 	return k.findOrCreate(c.queueName(string(to)), &l.ownAccount)
 }
 
-// cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it.
+// cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it. It deletes a
+// delete-on-close queue that the link created. A second call does nothing.
 func (l *inLink) cleanUp(k *core) {
 	if l.detached {
 		return
@@ -260,7 +267,7 @@ func (l *inLink) cleanUp(k *core) {
 	}
 }
 
-// detachWithError closes the link from the broker's side.
+// detachWithError cleans the link up and sends a closing detach with e. It fails the transaction of a partly received message.
 func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // the transaction of a partly received message
 		t.fail(k, e)

@@ -20,8 +20,8 @@ func (b *Broker) AppliedSections() string {
 	return ""
 }
 
-// SetAppliedSections stores the caller's record of the configuration that it has applied. The broker does not read it.
-// A broker without a store keeps no record.
+// SetAppliedSections stores the caller's record of the configuration that it has applied, and waits for the commit. The broker does
+// not interpret the record. A broker without a store keeps none.
 func (b *Broker) SetAppliedSections(record string) error {
 	return b.execute(func(k *core) error {
 		d := &queue.Definition{Name: appliedName, Role: queue.Counting, Durable: true, Feed: queue.Feed{Origin: record}}

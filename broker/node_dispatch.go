@@ -2,7 +2,7 @@ package broker
 
 import "slices"
 
-// suspend stops dispatch to the queue's consumers until resume is called.
+// suspend stops dispatch to the queue's consumers until resume is called, once and with the lock held. Suspensions nest.
 func (n *node) suspend(k *core) (resume func()) {
 	n.suspended++
 	return func() {
@@ -26,7 +26,8 @@ func (n *node) runLength() int {
 	return int(min(max(n.q.Available()/int64(len(n.readyConsumers)), 1), maxRun))
 }
 
-// dispatch delivers messages to the ready consumers round-robin, until no messages are left or no consumer can take one.
+// dispatch delivers messages to the ready consumers round-robin, until no messages are left, no consumer can take one, or the rest
+// of the work is deferred. Blocked consumers leave the ready list. It does nothing during a handover or a suspension.
 func (n *node) dispatch(k *core) {
 	if n.handoverDeadline != 0 || n.suspended > 0 || !n.wakeDelayed(k) {
 		return

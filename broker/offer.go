@@ -12,6 +12,7 @@ func (n *node) offerCredit() (sum int) {
 	return min(sum, queue.MostOffered)
 }
 
+// offerCredit returns the link's credit, up to queue.MostOffered.
 func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
 // proposeOffers records in the store which messages the consumer is about to get; see [queue.Queue.Offers]. It reports whether the
@@ -42,8 +43,8 @@ func (b *batch) offerNewMessages() {
 	}
 }
 
-// retractOffers withdraws the offers of messages that were never sent, once the last consumer has detached. A new leader would
-// count them as failed deliveries.
+// retractOffers withdraws the offers of messages that were never sent, once only browsers are attached and no batch of the queue is
+// pending. A new leader would count them as failed deliveries.
 func (n *node) retractOffers(k *core) {
 	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
 		return

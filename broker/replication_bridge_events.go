@@ -19,8 +19,8 @@ type receivedEvent struct {
 	event replica.Event
 }
 
-// joinReplicationBatch records that the replication batch affects q. It creates the node of a queue that is new, or that replaces a
-// deleted one of the same name.
+// joinReplicationBatch records that the replication batch affects q, and schedules q's node. For a queue that is new, or that
+// replaces a deleted one of the same name, it creates the node and calls Options.Moved.
 func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n := k.nodes[q.Definition.Name]
 	if n == nil || n.q != q {
@@ -36,7 +36,8 @@ func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n.schedule(k)
 }
 
-// handleTransfer handles one frame of an event.
+// handleTransfer collects one frame of an event, and passes the complete event to handleEvent. If memory is short or the bridge's
+// own request comes back, the bridge retries later. After an unreadable message it ignores further transfers.
 func (b *bridge) handleTransfer(k *core, t *amqp.Transfer, payload []byte) {
 	if b.s == nil || b.unreadable {
 		return
@@ -84,7 +85,9 @@ func parseEvent(payload []byte) (replica.Event, error) {
 	return replica.Parse(body)
 }
 
-// handleEvent applies an event if it is the next one, drops it if it is a duplicate, and buffers it otherwise.
+// handleEvent applies an event if it is the next one, acknowledges and drops it if it is a duplicate, and buffers it otherwise. It
+// then applies the buffered events that are due. It may first adopt the event's log as the bridge's origin, or invalidate the
+// origin if the source's run has changed.
 func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	d := b.n.q.Definition
 	if d.Feed.Origin == "" && !b.syncRequested() {
@@ -124,7 +127,7 @@ func (b *bridge) advanceExpected(k *core) {
 	}
 }
 
-// redefine changes the definition of a queue, in the replication batch.
+// redefine applies change to a copy of q's definition, and proposes the result in the replication batch.
 func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	d, b := *q.Definition, k.replicationBatch()
 	change(&d)
@@ -132,7 +135,7 @@ func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	b.ops, _ = q.Set(b.ops, &d)
 }
 
-// firstBuffered returns the buffered event with the lowest sequence number.
+// firstBuffered returns the buffered event with the lowest sequence number, and that number. ok is false if none is buffered.
 func (b *bridge) firstBuffered() (at queue.Seq, a receivedEvent, ok bool) {
 	if len(b.buffered) == 0 {
 		return 0, a, false
@@ -141,7 +144,8 @@ func (b *bridge) firstBuffered() (at queue.Seq, a receivedEvent, ok bool) {
 	return at, b.buffered[at], true
 }
 
-// applyBuffered applies the buffered events that are next in sequence.
+// applyBuffered applies the buffered events that are next in sequence. If one fails, the bridge enters BridgeWaiting; it returns to
+// BridgeRunning once they succeed. A first event from another log is handled as a gap.
 func (b *bridge) applyBuffered(k *core) {
 	if b.s == nil || len(b.buffered) == 0 {
 		return
@@ -180,8 +184,9 @@ func (b *bridge) applyBuffered(k *core) {
 // eventBatchPool holds empty batches. "make bench-queues BENCH=sites" shows what it saves.
 var eventBatchPool = sync.Pool{New: func() any { return new(replica.Batch) }}
 
-// applyEvent proposes the operations of an event. An event that the next one continues is kept until its batch is complete. After
-// an error, the caller retries the event later.
+// applyEvent proposes the operations of an event, and acknowledges its delivery once they are committed. An event that the next one
+// continues is kept until its batch is complete. It asks the source for definitions or a sync if the replicas need them. After an
+// error nothing is proposed, and the caller retries the event later.
 func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	if k.diskFull && b.n.q.Definition.Durable {
 		return errors.New("the disk of the broker is full")
@@ -243,8 +248,8 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	return nil
 }
 
-// acknowledge marks deliveries as ready to settle. They are settled in ranges of up to the bridge's Ack setting, once that many are
-// ready or no more are being applied.
+// acknowledge marks deliveries as ready to settle. Once as many as the bridge's Ack setting are ready, or no more are being
+// applied, it accepts them in ranges of up to that size and replenishes the link's credit.
 func (b *bridge) acknowledge(k *core, ids ...amqp.Serial) {
 	b.applied = append(b.applied, ids...)
 	if most := max(1, b.settings().Ack); len(b.applied) < most && b.applying > 0 {

@@ -38,6 +38,8 @@ func (b *Broker) Join(ctx context.Context, nc net.Conn) error {
 	return b.serve(ctx, nc, nil, true)
 }
 
+// serve implements Serve and Join. uplink says that the peer is the hosting router. It returns net.ErrClosed if the broker is
+// closed.
 func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink bool) error {
 	defer nc.Close()
 	k := b.lock()

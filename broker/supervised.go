@@ -33,7 +33,8 @@ func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 	}
 }
 
-// queueName returns the broker's name for an address that the client has written.
+// queueName returns the broker's name for an address that the client has written: the address qualified with the connection's
+// tenant, or unchanged if there is none.
 func (c *conn) queueName(written string) string {
 	if c.tenant == "" {
 		return written
@@ -41,6 +42,7 @@ func (c *conn) queueName(written string) string {
 	return c.tenant.Full(address.Plain(written))
 }
 
+// nextLinkID allocates a management identity for a link. It returns 0 if the connection has no supervisor.
 func (c *conn) nextLinkID() uint64 {
 	if c.supervisor == nil {
 		return 0
@@ -85,6 +87,7 @@ func (s supervisedConn) Links() (list []brokerconn.Link) {
 	return list
 }
 
+// LastDelivery returns when a message last passed in either direction, or the zero time if none has.
 func (s supervisedConn) LastDelivery() time.Time {
 	k := s.c.b.lock()
 	defer k.unlock()
@@ -94,6 +97,8 @@ func (s supervisedConn) LastDelivery() time.Time {
 	return k.startTime.Add(time.Duration(s.c.delivered-1) * time.Millisecond)
 }
 
+// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all deliveries are
+// settled and no transaction is open.
 func (s supervisedConn) Quiesce() (idle bool) {
 	c := s.c
 	k := c.b.lock()
@@ -114,6 +119,7 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	return idle
 }
 
+// Close sends a close frame with e. If e is nil, it drops the connection without one.
 func (s supervisedConn) Close(e *amqp.Error) {
 	k := s.c.b.lock()
 	defer k.unlock()

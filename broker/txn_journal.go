@@ -18,7 +18,7 @@ const (
 	journalWindow = 1 << 15
 )
 
-// openJournal creates the journal unless it exists.
+// openJournal creates the journal unless it exists. It fails if an ordinary queue has the journal's name.
 func (k *core) openJournal() *amqp.Error {
 	if n := k.nodes[journalName]; n != nil {
 		if n.role != queue.Counting {
@@ -33,8 +33,9 @@ func (k *core) openJournal() *amqp.Error {
 	return err
 }
 
-// storeJournal gives a cluster its journal before any router learns a position in it. If the leader died with the journal
-// not stored yet, its successor could not answer for the first commits.
+// storeJournal creates the journal of a clustered broker and waits until it is stored; errors are ignored. This must precede any
+// router learning a position in it: if the leader died with the journal not stored yet, its successor could not answer for the
+// first commits.
 func (b *Broker) storeJournal() {
 	if b.opts.Store != nil && b.opts.Router != "" {
 		_ = b.execute(func(k *core) error { // a failure shows again when a control link attaches
@@ -44,18 +45,21 @@ func (b *Broker) storeJournal() {
 	}
 }
 
+// journalPosition returns the journal's id and its next sequence number. The journal must exist.
 func (k *core) journalPosition() queuelink.Position {
 	q := k.nodes[journalName].q
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
 }
 
-// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it.
+// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it. Other transactions get no entry.
 func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
 		k.appendToJournal(b, duplicateID([]byte(t.id)))
 	}
 }
 
+// appendToJournal adds to b the enqueue and dequeue of an empty message, which leaves id in the journal's duplicate window. With id
+// 0 it only forces a write.
 func (k *core) appendToJournal(b *batch, id uint64) {
 	q := k.nodes[journalName].q
 	m := b.newMessage()
@@ -65,8 +69,9 @@ func (k *core) appendToJournal(b *batch, id uint64) {
 	b.ops = q.Remove(b.ops, seq, queue.Taken)
 }
 
-// resolveInDoubt reports to a router whether a transaction has committed. The answer follows a write to the journal, so it comes
-// after every earlier commit is stored, and a deposed leader cannot give it.
+// resolveInDoubt answers a router's question, delivery id, whether the transaction c.ID has committed: with declared if it has, and
+// otherwise with a rejection that says Rollback or InDoubt. The answer follows a write to the journal, so it comes after every
+// earlier commit is stored, and a deposed leader cannot give it.
 func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
 	n := k.nodes[journalName]
 	journal, since := c.Since.Split()

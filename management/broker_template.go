@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// addTemplateRoutes advertises a template. Its link routes serve the clients of routers that have no queue directory.
+// addTemplateRoutes advertises a template and creates its link routes, which serve the clients of routers that have no queue
+// directory. It does nothing if the template's linkRoute attribute is false.
 func (a *Agent) addTemplateRoutes(e *entity) error {
 	if !e.config.Bool("linkRoute") {
 		return nil
@@ -18,7 +19,8 @@ func (a *Agent) addTemplateRoutes(e *entity) error {
 	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
 }
 
-// advertiseTemplate enters a template in the directory, or withdraws it. A topic template never appears as one for queues.
+// advertiseTemplate enters a template in the directory if has is set, and withdraws it otherwise. The order of the updates ensures
+// that a topic template never appears as one for queues.
 func (a *Agent) advertiseTemplate(e *config.Entity, has bool) {
 	broker, prefix, topics := e.Str("broker"), e.Str("prefix"), e.Type.Name == "topicTemplate"
 	if topics && has {
@@ -30,7 +32,8 @@ func (a *Agent) advertiseTemplate(e *config.Entity, has bool) {
 	}
 }
 
-// addRoutes creates a link route in each direction, owned by the entity with the given identity.
+// addRoutes creates a link route in each direction with the attributes in route, owned by the entity with the given identity. After
+// an error, a route that was already created remains.
 func (a *Agent) addRoutes(identity string, route amqp.Map) error {
 	for _, direction := range []string{"in", "out"} {
 		made, err := a.createInternal("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
@@ -42,6 +45,7 @@ func (a *Agent) addRoutes(identity string, route amqp.Map) error {
 	return nil
 }
 
+// deleteRoutes deletes the link routes that addRoutes created for the entity with the given identity.
 func (a *Agent) deleteRoutes(identity string) {
 	for _, made := range a.ownedRoutes[identity] {
 		a.deleteInternal("router.config.linkRoute", made)
@@ -49,6 +53,7 @@ func (a *Agent) deleteRoutes(identity string) {
 	delete(a.ownedRoutes, identity)
 }
 
+// createTemplate validates a queue or topic template, adds it to its broker, and calls addTemplateRoutes.
 func createTemplate(a *Agent, e *entity) error {
 	name := e.config.Str("broker")
 	owner, err := a.brokerSection(name)
@@ -71,12 +76,15 @@ func createTemplate(a *Agent, e *entity) error {
 	return a.addTemplateRoutes(e)
 }
 
+// deleteTemplate deletes a template's link routes, withdraws it from the directory, and reconfigures its broker without it.
 func deleteTemplate(a *Agent, e *entity) error {
 	a.deleteRoutes(e.identity)
 	a.advertiseTemplate(e.config, false)
 	return a.reconfigureBroker(e.config.Str("broker"), e)
 }
 
+// templateOf converts the template section e to a broker.Template. owner is the section of its broker. Invalid settings are a bad
+// request.
 func templateOf(e, owner *config.Entity) (broker.Template, error) {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {

@@ -43,6 +43,7 @@ var connectionColumns = columns[router.ConnectionInfo]{
 
 func directionName(incoming bool) string { return either(incoming, "in", "out") }
 
+// either returns a if first is true, and b otherwise.
 func either(first bool, a, b string) string {
 	if first {
 		return a

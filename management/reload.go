@@ -166,8 +166,8 @@ func (a *Agent) reloadLogs(changes []change) error {
 	return nil
 }
 
-// reloadEntities applies the changes to stored entities. It deletes all removed and changed entities before it creates any, so that
-// a port can move from one listener to another.
+// reloadEntities applies the changes to stored entities, and records each result in r. It deletes all removed and changed entities
+// before it creates any, so that a port can move from one listener to another.
 func (a *Agent) reloadEntities(r *Reload, changes []change) {
 	errs := make([]error, len(changes))
 	for i, c := range changes {
@@ -187,6 +187,7 @@ func (a *Agent) reloadEntities(r *Reload, changes []change) {
 	}
 }
 
+// createEntity builds the entity for c.after, runs its type's onCreate hook, and stores the entity if both succeed.
 func (a *Agent) createEntity(c change) error {
 	e, err := a.newEntity(c.kind, c.after)
 	if err == nil && c.kind.onCreate != nil {

@@ -55,6 +55,7 @@ var replyHeader = []byte{0x00, 0x53, 0x70, 0xc0, 0x02, 0x01, 0x42}
 // error reply.
 func (r *Response) Append(b []byte, req *Request) []byte { return r.append(b, req, &requestMemory{}) }
 
+// append is Append that charges the encoding of a table to memory.
 func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte {
 	start := len(b)
 	b = append(b, replyHeader...)
@@ -100,7 +101,7 @@ func (r *Request) has(key string) bool {
 }
 
 // integer returns an application property that is an AMQP integer of any width or a numeric string. ok is false if it is absent or
-// null.
+// null. Any other value is a bad request.
 func (r *Request) integer(key string) (n int64, ok bool, err error) {
 	v, _ := r.Properties.Get(key)
 	switch v := fromAMQP(v).(type) {

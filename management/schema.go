@@ -8,7 +8,7 @@ import (
 	"qdrouter/management/jsontext"
 )
 
-// typeByName finds a type by short or long name (MG 4.0: unknown ones are 400).
+// typeByName finds a type by short or long name. An unknown name is a bad request (MG 4.0).
 func typeByName(name string) (*config.EntityType, error) {
 	if t := config.TypeByName(name); t != nil {
 		return t, nil
@@ -76,6 +76,7 @@ func getAttributes(req *Request) (any, error) {
 	return describeTypes(req, func(t *config.EntityType) amqp.List { return stringList(attributeNames(t)) })
 }
 
+// describeTypes returns a map from the long name of each requested type to the list that what returns for it.
 func describeTypes(req *Request, what func(*config.EntityType) amqp.List) (any, error) {
 	types, err := requestedTypes(req)
 	if err != nil {
@@ -135,6 +136,7 @@ func schemaDump() amqp.Map {
 	}
 }
 
+// attributeDump returns the description of one attribute for schemaDump.
 func attributeDump(attr *config.Attribute) amqp.Map {
 	var d amqp.Map
 	if len(attr.Enum) > 0 {

@@ -55,7 +55,8 @@ var publicRouterAttributes = []string{"name", "identity", "type", "id", "area", 
 // schemaOperations describe the agent, and reveal nothing about the router's state.
 var schemaOperations = []string{"GET-TYPES", "GET-OPERATIONS", "GET-ATTRIBUTES", "GET-ANNOTATIONS", "GET-SCHEMA", "GET-JSON-SCHEMA"}
 
-// handleTenant answers a confined requester. k is nil unless the request is for a core type.
+// handleTenant answers a requester that is confined to a tenant's address space. It refuses what tenantRules does not allow, and
+// hides the entities of other tenants. k is nil unless the request is for a core type.
 func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	if slices.Contains(schemaOperations, op) && !req.has("identity") && (!req.has("name") || req.text("name") == "self") {
 		return a.handleStored(op, req)
@@ -110,6 +111,7 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	return a.handleCore(k, op, req)
 }
 
+// forbiddenToTenant returns the Forbidden error which says that what is outside the requester's address space.
 func forbiddenToTenant(req *Request, what string) *Error {
 	return &Error{StatusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}
 }
@@ -128,6 +130,7 @@ func (a *Agent) tenantRows(k *entityKind, rule tenantRule, p *access.Permissions
 	return kept
 }
 
+// everyRow is the ownership that selects all rows.
 func everyRow(*Agent, *access.Permissions, table) func(int) bool {
 	return func(int) bool { return true }
 }
@@ -141,11 +144,13 @@ func ownedByAddress(attributes ...string) ownership {
 	}
 }
 
+// ownConnections is the ownership that selects the tenant's connections.
 func ownConnections(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 	tenant := rows.Column("tenant")
 	return func(i int) bool { return tenant(i) == string(p.Space) }
 }
 
+// ownLinks is the ownership that selects the links on the tenant's connections.
 func ownLinks(a *Agent, p *access.Permissions, rows table) func(int) bool {
 	own := map[any]bool{}
 	for _, c := range a.core.Connections() {
@@ -157,6 +162,8 @@ func ownLinks(a *Agent, p *access.Permissions, rows table) func(int) bool {
 	return func(i int) bool { return own[connection(i)] }
 }
 
+// ownAddresses is the ownership that selects the addresses in the tenant's space. It excludes edge addresses and those that routers
+// do not synchronize.
 func ownAddresses(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 	keys := rows.Column("key")
 	return func(i int) bool {
@@ -165,7 +172,8 @@ func ownAddresses(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 	}
 }
 
-// checkOwnAddress checks that an address, prefix or pattern lies in the tenant's space. An absent or empty value passes.
+// checkOwnAddress returns a Forbidden error unless value, an address, prefix or pattern, lies in the tenant's space. An absent or
+// empty value passes. name labels the value in the error.
 func checkOwnAddress(req *Request, name string, value any) *Error {
 	text := scalarText(value)
 	if value == nil || value == "" || (req.requester.Owns(text) && req.requester.Owns(address.Plain(text))) {
@@ -174,7 +182,8 @@ func checkOwnAddress(req *Request, name string, value any) *Error {
 	return forbiddenToTenant(req, fmt.Sprintf("The %s '%s'", name, text))
 }
 
-// checkBody calls check for every entry of the request's body, including repeated ones.
+// checkBody calls check for every entry of the request's body, including repeated ones, and returns the first error. A body that is
+// not a map passes.
 func checkBody(req *Request, check func(name string, value any) *Error) *Error {
 	body, _ := req.Body.(amqp.Map)
 	for _, entry := range body {
@@ -211,13 +220,16 @@ func checkTenantConnection(_ *entityKind, req *Request) *Error {
 // sharedQueueSettings draw on memory, disk or replication that all tenants share.
 var sharedQueueSettings = []string{"maxSize", "duplicateWindow", "generateQueueEvents"}
 
-// hasOperatorSettings reports whether a queue differs in sharedQueueSettings from one that a tenant creates.
+// hasOperatorSettings reports whether a queue differs in sharedQueueSettings from one that a tenant creates. It also reports true
+// if the queue's broker is unknown.
 func (a *Agent) hasOperatorSettings(rows table, row int) bool {
 	owner := a.entities.byIdentity["broker/"+scalarText(rows.Value(row, "broker"))]
 	return owner == nil || rows.Value(row, "maxSize") != any(owner.config.Int("defaultQueueLimit")) ||
 		isNonZero(rows.Value(row, "duplicateWindow")) || isNonZero(rows.Value(row, "generateQueueEvents"))
 }
 
+// checkTenantQueue is the tenantCheck for creating or updating a queue or topic. It refuses unknown attributes,
+// sharedQueueSettings, and a name, dead-letter address or expiry address outside the tenant's space.
 func checkTenantQueue(k *entityKind, req *Request) *Error {
 	if strings.EqualFold(req.text("operation"), opCreate) {
 		if e := checkOwnAddress(req, "name", req.text("name")); e != nil {
@@ -237,6 +249,8 @@ func checkTenantQueue(k *entityKind, req *Request) *Error {
 	})
 }
 
+// checkTenantMove is the tenantCheck for MOVE: the arguments must be valid, and the destination queue must be in the tenant's
+// space.
 func checkTenantMove(k *entityKind, req *Request) *Error {
 	args, err := parseArguments(k, "MOVE", req)
 	if err != nil {

@@ -21,6 +21,8 @@ type topicDirectory interface {
 	AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool)
 }
 
+// advertiseTopic adds a topic record to the directory if has is set, and withdraws it otherwise. It does nothing if the directory
+// does not support topics.
 func (a *Agent) advertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
 	if d, ok := a.directory.(topicDirectory); ok {
 		d.AdvertiseTopic(broker, name, kind, has)
@@ -40,8 +42,9 @@ type waypoint struct {
 }
 
 // addWaypoint routes messages for the address with a queue's name into the queue, and from the queue to the address's receivers. It
-// creates an address object and two autoLinks, as requests would. An existing address section with distinct phases is used as it
-// is. A draining queue gets no autoLink for new messages, and a topic none for receivers.
+// advertises the queue, and creates an address object and two autoLinks, as requests would. An existing address section with
+// distinct phases is used as it is. A topic gets no autoLink for receivers. A draining queue gets none for new messages, and
+// cleanUpAfterDrain is started for it. On error the waypoint is deleted.
 func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 	name := d.Name
 	w := a.waypoints[name]
@@ -94,7 +97,8 @@ func (a *Agent) deleteWaypoint(broker, name string) {
 	a.deleteAutoLinks(broker, name)
 }
 
-// advertiseQueue enters a queue in the directory, by which clients of every router reach it.
+// advertiseQueue enters a queue or topic in the directory, by which clients of every router reach it, as live, draining or standby.
+// It withdraws one that is not a waypoint or whose role serves no clients.
 func (a *Agent) advertiseQueue(broker string, d *queue.Definition) {
 	var kind queuelink.Kind
 	switch {
@@ -116,7 +120,7 @@ func (a *Agent) advertiseQueue(broker string, d *queue.Definition) {
 	}
 }
 
-// syncWaypoint updates a queue's waypoint and directory record to match its definition.
+// syncWaypoint updates a queue's waypoint and directory record to match its definition. It logs a failure.
 func (a *Agent) syncWaypoint(broker string, d *queue.Definition) {
 	if !servesAddress(d) {
 		a.advertiseQueue(broker, d)
@@ -126,6 +130,8 @@ func (a *Agent) syncWaypoint(broker string, d *queue.Definition) {
 	}
 }
 
+// deleteAutoLinks deletes a broker's autoLinks for the named queue. If no other broker shares the waypoint, it also deletes the
+// waypoint and the address object created for it.
 func (a *Agent) deleteAutoLinks(broker, name string) {
 	w := a.waypoints[name]
 	if w == nil {
@@ -148,7 +154,7 @@ func (a *Agent) deleteAutoLinks(broker, name string) {
 // once it is empty.
 func isDraining(d *queue.Definition) bool { return d.Waypoint && d.Lifetime == queue.WithoutMessages }
 
-// drainQueue stops routing messages to a queue and marks it for deletion once it is empty.
+// drainQueue stops routing messages to a queue, marks it for deletion once it is empty, and starts cleanUpAfterDrain.
 func (a *Agent) drainQueue(q *queueRow) error {
 	d := q.Definition
 	d.Lifetime = queue.WithoutMessages
@@ -193,6 +199,8 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 	})
 }
 
+// restoreWaypoints creates the replication link routes of the named broker, and syncs the waypoints of its queues. It logs
+// failures.
 func (a *Agent) restoreWaypoints(name string) {
 	if err := a.routeReplication(name); err != nil {
 		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))

@@ -28,7 +28,8 @@ type loadMeter struct {
 	connections int // read in this burst
 }
 
-// begin notes the start of a read and reports whether the shard is busy. Time spent in the flusher does not count as a pause.
+// begin notes the start of a read by s and reports whether the shard is busy. now is in nanoseconds. flushing says that the flusher
+// is at work, which does not count as a pause.
 func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
 	if m.reading == 0 && !flushing && now-m.lastEnd > burstGap {
 		m.burst++
@@ -42,6 +43,7 @@ func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
 	return m.connections > busyConnections
 }
 
+// end notes that a read has finished at now, in nanoseconds.
 func (m *loadMeter) end(now int64) {
 	m.reading--
 	m.lastEnd = now
@@ -62,12 +64,13 @@ func (f *flusher) start(r *Router) {
 	go f.run(r)
 }
 
-// stop ends the flusher, when the router has no connections left.
+// stop ends the flusher's goroutine and waits for it. Call it when the router has no connections left.
 func (f *flusher) stop() {
 	close(f.quit)
 	<-f.stopped
 }
 
+// add queues c for a write, and wakes the flusher if it is idle.
 func (f *flusher) add(c *Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,6 +80,7 @@ func (f *flusher) add(c *Conn) {
 	}
 }
 
+// run is the flusher's goroutine. It writes the output of the queued connections until stop is called.
 func (f *flusher) run(r *Router) {
 	defer close(f.stopped)
 	var conns []*Conn
@@ -104,7 +108,8 @@ func (f *flusher) run(r *Router) {
 	}
 }
 
-// take returns the connections to write, and keeps spare for the next ones.
+// take removes and returns the queued connections, and reuses spare as the new queue. If there are none, it marks the flusher as
+// idle.
 func (f *flusher) take(spare []*Conn) (conns []*Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

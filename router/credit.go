@@ -7,7 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// returnCredit gives the sender n credit. It holds the credit back while the address has no consumer or memory is scarce.
+// returnCredit gives the sender n credit, less any that was advanced. It holds the credit back while the address has no consumer or
+// memory is scarce. Closed, routed and inter-router links get none, and a direct link has its credit recomputed instead.
 func (c *lockedConn) returnCredit(in *inLink, n uint32) {
 	switch n = in.deductAdvancedCredit(n); {
 	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
@@ -70,7 +71,8 @@ func (c *lockedConn) withholdCredit(in *inLink, n uint32) {
 	}
 }
 
-// releaseWithheldCredit gives the sender the credit that was held back.
+// releaseWithheldCredit ends the link's drain and passes the credit that was held back to returnCredit. It does nothing if the
+// connection is leaving.
 func (c *lockedConn) releaseWithheldCredit(in *inLink) {
 	if c.leaving {
 		return
@@ -176,7 +178,8 @@ func (f *forwarding) congested() bool {
 	return some
 }
 
-// waitForMemory puts the link on the list that grantMemoryWaiters serves.
+// waitForMemory puts the link on the list that grantMemoryWaiters serves, and requests a memory check. It does nothing if the link
+// is already listed.
 func (c *lockedConn) waitForMemory(in *inLink) {
 	if in.waitingForMemory {
 		return
@@ -235,7 +238,8 @@ func (r *Router) grantMemoryWaiters() {
 	m.mu.Unlock()
 }
 
-// LinkFlow handles a flow frame: credit from a receiver, or a sender's report that it has drained.
+// LinkFlow handles a flow frame. Credit from a receiver sends the link's queued deliveries. drained is the credit that a sender has
+// given up in a drain, which is returned to it or withheld. On a routed link, both are passed on to the other side.
 func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	switch k := l.Owner.(type) {
 	case *outLink:

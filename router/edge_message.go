@@ -13,6 +13,7 @@ func encodeTrackingUpdate(key address.Key, reachable bool) []byte {
 	return m.Append(nil)
 }
 
+// decodeTrackingUpdate is the inverse of encodeTrackingUpdate. ok is false if msg is not a valid update.
 func decodeTrackingUpdate(msg []byte) (key address.Key, reachable, ok bool) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
@@ -69,7 +70,7 @@ func decodeLookupRequest(msg []byte) (x lookupRequest, ok bool) {
 	return x, ok && isBool
 }
 
-// intProperty returns an application property of any integer type, or -1 if it is missing (EDGE 2.8).
+// intProperty returns an application property of any integer type, or -1 if it is missing or not an integer (EDGE 2.8).
 func intProperty(m *amqp.Message, name string) int64 {
 	v, _ := m.ApplicationProperties.Get(name)
 	if n, ok := amqp.Int(v); ok {
@@ -94,7 +95,7 @@ func (x *lookupRequest) encodeReply(known, served bool) []byte {
 	return m.Append(nil)
 }
 
-// decodeLookupReply decodes a reply. An invalid reply counts as "no link route".
+// decodeLookupReply returns the values that were passed to encodeReply. Both are false for an invalid reply.
 func decodeLookupReply(m *amqp.Message) (known, served bool) {
 	body, _ := m.Body.(amqp.List)
 	if len(body) < 2 || intProperty(m, "status") != lookupOK {

@@ -38,7 +38,8 @@ func (c *connReader) routeMessage(m *message) {
 }
 
 // planLegs appends the destinations of a message, which may be incomplete: the consumers of its address, the bindings of an
-// exchange, or else the fallback (RT F43).
+// exchange, or else the fallback, to which it redirects m (RT F43). It updates the address's counters. A refused message gets no
+// destination, and on a routed link its credit is refunded.
 func (c *connReader) planLegs(m *message, legs []leg) []leg {
 	a, f := m.to, m.fwd
 	switch {
@@ -101,7 +102,8 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 	return append(legs, leg{m: m, a: a, out: out, inFlight: track})
 }
 
-// sendCopies sends a message to each destination. p is non-nil for a message of several frames that is streamed.
+// sendCopies sends a message to each destination, and arranges the return of a presettled message's credit. p is non-nil for a
+// message of several frames that is streamed.
 func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
 	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous) {
@@ -155,6 +157,7 @@ func (m *message) countFailure() {
 	}
 }
 
+// routingFailure returns how to dispose of m if it has no destination: with its refusal if it has one, and otherwise as released.
 func (m *message) routingFailure() routingFailure {
 	if m.refusal != nil { // an invalid message: its credit is returned at once (RT E46)
 		return routingFailure{outcome: m.refusal}
@@ -163,7 +166,8 @@ func (m *message) routingFailure() routingFailure {
 	return routingFailure{amqp.StateReleased, !wanted && !m.in.anonymous, wanted}
 }
 
-// settleUnroutable releases, rejects or drops a message that has no destination.
+// settleUnroutable releases, rejects or drops a message that has no destination, and returns or withholds its credit, as l says. d
+// is nil for a presettled message.
 func (c *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure) {
 	switch {
 	case d != nil:
@@ -175,7 +179,8 @@ func (c *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure)
 	}
 }
 
-// linkTo returns the link that carries m to a neighbour: the control link, or the data link for its priority.
+// linkTo returns the link that carries m to a neighbour: the control link, or the data link for its priority. It returns nil if the
+// neighbour has no such link.
 func (m *message) linkTo(via *neighbour, a *addressEntry) *outLink {
 	if m.in.control {
 		return via.control.Load()
@@ -212,8 +217,9 @@ func (m *message) ingressRouter(r *Router) int {
 	return i
 }
 
-// sendCopy queues in b a copy of a message, or the start of a stream, for the destination's connection. A presettled copy returns
-// one credit to creditTo when it has been sent.
+// sendCopy queues in b a copy of a message for the destination's connection, or the start of the stream s if that is not nil. It
+// adds to the link's load and the address's counters. A presettled copy returns one credit to creditTo, if not nil, when it has
+// been sent.
 func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	m, a, out := l.m, l.a, l.out
 	out.load.Add(1)
@@ -287,8 +293,8 @@ func (m *message) usableFallback() *hop {
 // redirectTo makes the annotations of the message's copies name h as their address.
 func (m *message) redirectTo(h *hop) { m.redirected, m.notes.To, m.notes.Phase = true, h.to, h.phase }
 
-// composeCopy fills in the parts of a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
-// annotations section.
+// composeCopy fills in o.parts with a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
+// annotations section. That section is built in b.arena or cached on the incoming link.
 func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch) {
 	strip := out.conn.o.StripOut
 	if strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present()) {

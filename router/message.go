@@ -46,7 +46,9 @@ type message struct {
 	notes    annotation.Section
 }
 
-// lookUpForwarding sets the message's address and forwarding set. On an anonymous link m.to is already set.
+// lookUpForwarding sets the message's address, forwarding set and excluded connection. On an anonymous link m.to is already set. It
+// refuses a delayed message that is not bound for a broker, and on an edge router may redirect a message without a destination to
+// the uplink.
 func (m *message) lookUpForwarding() {
 	if !m.in.anonymous {
 		m.to = m.in.addr.Load()
@@ -66,7 +68,9 @@ func (m *message) lookUpForwarding() {
 	}
 }
 
-// parseMessage extracts the routing information of a complete message, which is routed later with the rest of the read.
+// parseMessage extracts the routing information of a complete message, or sets m.refusal, and traces and logs the message if that
+// is enabled. The message is routed with the rest of the read; if the batch is full, parseMessage routes and runs the batch at
+// once.
 func (c *connReader) parseMessage(m *message) {
 	if m.in.pair != nil {
 		m.refusal = validateRouted(m.tag, m.payload)
@@ -85,8 +89,9 @@ func (c *connReader) parseMessage(m *message) {
 	}
 }
 
-// reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route.
-// Between routers most messages do, and parsing their annotations would be a fifth of a router's work.
+// reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route,
+// and reports whether it did. Between routers most messages qualify, and parsing their annotations would be a fifth of a router's
+// work.
 func (m *message) reuseParse(before *message) bool {
 	in := m.in
 	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
@@ -112,8 +117,9 @@ func validateRouted(tag, payload []byte) amqp.Raw {
 	return nil
 }
 
-// parseSections parses the sections that routing needs, and reports false if more of the message must arrive first. If the message
-// is invalid, it sets m.refusal.
+// parseSections parses the sections that routing needs into m, and resolves the address of an anonymous message. complete says that
+// the whole message has arrived. It reports false if more must arrive first. It sets m.refusal if the message is invalid, is not
+// permitted, or has travelled too many hops.
 func (c *connReader) parseSections(m *message, complete bool) bool {
 	if !m.in.anonymous && amqp.BeginsBehind(m.payload, m.in.depth) {
 		return true
@@ -162,7 +168,9 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 	return true
 }
 
-// resolveAnonymous finds the address of a message on an anonymous link (RT F2, E58, E60).
+// resolveAnonymous sets m.to, and m.route for a queue, for a message on an anonymous link, and caches the result on the link (RT
+// F2, E58, E60). It sets m.refusal if the address is missing, invalid, forbidden or unavailable. For an unknown address m.to stays
+// nil.
 func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	to, phase := m.notes.To, m.notes.Phase
 	if to == nil {

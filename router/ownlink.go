@@ -34,9 +34,9 @@ var (
 	errAttachSize = errors.New("the attach does not fit into a frame of the peer")
 )
 
-// Attach attaches a link on c with the name, role and termini of a. It fills in the handle, the settle modes and the initial
-// delivery count (RT L10). The link is not in service until the owner binds it. After an error there is no link and nothing has
-// been sent.
+// Attach attaches a link on c, in the session for class, with the name, role and termini of a. It fills in the handle, the settle
+// modes and the initial delivery count (RT L10), and adds a random suffix to a.Name if the name is in use. The link is not in
+// service until the owner binds it. After an error there is no link and no attach has been sent.
 func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	return k.attachInSession(c, func(s *lockedConn) (*session, error) { return s.classSession(class) }, a, owner)
 }
@@ -159,7 +159,7 @@ func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
 	l.bindEntry(h.addr, h.Text(), a, fallback)
 }
 
-// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text.
+// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text. A link that has closed is not bound.
 func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
 	s := c.lock()
@@ -198,7 +198,7 @@ func (l *Link) addAsConsumer(to *addressEntry) bool {
 	return true
 }
 
-// notifyOwner calls f with the link's owner, if it still has one.
+// notifyOwner calls f with the link's owner, if it still has one. l may be nil.
 func (l *Link) notifyOwner(f func(LinkOwner)) {
 	if l != nil && l.owner != nil {
 		f(l.owner)

@@ -102,7 +102,7 @@ func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	})
 }
 
-// AdvertiseTemplate advertises or withdraws a queue template of one of this router's brokers.
+// AdvertiseTemplate advertises a queue template of one of this router's brokers if has is set, and withdraws it otherwise.
 func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 	rec := queuelink.Record{Kind: queuelink.Template, Host: queuelink.NewHost(r.opts.ID, broker), Name: queuelink.TemplatePrefix(prefix)}
 	r.callCore(func(r *core) { r.queues.setOrigin(rec, recordOrigin{}, has) })
@@ -130,7 +130,8 @@ func (d *queueDirectory) learnAddress(key address.Key, n *node, has bool) bool {
 	return true
 }
 
-// setOrigin adds or removes one origin of a record. A record exists as long as it has an origin.
+// setOrigin adds one origin of a record if has is set, and removes it otherwise. A record exists as long as it has an origin, and a
+// new origin may replace a stale one. A change is advertised, and the affected links are scheduled for reconciliation.
 func (d *queueDirectory) setOrigin(rec queuelink.Record, from recordOrigin, has bool) {
 	s := d.records[rec]
 	if known := s != nil && slices.Contains(s.origins, from); known == has {
@@ -173,7 +174,8 @@ func (d *queueDirectory) originLost(from recordOrigin) {
 	}
 }
 
-// purgeAfter schedules the removal of a host's stale records. Without force, a timer that is running stays.
+// purgeAfter schedules a purge of a host's stale records: all of them if the host is reachable by then, and otherwise the unused
+// ones. Without force, a timer that is running stays.
 func (d *queueDirectory) purgeAfter(host queuelink.Host, delay time.Duration, force bool) {
 	if t := d.stale[host]; t != nil {
 		if !force {
@@ -184,7 +186,7 @@ func (d *queueDirectory) purgeAfter(host queuelink.Host, delay time.Duration, fo
 	d.stale[host] = d.r.after(delay, func() { d.purge(host, d.route(host) != nil) })
 }
 
-// purge removes the stale records of a host: all, or those that no link uses.
+// purge removes the stale records of a host: all, or those that no link uses. It schedules another purge for any that remain.
 func (d *queueDirectory) purge(host queuelink.Host, all bool) {
 	delete(d.stale, host)
 	used := map[*queueInfo]bool{}
@@ -209,7 +211,7 @@ func (d *queueDirectory) hostChanged(host queuelink.Host) {
 	}
 }
 
-// reachabilityChanged handles a router that has become reachable or unreachable.
+// reachabilityChanged calls recordChanged for the hosts that n advertises as online, after n has become reachable or unreachable.
 func (d *queueDirectory) reachabilityChanged(n *node) {
 	for rec, s := range d.records {
 		if rec.Kind == queuelink.Online && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
@@ -218,6 +220,7 @@ func (d *queueDirectory) reachabilityChanged(n *node) {
 	}
 }
 
+// infoOf returns the index entry for the queue name or template prefix of rec, or nil.
 func (d *queueDirectory) infoOf(rec queuelink.Record) *queueInfo {
 	if rec.Kind.OfTemplate() {
 		q, _ := d.templates.Get(rec.Name)
@@ -226,7 +229,7 @@ func (d *queueDirectory) infoOf(rec queuelink.Record) *queueInfo {
 	return d.queues[rec.Name]
 }
 
-// indexRecord adds a record to the index by name, or removes it.
+// indexRecord adds a record to the indexes by name and by host if has is set, and removes it otherwise.
 func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
 	d.indexHost(rec, has)
 	if rec.Kind.OfHost() {
@@ -348,7 +351,8 @@ func (d *queueDirectory) reconcile() {
 	d.reconcileNames(slices.Collect(maps.Keys(names)))
 }
 
-// reconcileNames reconciles a limited number of names per event, so that it does not block the core.
+// reconcileNames reconciles the queue bindings of each name, and adopts its links. After about linksPerTurn steps it posts the
+// remaining names as a new event, so that it does not block the core.
 func (d *queueDirectory) reconcileNames(names []string) {
 	for work := 0; len(names) > 0 && work < linksPerTurn; names = names[1:] {
 		for b := range d.bindings[names[0]] {
@@ -417,6 +421,8 @@ func (d *queueDirectory) route(host queuelink.Host) *Conn {
 	return c
 }
 
+// routeAndCost returns the cheapest connection that leads to a host, or nil if there is none. cost is 0 for a local broker, 1 over
+// an edge connection, and otherwise the cost of the route plus 1.
 func (d *queueDirectory) routeAndCost(host queuelink.Host) (best *Conn, cost int32) {
 	s := d.records[queuelink.Record{Kind: queuelink.Online, Host: host}]
 	if s == nil {

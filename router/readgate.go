@@ -24,6 +24,7 @@ type shard struct {
 	_       [64]byte // keeps neighbours off one cache line
 }
 
+// newShards creates one shard for every cpusPerShard CPUs, and starts their flushers.
 func newShards(r *Router) []shard {
 	cpus := runtime.GOMAXPROCS(0)
 	shards := make([]shard, (cpus+cpusPerShard-1)/cpusPerShard)
@@ -89,7 +90,8 @@ type readSlot struct {
 	burst   uint64 // the loadMeter burst in which the reader was last seen
 }
 
-// enter takes a slot and reports whether the shard is busy. An urgent reader neither waits nor counts.
+// enter takes a slot, waiting until one is free, and reports whether the shard is busy. An urgent reader neither waits nor counts.
+// now and flushing are as for loadMeter.begin.
 func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (busy bool) {
 	g.mu.Lock()
 	busy = g.load.begin(s, now, flushing)
@@ -107,6 +109,7 @@ func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (bu
 	return busy
 }
 
+// leave ends the read that enter began, and releases its slot. now is in nanoseconds.
 func (g *readGate) leave(s *readSlot, now int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -123,11 +126,13 @@ func (g *readGate) yield(s *readSlot) {
 
 func (g *readGate) hasFreeSlot() bool { return g.held[0]+g.held[1] < g.limit }
 
+// take gives s a slot of the current period. The caller holds g.mu.
 func (g *readGate) take(s *readSlot) {
 	s.counted, s.period = true, g.period
 	g.held[0]++
 }
 
+// release frees the slot of s, if it still counts, and admits waiting readers. The caller holds g.mu.
 func (g *readGate) release(s *readSlot) {
 	if age := g.period - s.period; s.counted && age < 2 {
 		g.held[age]--
@@ -136,6 +141,7 @@ func (g *readGate) release(s *readSlot) {
 	g.admit()
 }
 
+// enqueue appends s to the waiting readers, and starts the lease timer unless it is running. The caller holds g.mu.
 func (g *readGate) enqueue(s *readSlot) {
 	if s.granted == nil {
 		s.granted = make(chan struct{}, 1)
@@ -170,7 +176,8 @@ func (g *readGate) admit() {
 	}
 }
 
-// nextPeriod forgets the slots of the period before the last. It runs only while readers wait.
+// nextPeriod starts a new lease period: it forgets the slots of the period before the last, and admits waiting readers. It rearms
+// its timer while readers still wait.
 func (g *readGate) nextPeriod() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -168,6 +168,7 @@ func (r *Router) NextIdentity() uint64 { return r.identity.Add(1) }
 // NextConnectionID returns the identity for a new connection or connection attempt.
 func (r *Router) NextConnectionID() uint64 { return r.connNumber.Add(1) }
 
+// addConn registers c. If the router is closed, it cuts c instead.
 func (r *Router) addConn(c *Conn) {
 	r.connMu.Lock()
 	closed := r.closed
@@ -180,6 +181,8 @@ func (r *Router) addConn(c *Conn) {
 	}
 }
 
+// removeConn unregisters a connection that has ended. If it had opened, removeConn logs the close, records the events and notifies
+// the core. Removing the last connection lets a waiting Close continue.
 func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.o.ID)
@@ -270,15 +273,15 @@ func (r *Router) dropLink(l *link) {
 	r.links.discard(l)
 }
 
-// retireLink removes a link that has ended, and adds its counters to the router's totals.
+// retireLink removes a link that has ended, and adds its counters k to the router's totals. It first zeroes k.Stuck.
 func (r *Router) retireLink(l *link, k *linkCounts) {
 	k.Stuck = 0
 	r.endedLinks.Add(1)
 	r.links.retire(l, k)
 }
 
-// KillConnection cuts a connection without a close frame (RT E6, MG 7.10). Inter-router connections cannot be killed. by is the
-// connection that made the request.
+// KillConnection cuts a connection without a close frame (RT E6, MG 7.10). by is the connection that made the request, for the log.
+// It returns ErrNotFound for an unknown id, and ErrForbidden for an inter-router connection.
 func (r *Router) KillConnection(id, by uint64) error {
 	r.connMu.Lock()
 	c := r.conns[id]

@@ -43,6 +43,7 @@ func (s *stream) appendCopy(p []byte) {
 	s.chunks = append(s.chunks, newChunk(p))
 }
 
+// newChunk returns a chunk with a copy of data, in a pooled buffer if data is at most 16 KiB.
 func newChunk(data []byte) chunk {
 	if len(data) > 16384 {
 		return chunk{data: append([]byte(nil), data...)}
@@ -51,6 +52,7 @@ func newChunk(data []byte) chunk {
 	return chunk{data: append(b[:0], data...), pooled: true}
 }
 
+// free drops the chunk's data, and returns a pooled buffer to the pool if at least half of its capacity remains.
 func (k *chunk) free() {
 	if k.pooled {
 		b := k.data[:0]
@@ -61,7 +63,8 @@ func (k *chunk) free() {
 	k.data = nil
 }
 
-// releaseStreamBytes accounts for the first n buffered bytes of a stream having been sent or dropped.
+// releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped, from the memory charge and the
+// backlog. That may reopen the sender's session window.
 func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
 	c.chargeQueued(s.out, -n)
@@ -91,7 +94,8 @@ func (c *lockedConn) dropChunks(s *stream, b *batch) {
 	s.chunks = nil
 }
 
-// transmitStream sends or buffers one piece of a stream.
+// transmitStream sends or buffers one piece of a stream. The first piece queues the delivery on its link, and an aborted piece
+// aborts it. The copy is abandoned if the link has closed, or if it is exempt from backpressure and exceeds the stream limit.
 func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
@@ -157,7 +161,8 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 }
 
 // sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
-// nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent.
+// nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent. After the last piece it completes the
+// delivery and sends those queued behind it.
 func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
 	if out.queue.n == 0 || (out.pair != nil && !out.up) {
@@ -198,7 +203,8 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 	return true
 }
 
-// sendChunks sends the buffered chunks of a stream and reports whether its last frame has been sent.
+// sendChunks sends as many buffered chunks of a stream as it can, frees them, and reports whether the stream's last frame has been
+// sent. first says that no frame of the delivery has been sent yet.
 func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, first bool, b *batch) bool {
 	s := it.stream
 	for len(s.chunks) > 0 {
@@ -225,7 +231,8 @@ func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDe
 	return began
 }
 
-// abortQueued ends a stream that its sender aborted. If it had not started, the receiver sees nothing of it (RT F66).
+// abortQueued ends a stream that its sender aborted: it drops the chunks, and releases the load and the credit. If the stream had
+// not started, the receiver sees nothing of it (RT F66). The caller removes it from the queue.
 func (c *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 	if it.copy != nil || it.settled { // otherwise the load was released when the receiver settled
 		out.releaseLoad(it.copy)
@@ -263,8 +270,8 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	out.counts.Undelivered--
 }
 
-// abandonStream ends one copy of a message that is still arriving. If it has started, its receiver sees an aborted delivery. The
-// other copies continue.
+// abandonStream ends one queued copy of a message that is still arriving, as released, and sends the deliveries behind it. If the
+// copy has started, its receiver sees an aborted delivery. The other copies continue.
 func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	s.dead = true // later chunks are dropped
 	c.dropChunks(s, b)

@@ -34,6 +34,7 @@ type Timer struct {
 // After runs f on the core when d has passed.
 func (k *Core) After(d time.Duration, f func()) *Timer { return k.r.after(d, f) }
 
+// after runs f on the core when d has passed.
 func (r *core) after(d time.Duration, f func()) *Timer {
 	t := &r.timers
 	x := &Timer{r: r.Router, f: f}
@@ -79,7 +80,7 @@ func (t *timers) init(r *Router) {
 	t.done = make(chan struct{})
 }
 
-// set schedules the connection's wake-up; 0 cancels it.
+// set schedules the connection's wake-up for at, in nanoseconds on the router's clock; 0 cancels it.
 func (t *timers) set(c *Conn, at int64) {
 	t.mu.Lock()
 	t.setLocked(c, at)
@@ -122,6 +123,7 @@ func (t *timers) wakeLoop() {
 	}
 }
 
+// close stops the timer goroutine and waits for it.
 func (t *timers) close() {
 	close(t.stop)
 	<-t.done
@@ -168,6 +170,8 @@ func (t *timers) duties() []duty {
 	}
 }
 
+// run is the timer goroutine. It calls the duties and sleeps until the earliest deadline, until close. If it wakes more than
+// pauseThreshold late, it sets Router.resumedAt.
 func (t *timers) run() {
 	defer close(t.done)
 	timer := time.NewTimer(time.Hour)
@@ -192,7 +196,8 @@ func (t *timers) run() {
 	}
 }
 
-// tickLinkState posts the tick that the link-state protocol has asked for.
+// tickLinkState posts the tick that the link-state protocol has asked for, if it is due. It returns the time of a tick that is not
+// due yet, or 0.
 func (t *timers) tickLinkState(now int64) (next int64) {
 	if due := t.linkStateDue.Load(); due == 0 || now < due {
 		return due
@@ -202,7 +207,8 @@ func (t *timers) tickLinkState(now int64) (next int64) {
 	return 0
 }
 
-// tickConnections wakes the connections that are due. It does not hold mu meanwhile, because a tick takes the connection's mutex.
+// tickConnections wakes the connections that are due, and returns the next deadline, or 0 if there is none. It does not hold mu
+// meanwhile, because a tick takes the connection's mutex.
 func (t *timers) tickConnections(now int64) (next int64) {
 	parked := now + int64(parkedFor)
 	t.mu.Lock()

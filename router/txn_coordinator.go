@@ -26,7 +26,7 @@ type coordinatorRequest struct {
 	failure *amqp.Error // of a commit
 }
 
-// attachCoordinator answers a client's attach to the coordinator.
+// attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
 	inbox := &addressEntry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
@@ -100,7 +100,8 @@ func (x *coordinator) handleRequest(q *Request) {
 	x.startDischarge(t, req, request.Fail)
 }
 
-// answerRequest records the answer to a request, and sends all answers that no earlier request holds back.
+// answerRequest records the answer to a request, and sends all answers that no earlier request holds back. For a client that
+// expects it, a failed commit detaches the link instead.
 func (x *coordinator) answerRequest(req *coordinatorRequest, state amqp.Raw) {
 	req.answer = state
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
@@ -128,7 +129,8 @@ func (x *coordinator) detach(err *amqp.Error) {
 	x.r.unbindLink(l, "Link detached", nil)
 }
 
-// close rolls back the transactions that the client has left open.
+// close marks the coordinator as closed and rolls back the transactions that the client has left open. It closes the connection's
+// control links if they are now unused.
 func (x *coordinator) close() {
 	x.closed = true
 	var abandoned []*transaction

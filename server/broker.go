@@ -28,7 +28,9 @@ type embeddedBroker struct {
 // syncInterval is the longest that an accepted message stays unsynced with "sync: interval".
 const syncInterval = 20 * time.Millisecond
 
-// CreateBroker opens a broker, loads the queues in its data directory, and connects it to the router.
+// CreateBroker opens a broker, loads the queues in its data directory, and connects it to the router if the server is running. A
+// broker with a brokerCluster section is created as a cluster member. Without that section, a cluster member's data directory is
+// refused.
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
@@ -130,7 +132,8 @@ func (s *Server) connectBroker(m *embeddedBroker) {
 	s.connecting.Go(func() { m.connector.run(ctx) })
 }
 
-// DeleteBroker closes a broker. Its data directory is kept.
+// DeleteBroker disconnects a broker from the router, closes it and forgets it. Its data directory is kept. It fails if there is no
+// such broker.
 func (s *Server) DeleteBroker(name string) error {
 	s.mu.Lock()
 	m := s.brokers[name]

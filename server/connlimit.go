@@ -43,8 +43,8 @@ func connectionLimit(cfg *config.Config) int {
 	return int(clampUint32(cfg.Policy().Int("maxConnections")))
 }
 
-// acquire admits a connection, or returns nil at the limit. n is the number of connections before this one. abort is called if the
-// connection is evicted during its handshake, and must not block.
+// acquire admits a connection, or returns nil at the limit. n is the number of connections before this one. If too many are in
+// their handshake, it evicts the oldest. abort is called if this connection is evicted, and must not block.
 func (g *connLimiter) acquire(abort func()) (p *connSlot, n int64) {
 	p, n, oldest := g.admit(abort)
 	if oldest != nil {

@@ -60,7 +60,7 @@ func connOptions(e *config.Entity) router.ConnOptions {
 	return o
 }
 
-// listenerOptions returns the options for a listener's connections.
+// listenerOptions returns the options for a listener's connections. It fails if failoverUrls is invalid.
 func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o := connOptions(e)
 	o.Incoming = true
@@ -139,6 +139,7 @@ func openProperties(props map[string]any) amqp.Map {
 	return m
 }
 
+// fromJSON converts a JSON value to an AMQP value, recursively. Map keys are sorted, and an integer that fits becomes an int32.
 func fromJSON(v any) any {
 	switch v := v.(type) {
 	case map[string]any:

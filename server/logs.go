@@ -47,6 +47,7 @@ func (l agentLog) Configure(module string, s management.LogSettings) error {
 	return nil
 }
 
+// Recent returns the newest limit entries, oldest first, or all retained entries if limit is not positive.
 func (l agentLog) Recent(limit int) []management.LogEntry {
 	var entries []management.LogEntry
 	for _, e := range l.r.Recent(limit) {
@@ -57,10 +58,13 @@ func (l agentLog) Recent(limit int) []management.LogEntry {
 	return entries
 }
 
+// Flush waits until all queued lines are written, for at most the given time.
 func (l agentLog) Flush(most time.Duration) { l.r.Flush(most) }
 
+// Lost returns how many of the module's lines were dropped.
 func (l agentLog) Lost(module string) uint64 { return l.r.Lost(module) }
 
+// Counts returns the module's number of events at each level, logged or not. It returns nil if there is no such module.
 func (l agentLog) Counts(module string) map[router.Level]uint64 {
 	counts := l.r.Counts(module)
 	if counts == nil {
@@ -73,7 +77,7 @@ func (l agentLog) Counts(module string) map[router.Level]uint64 {
 	return m
 }
 
-// configureLogs applies the log sections in file order (CFG A25, 9.1).
+// configureLogs sets the timestamp format and applies the log sections in file order, stopping at the first error (CFG A25, 9.1).
 func (s *Server) configureLogs() error {
 	rt := s.cfg.Router()
 	s.logs.SetFormat(rt.Bool("timestampsInUTC"), rt.Str("timestampFormat"))

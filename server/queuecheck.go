@@ -9,7 +9,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// queueWarnings warns about queues that would lose messages, or that clients cannot tell apart, and about replication
+// queueWarnings returns warnings about queues that would lose messages, or that clients cannot tell apart, and about replication
 // sources that any client may use. It reads names as the broker does.
 func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 	warn := func(e *config.Entity, attr, format string, args ...any) {

@@ -53,7 +53,8 @@ type handshake struct {
 	start    int // offset of the first unconsumed byte in buf
 }
 
-// peek reads until n bytes are buffered, and returns them without consuming them.
+// peek reads until n bytes are buffered, and returns them without consuming them. They are valid until the next read. A read
+// failure is returned as a disconnectError.
 func (h *handshake) peek(n int) ([]byte, error) {
 	for len(h.buf)-h.start < n {
 		if err := h.fill(); err != nil && len(h.buf)-h.start < n {
@@ -63,7 +64,8 @@ func (h *handshake) peek(n int) ([]byte, error) {
 	return h.buf[h.start : h.start+n], nil
 }
 
-// fill reads from the connection once.
+// fill reads from the connection once and appends to the buffer. It first discards the consumed bytes, which invalidates slices of
+// the buffer.
 func (h *handshake) fill() error {
 	if h.start > 0 {
 		h.buf = h.buf[:copy(h.buf, h.buf[h.start:])]
@@ -78,7 +80,7 @@ func (h *handshake) fill() error {
 }
 
 // pause waits for d, and fails if the peer disconnects first. Some clients send their next header without waiting for the SASL
-// outcome, so input is buffered, up to the size of one frame.
+// outcome, so input is buffered; more than maxFrame bytes is a framing error. It clears the connection's read deadline.
 func (h *handshake) pause(d time.Duration) error {
 	h.nc.SetReadDeadline(time.Now().Add(d))
 	defer h.nc.SetReadDeadline(time.Time{})
@@ -111,7 +113,7 @@ func (h *handshake) rest() []byte { return h.buf[h.start:] }
 // readSASLFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
 func (h *handshake) readSASLFrame() ([]byte, error) { return h.readFrame(amqp.FrameSASL) }
 
-// readFrame returns the body of the next frame, which must be of the given kind.
+// readFrame consumes the next frame and returns a copy of its body. A frame whose type is not kind is a framing error.
 func (h *handshake) readFrame(kind uint8) ([]byte, error) {
 	b, err := h.peek(4)
 	if err != nil {
@@ -154,7 +156,8 @@ func escapeBytes(b []byte) string {
 	return s.String()
 }
 
-// exchangeHeader sends a protocol header and checks that the peer replies with the same one.
+// exchangeHeader sends a protocol header, and returns a framing error unless the peer replies with the same one. layer names the
+// expected layer in that error.
 func exchangeHeader(h *handshake, want amqp.ProtocolHeader, layer string) error {
 	if _, err := h.nc.Write(want[:]); err != nil {
 		return disconnectError{err}

@@ -40,6 +40,8 @@ const (
 
 const entryHeader = 17
 
+// newEntry returns an entry that has only its header, with space for capacity more bytes. number is its sequence number in the
+// epoch.
 func newEntry(kind byte, epoch, number uint64, capacity int) entry {
 	b := append(make(entry, 0, entryHeader+capacity), kind)
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), number)
@@ -90,6 +92,7 @@ func (m *mark) encode() []byte {
 	return append(b, m.Cluster...)
 }
 
+// parseMark decodes a stored mark. A nil b gives the zero mark. It fails if b is damaged or of a newer version.
 func parseMark(b []byte) (m mark, err error) {
 	if b == nil {
 		return m, nil // the store was last used by a standalone broker
@@ -109,8 +112,9 @@ func parseMark(b []byte) (m mark, err error) {
 	return m, nil
 }
 
-// checkDivergence returns an error if a log with that entry cannot also have the entry at the mark. Raft never replaces a committed
-// entry, so a majority has lost its data, or one of its members was restored from a backup.
+// checkDivergence returns an error that wraps errDiverged if a log that has an entry with this index and term cannot also have the
+// entry at the mark. Raft never replaces a committed entry, so a majority has lost its data, or one of its members was restored
+// from a backup.
 func (m *mark) checkDivergence(index, term uint64) error {
 	if (index < m.Index && term > m.Term) || (index == m.Index && term != m.Term) {
 		return fmt.Errorf("%w: the store has applied entry %d of term %d, but the log has entry %d of term %d", errDiverged, m.Index, m.Term, index, term)

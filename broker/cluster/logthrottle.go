@@ -16,6 +16,7 @@ type logThrottle struct {
 	logged map[string]bool
 }
 
+// allow reports whether a line on topic may be logged now. If so, it blocks the topic for the rest of the current minute.
 func (t *logThrottle) allow(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -29,7 +30,8 @@ func (t *logThrottle) allow(topic string) bool {
 	return true
 }
 
-// logThrottled logs a failure that repeats at every retry.
+// logThrottled logs a line, unless topic was logged in the current minute or the member is closing. It is for failures that repeat
+// at every retry.
 func (m *Member) logThrottled(topic, format string, args ...any) {
 	if m.ctx.Err() == nil && m.logThrottle.allow(topic) {
 		m.opt.Logf("member %s: %s", m.opt.Member, fmt.Sprintf(format, args...))

@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// dialPeer connects to the member at address and sends h. Unless it returns an error, the caller must close the connection.
+// dialPeer connects to the member at address, sends h with this member's identity and versions filled in, and returns the
+// connection and the reply. An error reply or a version mismatch is returned as a refusal. It fails at once while the disk is hung.
+// Unless it returns an error, the caller must close the connection.
 func (m *Member) dialPeer(ctx context.Context, address string, h hello) (net.Conn, *reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -73,7 +75,7 @@ type refusal struct {
 
 func (r refusal) Error() string { return r.why }
 
-// callPeer sends h to the member at address, and returns the reply.
+// callPeer is dialPeer for a single request: it closes the connection and returns the reply.
 func (m *Member) callPeer(ctx context.Context, address string, h hello) (*reply, error) {
 	c, r, err := m.dialPeer(ctx, address, h)
 	if err == nil {

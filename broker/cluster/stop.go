@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// markStopped checkpoints the store and puts the member into the state Stopped. A failed member keeps its error. Raft must not be
-// running.
+// markStopped checkpoints the store and puts the member into the state Stopped. If the checkpoint fails, its error is returned and
+// becomes the member's failure. It does nothing if the member has already failed. Raft must not be running.
 func (m *Member) markStopped() error {
 	if m.failure() != nil {
 		return nil
@@ -31,7 +31,8 @@ func (m *Member) markStopped() error {
 // stopAllTimeout is how long a leader that stops the cluster waits for lagging followers.
 const stopAllTimeout = 3 * time.Second
 
-// stopFollowers commits a final entry with a new shutdown id, waits for the followers to apply it, and stops them.
+// stopFollowers commits a final entry with a new shutdown id, and waits up to stopAllTimeout for the followers to apply it. It then
+// asks them to stop on behalf of user, even if the commit failed.
 func (m *Member) stopFollowers(node *raft.Raft, user string) {
 	if f := node.Apply(append(newEntry(entryDigest, 0, 0, 0), rand.Text()...), enqueueTimeout); m.awaitCommit(f) == nil {
 		behind := func(s *Status) bool {
@@ -47,7 +48,7 @@ func (m *Member) stopFollowers(node *raft.Raft, user string) {
 // errStopped is the failure of a member that an operator has stopped.
 var errStopped = errors.New("it was stopped")
 
-// stopSelf stops this member.
+// stopSelf shuts Raft down and marks this member as stopped (see markStopped). requestedBy is only logged.
 func (m *Member) stopSelf(requestedBy string) error {
 	if m.failure() == nil {
 		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)

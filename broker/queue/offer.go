@@ -15,7 +15,7 @@ func (q *Queue) Offers() bool {
 	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone
 }
 
-// offer appends the Offer of a message, unless one was already proposed.
+// offer appends the Offer of message s to b and marks its entry e as offered, unless an offer was already proposed.
 func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	if e.state&offering != 0 {
 		return b
@@ -39,7 +39,8 @@ func (q *Queue) pruneOffers() {
 	q.offers = slices.Compact(q.offers)
 }
 
-// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets them.
+// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets them. It returns nil if the queue
+// no longer uses offers.
 func (q *Queue) Unclaimed() []Seq {
 	q.pruneOffers()
 	seqs := q.offers
@@ -73,7 +74,8 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 // Awaits reports whether the last Next found a message that must be offered first, and whether that offer is already proposed.
 func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaits, c.proposed }
 
-// Offer appends the offers of the next count messages for c.
+// Offer appends to b the offers of the next count messages that c may take, without advancing c. It may stop early: after examining
+// MostOffered messages, at a payload that it needs and that is not in memory, or when the state is Tired.
 func (c *Consumer) Offer(b []Op, count int) []Op {
 	q, ahead := c.queue, *c
 	ahead.cursors = &[priorities]cursor{}

@@ -9,8 +9,8 @@ const (
 	flushAfter     = time.Second // age of its oldest change
 )
 
-// runTimers does the sync, disk check and rotation that are due. It returns the time until the next one, or 0 if the store has
-// failed.
+// runTimers does the sync, disk check and rotation that are due; an error in them fails the store. It returns the time until the
+// next one, or 0 if the store had already failed.
 func (c *committer) runTimers(now time.Time) time.Duration {
 	if c.failed != nil {
 		return 0
@@ -39,8 +39,8 @@ func (c *committer) runTimers(now time.Time) time.Duration {
 	return max(due.Sub(now), time.Microsecond)
 }
 
-// rotateJournals swaps the journals and starts to flush the previous one in the background. If compact is set, a compaction that is
-// due follows the flush.
+// rotateJournals waits for background work, syncs the unsynced commits, swaps the journals, and starts to flush the previous one in
+// the background. If compact is set, a compaction that is due follows the flush.
 func (c *committer) rotateJournals(compact bool) error {
 	s := c.store
 	if err := c.awaitBackground(); err != nil {
@@ -73,7 +73,8 @@ func (c *committer) startBackground(work func() error) {
 	go func() { c.backgroundDone <- work() }()
 }
 
-// awaitBackground waits for a running flush or compaction, and returns its result.
+// awaitBackground waits for a running flush or compaction, and passes its result through finishBackground. It returns nil if none
+// is running.
 func (c *committer) awaitBackground() error {
 	if !c.backgroundRunning {
 		return nil
@@ -81,7 +82,8 @@ func (c *committer) awaitBackground() error {
 	return c.finishBackground(<-c.backgroundDone)
 }
 
-// finishBackground passes the result of a flush or compaction to the checkpoints that wait for it, and returns it.
+// finishBackground records that a flush or compaction has ended with err, rechecks the disk space, and passes err to the waiting
+// checkpoints. It returns err.
 func (c *committer) finishBackground(err error) error {
 	awaiting := c.checkpoints
 	c.backgroundRunning, c.checkpoints = false, nil
@@ -92,7 +94,8 @@ func (c *committer) finishBackground(err error) error {
 	return err
 }
 
-// checkpoint calls done when everything committed is in the file.
+// checkpoint starts a flush if one is needed. It calls done, possibly at once, when everything committed is in the file, or with
+// the error if the store fails.
 func (c *committer) checkpoint(done func(error)) {
 	if c.failed == nil && !c.dirtySince.IsZero() {
 		c.fail(c.rotateJournals(false)) // a compaction would delay the caller
@@ -104,7 +107,8 @@ func (c *committer) checkpoint(done func(error)) {
 	c.checkpoints = append(c.checkpoints, done)
 }
 
-// captureQueues adds the current state of each changed queue to a journal's changes, before they are flushed.
+// captureQueues adds the current record of each changed queue to a journal's changes, before they are flushed. It also updates the
+// record's last sequence number in c.queues.
 func (c *committer) captureQueues(all journalChanges) {
 	for id, qc := range all {
 		if before := c.queues[id]; before != nil {

@@ -39,6 +39,7 @@ const (
 	growthStep       = 1 << 20 // a journal is extended with zeros, and space is allocated, in steps of this size
 )
 
+// openJournal opens the journal at path, and creates its file if there is none.
 func openJournal(path string) (*journal, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -58,6 +59,8 @@ func sealCommit(b []byte, salt, number, synced uint64) []byte {
 	return append(b, zeros[:-len(b)&(pageSize-1)]...)
 }
 
+// putHeader writes a commit header (see journal) to the start of b. length and sum are the size in bytes and the checksum of the
+// frames.
 func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) {
 	binary.BigEndian.PutUint64(b, salt)
 	binary.BigEndian.PutUint64(b[8:], number)
@@ -82,7 +85,8 @@ func (j *journal) writeAt(part []byte, offset int64) error {
 	return err
 }
 
-// advance ends a commit of that length, in whole pages.
+// advance moves the journal's end past a written commit. length is in bytes, and a multiple of pageSize. If the commit has grown
+// the file, advance appends up to growthStep zeros within the reserved space.
 func (j *journal) advance(length int64) error {
 	end := j.end.Add(length)
 	if end <= j.size {
@@ -96,7 +100,7 @@ func (j *journal) advance(length int64) error {
 	return err
 }
 
-// reserve allocates disk space up to that offset.
+// reserve allocates disk space up to offset end, rounded up to growthStep.
 func (j *journal) reserve(end int64) error {
 	if end <= j.reserved {
 		return nil
@@ -109,7 +113,7 @@ func (j *journal) reserve(end int64) error {
 	return err
 }
 
-// trim frees the space behind keep, if the journal holds no commits.
+// trim frees the space beyond the first keep bytes, rounded up to growthStep. It does nothing if the journal holds commits.
 func (j *journal) trim(keep int64) error {
 	if keep += -keep & (growthStep - 1); j.end.Load() > 0 || max(j.size, j.reserved) <= keep {
 		return nil
@@ -118,7 +122,7 @@ func (j *journal) trim(keep int64) error {
 	return shrink(j.file.Name(), keep)
 }
 
-// clear empties the journal's file.
+// clear truncates the journal's file to zero length and syncs it.
 func (j *journal) clear() error {
 	if j.size == 0 {
 		return nil
@@ -130,7 +134,7 @@ func (j *journal) clear() error {
 // sync makes all writes durable.
 func (j *journal) sync() error { return diskio.SyncData(j.file) }
 
-// reset makes the next commit start at the beginning of the journal.
+// reset forgets the journal's changes and mark, and makes the next commit start at offset 0. The file is not changed.
 func (j *journal) reset() {
 	j.changes, j.load, j.mark = journalChanges{}, 0, nil
 	j.end.Store(0)
@@ -143,6 +147,7 @@ func (j *journal) viewWritten(f func(data []byte) error) error { return j.view(j
 // viewAll calls f with the whole file. The bytes are valid until f returns.
 func (j *journal) viewAll(f func(data []byte) error) error { return j.view(j.size, f) }
 
+// view maps the first length bytes of the file read-only, calls f with them, and unmaps them. For length 0, f gets nil.
 func (j *journal) view(length int64, f func(data []byte) error) error {
 	if length == 0 {
 		return f(nil)
@@ -182,7 +187,8 @@ func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, erro
 	}, q, seq)
 }
 
-// readFrame reads and verifies the frame at that offset.
+// readFrame reads the frame at that offset. It returns ErrDamaged if the frame fails verification or extends beyond the journal's
+// end.
 func (j *journal) readFrame(at int64) (frame, error) {
 	var header [headerSize]byte
 	if _, err := j.file.ReadAt(header[:], at); err != nil {
@@ -211,7 +217,8 @@ type commit struct {
 	intact         bool // the checksum of its frames is correct
 }
 
-// scanCommits returns a journal's commits with that salt and a number above last, in order.
+// scanCommits returns a journal's commits with that salt and a number above last, in order. It includes those whose header is valid
+// and whose frames are damaged. The frames share the memory of data.
 func scanCommits(data []byte, salt, last uint64) (found []commit) {
 	for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
 		header := data[at : at+commitHeaderSize]

@@ -23,8 +23,9 @@ func (c *committer) recoverJournals() error {
 	})
 }
 
-// replay flushes the commits of the two journals, the older journal first. It stops at a commit that was torn by a crash or power
-// failure: neither that commit nor a later one was reported as durable.
+// replay flushes the commits of the two journals, the older journal first, and advances the commit number. It stops at a commit
+// that was torn by a crash or power failure: neither that commit nor a later one was reported as durable. Missing commits that had
+// been synced are reported as damage. It fails if a newer release wrote the commits, or if the file ends before the journals begin.
 func (c *committer) replay(current, other []commit) error {
 	s := c.store
 	if err := refuseNewer(slices.Concat(current, other)); err != nil {
@@ -70,7 +71,8 @@ func (c *committer) replay(current, other []commit) error {
 	return nil
 }
 
-// replayCommit tracks the frames of a commit. If the commit was damaged after it was written, its intact frames still count.
+// replayCommit adds the frames of a commit to j's changes. If the commit was damaged after it was written, its intact frames still
+// count, and the others are reported as damage.
 func (c *committer) replayCommit(j *journal, cm commit) {
 	at := cm.at
 	for data := cm.frames; len(data) > 0; {
@@ -87,7 +89,8 @@ func (c *committer) replayCommit(j *journal, cm commit) {
 	}
 }
 
-// readFile reads the queues, and the number of the last commit that is in the file.
+// readFile loads from the file the queue records, the format version, the mark, the store's identity and the number of the last
+// flushed commit.
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues

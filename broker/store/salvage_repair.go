@@ -36,7 +36,8 @@ const (
 	maxGapSearch = 1 << 26
 )
 
-// repairFile fills the gaps of the tree with spares, and determines what is lost.
+// repairFile fills the gaps of the tree with spares from the file and from the old journal commits, and determines what is lost. It
+// changes only the scanner's state and report, not the file.
 func (s *scanner) repairFile(old []journalCommit) {
 	if s.damage == 0 && !s.rootUnproven {
 		return
@@ -65,7 +66,8 @@ func (s *scanner) repairFile(old []journalCommit) {
 	}
 }
 
-// findDefinitions looks for the latest definitions of queues that have none.
+// findDefinitions searches the whole file and the old commits for the latest definitions of queues that have none. It records them,
+// marked as outdated.
 func (s *scanner) findDefinitions(old []journalCommit) {
 	offer := func(key, record []byte) {
 		id, found, err := parseQueueRecord(key, record)
@@ -113,6 +115,9 @@ func (s *scanner) findSpares(old []journalCommit) {
 	}
 }
 
+// addSpare records the record at offset at of the given source as a spare of queue id, unless it is unusable or the intact tree has
+// its key. A different record with the same key marks the queue's id as reused. Of two such spare messages, the later arrival is
+// kept.
 func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
 	q := s.queues[id]
 	l, m, ok := s.locate(key.kind, record, source, at)
@@ -140,6 +145,8 @@ func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uin
 	q.spares[key] = l
 }
 
+// fillGaps adds to q's messages the spares that belong in its gaps, and marks the missing messages without a spare as lost. If the
+// digest does not prove which messages are missing, the spares are marked uncertain and q.moreLost is set.
 func (s *scanner) fillGaps(id queue.ID, q *scannedQueue) {
 	last := queue.Seq(math.MaxUint64)
 	if q.record != nil && !q.outdated {
@@ -230,6 +237,7 @@ func (q *scannedQueue) proveMissing(id queue.ID, last queue.Seq, spares []queue.
 	return nil, false
 }
 
+// descending yields the distinct values of seqs, highest first.
 func descending(seqs []queue.Seq) iter.Seq[queue.Seq] {
 	sorted := slices.Compact(slices.Sorted(slices.Values(seqs)))
 	slices.Reverse(sorted)

@@ -17,11 +17,12 @@ import (
 const OneLine = jsontext.OneLine
 
 // AppendJSON appends v, one of this package's values, in the layout of MG 12.2: map entries in order, ASCII only, and one entry per
-// line unless indent is OneLine.
+// line, indented by indent spaces for each level, unless indent is OneLine. It panics on a value of another type.
 func AppendJSON(b []byte, v any, indent int) []byte {
 	return appendNested(b, v, indent, 1)
 }
 
+// appendNested is AppendJSON for a value at the given nesting depth, which is 1 at the top level.
 func appendNested(b []byte, v any, indent, depth int) []byte {
 	switch v := v.(type) {
 	case nil:
@@ -88,6 +89,7 @@ func ParseJSON(text []byte) (any, error) {
 	return nil, err
 }
 
+// parseValue reads the next value from d, as nil, a bool, a string, a number (see parseNumber), a []any or a Map.
 func parseValue(d *json.Decoder) (any, error) {
 	token, err := d.Token()
 	if err != nil {
@@ -127,6 +129,8 @@ func parseValue(d *json.Decoder) (any, error) {
 	return token, nil // nil, bool or string
 }
 
+// parseNumber returns a float64 if text has a fraction or an exponent, and otherwise an int64, or a uint64 if only that can hold
+// it.
 func parseNumber(text string) (any, error) {
 	if strings.ContainsAny(text, ".eE") {
 		return strconv.ParseFloat(text, 64)

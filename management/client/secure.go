@@ -21,7 +21,8 @@ import (
 	"qdrouter/security/certs"
 )
 
-// tlsConfig returns nil when the URL asks for no TLS.
+// tlsConfig loads the trust file and the client certificate, and returns a TLS configuration that verifies the router's
+// certificate. It returns nil, nil unless the URL's scheme is amqps.
 func (o Options) tlsConfig() (*tls.Config, error) {
 	if o.URL.Scheme != SchemeAMQPS {
 		return nil, nil
@@ -109,7 +110,8 @@ func addMechanismHint(err error, client *sasl.Client) error {
 	return fmt.Errorf("%w; the router offers %s", err, strings.Join(offers, ", "))
 }
 
-// optionsHint names the command-line options that a mechanism needs.
+// optionsHint names the command-line options that a mechanism needs, in parentheses after a space. It returns "" for an unknown
+// mechanism.
 func optionsHint(mechanism amqp.Symbol) string {
 	name := strings.ToUpper(string(mechanism))
 	switch {
@@ -159,6 +161,8 @@ func (o Options) dialAndNegotiate(ctx context.Context, config *tls.Config, clien
 	return nc, err
 }
 
+// negotiateLayers runs the TLS handshake if config is set, the SASL exchange if client is set, and then the AMQP header exchange.
+// It returns the connection to use from then on, and does not close nc on error.
 func negotiateLayers(ctx context.Context, nc net.Conn, config *tls.Config, client *sasl.Client) (net.Conn, error) {
 	if config != nil {
 		tc := tls.Client(nc, config)
@@ -185,6 +189,7 @@ func negotiateLayers(ctx context.Context, nc net.Conn, config *tls.Config, clien
 
 func sslFailure(err error) error { return fmt.Errorf("SSL Failure: %w", err) }
 
+// exchangeHeaders sends the protocol header want, and fails unless the peer replies with the same one.
 func exchangeHeaders(nc net.Conn, want amqp.ProtocolHeader) error {
 	if _, err := nc.Write(want[:]); err != nil {
 		return err

@@ -84,7 +84,8 @@ const (
 	maxBackoff   = 5 * time.Minute
 )
 
-// Backoff returns the delay before the next attempt. It doubles with each consecutive refusal.
+// Backoff returns the delay before the next attempt. It doubles with each consecutive refusal, up to maxBackoff. Call it only for a
+// Wait action: it panics if no refusal is recorded.
 func (m *Reconciler) Backoff() time.Duration {
 	return min(firstBackoff<<min(m.refusals-1, 10), maxBackoff)
 }
