@@ -21,7 +21,8 @@ func (frameHandler) Follow(*amqp.Session) {}
 
 func (e frameHandler) core() *core { return &e.b.core }
 
-// RemoteOpen answers the peer's open.
+// RemoteOpen clears the handshake deadline and answers the peer's open. It returns the guard's refusal, or nil. An admitted
+// connection is registered with its supervisor. The router's connection becomes the broker's uplink, and the bridges are polled.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	e.e.Remote = o.Clone()
 	e.peerIdleTimeout = int64(o.IdleTimeout.V)
@@ -56,7 +57,8 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, orderly) })
 }
 
-// RemoteBegin creates the broker's state for a session that the peer begins.
+// RemoteBegin creates the broker's state for a session that the peer begins. It returns an error if there is no memory for the
+// session.
 func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner != nil {
 		return nil // the broker began this session
@@ -73,7 +75,8 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	s.Owner.(*session).cleanUp(k, end.Error == nil)
 }
 
-// chargeLinks charges a direct client with its sessions and links. The router's links are charged to their users instead.
+// chargeLinks updates a direct client's memory charge for its sessions and links. If an increase does not fit, it charges nothing
+// and returns the refusal. The router's links are charged to their users instead.
 func (e frameHandler) chargeLinks() *amqp.Error {
 	if e.uplink {
 		return nil

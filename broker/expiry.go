@@ -10,8 +10,8 @@ const (
 	fieldGroupID    = 10
 )
 
-// expiryTime reads an absolute-expiry-time, and returns 0 for none. Clients write 0 (Proton before 0.21) or a negative
-// time (.NET's unset date) for a message that does not expire.
+// expiryTime returns an absolute-expiry-time in Unix milliseconds, or 0 for none. Clients write 0 (Proton before 0.21) or a
+// negative time (.NET's unset date) for a message that does not expire.
 func expiryTime(field amqp.Raw) int64 {
 	if field.IsNull() {
 		return 0
@@ -46,7 +46,8 @@ func statesExpiry(payload []byte, s *amqp.Sections) (ttl, absolute bool) {
 	return !listField(payload, s.Header, fieldTTL).IsNull(), expiryTime(listField(payload, s.Properties, fieldExpiryTime)) != 0
 }
 
-// appendWithoutExpiry appends a properties section with a null absolute-expiry-time. The other fields keep their encoding.
+// appendWithoutExpiry appends a properties section with a null absolute-expiry-time. The other fields keep their encoding. It
+// panics if the list properties is too short to have that field.
 func appendWithoutExpiry(b []byte, properties amqp.Raw) []byte {
 	var fields amqp.List
 	it, _ := amqp.IterList(properties)

@@ -24,7 +24,8 @@ type partialMessage struct {
 // longMessage is the size, in bytes, from which a message is copied without the broker's lock.
 const longMessage = 256 << 10
 
-// newPartial starts a partial message, and reads its size and target from the first frame if it can.
+// newPartial returns an empty partial message, with the size and target that the payload of the first frame shows, if any. It does
+// not add that frame.
 func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
 	p := &partialMessage{target: l.n, expected: expectedSize(first)}
 	if l.n == nil && !l.control {
@@ -33,7 +34,8 @@ func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
 	return p
 }
 
-// expectedSize returns where the first body section ends, if the frame shows that and the body is binary or a string.
+// expectedSize returns the offset in the message at which the first body section ends. It returns 0 unless the first frame shows a
+// binary or string body with a 32-bit length.
 func expectedSize(first []byte) int {
 	s, err := amqp.WalkMessage(first, amqp.DepthApplicationProperties, false)
 	if err != nil || len(first) < s.End+8 {
@@ -46,7 +48,8 @@ func expectedSize(first []byte) int {
 	return 0
 }
 
-// addFrame adds a frame to the link's partial message. It may detach the link.
+// addFrame adds a frame's payload to the link's partial message. If the message is too large or memory is short, it sets the
+// message's refusal and frees its parts; lack of memory also detaches a direct client's link. It may release the lock.
 func (l *inLink) addFrame(k *core, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
@@ -65,8 +68,8 @@ func (l *inLink) addFrame(k *core, payload []byte) {
 	}
 }
 
-// checkSize returns the refusal for a message that its queue could not take even when empty, or nil. It allows for a frame of
-// delivery annotations, which the queue does not keep.
+// checkSize returns the refusal for a message that its queue could not take even when empty, or nil. The queue counts a refusal at
+// its size limit. The check allows for a frame of delivery annotations, which the queue does not keep.
 func (p *partialMessage) checkSize() *amqp.Error {
 	size := int64(max(p.size, p.expected))
 	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-defaultMaxFrameSize > n.q.Definition.MaxSize {
@@ -79,8 +82,9 @@ func (p *partialMessage) checkSize() *amqp.Error {
 	return nil
 }
 
-// bufferFrame copies a frame and charges its memory. Once an eighth of a long message has arrived, it allocates the expected size,
-// so that the message is not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere announcement.
+// bufferFrame copies a frame and charges its memory, or returns the refusal if there is none. It may release the lock. Once an
+// eighth of a long message has arrived, it allocates the expected size, so that the message is not held twice at the end. Waiting
+// until then keeps a peer from allocating memory by a mere announcement.
 func (l *inLink) bufferFrame(k *core, payload []byte) *amqp.Error {
 	p := l.partial
 	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
@@ -125,6 +129,7 @@ func (p *partialMessage) assemble(k *core) []byte {
 	return p.concat(k, p.size)
 }
 
+// release drops the buffered parts and refunds their memory to payer.
 func (p *partialMessage) release(k *core, payer *account) {
 	payer.charge(k, -int64(p.held))
 	p.parts, p.held = nil, 0

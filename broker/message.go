@@ -9,8 +9,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// parseMessage fills m from an encoded message. It drops the delivery annotations, which are meant for this hop only. payload is
-// copied unless own is set. With duplicates, it also computes the id for duplicate detection.
+// parseMessage overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops the delivery annotations,
+// which are meant for this hop only, and a DeadLetterQueue annotation. If own is set, it may keep and modify payload; otherwise it
+// copies it. With duplicates, it also computes the id for duplicate detection.
 func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
 	depth := amqp.DepthProperties
 	if duplicates {
@@ -69,6 +70,8 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 	return nil
 }
 
+// parseProperties updates m from an encoded properties list: Expires if absolute-expiry-time is earlier, Lacks if there is a
+// group-id, and, with duplicates, Duplicate from message-id.
 func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
 	it, err := amqp.IterList(properties)
 	if err != nil {
@@ -93,8 +96,8 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 	return nil
 }
 
-// groupOf is the [queue.State.GroupOf] of brokers. The result is stored, so the hash must not change between releases. Groups whose
-// hashes collide only share a consumer.
+// groupOf returns a hash of the payload's group-id, or 0 if it has none or is malformed. It is the [queue.State.GroupOf] of
+// brokers. The result is stored, so the hash must not change between releases. Groups whose hashes collide only share a consumer.
 func groupOf(payload []byte) uint64 {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
@@ -133,8 +136,9 @@ func duplicateID(id amqp.Raw) uint64 {
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// deliveryParts returns the bytes of a message to deliver, in three consecutive parts. They are the bytes that arrived, except for
-// a header, annotations or expiry time that have changed since.
+// deliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be empty or share m.Payload. They
+// are the bytes that arrived, except for a header, annotations or expiry time that have changed since. The ttl is reduced to the
+// time left at now, in Unix milliseconds.
 func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil

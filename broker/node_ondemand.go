@@ -19,6 +19,7 @@ type onDemand struct {
 // queueOverhead is the memory that an empty queue takes besides its name, in bytes.
 const queueOverhead = 2048
 
+// emptyQueueSize returns the bytes of memory that are charged for an empty queue of that name.
 func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
 
 // AddTemplate adds a template, or replaces the one with the same prefix.
@@ -29,8 +30,9 @@ func (b *Broker) AddTemplate(t Template) {
 	k.quotas.stale = true
 }
 
-// createOnDemand creates a queue for a client, within the limits. t is nil for a dynamic queue. creator is nil for a
-// dead-letter or expiry queue, which is never refused because its messages would be lost.
+// createOnDemand creates a queue for a client and charges it to the creator's user, or returns the refusal. t is nil for a dynamic
+// queue. creator is nil for a dead-letter or expiry queue, which is charged to t and is exempt from the limits, because its
+// messages would be lost.
 func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account) (*node, *amqp.Error) {
 	k.classifyQueues()
 	var user string
@@ -49,6 +51,8 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account
 	return n, e
 }
 
+// admitQueue returns the refusal if one more queue would exceed a limit of the user, the template or the broker, or the memory
+// limit; otherwise nil. Refusals are counted and logged. t may be nil.
 func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	q := &k.quotas
 	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
@@ -70,6 +74,8 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 // quotaUser returns the pseudo-user that is charged for the template's queues whose creator is unknown.
 func (t *Template) quotaUser() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
 
+// startMetering makes n an on-demand queue: it counts the queue against the user and the template, and charges its memory to the
+// user. t is nil for a dynamic queue or a subscription.
 func (n *node) startMetering(k *core, user string, t *Template) {
 	n.onDemand = &onDemand{account: account{user: user}, template: t, dynamic: t == nil}
 	k.quotas.add(user, 0, 1)
@@ -105,7 +111,8 @@ func (n *node) updateCharge(k *core) {
 	}
 }
 
-// admitMessage returns why an on-demand queue has no memory for a message, or nil.
+// admitMessage updates the memory charge of an on-demand queue, and returns the refusal if there is no memory for m. It returns nil
+// if m fits, and for any other queue.
 func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.onDemand == nil {
 		return nil

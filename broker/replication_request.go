@@ -37,7 +37,8 @@ func (r *bridgeRequest) merge(o *bridgeRequest) {
 	}
 }
 
-// addHandover asks for the handover of a queue. next lets the source ignore a late request for a queue that was promoted since.
+// addHandover adds the handover of a queue to the request. next, the replica's next sequence number, lets the source ignore a late
+// request for a queue that was promoted since.
 func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 	if r.Next == nil {
 		r.Next = map[string]queue.Seq{}
@@ -59,7 +60,7 @@ func (r *bridgeRequest) encode() []byte {
 	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: text}).Append(nil)
 }
 
-// parseRequest reads a request from a message. It refuses an unknown version or operation.
+// parseRequest reads a request from a message. It fails if the message is malformed, has a newer version or has no known operation.
 func parseRequest(payload []byte) (r bridgeRequest, err error) {
 	body, err := binaryBody(payload)
 	if err == nil {
@@ -71,7 +72,8 @@ func parseRequest(payload []byte) (r bridgeRequest, err error) {
 	return r, err
 }
 
-// binaryBody returns the bytes of a message's first body section. Events are data sections, and requests AMQP values.
+// binaryBody returns the bytes of a message's first body section, or an error if that is not binary. Events are data sections, and
+// requests AMQP values.
 func binaryBody(payload []byte) ([]byte, error) {
 	s, err := amqp.WalkMessage(payload, amqp.DepthAll, true)
 	if err != nil {

@@ -20,7 +20,8 @@ type session struct {
 	unboundLinks map[*queue.Sender]*inLink
 }
 
-// settle sends a disposition that settles the deliveries first to last with the given state.
+// settle sends a disposition that settles the deliveries first to last with the given state. It does nothing if the session or
+// connection has ended.
 func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state amqp.Raw) {
 	if s.c.ended || s.e.Ended() {
 		return
@@ -30,7 +31,8 @@ func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state
 }
 
 // cleanUp releases the links of a session that has ended. Incoming links come first, which rolls back their transactions. The
-// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error.
+// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error. It may
+// release the lock.
 func (s *session) cleanUp(k *core, orderly bool) {
 	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
 	orderly = orderly || s.c.uplink

@@ -34,7 +34,7 @@ func (b *Broker) runTicker() {
 }
 
 // checkTimedNodes schedules the nodes that have an expired message, a handover in progress or credit to rebalance. It drops the
-// nodes that no longer need ticks from the list.
+// nodes that no longer need ticks from the list. It may release the lock.
 func (k *core) checkTimedNodes() {
 	for i := 0; i < len(k.timedNodes); {
 		n := k.timedNodes[i]

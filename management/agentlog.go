@@ -33,6 +33,7 @@ func (a *Agent) debugEnabled() bool { return a.logs.Enabled(agentModule, router.
 // maxLogged bounds the logged text of a request body, in bytes. The log truncates lines at a similar length.
 const maxLogged = 2048
 
+// logRequest logs a request at debug level, with secrets masked.
 func (a *Agent) logRequest(req *Request) {
 	if !a.debugEnabled() {
 		return
@@ -43,6 +44,7 @@ func (a *Agent) logRequest(req *Request) {
 	a.debugf("Agent request %s reply-to=%s correlation-id=%v", b, req.ReplyTo, req.CorrelationID)
 }
 
+// logResponse logs a reply at debug level, with secrets masked. It omits the body of a page of rows and of a backup.
 func (a *Agent) logResponse(req *Request, resp *Response) {
 	if !a.debugEnabled() {
 		return
@@ -58,7 +60,8 @@ func (a *Agent) logResponse(req *Request, resp *Response) {
 	a.debugf("Agent response: %d %s body=%s to %s", resp.Status, resp.Description, appendLogged(nil, "", resp.Body), req.ReplyTo)
 }
 
-// maskSecret hides the value of an attribute that holds a secret (MG 10).
+// maskSecret returns the value to log for the named attribute: a mask for a secret, a URL with its password hidden, or else value
+// itself (MG 10).
 func maskSecret(name string, value any) any {
 	if config.IsSecret(name) || safetext.IsSecretName(name) {
 		return config.Mask

@@ -17,7 +17,9 @@ const (
 	maxBrowseReply = 16 << 20 // bytes of memory of all the descriptions, whose properties are not truncated
 )
 
-// browseQueue describes waiting messages. It reads them one at a time, because each may be as large as its queue.
+// browseQueue answers BROWSE with a list of descriptions of waiting messages: up to the argument count (default 10, at most
+// maxBrowseCount), starting at the position from. It fails if they exceed maxBrowseReply. It reads the messages one at a time,
+// because each may be as large as its queue.
 func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	count, from := 10, queue.Seq(0)
 	if n := countArgument(args); n > 0 {
@@ -46,7 +48,8 @@ func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 	return list, nil
 }
 
-// describeMessage returns a readable summary of a message. Absent fields are omitted.
+// describeMessage returns a readable summary of a message. Absent fields are omitted. A message that cannot be decoded gets an
+// "error" entry.
 func (a *Agent) describeMessage(m *broker.Browsed) amqp.Map {
 	shown := amqp.Map{
 		{Key: "position", Value: int64(m.Seq)},

@@ -23,8 +23,8 @@ func successResponse(status int, body any) Response {
 	return Response{Status: status, Description: successTexts[status], Body: body}
 }
 
-// Handle executes one request and returns its reply, whether or not the request has a reply-to. Requests are handled one at a time,
-// in call order.
+// Handle authorizes and executes one request, and returns its reply, whether or not the request has a reply-to. A successful
+// request is passed to the audit log. Requests are handled one at a time, in call order.
 func (a *Agent) Handle(req Request) Response {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,7 +79,8 @@ func (a *Agent) requestedCoreKind(req *Request, op string) *entityKind {
 	return k
 }
 
-// handleCore answers a request for a core type, as 1.19's core agent does (MG 3).
+// handleCore answers a request for a core type, as 1.19's core agent does (MG 3). It logs a failed operation, unless the status is
+// 404.
 func (a *Agent) handleCore(k *entityKind, op string, req *Request) Response {
 	run, ok := k.coreOps[op]
 	if !ok {
@@ -136,6 +137,8 @@ func (a *Agent) handleStored(op string, req *Request) Response {
 	return successResponse(status, body)
 }
 
+// runStoredOp executes a request for handleStored, and returns the status and body of the reply, which are meaningless after an
+// error. It also serves requests that name a core object without giving its type.
 func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err error) {
 	switch {
 	case len(req.Properties) == 0:
@@ -185,6 +188,7 @@ func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err 
 	return StatusOK, body, err
 }
 
+// notAllowed returns the error for an operation that type t does not have. The text lists the type's operations.
 func notAllowed(t *config.EntityType, op string) *Error {
 	return notSupported("Operation '%s' not implemented for '%s' [%s]", op, t.LongName, strings.Join(t.Operations, ", "))
 }
@@ -210,7 +214,8 @@ func (t target) attributes() amqp.Map {
 	return m
 }
 
-// findTarget finds the entity that a request addresses, among the types that are listed by default (MG 4.0).
+// findTarget finds the entity that a request addresses, among the types that are listed by default (MG 4.0). A request without name
+// and identity addresses the management entity. It fails unless exactly one entity matches.
 func (a *Agent) findTarget(req *Request) (target, error) {
 	var asked *config.EntityType
 	if name := req.text("type"); name != "" {
@@ -277,6 +282,7 @@ func describeSelectors(req *Request) string {
 	return strings.Join(parts, " ")
 }
 
+// quoteAll formats names as 'a', 'b', 'c'.
 func quoteAll(names []string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {

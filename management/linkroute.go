@@ -59,7 +59,8 @@ func connectionLinkRouteRows(a *Agent, from Asker) table {
 	return &snapshot[linkroute.LinkRoute]{a.linkRoutes.ListFor(from.Connection), connectionLinkRouteColumns}
 }
 
-// createLinkRoute answers CREATE (MG 7.6), with the checks and error texts of 1.19's core.
+// createLinkRoute adds the link route that a CREATE describes, and returns its attributes (MG 7.6). The checks and error texts are
+// those of 1.19's core.
 func createLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	if _, isMap := req.Body.(amqp.Map); !isMap {
 		return nil, badRequest("Body of request must be a map")
@@ -104,7 +105,8 @@ func createLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[linkroute.LinkRoute]{[]linkroute.LinkRoute{made}, linkRouteColumns}, 0), nil
 }
 
-// checkNonEmptyString refuses a prefix or pattern that is present but is not a non-empty string (RT F8).
+// checkNonEmptyString refuses body[name] if it is present but is not a non-empty string (RT F8). title names the attribute in the
+// error.
 func checkNonEmptyString(body map[string]any, name, title string) error {
 	if body[name] == nil {
 		return nil
@@ -115,7 +117,8 @@ func checkNonEmptyString(body map[string]any, name, title string) error {
 	return nil
 }
 
-// createConnectionLinkRoute answers CREATE. The requesting connection serves the routed links (RT L23).
+// createConnectionLinkRoute adds a link route whose links the requesting connection serves, and returns its attributes (RT L23).
+// The requester needs the permission RouteLinks.
 func createConnectionLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.requester.RouteLinks {
 		return nil, errForbidden

@@ -34,7 +34,8 @@ func (c *change) String() string {
 }
 
 // diffSections lists the changes that file makes to the sections of one type: first the removals, then the additions and
-// modifications, each in file order.
+// modifications, each in file order. A section that an earlier reload could not apply counts as modified. It also replaces masked
+// secrets in file with those of the running entities.
 func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
 	was, is := keyedSections(a.currentConfig, k), keyedSections(file, k)
 	before, after := byKey(was), byKey(is)
@@ -115,6 +116,7 @@ func sectionKey(e *config.Entity) string {
 	return key
 }
 
+// addressKey returns the section key of an address: its normalized prefix or, if it has none, its pattern.
 func addressKey(prefix, pattern string) string {
 	if prefix := address.Trim(prefix); prefix != "" {
 		return "address prefix " + prefix

@@ -23,7 +23,8 @@ type requestMemory struct {
 	held   int64
 }
 
-// reserve takes n more bytes and reports whether they were available.
+// reserve takes n more bytes, or returns them if n is negative. If they are not available, it takes nothing and returns false. The
+// first unchargedBytes are not charged.
 func (m *requestMemory) reserve(n int64) bool {
 	due := max(m.held+n-unchargedBytes, 0) - max(m.held-unchargedBytes, 0)
 	if due != 0 && m.charge != nil && !m.charge(due) {
@@ -43,7 +44,8 @@ func (m *requestMemory) handOver() *requestMemory {
 	return &moved
 }
 
-// reserveDecoded takes the memory for decoding a message. The error is an *amqp.Error.
+// reserveDecoded takes the memory for decoding a message. It fails if the message is malformed, would exceed maxDecoded, or memory
+// is short. The error is an *amqp.Error.
 func (m *requestMemory) reserveDecoded(message []byte) error {
 	size, err := amqp.DecodedSize(message)
 	switch {
@@ -83,7 +85,7 @@ const replyStep = 64 << 10
 
 const askForLess = "ask for fewer rows with count and offset, or for fewer attributeNames"
 
-// growTo extends the reservation to cover a reply of size bytes.
+// growTo extends the reservation to cover a reply of size bytes. It fails if size exceeds maxReply or memory is short.
 func (b *replyBudget) growTo(size int) *Error {
 	switch {
 	case size <= b.covered:

@@ -26,12 +26,13 @@ func deleteAuthService(a *Agent, e *entity) error {
 	return nil
 }
 
+// hasPlugin reports whether an authServicePlugin of that name exists.
 func (a *Agent) hasPlugin(name string) bool {
 	e := a.entities.byName[name]
 	return e != nil && e.kind.Name == "authServicePlugin"
 }
 
-// refreshListener adds the listener's counters, and sets http if another attribute implies it (MG 7.1).
+// refreshListener adds the listener's counters and last error to attrs, and sets http if another attribute implies it (MG 7.1).
 func refreshListener(a *Agent, e *entity, attrs map[string]any) {
 	s := a.server.ListenerStatus(e.identity)
 	attrs["refusedConnections"], attrs["failedConnections"], attrs["lastError"] = s.Refused, s.Failed, orNull(s.LastError)

@@ -51,6 +51,8 @@ func (p *throttle) recordWork(from, to time.Time) {
 	}
 }
 
+// sampleLoad updates p.load from the CPU time spent on other work than queries, and starts a new sample, if the current one has
+// lasted minSample. The caller holds p.mu.
 func (p *throttle) sampleLoad(now time.Time) {
 	if p.cpuTime == nil {
 		p.load = 1

@@ -18,7 +18,7 @@ type AddressConfig struct {
 // Waypoint reports whether the phases are those of a waypoint.
 func (a *AddressConfig) Waypoint() bool { return a.IngressPhase == 0 && a.EgressPhase == 1 }
 
-// configFor returns the best matching address configuration (RT F4).
+// configFor returns the best matching address configuration, or nil (RT F4).
 func (r *Router) configFor(text string) *AddressConfig {
 	r.configMu.RLock()
 	cfg, _ := r.patterns.Match(text)
@@ -56,7 +56,8 @@ func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
 }
 
 // AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to addresses that enter the table
-// afterwards. The result has its identity and its normalised text.
+// afterwards. The result has its identity and its normalised text. The error is ErrNameConflict or ErrDuplicate if the name or the
+// pattern is in use.
 func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	settings := address.Settings{
 		Prefix: cfg.Prefix, Pattern: cfg.Pattern, IngressPhase: cfg.IngressPhase, EgressPhase: cfg.EgressPhase,
@@ -86,7 +87,8 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	return cfg, err
 }
 
-// DeleteAddressConfig removes an address configuration. Addresses that are already in the table keep their settings.
+// DeleteAddressConfig removes an address configuration, or returns ErrNotFound. Addresses that are already in the table keep their
+// settings.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(r *core) {

@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// nextTick returns the connection's earliest deadline, or 0 if it has none.
+// nextTick returns the connection's earliest deadline in nanoseconds on the router's clock, or 0 if it has none.
 func (r *Router) nextTick(c *Conn) int64 {
 	at := earlierDeadline(c.slowCheckDue.Load(), c.laneDue.Load())
 	if c.o.IdleTimeout > 0 {
@@ -22,7 +22,8 @@ func (r *Router) nextTick(c *Conn) int64 {
 	return at
 }
 
-// tick handles the connection's deadlines, and returns the next one in nanoseconds on the router's clock.
+// tick handles the connection's deadlines: it closes a connection that has timed out, sends a heartbeat if one is due, checks for
+// slow consumers and expires lane waits. It returns the next deadline, or 0 for none. Times are nanoseconds on the router's clock.
 func (c *Conn) tick(now int64) (next int64) {
 	if c.abortReason.Load() != nil { // the close frame was not written in time
 		c.wire.Cut()

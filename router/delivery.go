@@ -69,7 +69,8 @@ func (st *deliveryCopy) isUnicast() bool { return st == &st.d.single[0] }
 // maxFreeDeliveries limits the deliveries that a connection keeps for reuse.
 const maxFreeDeliveries = 2048
 
-// recycleDelivery keeps for reuse a delivery to which neither side refers any more.
+// recycleDelivery clears and keeps for reuse a delivery to which neither side refers any more, unless it is senderUpdated or the
+// free list is full.
 func (c *lockedConn) recycleDelivery(d *delivery) {
 	if d.senderUpdated || len(c.freeDeliveries) >= maxFreeDeliveries {
 		return
@@ -128,7 +129,8 @@ func (out *outLink) removeUnsettled(st *deliveryCopy) {
 	out.sess.out.Take(st.id)
 }
 
-// removeUnsettled unregisters a delivery that recordArrival registered. state is its outcome, or nil if it has none.
+// removeUnsettled unregisters a delivery that recordArrival registered, ends its tracing span, and accounts for credit that was
+// granted in advance. state is its outcome, or nil if it has none.
 func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.out.endSpan(d, state)

@@ -34,7 +34,7 @@ type rpcCall struct {
 	finished bool
 }
 
-// start resets the client and attaches its two links to the service at address to.
+// start resets all of the client except lastID, including stallTimeout, and attaches its two links to the service at address to.
 func (x *rpcClient) start(e *edge, to string) {
 	*x = rpcClient{e: e, to: to, lastID: x.lastID, sent: make(map[string]*rpcCall)}
 	e.attachService(CoreSession, amqp.RoleSender, "", to, func(p *serviceLink, _ *amqp.Attach) {
@@ -74,6 +74,7 @@ func (x *rpcClient) failWaiting() {
 	}
 }
 
+// call queues a request, and sends it as soon as the links are attached and have credit. The result goes to c.onReply.
 func (x *rpcClient) call(c *rpcCall) {
 	x.waiting = append(x.waiting, c)
 	x.sendWaiting()
@@ -96,7 +97,7 @@ func (x *rpcClient) watchForStall() {
 	})
 }
 
-// sendWaiting sends the waiting requests, as far as there is credit.
+// sendWaiting sends the waiting requests, as far as there is credit, and starts their timeouts.
 func (x *rpcClient) sendWaiting() {
 	if !x.ready() || len(x.waiting) == 0 {
 		return
@@ -136,6 +137,7 @@ func (x *rpcClient) handleReply(msg []byte) {
 	}
 }
 
+// finishCall removes c from the sent requests and finishes it with the reply m, which is nil after a timeout.
 func (x *rpcClient) finishCall(c *rpcCall, m *amqp.Message) {
 	if x.sent[c.id] == c {
 		delete(x.sent, c.id)

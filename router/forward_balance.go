@@ -2,7 +2,8 @@ package router
 
 import "sync/atomic"
 
-// nextLocalConsumer picks a local consumer round robin, or returns nil if there is none.
+// nextLocalConsumer picks a local consumer round robin, preferring one that is not stalled and skipping m.excludedConn. It returns
+// nil if it finds none.
 func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLink) {
 	n := f.outs.len()
 	if n == 0 {
@@ -26,7 +27,8 @@ func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLin
 	return out
 }
 
-// closestRemote rotates over the cheapest of the routers that have consumers (RT F28).
+// closestRemote returns the link towards one of the cheapest reachable routers that have consumers, rotating among them (RT F28).
+// It returns nil if there is no such link or m exceeds the hop limit.
 func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outLink {
 	if m.exceedsHopLimit(r) {
 		return nil
@@ -59,12 +61,11 @@ func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outL
 	return nil
 }
 
-// chooseBalanced picks the consumer of a balanced address, and returns the in-flight counter if that consumer is remote. It picks
-// the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample of many links (F26b). The
-// load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
-//
-// Within one read it may keep its choice for a run of messages, so that dispositions cover ranges (RT F26a). It does not do so
-// where costs have to be compared for each message.
+// chooseBalanced returns the link to the consumer of a balanced address, or nil if there is none, and the in-flight counter if that
+// consumer is remote. It picks the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample
+// of many links (F26b). The load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
+// Within one read it may keep its choice in m.in for a run of messages, so that dispositions cover ranges (RT F26a). It does not do
+// so where costs have to be compared for each message.
 func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *atomic.Int64) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
@@ -155,8 +156,9 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	return best, track
 }
 
-// lengthenRun sends more deliveries in a row to the chosen one of many consumers, where that leaves the shares fair.
-// Settlements then keep their ranges, and fewer consumers are compared (RT F26c).
+// lengthenRun raises in.runLeft, so that more deliveries in a row go to in.runTo, where that leaves the consumers' shares fair.
+// Settlements then keep their ranges, and fewer consumers are compared (RT F26c). load is that of in.runTo; eligible means that it
+// is below its capacity and not stalled.
 func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 	// Each consumer would get this many of the read anyway.
 	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
@@ -185,7 +187,7 @@ const fewConsumers = 16
 // maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
 const maxRun = 32
 
-// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour.
+// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour, and creates it if necessary.
 func (a *addressEntry) inFlightTo(via *neighbour) *atomic.Int64 {
 	index := via.index.Load()
 	if v, ok := a.outstanding.Load(index); ok {

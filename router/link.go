@@ -159,7 +159,8 @@ func (k linkKind) String() string {
 	return "inter-router"
 }
 
-// newLink creates the router's half of a link and adds it to the link registry.
+// newLink creates the router's half of a link, makes it l.Owner, and adds it to the link registry. now is in nanoseconds on the
+// router's clock.
 func (r *Router) newLink(sess *session, l *amqp.Link, now int64) *link {
 	c := sess.conn
 	var made *link
@@ -196,6 +197,7 @@ func (l *link) recordTermini(a *amqp.Attach) {
 	s.unlock()
 }
 
+// recordTermini is [link.recordTermini] for a caller that holds the connection's lock.
 func (c *lockedConn) recordTermini(l *link, a *amqp.Attach) {
 	l.source = sourceAddress(a)
 	if l.out != nil {
@@ -213,8 +215,10 @@ func (c *lockedConn) markClosed(l *link) {
 	}
 }
 
-// closeOut takes an outgoing link out of service. Queued deliveries are released, and sent but unsettled ones are settled as
-// modified (RT 2.9, F54). It is one step under the lock, so that no copy can be queued afterwards.
+// closeOut takes an outgoing link out of service, unless it is closed already. Queued deliveries are released, or dropped if
+// presettled. Sent but unsettled ones are settled as modified (RT 2.9, F54), except that a unicast keeps an outcome that the
+// receiver has sent, and abandonedOutcome decides for a delivery from a queue. It is one step under the lock, so that no copy can
+// be queued afterwards.
 func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	if out.closed {
 		return
@@ -281,7 +285,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 }
 
 // closeIn takes an incoming link out of service. Its complete messages stay with their receivers; a message that is still arriving
-// is aborted (RT F40, F56).
+// is aborted, and fails its transaction if it has one (RT F40, F56).
 func (e frameHandler) closeIn(in *inLink) {
 	if in.closed {
 		return
@@ -300,7 +304,8 @@ func (e frameHandler) closeIn(in *inLink) {
 	e.out.orphanDeliveries(in, e.in.b)
 }
 
-// closeSessionLinks takes all links of a session out of service without a detach.
+// closeSessionLinks takes all links of a session out of service without a detach, reports them to the core as lost, and clears the
+// session's delivery tables.
 func (e frameHandler) closeSessionLinks(s *amqp.Session) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
@@ -330,7 +335,7 @@ func (c *lockedConn) linkLossText() string {
 	return "Link closed with its session"
 }
 
-// LinkFailed takes out of service a link that the engine has detached.
+// LinkFailed takes out of service a link that the engine has detached, notifies the core, and logs err.
 func (e frameHandler) LinkFailed(l *amqp.Link, err *amqp.Error) {
 	switch k := l.Owner.(type) {
 	case *inLink:

@@ -53,7 +53,8 @@ const (
 	defaultPriority = 4
 )
 
-// dataLink returns the link for messages of that priority, nil when there is none.
+// dataLink returns the link for messages of that priority or, failing that, of the next lower priority that has one. It returns nil
+// if there is none.
 func (n *neighbour) dataLink(priority int) *outLink {
 	for p := priority; p >= 0; p-- {
 		if out := n.data[p].Load(); out != nil {
@@ -74,7 +75,8 @@ func routerID(entry []byte) []byte {
 // knownNodes is the immutable snapshot of the other routers, by id, that readers use.
 type knownNodes map[string]*node
 
-// routerIndex returns the index of the router that an ingress or trace entry names.
+// routerIndex returns the index of the router that an ingress or trace entry names; this router is 0. ok is false for an unknown
+// router.
 func (r *Router) routerIndex(entry []byte) (index int, ok bool) {
 	id := routerID(entry)
 	if string(id) == r.opts.ID {
@@ -89,8 +91,8 @@ func (r *Router) routerIndex(entry []byte) (index int, ok bool) {
 // unreachable reports whether there is currently no route to the node.
 func (n *node) unreachable() bool { return n.route.Load().via == nil }
 
-// setNodeRoute stores the route to n. If n becomes reachable or unreachable, every address for which it is a destination is
-// published again.
+// setNodeRoute stores the route to n. If n becomes reachable or unreachable, it reports the change, also to the queue directory,
+// and publishes again every address for which n is a destination.
 func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 	was := n.unreachable()
 	n.route.Store(rt)
@@ -111,7 +113,7 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 	}
 }
 
-// addNode adds another router and its R address.
+// addNode adds another router, with no route yet, and its R address. It also makes the router a destination of the flood addresses.
 func (r *core) addNode(id string, index int) {
 	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
 	n.route.Store(noRoute)
@@ -127,7 +129,8 @@ func (r *core) addNode(id string, index int) {
 	}
 }
 
-// removeNode removes a router. Its addresses must have been unmapped.
+// removeNode removes a router, if it is known, with its queue directory records and its place among the destinations of its R
+// address and the flood addresses. Its other addresses must have been unmapped.
 func (r *core) removeNode(id string) {
 	n := r.nodes[id]
 	if n == nil {
@@ -145,6 +148,7 @@ func (r *core) removeNode(id string) {
 	r.dropIfUnused(n.addr)
 }
 
+// publishNodes replaces the readers' snapshot with a copy of r.nodes.
 func (r *core) publishNodes() {
 	k := make(knownNodes, len(r.nodes))
 	for id, n := range r.nodes {
@@ -167,7 +171,9 @@ func (r *core) removeRemote(a *addressEntry, n *node) bool {
 	return false
 }
 
-// mapAddress records that router n has consumers of an address (IR 2.13).
+// mapAddress records that router n has consumers of an address (IR 2.13), creates the entry if necessary, and notifies link
+// routing. hint is the distribution that n announced; a local configuration overrides it. An address that is configured as
+// unavailable is ignored.
 func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	dist, hinted := distributionFrom(hint)
 	if !hinted {
@@ -200,7 +206,8 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	r.notifyLinkRouting(a, n, true)
 }
 
-// unmapAddress records that router n no longer has consumers of an address.
+// unmapAddress records that router n no longer has consumers of an address, notifies link routing, and drops the entry if it is now
+// unused.
 func (r *core) unmapAddress(key address.Key, n *node) {
 	delete(n.mapped, key)
 	a := r.table[key]

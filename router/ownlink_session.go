@@ -35,7 +35,7 @@ func (c *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
 }
 
 // classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
-// the peer's channels, it returns one of those.
+// the peer's channels, it returns one of those. It fails if none of them has a free handle either.
 func (c *lockedConn) classSession(class SessionClass) (*session, error) {
 	if class == LoneSession {
 		return c.loneSession()

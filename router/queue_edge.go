@@ -26,7 +26,8 @@ const (
 // the set is bounded by the directory.
 type pendingRecords map[queuelink.Record]struct{}
 
-// takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state.
+// takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state: a list
+// of those for which has is true (added), and a list of the others (removed).
 func (due pendingRecords) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
 	for rec := range due {
@@ -46,7 +47,8 @@ func (due pendingRecords) takeUpdate(has func(queuelink.Record) bool) (taken []q
 	return taken, amqp.List{added, removed}
 }
 
-// applyUpdate applies the body of a message with directory changes. It ignores any other body.
+// applyUpdate applies the body of a message with directory changes, as takeUpdate builds it. It ignores any other body, records of
+// this router's own brokers, and records that an edge router may not announce. A record that mayHost refuses is noted as a failure.
 func (d *queueDirectory) applyUpdate(body any, from recordOrigin) {
 	lists, _ := body.(amqp.List)
 	for i, list := range lists[:min(len(lists), 2)] {
@@ -88,7 +90,8 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	return rights.Sources.Has(rec.Name, c.o.User)
 }
 
-// offerDirectory starts to copy the directory to an edge router that has asked for it.
+// offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
+// changes. It sends nothing itself.
 func (r *core) offerDirectory(c *Conn) {
 	c.reportedToEdge.records = pendingRecords{}
 	for rec := range r.queues.records {
@@ -151,7 +154,8 @@ type edgeDirectory struct {
 	sending bool
 }
 
-// startDirectory handles the interior router's answer on the tracking link.
+// startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
+// records are scheduled to be sent. Otherwise the records of stale hosts are purged.
 func (e *edge) startDirectory(a *amqp.Attach) {
 	d := &e.r.queues
 	if !a.OfferedCapabilities.HasSymbol(capDirectory) { // the interior router has no directory and offers only the waypoints
@@ -181,7 +185,8 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	}
 }
 
-// sendRecords sends the pending records, one request at a time so that they take effect in order.
+// sendRecords sends the pending records, one request at a time so that they take effect in order. The records of a request that
+// gets no reply are sent again. It stops once x is no longer the current directory.
 func (e *edge) sendRecords(x *edgeDirectory) {
 	x.sending = e.directory == x && len(x.pending) > 0
 	if !x.sending {

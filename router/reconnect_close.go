@@ -27,7 +27,8 @@ type gracefulClose struct {
 	pollInterval time.Duration
 }
 
-// closeGracefully starts to close a client's connection, with as few messages in flight as possible.
+// closeGracefully starts to close a client's connection, with as few messages in flight as possible, unless that has already
+// started. reason is the description of the close frame's error; with "", the socket is cut without a close frame.
 func (r *core) closeGracefully(c *Conn, reason string) {
 	s := c.lock()
 	if s.leaving {
@@ -98,9 +99,9 @@ func (x *gracefulClose) poll() {
 	x.r.after(x.pollInterval, x.poll)
 }
 
-// unbindReceivers removes receivers from their addresses, linksPerTurn at a time, because there may be a hundred thousand. A
-// receiver with a dynamic source stays bound: no other consumer can take its messages, and the client may still be waiting for
-// replies.
+// unbindReceivers removes receivers from their addresses and pauses those of queues, linksPerTurn at a time, because there may be a
+// hundred thousand. It then resumes poll. A receiver with a dynamic source stays bound: no other consumer can take its messages,
+// and the client may still be waiting for replies.
 func (x *gracefulClose) unbindReceivers(outs []*outLink) {
 	n := min(len(outs), linksPerTurn)
 	for _, out := range outs[:n] {
@@ -126,7 +127,8 @@ func (x *gracefulClose) unbindReceivers(outs []*outLink) {
 	})
 }
 
-// closeConn closes the connection.
+// closeConn closes the connection with amqp:connection:forced and x.reason. If the reason is "", it cuts the socket without a close
+// frame, once the output is flushed.
 func (x *gracefulClose) closeConn() {
 	c := x.c
 	x.r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", c.o.ID)

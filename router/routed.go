@@ -94,7 +94,8 @@ func (b *batch) refundRoutedCredit(in *inLink) {
 	b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventRefund, in: in, n: 1})
 }
 
-// refundAborted returns the credit of a delivery that the sender aborted before any of it was forwarded.
+// refundAborted returns the credit of a delivery that the sender aborted before any of it was forwarded, and counts it in
+// in.skipped.
 func (b *batch) refundAborted(in *inLink) {
 	in.skipped.Add(1)
 	if in.pair != nil {
@@ -153,7 +154,8 @@ func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 	return nil, false
 }
 
-// handleLinkEvent handles an event from the other half of a routed link.
+// handleLinkEvent handles an event from the other half of a routed link or from a broker link. An event that must not overtake
+// blocked transfers is queued in its session's lane instead.
 func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	if s, passes := w.ordering(); s != nil && c.mustWaitInLane(s, passes) {
 		w := *w
@@ -189,8 +191,8 @@ func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	}
 }
 
-// grantRoutedCredit gives the sender n credit from its receiver. Outstanding credit is kept below 2^31, so that serial number
-// comparison stays valid; the rest is held in in.pending.
+// grantRoutedCredit gives the sender n credit from its receiver, and schedules a flow frame even if n is 0. Outstanding credit is
+// kept below 2^31, so that serial number comparison stays valid; the rest is held in in.pendingCredit.
 func (c *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
 	all := uint64(in.pendingCredit) + uint64(n)
 	now := min(all, math.MaxInt32-uint64(in.l.CreditOut()))
@@ -202,7 +204,8 @@ func (c *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
 	}
 }
 
-// routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty.
+// routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty. The detach
+// also takes the link out of service.
 func (c *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
 	if out.pair.drainedCredit > 0 {
 		n := min(out.pair.drainedCredit, out.l.Credit())

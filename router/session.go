@@ -68,6 +68,8 @@ func (c *lockedConn) newSession(s *amqp.Session) *session {
 	return sess
 }
 
+// RemoteBegin creates the router's half of a session that the peer begins, and charges its memory. It returns an error, which
+// closes the connection, if a client exceeds its share of the memory for links.
 func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner == nil { // otherwise the router began it
 		e.out.newSession(s)
@@ -85,6 +87,8 @@ func (e frameHandler) SessionFlow(*amqp.Session) {
 	e.in.b.scheduleFlush(e.Conn)
 }
 
+// RemoteEnd records the peer's error and takes the session's links out of service. If the peer ends with an error while a withheld
+// link still has credit, the connection is marked as one that rejects drain requests.
 func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	if sess, ok := s.Owner.(*session); ok {
 		sess.endError = end.Error.Clone()
@@ -100,9 +104,9 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	e.in.b.scheduleFlush(e.Conn)
 }
 
-// backlogLimit returns the stream backlog above which the session's window is closed. It grows with the longest stream, so that a
-// sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's other
-// links.
+// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed. It grows with the longest stream,
+// so that a sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's
+// other links.
 func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
@@ -115,8 +119,9 @@ func (s *session) backlogLimit() int64 {
 	return min(max(minStreamBacklog, s.longestStream.Load()), maxStreamBacklog)
 }
 
-// renewWindows sends a flow for each session whose window is half used, and closes the window of those with too large a stream
-// backlog (RT F63). It also returns credit to other routers.
+// renewWindows checks the sessions of the links in c.b.links. It sends a flow for each whose window is half used, and closes the
+// window of those with too large a stream backlog (RT F63). It also returns credit to other routers. It then empties the list and
+// runs the batch.
 func (c *connReader) renewWindows() {
 	for i, in := range c.b.links {
 		s := in.sess
@@ -171,7 +176,8 @@ func (c *connReader) liftWindow(s *session) {
 }
 
 // enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
-// that ignores the window. The session is ended if its backlog is excessive and memory is exhausted.
+// that ignores the window. The session is ended if held, its stream backlog in bytes, is excessive and memory is exhausted.
+// Otherwise a peer that has passed the window gets another flow.
 func (c *connReader) enforceClosedWindow(s *session, held int64) {
 	c.lock()
 	if held > maxStreamBacklog && c.r.budget.Full() && !s.s.Ended() {

@@ -10,7 +10,7 @@ func (r *Router) stuckAfter() uint32 {
 	return 10
 }
 
-// scanStuckDeliveries recounts the stuck deliveries of all links and finds blocked links.
+// scanStuckDeliveries calls scanLink for all links. now is in nanoseconds on the router's clock.
 func (r *Router) scanStuckDeliveries(now int64) {
 	before := uint32(max(0, now/1e9-int64(r.stuckAfter())))
 	links, _ := r.links.all()
@@ -19,6 +19,9 @@ func (r *Router) scanStuckDeliveries(now int64) {
 	}
 }
 
+// scanLink updates the link's count of stuck deliveries and its blocked state, and logs when it becomes stuck or blocked. A
+// delivery is stuck if it arrived earlier than before. before is in seconds and now in nanoseconds, both on the router's clock. It
+// takes the connection's lock.
 func (r *Router) scanLink(l *link, before uint32, now int64) {
 	c := l.conn
 	s := c.lock()
@@ -59,7 +62,8 @@ func (c *lockedConn) describeLink(l *link) string {
 	return fmt.Sprintf(": address=%s container=%s host=%s", address, c.ContainerID(), c.o.Host)
 }
 
-// updateBlocked sets whether the link counts as blocked, and logs when it becomes so. without is true if it has no credit now.
+// updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds without credit, and logs when it
+// becomes so. without is true if it has no credit now.
 func (c *lockedConn) updateBlocked(l *link, without bool, now int64) {
 	if !without || l.noCreditSince == 0 || l.waypoint || l.brokerLink != nil { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
@@ -79,7 +83,8 @@ func (c *lockedConn) updateBlocked(l *link, without bool, now int64) {
 // scanBatchSize is how many deliveries a scan visits before it releases the connection's lock.
 const scanBatchSize = 500
 
-// markOld marks the deliveries that arrived before a second on the router's clock. If more is true, the caller must call it again.
+// markOld marks and counts a batch of the deliveries that arrived earlier than before, in seconds on the router's clock. If more is
+// true, the caller must call it again.
 func (l *link) markOld(before uint32) (more bool) {
 	if l.in != nil {
 		return l.in.markOld(before)
@@ -87,6 +92,7 @@ func (l *link) markOld(before uint32) (more bool) {
 	return l.out.markOld(before)
 }
 
+// markOld is [link.markOld] for the queued copies, and then for the sent ones.
 func (out *outLink) markOld(before uint32) (more bool) {
 	if out.queue.markOld(before) {
 		return true
@@ -106,6 +112,7 @@ func (out *outLink) markOld(before uint32) (more bool) {
 	return true
 }
 
+// markOld is [link.markOld] for the unsettled deliveries.
 func (in *inLink) markOld(before uint32) (more bool) {
 	d := in.first
 	if in.lastOld != nil {

@@ -28,7 +28,7 @@ const (
 // still be on its way to the broker.
 const lockedPatience = 8 * minBrokerLinkBackoff
 
-// topicClient identifies a client's link to the broker. src is nil for a sender.
+// topicClient returns the identity with which a client's link asks the broker for action. src is nil for a sender.
 func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.TopicClient {
 	p := l.conn.remote.Load()
 	c := queuelink.TopicClient{Tenant: string(p.tenant), Container: queuelink.Identifier(p.container), Action: action}
@@ -45,7 +45,8 @@ func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
 }
 
-// reconcileTopic is reconcile for a topic with the given online hosts.
+// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs replaceOtherTopic
+// once.
 func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
 		b.replaceOtherTopic()
@@ -55,7 +56,8 @@ func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 }
 
 // replaceOtherTopic ends the client's durable subscription of the same name to another topic, if there is one, and then continues
-// to attach. The old topic may be at another broker, and only this router knows whether the client may use it.
+// to attach. The binding fails if the client may not receive from the old topic or the subscription cannot be ended; a failed
+// search counts as not found. The old topic may be at another broker, and only this router knows whether the client may use it.
 func (b *queueBinding) replaceOtherTopic() {
 	b.search = searchRunning
 	resume := func(err *amqp.Error) {
@@ -91,7 +93,9 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.queues.inUse.Load()
 }
 
-// resumeSubscription handles an attach without a source. JMS clients unsubscribe by such an attach and a closing detach.
+// resumeSubscription handles an attach without a source: it searches the brokers for the durable subscription of the link's name,
+// and binds the link to its topic. It refuses the link if none is found or policy forbids the topic. JMS clients unsubscribe by
+// such an attach and a closing detach.
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
 	b.topic, b.resumed, b.search = true, true, searchRunning
@@ -149,8 +153,10 @@ type brokerRequest struct {
 // brokerRequestTimeout bounds the wait for a broker's answer.
 const brokerRequestTimeout = 10 * time.Second
 
-// askBrokers sends an action to the online hosts of a topic, or of all topics. When all have answered, done gets a source that
-// one of them has found, and an error other than not-found.
+// askBrokers sends an action on the client's durable subscription to the online hosts of topic or, for Find, to the reachable hosts
+// of all topics. When all have answered, done gets a source that one of them has found, and an error other than not-found; either
+// may be nil. done may be called before askBrokers returns. With no host to ask, it gets an Unavailable error, or nil if no broker
+// hosts topics.
 func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Action, topic string, done func(*amqp.Source, *amqp.Error)) {
 	d := &r.queues
 	var hosts []queuelink.Host
@@ -193,6 +199,8 @@ func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Actio
 	}
 }
 
+// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
+// at once.
 func (x *brokerRequest) send() {
 	to := x.r.queues.route(x.host)
 	if to == nil {
@@ -210,19 +218,21 @@ func (x *brokerRequest) send() {
 	})
 }
 
-// Attached implements LinkOwner.
+// Attached finishes the request with the broker's source. For a refusal, it waits for the detach, which has the error.
 func (x *brokerRequest) Attached(a *amqp.Attach) {
 	if !x.link.isRefusal(a) {
 		x.finish(a.Source, nil)
 	}
 }
 
-// Detached implements LinkOwner.
+// Detached finishes the request with the broker's error, or errLinkLost if there is none.
 func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or(err, errLinkLost)) }
 
-// Lost implements LinkOwner.
+// Lost finishes the request with errLinkLost.
 func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 
+// finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
+// instead, with a delay that doubles up to lockedPatience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
@@ -242,8 +252,8 @@ func (q *queueInfo) isTopic() bool {
 	})
 }
 
-// AdvertiseTopic states or withdraws that a name of one of this router's brokers is a topic; kind is Topic or TopicTemplate. The
-// statement must precede that of [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
+// AdvertiseTopic announces, or with has false withdraws, that a name of one of this router's brokers is a topic; kind is Topic or
+// TopicTemplate. The announcement must precede that of [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
 func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
 	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
 	if kind.OfTemplate() {

@@ -27,7 +27,8 @@ func (m *message) mustBeWhole() bool {
 	return ofRouter && m.isVolatile()
 }
 
-// deferMessage keeps a message for the commit, or fails the transaction.
+// deferMessage keeps a copy of m for the commit, and charges it to the connection. It fails the transaction instead if a dynamic
+// address has no consumer, m is incomplete, or memory is short.
 func (c *lockedConn) deferMessage(t *transaction, m *message) {
 	x := &deferredMessage{address: m.address(), format: m.format}
 	size := len(m.payload) + 4*queuedOverhead
@@ -62,7 +63,8 @@ func (t *transaction) checkDeferred() *amqp.Error {
 	return nil
 }
 
-// endDeferred forwards the deferred messages of a transaction that has committed, or drops them.
+// endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise drops them. Either way it refunds
+// their memory to c.
 func (r *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
 	c.account.Charge(-t.charged)

@@ -120,7 +120,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 }
 
 // dataDirFault returns why this process could not create files in dir, or create dir itself if it does not exist. It returns "" if
-// it could, or if dir is empty.
+// it could, or if dir is "".
 func dataDirFault(dir string) string {
 	if dir == "" {
 		return ""

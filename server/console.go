@@ -48,8 +48,8 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 	})
 }
 
-// consolePermissions returns the management rights of the connection with a container id. The console polls other
-// routers on the user's behalf, so the scope is the network only if the user's targets include their agents.
+// consolePermissions returns the management rights of the first connection with a container id, or no rights if there is none. The
+// console polls other routers on the user's behalf, so the scope is the network only if the user's targets include their agents.
 func (s *Server) consolePermissions(container string) access.Permissions {
 	for _, c := range s.router.Connections() {
 		if c.Container != container {

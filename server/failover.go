@@ -97,8 +97,9 @@ func (f *failover) startAttempt() target {
 	return f.target()
 }
 
-// handleOpen records the peer's open. If the peer sent a failover list, even an empty one, that list replaces all targets except
-// the configured ones and the current one.
+// handleOpen records the peer's open, and resets the current target's failure count. sent reports that the peer sent a failover
+// list. That list, even an empty one, replaces all targets except the configured ones and the current one, and resets all failure
+// counts.
 func (f *failover) handleOpen(list []target, sent bool) {
 	f.opened = true
 	f.failed[f.next] = 0
@@ -119,8 +120,8 @@ func (f *failover) handleOpen(list []target, sent bool) {
 	f.targets, f.failed = keep, make([]int, len(keep))
 }
 
-// endAttempt records the end of an attempt and returns the delay before the next. An orderly close by the peer does not count as
-// failed.
+// endAttempt records the end of an attempt and returns the delay before the next. After triesPerTarget failures it moves to the
+// next target. An orderly close by the peer does not count as failed.
 func (f *failover) endAttempt(failed bool) time.Duration {
 	if failed {
 		f.failed[f.next]++
@@ -154,7 +155,7 @@ const (
 )
 
 // edgeBackoff returns an edge router's delay after the given number of unsuccessful attempts. The delay grows exponentially and is
-// randomized, so that edges that lost the same interior router do not reconnect in step.
+// randomized by jitter, in [0, 1), so that edges that lost the same interior router do not reconnect in step.
 func edgeBackoff(attempts int, jitter float64) time.Duration {
 	least, most := edgeMinDelay, edgeBaseDelay
 	if attempts > 0 {
@@ -217,7 +218,7 @@ func mapText(m amqp.Map, key string) string {
 	return ""
 }
 
-// failoverList converts a listener's failoverUrls to the list that is sent to clients (CFG L16).
+// failoverList converts a listener's failoverUrls to the list that is sent to clients (CFG L16). It returns nil for a blank string.
 func failoverList(urls string) (amqp.List, error) {
 	if strings.TrimSpace(urls) == "" {
 		return nil, nil

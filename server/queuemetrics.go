@@ -42,7 +42,7 @@ var queueMetrics = []struct {
 	}},
 }
 
-// usageSamples returns the metrics of a broker's limits.
+// usageSamples returns the metrics of the named broker's memory use, on-demand queues and limits.
 func usageSamples(name string, u broker.Usage) []web.Sample {
 	labels := [][2]string{{"broker", name}}
 	return []web.Sample{

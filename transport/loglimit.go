@@ -16,8 +16,9 @@ type Quiet struct {
 	skipped int
 }
 
-// Speak reports whether the line may be logged now, given a minimum interval of every. more is a suffix for the line that counts
-// the occurrences suppressed since the last one.
+// Speak reports whether the line may be logged now, given a minimum interval of every. If so, it starts a new interval; otherwise
+// it counts the line as suppressed. more is a suffix for the line with the number suppressed since the last one, or "" if there
+// were none.
 func (q *Quiet) Speak(now time.Time, every time.Duration) (more string, ok bool) {
 	if now.Before(q.next) {
 		q.skipped++
@@ -43,7 +44,8 @@ type failureLogLimiter struct {
 	kinds map[string]*Quiet
 }
 
-// allow is Quiet.Speak for the kind of err.
+// allow is [Quiet.Speak] for the kind of err, with handshakeLogInterval. Once there are maxFailureKinds kinds, all errors share one
+// limit.
 func (s *failureLogLimiter) allow(err error, now time.Time) (more string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,10 +15,10 @@ func (e unlistedError) Error() string {
 	return fmt.Sprintf("member %s does not know a member %.64q; to admit it, run qdcluster --add ID=HOST:PORT at the router of a member", e.self, e.caller)
 }
 
-// authorize checks that the caller on a connection is the member that its hello names.
-//
-// A caller with an unknown id may only ask to join and take part in the log, and only if its certificate is valid for some member.
-// Such a shared certificate could pass for that member anyway. Any other new member must be invited by [Operator.Add].
+// authorize checks that the caller on a connection is the member that its hello names. Without Options.Authorize it admits every
+// caller. A caller with an unknown id may only ask for the status, ask to join and take part in the log, and only if its
+// certificate is valid for some member. Such a shared certificate could pass for that member anyway. Any other new member must be
+// invited by [Operator.Add].
 func (m *Member) authorize(c net.Conn, h *hello) error {
 	if m.opt.Authorize == nil {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine its data and join.
+// inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine its data and join as member id,
+// and waits for the answer. user is the operator who asked.
 func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
 	defer m.invited.add(Peer{id, address})()
 	s, err := m.statusAt(address)
@@ -71,7 +72,8 @@ func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 	})
 }
 
-// checkQuorumWithout returns an error if removing the member id would leave the leader without a healthy quorum.
+// checkQuorumWithout polls the other members, and returns an error if removing the member id would leave no majority of voters that
+// are in sync and have disk space.
 func (m *Member) checkQuorumWithout(node *raft.Raft, id raft.ServerID) error {
 	others, voters, healthy := m.pollPeers(), 0, 0
 	for _, s := range raftServers(node) {
@@ -92,7 +94,8 @@ func (m *Member) checkQuorumWithout(node *raft.Raft, id raft.ServerID) error {
 // maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a voter.
 const maxPromotionLag = 64
 
-// requestPromotion asks the leader to make this member a voter, if it is not one and has nearly caught up.
+// requestPromotion asks the leader to make this member a voter, if it is not one and has nearly caught up. Success clears
+// m.joining; a failure is only logged.
 func (m *Member) requestPromotion(node *raft.Raft) {
 	id := raft.ServerID(m.opt.Member)
 	logged, leader := node.LeaderWithID()

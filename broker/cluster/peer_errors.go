@@ -32,7 +32,8 @@ type peerErrors struct {
 	byMember map[string]error
 }
 
-// recordPeerErrors keeps and logs the refusals and TLS failures among the errors of one round of status requests.
+// recordPeerErrors replaces m.peerErrors with the refusals and TLS failures of one round of status requests, and logs them. It
+// keeps failures, which is keyed by member id, and deletes the other errors from it.
 func (m *Member) recordPeerErrors(failures map[string]error) {
 	maps.DeleteFunc(failures, func(_ string, err error) bool {
 		return !errors.As(err, new(refusal)) && !errors.Is(err, ErrTLS)
@@ -55,7 +56,8 @@ func (p *peerErrors) reasonFor(id string) string {
 	return ""
 }
 
-// addToStatus adds the errors to the status of a member that has no leader.
+// addToStatus appends the errors to s.Why, for a member that has no leader. If s is Stalled and a peer does not list this member,
+// it sets s to Removed instead, with that peer's reason.
 func (p *peerErrors) addToStatus(s *Status) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

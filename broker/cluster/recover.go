@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Recover makes this member a cluster of one after the quorum was lost permanently. It returns the index of the member's last
-// entry; later entries are lost. The other members must resync, because their data may conflict with this member's.
+// Recover makes this member a cluster of one, with a new cluster id, after the quorum was lost permanently. It returns the index of
+// the member's last entry; later entries are lost. The other members must resync, because their data may conflict with this
+// member's. It changes nothing if checkRecoverable refuses.
 func (m *Member) Recover() (index uint64, err error) {
 	s := m.Status()
 	if err := checkRecoverable(&s, m.pollPeers()); err != nil {

@@ -51,6 +51,8 @@ type proposal struct {
 	changes []change
 }
 
+// newTerm creates the Term of an epoch and starts its two goroutines, which run until Close. ended is called when the first entry
+// fails.
 func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
 	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
 	go t.proposeLoop()
@@ -79,7 +81,8 @@ func (t *Term) Apply(ops []queue.Op, done func(error)) {
 // ApplyLazily is the same as Apply, because the Raft log has no cheaper kind of write.
 func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.Apply(ops, done) }
 
-// Close waits until all applied operations have completed. The member's store stays open.
+// Close waits until all operations passed to Apply have completed; later ones fail with [store.ErrClosed]. The member's store stays
+// open. It always returns nil.
 func (t *Term) Close() error {
 	t.mu.Lock()
 	t.closing = true
@@ -92,7 +95,8 @@ func (t *Term) Close() error {
 // errDamaged ends the epoch of a leader whose store is damaged.
 var errDamaged = errors.New("this member's store is damaged; another member takes over with its own replica")
 
-// Load is like [store.Store.Load]. If it skips a damaged message and the cluster has other members, the leader steps down.
+// Load is like [store.Store.Load]. If it skips a damaged message and the cluster has other members, the leader steps down and Load
+// returns errDamaged. See also failIfDamaged.
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	if err := t.Store.Load(apply); err != nil || t.Skipped() == 0 || len(t.member.peers()) == 1 {
 		return t.failIfDamaged(err)
@@ -101,8 +105,8 @@ func (t *Term) Load(apply func([]queue.Op) error) error {
 	return errDamaged
 }
 
-// Read is like [store.Store.Read]. If a message is damaged and the cluster has other members, the leader steps down, so that an
-// intact replica serves it.
+// Read is like [store.Store.Read]. If a message is damaged and the cluster has other members, Read stops calling f and returns
+// errDamaged, and the leader steps down so that an intact replica serves it. See also failIfDamaged.
 func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
 	damaged, alone := false, len(t.member.peers()) == 1
 	err := t.Store.Read(q, seqs, func(s queue.Seq, payload []byte) {
@@ -117,7 +121,8 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	return t.failIfDamaged(err)
 }
 
-// failIfDamaged takes the member out of the cluster if a read has met a damaged page, so that it resynchronizes. It returns err.
+// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
+// resynchronizes. It returns err.
 func (t *Term) failIfDamaged(err error) error {
 	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
 		t.member.fail(err)
@@ -183,7 +188,7 @@ func isLarge(ops []queue.Op) bool {
 	return int64(overhead*len(ops))+durableSize(ops) > maxEntrySize
 }
 
-// durableSize returns the bytes of payloads and annotations that ops store.
+// durableSize returns the bytes of the payloads and annotations that ops store.
 func durableSize(ops []queue.Op) (size int64) {
 	for i := range ops {
 		size += int64(len(ops[i].Annotations))
@@ -194,7 +199,8 @@ func durableSize(ops []queue.Op) (size int64) {
 	return size
 }
 
-// proposeLarge encodes one change part by part, as fast as the parts are committed. An empty entry completes it.
+// proposeLarge submits the single change in one as several entries, encoding the parts as fast as they are committed. An empty
+// entry completes it.
 func (t *Term) proposeLarge(one []change) {
 	for part := range store.EncodeOps(one[0].ops) {
 		t.proposeEntry(entryPart, part, nil)
@@ -202,12 +208,15 @@ func (t *Term) proposeLarge(one []change) {
 	t.proposeEntry(entryWhole, nil, one)
 }
 
+// proposeEntry submits encoded ops to Raft as the next entry, of kind entryPart or entryWhole, and queues it for completeLoop,
+// which completes changes. It blocks while maxInFlight entries are queued.
 func (t *Term) proposeEntry(kind byte, ops []byte, changes []change) {
 	t.number++
 	t.inFlight <- proposal{t.raft.Apply(append(newEntry(kind, t.epoch, t.number, len(ops)), ops...), 0), changes}
 }
 
-// completeLoop waits for each proposal in order, and calls the done functions of its changes.
+// completeLoop waits for each proposal in order, and calls the done functions of its changes. At the first error it calls
+// onFailure, and all changes from then on get that error. It closes drained when it ends.
 func (t *Term) completeLoop() {
 	defer close(t.drained)
 	var failed error

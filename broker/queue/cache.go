@@ -1,6 +1,6 @@
 package queue
 
-// Load gives a message the payload that a store has read.
+// Load caches the payload that a store has read for message s. It does nothing if the message is no longer in the queue.
 func (q *Queue) Load(s Seq, payload []byte) {
 	if b, i := q.index.find(s); b != nil {
 		q.setPayload(b, i, payload)

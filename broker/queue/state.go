@@ -61,8 +61,8 @@ func (s *State) All() []*Queue {
 	return s.sorted
 }
 
-// Declare proposes a new queue. The queue takes messages at once, but its creation should be confirmed only once the operation is
-// applied.
+// Declare proposes a new queue: it appends the operation to b and returns the queue, which keeps d. It fails if the name is in use.
+// The queue takes messages at once, but its creation should be confirmed only once the operation is applied.
 func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	if s.names[d.Name] != nil {
 		return b, nil, fmt.Errorf("the queue %q already exists", d.Name)
@@ -71,7 +71,8 @@ func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	return append(b, Op{Kind: Declare, Queue: q.ID, Seq: 1, Definition: d}), q, nil
 }
 
-// Delete proposes to delete the queue with its messages. Its name is free at once, and it accepts no more proposals.
+// Delete proposes to delete the queue with its messages, and appends the operation to b unless the queue is already deleted. Its
+// name is free at once, and it accepts no more proposals.
 func (s *State) Delete(b []Op, q *Queue) []Op {
 	if q.gone {
 		return b
@@ -80,6 +81,7 @@ func (s *State) Delete(b []Op, q *Queue) []Op {
 	return append(b, Op{Kind: Delete, Queue: q.ID})
 }
 
+// add creates an empty queue and registers it by id and by name.
 func (s *State) add(id ID, d *Definition) *Queue {
 	q := &Queue{ID: id, Definition: d, state: s, nextSeq: 1}
 	q.index.pool = &s.pool
@@ -92,6 +94,7 @@ func (s *State) add(id ID, d *Definition) *Queue {
 	return q
 }
 
+// markDeleted marks q as deleted and frees its name. It stays registered by id until the Delete is applied.
 func (s *State) markDeleted(q *Queue) {
 	q.gone = true
 	if s.names[q.Definition.Name] == q {
@@ -164,7 +167,8 @@ func (s *State) Abandon(ops []Op) {
 	}
 }
 
-// Withdraw undoes the most recently proposed enqueues, dequeues and flow changes. Nothing else may have been proposed since.
+// Withdraw undoes the enqueues, dequeues and flow changes in ops, which must be the most recently proposed operations. It ignores
+// other kinds.
 func (s *State) Withdraw(ops []Op) {
 	for i := len(ops) - 1; i >= 0; i-- {
 		op := &ops[i]

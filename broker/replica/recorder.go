@@ -51,6 +51,7 @@ func isReplicated(d *queue.Definition, op *queue.Op) bool {
 	return d.Events == queue.AllEvents && (op.Kind == queue.Dequeue || op.Kind == queue.Redeliver || op.Kind == queue.Delete)
 }
 
+// add records one operation on q.
 func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	if op.Kind == queue.Dequeue {
 		r.addDequeue(q, op)
@@ -72,7 +73,8 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	}
 }
 
-// beginRecord prepares for a record about q. It starts a new event if the current one is full.
+// beginRecord prepares for a record about q. It ends an open dequeue record, starts a new event if the current one is full, and
+// writes the queue's name if the previous record was about another queue.
 func (r *Recorder) beginRecord(q *queue.Queue) {
 	r.endRun()
 	if len(r.b) >= maxEventBytes {
@@ -98,6 +100,7 @@ func (r *Recorder) addDequeue(q *queue.Queue, op *queue.Op) {
 	r.runOffset, r.runLast, r.runCount = len(r.b), op.Seq, 1
 }
 
+// endRun completes the open dequeue record, if any, by appending its count.
 func (r *Recorder) endRun() {
 	if r.runOffset > 0 {
 		r.b = binary.AppendUvarint(r.b, r.runCount)
@@ -105,6 +108,7 @@ func (r *Recorder) endRun() {
 	}
 }
 
+// finishEvent moves the current event to r.parts and starts an empty one.
 func (r *Recorder) finishEvent() {
 	r.parts = append(r.parts, r.b)
 	r.b, r.queueID = nil, 0
@@ -130,6 +134,8 @@ func (r *Recorder) NotReplicated(name string) {
 	r.addDefinition(none, 0)
 }
 
+// addDefinition appends a record with the id, next sequence number and definition of q. It adds flagEmpty to flags if q has no
+// messages. Call beginRecord first.
 func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {
 	if _, some := q.From(0); !some {
 		flags |= flagEmpty
@@ -149,7 +155,8 @@ func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {
 	r.b = append(binary.AppendUvarint(r.b, uint64(len(text))), text...)
 }
 
-// Contents records all messages of a queue in the range [from, to). Call it for consecutive ranges, up to the end of the queue.
+// Contents records all messages of a queue in the range [from, to); messages[i] has the sequence number seqs[i]. Call it for
+// consecutive ranges, up to the end of the queue.
 func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq, messages []queue.Message) {
 	r.beginRecord(q)
 	flags := byte(0)
@@ -163,7 +170,7 @@ func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq
 	}
 }
 
-// Take returns the records so far, as one slice for each event of the batch. They are valid until more is recorded.
+// Take removes and returns the records so far, as one slice for each event of the batch. They are valid until more is recorded.
 func (r *Recorder) Take() [][]byte {
 	r.endRun()
 	if len(r.b) > 0 {
@@ -197,6 +204,7 @@ func appendMessage(b []byte, seq queue.Seq, m *queue.Message) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(m.Payload))), m.Payload...)
 }
 
+// appendOptional appends 0 for a nil value, and otherwise its length plus one as a uvarint, followed by the value.
 func appendOptional(b, value []byte) []byte {
 	if value == nil {
 		return append(b, 0)

@@ -15,7 +15,8 @@ const (
 	compactRetry = time.Minute // the pause after a compaction that failed
 )
 
-// compactionDue reports whether a compaction would return enough space, and the disk has the space for it.
+// compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
+// backup, and for compactRetry after a failure.
 func (s *Store) compactionDue() bool {
 	end, live := s.file.end.Load(), s.file.live.Load()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
@@ -34,8 +35,8 @@ func (s *Store) compactionDue() bool {
 // compactedSize is an upper estimate of the space that a copy of live bytes needs while it is written.
 func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 
-// compact replaces the file with a copy that has no free pages, if that is due. Compaction is optional: while the old
-// file is in place, a failure is only logged.
+// compact replaces the file with a copy that has no free pages, if that is due. Compaction is optional: while the old file is in
+// place, a failure is only logged. It returns an error only if syncing the directory or closing the old file fails afterwards.
 func (s *Store) compact() error {
 	if !s.compactionDue() || !s.backups.pinned.TryLock() {
 		return nil
@@ -62,7 +63,8 @@ func (s *Store) compact() error {
 	return nil
 }
 
-// copyCompacted writes a compact copy and renames it to the file's path. After an error the copy is gone.
+// copyCompacted writes a compact copy, renames it to the file's path, and returns it open, with the size of its memory map in
+// bytes. After an error the copy is gone. fault is [Options.Fault].
 func (f *dbFile) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64, err error) {
 	path := f.path + ".new"
 	if db, mapped, err = openMapped(path); err != nil {
@@ -81,7 +83,8 @@ func (f *dbFile) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int
 	return db, mapped, nil
 }
 
-// swap makes db the file, and returns the previous one.
+// swap makes db the file, measures it, and resets the reserved disk space to 0. It returns the previous database, which the caller
+// must close.
 func (f *dbFile) swap(db *bbolt.DB) (old *bbolt.DB) {
 	f.mu.Lock()
 	old, f.db = f.db, db

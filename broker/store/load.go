@@ -88,6 +88,8 @@ func (l *loader) loadAhead() error {
 	return <-read
 }
 
+// load passes the operations of all queues in the file to l.apply, within one read transaction. It collects damaged messages in
+// l.damaged.
 func (l *loader) load() error {
 	return l.store.file.view(func(tx *bbolt.Tx) error {
 		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
@@ -98,7 +100,8 @@ func (l *loader) load() error {
 	})
 }
 
-// add adds an operation, whose message, if it has one, is l.messages[l.n].
+// add adds an operation to the batch, and flushes the batch if it is full. The operation's message, if it has one, is
+// l.messages[l.n].
 func (l *loader) add(op queue.Op) error {
 	l.ops[l.n] = op
 	l.n++
@@ -108,6 +111,7 @@ func (l *loader) add(op queue.Op) error {
 	return l.flush()
 }
 
+// flush passes the current batch, unless it is empty, to l.apply, and moves to the next buffer of the ring.
 func (l *loader) flush() error {
 	ops := l.ops[l.start:l.n]
 	if len(ops) == 0 {
@@ -173,6 +177,8 @@ func (l *loader) loadMessages(tx *bbolt.Tx, id queue.ID) error {
 	return l.loadIDsBefore(r, math.MaxUint64)
 }
 
+// wantsPayload reports whether the queue's next message should get its payload: the memory budget is not exceeded, and with
+// headOnly, the message is among the first loadHead.
 func (l *loader) wantsPayload(r *queueReader) bool {
 	return l.memory >= 0 && (r.count < loadHead || !l.headOnly)
 }
@@ -193,7 +199,7 @@ func newCursor(b *bbolt.Bucket) (c cursor) {
 
 func (c *cursor) next() { c.key, c.record = c.c.Next() }
 
-// advancePast moves the cursor past seq, and returns the record of seq if it passed one.
+// advancePast moves the cursor past seq, and returns the record of seq, or nil if it did not pass one.
 func (c *cursor) advancePast(seq queue.Seq) (record []byte) {
 	for ; c.key != nil && seqOf(c.key) <= seq; c.next() {
 		if seqOf(c.key) == seq {
@@ -203,7 +209,8 @@ func (c *cursor) advancePast(seq queue.Seq) (record []byte) {
 	return record
 }
 
-// loadIDsBefore loads the duplicate-detection ids that precede seq. The id of seq itself is in its message.
+// loadIDsBefore loads the duplicate-detection ids that precede seq. The id of seq itself is in its message. Damaged ids are
+// reported and skipped.
 func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	for ; r.ids.key != nil && seqOf(r.ids.key) <= seq; r.ids.next() {
 		if seqOf(r.ids.key) == seq {
@@ -223,7 +230,8 @@ func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	return nil
 }
 
-// loadSummaryBlock loads the messages that l.summary lists.
+// loadSummaryBlock loads the messages that l.summary lists, without their payloads, and the duplicate-detection ids that precede
+// them.
 func (l *loader) loadSummaryBlock(r *queueReader) error {
 	for i := range l.summary {
 		e := &l.summary[i]
@@ -238,7 +246,8 @@ func (l *loader) loadSummaryBlock(r *queueReader) error {
 	return nil
 }
 
-// loadRecord loads the message at the cursor.
+// loadRecord loads the message at the cursor, after the duplicate-detection ids that precede it. It includes the payload if that is
+// wanted and fits in l.memory, from which it subtracts the size.
 func (l *loader) loadRecord(r *queueReader, seq queue.Seq) error {
 	if err := l.loadIDsBefore(r, seq); err != nil {
 		return err
@@ -277,7 +286,7 @@ func (l *loader) readPayload(r *queueReader, seq queue.Seq, m *queue.Message) ([
 }
 
 // finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error, if any, from reading the
-// message.
+// message. A damaged message is added to l.damaged instead, without an error; a record in a newer format fails the load.
 func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	m := &l.messages[l.n]
 	r.count++

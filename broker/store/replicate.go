@@ -79,7 +79,8 @@ func appendPortable(b []byte, op *queue.Op) []byte {
 	return appendOp(b, op)
 }
 
-// appendOp appends an operation whose frames do not depend on the state of its queue.
+// appendOp appends an operation whose frames do not depend on the state of its queue. It appends nothing for a transient message or
+// a Remember, and panics on a Declare, Set or SetFlow.
 func appendOp(b []byte, op *queue.Op) []byte {
 	switch op.Kind {
 	case queue.Delete:
@@ -120,7 +121,8 @@ func (f frame) op() (op queue.Op, err error) {
 	return op, err
 }
 
-// appendFrames appends and tracks operations that AppendOps has encoded. Their checksums were verified by Check.
+// appendFrames appends and tracks operations that AppendOps has encoded, and skips those of unknown queues. Their checksums were
+// verified by Check. A malformed frame fails the store. It may spill b to the journal, which releases the journals' lock.
 func (c *committer) appendFrames(b, frames []byte) []byte {
 	for ; len(frames) > 0; c.replicated++ {
 		f, rest, ok := cutFrame(frames)
@@ -246,7 +248,8 @@ func (s *Store) Verify() (c Contents, err error) {
 	return c, err
 }
 
-// RoomForCopy returns an error unless the store's disk has space for a Copy in addition to ongoing writes.
+// RoomForCopy returns an error if the store's disk lacks space for a Copy in addition to ongoing writes. It returns nil if the free
+// space cannot be determined.
 func (s *Store) RoomForCopy() error {
 	return s.file.view(func(tx *bbolt.Tx) error {
 		need := tx.Size() + s.opt.Reserve/8
@@ -266,8 +269,8 @@ func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// Install replaces the store in dir with the file at path, which Copy has written. The store must not be open. After a crash, dir
-// has either the old or the new store.
+// Install replaces the store in dir with the file at path, which Copy has written; the file is modified and moved. The store must
+// not be open. After a crash, dir has either the old or the new store.
 func Install(dir, path string) error {
 	if fileLength(path) <= 0 {
 		return damagedErrorf("%s: the copy is missing or empty", path)

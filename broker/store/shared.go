@@ -30,6 +30,7 @@ var (
 // isReference reports whether m is a copy in its stored form, in which Shared is the id of its payload.
 func isReference(m *queue.Message) bool { return m.Shared != 0 && m.Payload == nil && m.Size > 0 }
 
+// mayShare reports whether op enqueues a durable copy of a published message whose payload is long enough to be shared.
 func mayShare(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Shared != 0 && op.Message.Durable && len(op.Message.Payload) >= minSharedSize
 }
@@ -90,7 +91,7 @@ func SharePayloads(ops []queue.Op) []queue.Op {
 	return stored
 }
 
-// FanOutSize returns the bytes to ask [Store.Fits] for, before a payload is published to that many durable queues.
+// FanOutSize returns the bytes to ask [Store.Fits] for, before a message of payload bytes is published to copies durable queues.
 func FanOutSize(payload, copies int) int64 {
 	if payload < minSharedSize || copies < 2 {
 		return int64(payload) * int64(copies)
@@ -109,7 +110,8 @@ func versionOf(ops []queue.Op) int {
 	return version
 }
 
-// sharedPayloadOf returns the payload of a copy. read returns the message of payloadQueue with that id, or ErrDamaged.
+// sharedPayloadOf returns the payload of a copy, or ErrDamaged if its length is not m.Size. read returns the message of
+// payloadQueue with that id, or ErrDamaged.
 func sharedPayloadOf(m *queue.Message, read func(id queue.Seq) ([]byte, error)) ([]byte, error) {
 	payload, err := read(queue.Seq(m.Shared))
 	if err == nil && len(payload) != int(m.Size) {

@@ -123,6 +123,7 @@ func FromAMQP(v any) any { return fromAMQP(v) }
 // [Call].
 func Encode(v any) amqp.Raw { return amqp.AppendValue(nil, toAMQP(v)) }
 
+// toAMQP converts each Map and []any in v to its AMQP type, recursively. Other values are unchanged.
 func toAMQP(v any) any {
 	switch v := v.(type) {
 	case Map:

@@ -23,8 +23,8 @@ type URL struct {
 	Address  string // "" when the URL has no path
 }
 
-// ParseURL reads [scheme://][user[:password]@][host][:port][/address] and fills
-// in what is missing (MG 11.2).
+// ParseURL reads [scheme://][user[:password]@][host][:port][/address]. The defaults are the scheme amqp, the host 0.0.0.0 and the
+// scheme's port (MG 11.2).
 func ParseURL(text string) (URL, error) {
 	u := URL{Scheme: SchemeAMQP, Host: "0.0.0.0"}
 	rest := strings.TrimPrefix(text, "//")
@@ -100,7 +100,7 @@ func splitHostPort(text string) (host, port string, err error) {
 	return host, port, nil
 }
 
-// portNumber resolves a number or the name of a service.
+// portNumber returns, in decimal, the TCP port that a number or a service name stands for.
 func portNumber(text string) (string, error) {
 	switch text {
 	// Not every system's /etc/services lists amqp and amqps.

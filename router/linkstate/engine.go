@@ -203,6 +203,7 @@ func (e *Engine) tickEarly() {
 	}
 }
 
+// receive passes a control message to the handler for its type. It ignores a message whose protocol version is not supported.
 func (e *Engine) receive(ev Received) {
 	switch m := ev.Message.(type) {
 	case *Hello:
@@ -247,6 +248,7 @@ func (e *Engine) compatible(m Message, id string, version int64) bool {
 	return false
 }
 
+// emit adds a to the actions that the current Step returns.
 func (e *Engine) emit(a Action) { e.actions = append(e.actions, a) }
 
 func (e *Engine) enabled(m Module, l Level) bool { return e.cfg.Enabled == nil || e.cfg.Enabled(m, l) }
@@ -257,6 +259,7 @@ func (e *Engine) logf(m Module, l Level, format string, args ...any) {
 	}
 }
 
+// sendRA sends a router advertisement to all routers, and restarts the RA interval.
 func (e *Engine) sendRA() {
 	e.lastRA, e.owedRA = e.now, false
 	m := &RA{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
@@ -264,6 +267,7 @@ func (e *Engine) sendRA() {
 	e.logf(ModuleLS, Trace, "SENT: %s", m)
 }
 
+// sendLSR requests the link state of n, and records the request for retries.
 func (e *Engine) sendLSR(n *node) {
 	n.lsr = n.lsr.sent(n.raLSSeq, e.now, lsrRetry)
 	m := &LSR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area}
@@ -271,6 +275,7 @@ func (e *Engine) sendLSR(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
 }
 
+// sendMAR requests the mobile address updates of n after n.mobileSeq, and records the request for retries.
 func (e *Engine) sendMAR(n *node) {
 	n.mar = n.mar.sent(n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}

@@ -33,6 +33,7 @@ type fieldList struct {
 	n int
 }
 
+// field adds name=value to the list.
 func (t *fieldList) field(name string, v any) {
 	if t.n++; t.n > 1 {
 		t.b.WriteString(", ")
@@ -40,6 +41,7 @@ func (t *fieldList) field(name string, v any) {
 	t.b.WriteString(name + "=" + Value(v))
 }
 
+// raw adds a field whose value is encoded, unless it is absent or malformed.
 func (t *fieldList) raw(name string, r amqp.Raw) {
 	if r == nil {
 		return
@@ -49,12 +51,14 @@ func (t *fieldList) raw(name string, r amqp.Raw) {
 	}
 }
 
+// optional adds a field to t if o is set.
 func optional[T any](t *fieldList, name string, o amqp.Opt[T]) {
 	if o.Set {
 		t.field(name, o.V)
 	}
 }
 
+// err adds the field "error", unless e is nil.
 func (t *fieldList) err(e *amqp.Error) {
 	if e != nil {
 		t.field("error", amqp.Described{Descriptor: uint64(amqp.CodeError), Value: amqp.List{e.Condition, e.Description}})
