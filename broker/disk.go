@@ -32,7 +32,8 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 	return k.errDisk(target, size)
 }
 
-// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
+// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again. It may yield the
+// lock.
 func (k *core) checkDiskSpace() {
 	if k.store == nil || k.store.Full() == k.diskFull {
 		return

@@ -182,7 +182,8 @@ func (n *node) deleteWithCreator(k *core, made bool) {
 	}
 }
 
-// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
+// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13). It does nothing if the queue
+// is not live, is suspended, is used by an open transaction, or its store has failed. deleteWithCreator handles delete-on-close.
 func (n *node) applyLifetimePolicy(k *core) {
 	if n.q.Gone() || n.storeFailed(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return

@@ -38,7 +38,9 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 	}
 }
 
-// sendInTxn adds a message to a transaction, and accepts it provisionally.
+// sendInTxn adds a message for n to a transaction, and accepts it provisionally. If t has already failed, the message is accepted
+// but dropped. If own is set, it may keep and modify payload. The caller must count the work in t and, if an error is returned,
+// refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	t.payer.assignUser(k, l.ownAccount.user)
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
@@ -54,7 +56,7 @@ func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *tx
 	return nil
 }
 
-// addMessage checks a message against the limits, and keeps it for the commit.
+// addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify payload.
 func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own bool) *amqp.Error {
 	var m queue.Message
 	if err := parseMessage(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
@@ -149,7 +151,9 @@ func (s *session) ackInTxn(k *core, p *amqp.Disposition) {
 	}
 }
 
-// addAck adds the outcome of one delivery. If there is no memory for it, it fails the transaction and reports false.
+// addAck records the outcome of one delivery, and counts it as work unless the delivery is already in t. A nil outcome means the
+// link's default. If settled is set, it also removes the delivery from the session's unsettled deliveries. If there is no memory
+// for the outcome, it fails the transaction and reports false.
 func (t *txn) addAck(k *core, at deliveryKey, d delivery, outcome amqp.Raw, settled bool) bool {
 	if d.txn != t {
 		t.work++

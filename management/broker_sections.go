@@ -279,7 +279,9 @@ func asLoadError(p *config.Problem) error {
 	return &config.LoadError{Path: p.File, Problems: []*config.Problem{p}}
 }
 
-// LoadQueues opens the configured brokers and creates the configured queues, in addition to those in the brokers' stores.
+// LoadQueues opens the configured brokers, creates their templates, applies the file's queue, topic and replication sections, and
+// restores the waypoints of stored queues. It returns an error only for a broker or a template; any other section that fails is
+// logged and skipped.
 func (a *Agent) LoadQueues() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -19,7 +19,8 @@ import (
 // Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
 // read from the socket, and learns only when to stop reading.
 //
-// Input, Done and the Opened callback run on the owner's reader goroutine. The other methods may be called from any goroutine.
+// Begin, Input, End, Unfinished, Fail, Done, Error, Disallowed, the read buffer methods and the Opened callback run on the owner's
+// reader goroutine. The other methods may be called from any goroutine.
 type Conn struct {
 	r              *Router
 	o              ConnOptions
@@ -185,7 +186,9 @@ func (c *Conn) Disallowed() *Disallowed { return c.in.disallowed }
 // SeenOff reports whether the router closed the connection so that the client reconnects.
 func (c *Conn) SeenOff() bool { return c.closedForReconnect.Load() }
 
-// Error returns the error that ended the connection. It is nil while the connection is open and after a close without an error.
+// Error returns the error that ended the connection: that of the peer's close, a protocol error, or the reason for an abort. It is
+// nil while the connection is open and after a close without an error. An error passed to [Conn.Close] is not recorded. Only the
+// reader goroutine may call it.
 func (c *Conn) Error() *amqp.Error {
 	if c.in.failed != nil {
 		return c.in.failed

@@ -89,7 +89,8 @@ type receivedControl struct {
 	notes   annotation.Section
 }
 
-// relayAdvertisement floods the router advertisement that was just received to all neighbours that are not in its trace (IR 2.14).
+// relayAdvertisement floods the router advertisement that was just received to the neighbours that are next hops and are not in its
+// trace (IR 2.14). An advertisement without message annotations is not relayed.
 func (r *core) relayAdvertisement() {
 	in := r.currentControl
 	if in == nil || !in.section.Present() {

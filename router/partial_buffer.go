@@ -159,8 +159,8 @@ func (c *connReader) dropBuffer(p *partialDelivery) {
 	p.buf, p.pooled = nil, nil
 }
 
-// moveToMessage transfers a complete message's bytes to m, and keeps p for reuse. Unless m owns the bytes, they stay valid only
-// until releaseRetained or the end of the read.
+// moveToMessage overwrites m with the complete message in p, then clears p and keeps it for reuse, so the caller must not use p
+// again. Unless m owns the bytes, they stay valid only until releaseRetained or the end of the read.
 func (c *connReader) moveToMessage(p *partialDelivery, m *message) {
 	*m = p.message(p.in)
 	switch {

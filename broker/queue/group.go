@@ -98,7 +98,7 @@ func (q *Queue) joinGroup(s Seq, id uint64) *group {
 	return g
 }
 
-// leaveGroup takes a message out of its group, if it has one.
+// leaveGroup takes a message out of its group, if it has one. q.groups must not be nil, and may be nil afterwards.
 func (q *Queue) leaveGroup(s Seq) {
 	t := q.groups
 	m, ok := t.members[s]
@@ -159,7 +159,7 @@ func (q *Queue) passOver(c *Consumer, g *group, s Seq) {
 }
 
 // returnToGroup updates the group of a message that its consumer has released. If refused is set, the message leaves its group
-// permanently: the group's owner will not take it again, and no other consumer could get it.
+// permanently: the group's owner will not take it again, and no other consumer could get it. q.groups must not be nil.
 func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	m, ok := q.groups.members[s]
 	switch {
@@ -202,7 +202,7 @@ func (q *Queue) blockGroup(s Seq, id uint64) {
 	m.group.blocking++
 }
 
-// unblockGroup undoes blockGroup for message s, and reopens the group if nothing else blocks it.
+// unblockGroup undoes blockGroup for message s, and reopens the group if nothing else blocks it. q.groups must not be nil.
 func (q *Queue) unblockGroup(s Seq) {
 	if m := q.groups.members[s]; m.blocking {
 		m.blocking = false

@@ -128,7 +128,8 @@ func (s *Store) recordCommit(batches []batch, replicated uint64, err error, took
 	}
 }
 
-// commit writes batches to the journal with at most one sync, and with one write unless they are large.
+// commit writes batches to the journal, with one write unless they are large. It syncs once before it returns, unless all batches
+// are lazy or Options.Interval is set; then it only schedules the sync. It does not call the batches' done functions.
 func (c *committer) commit(batches []batch) error {
 	s := c.store
 	c.spilled, c.spilledSum = 0, 0
