@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	goamqp "github.com/Azure/go-amqp"
 
@@ -66,6 +67,10 @@ func newGuardedNetwork(t *testing.T) guardedNetwork {
 			eventually(t, from+" reaches "+agent, func() bool {
 				c := n.connect(t, from, "admin")
 				defer c.close()
+				// The reply is lost while the agent's router has no route back, so one attempt must not use up the deadline.
+				attempt, cancel := context.WithTimeout(c.ctx, 5*time.Second)
+				defer cancel()
+				c.ctx = attempt
 				return c.ask(addressed, agent, map[string]any{"operation": "GET-TYPES"}, nil).status == 200
 			})
 		}
