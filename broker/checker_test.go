@@ -91,11 +91,11 @@ func TestPartitionsWithKills(t *testing.T) {
 					group[i] = s.rand.IntN(3)
 				}
 			}
-			mend := s.cutLinks(func(from, to int) bool { return group[from] != group[to] })
+			heal := s.cutLinks(func(from, to int) bool { return group[from] != group[to] })
 			m := s.all[s.rand.IntN(3)]
 			s.afterRandomDelay(2*time.Second, func() { s.logf("killed: %d", m.n); s.kill(m) })
 			s.afterRandomDelay(time.Second, func() { s.start(m) })
-			s.afterRandomDelay(time.Second, mend)
+			s.afterRandomDelay(time.Second, heal)
 			s.awaitRecovery()
 		}
 	})
@@ -393,7 +393,8 @@ func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 		for _, other := range s.all[:i] {
 			conf += fmt.Sprintf("connector {\n host: %s\n port: 5671\n role: inter-router\n}\n", other.address())
 		}
-		// A router that has just started does not know the destinations that were created by request (docs/topics.md).
+		// The faults also start routers that are cut off or have lost their disk. Those cannot learn the destinations that were
+		// created by request (docs/topics.md).
 		for _, name := range []string{checkedTopic, delayQueue, groupQueue} {
 			conf += fmt.Sprintf("address {\n prefix: %s\n waypoint: yes\n}\n", name)
 		}
@@ -477,19 +478,19 @@ func (s *checkerSite) terminate(m *machine) {
 
 // cutLinks silently drops the packets between the machines that between selects. Each direction is selected separately.
 func (s *checkerSite) cutLinks(between func(from, to int) bool) (heal func()) {
-	script, mend, list := "", "", ""
+	script, heal, list := "", "", ""
 	for i, from := range s.all {
 		for j, to := range s.all {
 			if i != j && between(i, j) {
 				script += fmt.Sprintf("ip -n m%d neighbor replace %s lladdr 02:00:00:00:00:99 nud permanent dev eth0\n", from.n, to.address())
-				mend += fmt.Sprintf("ip -n m%d neighbor delete %s dev eth0 2>&1 || :\n", from.n, to.address())
+				heal += fmt.Sprintf("ip -n m%d neighbor delete %s dev eth0 2>&1 || :\n", from.n, to.address())
 				list += fmt.Sprintf(" %d>%d", from.n, to.n)
 			}
 		}
 	}
 	s.logf("cut:%s", list)
 	s.sh(script)
-	return func() { s.sh(mend) }
+	return func() { s.sh(heal) }
 }
 
 // attach attaches a client to a random machine.

@@ -109,6 +109,8 @@ var routerTypes = []EntityType{
 				Description: "whether SIGTERM drains the router before it exits, as the operation DRAIN does. If not set, or on a second signal, the router stops at once"},
 			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,
 				Description: "time after which a draining router exits even if clients remain, 1 to 3600 seconds. Defaults to 30"},
+			{Name: "joinWaitSeconds", Type: Integer, Create: true, New: true,
+				Description: "time after the start for which new clients wait until another router has reported the network's queues and topics, 1 to 3600 seconds. If not set, clients wait only while a router that is already connected reports them, for up to 10 seconds. Not valid in standalone mode"},
 			{Name: "usersFile", Type: Path, Create: true, New: true,
 				Description: "file of user names and password hashes, managed with qdusers"},
 			{Name: "messageMemoryLimit", Type: Integer, Wire: "ulong", Graph: true, New: true,

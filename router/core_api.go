@@ -177,6 +177,9 @@ func (r *core) connOpened(c *Conn) {
 	if c.o.Broker != "" {
 		r.queues.brokerChanged(c, true)
 	}
+	if c.o.Role.OfRouters() {
+		r.joinNeighbour(c)
+	}
 	for _, w := range r.open.watchesFor(c) {
 		w.notifyOpened([]*Conn{c})
 	}

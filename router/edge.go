@@ -129,7 +129,7 @@ func (e *edge) activate() {
 			if key, reachable, ok := decodeTrackingUpdate(msg); ok {
 				e.setReachable(key, reachable)
 			} else if m, err := amqp.DecodeMessage(msg); err == nil && p.link.conn == e.active() {
-				r.queues.applyUpdate(m.Body, recordOrigin{kind: originUplink})
+				e.receiveUpdate(m.Body)
 			}
 		})
 	})

@@ -126,12 +126,12 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	if slices.Contains(p.path, x) {
 		return false
 	}
-	p.path = append(p.path, x)
 	x.received.Add(1)
 	if m.notes.Exchanges == annotation.MaxExchanges {
 		x.dropped.Add(1)
 		return false
 	}
+	p.path = append(p.path, x)
 	wasDown := p.queueDown
 	isQueue, sent := p.addQueueLegs(m, a, f)
 	if !isQueue && f.outs.len()+len(f.subs)+len(f.remotes) > 0 {

@@ -164,6 +164,9 @@ func (r *core) stepLinkState(ev linkstate.Event) {
 	for _, a := range actions {
 		r.performAction(a)
 	}
+	if r.Joining() {
+		r.updateJoin()
+	}
 	r.scheduleLinkState()
 }
 

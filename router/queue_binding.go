@@ -129,6 +129,9 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 			}
 		}
 	}
+	if q.isTopic() {
+		d.warnOfBypass(name, links)
+	}
 	for _, l := range links {
 		if !l.adoptable || l.binding != nil {
 			continue

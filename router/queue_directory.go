@@ -25,6 +25,8 @@ type queueDirectory struct {
 	templates queuelink.Templates[*queueInfo]
 	version   atomic.Uint32 // changes with every record
 	inUse     atomic.Bool   // there is at least one record
+	size      atomic.Int32  // the number of names in queues and templates
+	foreign   int32         // the number of those that another router hosts
 
 	bindings       map[string]map[*queueBinding]struct{} // by queue name
 	controls       map[*controlLink]struct{}
@@ -246,6 +248,13 @@ func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
 	} else {
 		q.records = slices.DeleteFunc(q.records, func(x queuelink.Record) bool { return x == rec })
 	}
+	if d.isForeign(rec) && !slices.ContainsFunc(q.records, func(x queuelink.Record) bool { return x != rec && d.isForeign(x) }) {
+		if has {
+			d.foreign++
+		} else {
+			d.foreign--
+		}
+	}
 	switch empty := len(q.records) == 0; {
 	case q.template && empty:
 		d.templates.Remove(rec.Name)
@@ -256,6 +265,13 @@ func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
 	default:
 		d.queues[rec.Name] = q
 	}
+	d.size.Store(int32(len(d.queues) + d.templates.Len()))
+}
+
+// isForeign reports whether a record is about a broker of another router.
+func (d *queueDirectory) isForeign(rec queuelink.Record) bool {
+	owner, _ := rec.Host.Names()
+	return rec.Host != "" && owner != d.r.opts.ID
 }
 
 // indexHost keeps track of the hosts that have topics, and of those that create temporary nodes.
@@ -349,6 +365,7 @@ func (d *queueDirectory) reconcile() {
 		}
 	}
 	d.reconcileNames(slices.Collect(maps.Keys(names)))
+	d.r.updateJoin()
 }
 
 // reconcileNames reconciles the queue bindings of each name, and adopts its links. After about linksPerTurn steps it posts the

@@ -150,8 +150,9 @@ func (r *core) receiveRecords(q *Request) bool {
 
 // edgeDirectory is an edge router's state for reporting its records on its active connection.
 type edgeDirectory struct {
-	pending pendingRecords // nil when the interior router has no directory
-	sending bool
+	pending  pendingRecords // nil when the interior router has no directory
+	sending  bool
+	received bool // an update has arrived from the interior router
 }
 
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
@@ -170,6 +171,15 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 			e.recordChanged(rec)
 		}
 	}
+}
+
+// receiveUpdate applies directory changes from the active interior router.
+func (e *edge) receiveUpdate(body any) {
+	e.r.queues.applyUpdate(body, recordOrigin{kind: originUplink})
+	if e.directory != nil {
+		e.directory.received = true
+	}
+	e.r.queues.scheduleReconcile()
 }
 
 // recordChanged schedules one of this router's records to be sent to the interior router.

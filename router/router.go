@@ -108,6 +108,7 @@ type core struct {
 	strays         strayScan
 	edge           *edge // nil unless this is an edge router
 	queues         queueDirectory
+	join           joinState
 
 	exchanges      Roster[*exchange]
 	exchangeAt     map[string]*exchange // by address, as configured

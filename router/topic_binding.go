@@ -56,8 +56,9 @@ func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 }
 
 // replaceOtherTopic ends the client's durable subscription of the same name to another topic, if there is one, and then continues
-// to attach. The binding fails if the client may not receive from the old topic or the subscription cannot be ended; a failed
-// search counts as not found. The old topic may be at another broker, and only this router knows whether the client may use it.
+// to attach. The binding fails if the client may not receive from the old topic or the subscription cannot be ended. A failed
+// search is only logged, so that an outage of one broker does not keep subscribers from the others. The old topic may be at another
+// broker, and only this router knows whether the client may use it.
 func (b *queueBinding) replaceOtherTopic() {
 	b.search = searchRunning
 	resume := func(err *amqp.Error) {
@@ -70,7 +71,11 @@ func (b *queueBinding) replaceOtherTopic() {
 			b.reconcile()
 		}
 	}
-	b.r.askBrokers(b.client, b.requested, queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, _ *amqp.Error) {
+	b.r.askBrokers(b.client, b.requested, queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, err *amqp.Error) {
+		if found == nil && err != nil && !b.closed {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+				"which would then remain until it is deleted: %s", b.client.conn.o.ID, queuelink.SubscriptionName(b.client.l.Name, b.requested), b.name, err.Description)
+		}
 		switch {
 		case b.closed || found == nil || address.Plain(found.Address.V) == b.name:
 			resume(nil)
@@ -243,6 +248,23 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 		return
 	}
 	x.done(found, err)
+}
+
+// warnOfBypass logs the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.7).
+func (d *queueDirectory) warnOfBypass(name string, links []*link) {
+	var delivered uint64
+	for _, l := range links {
+		if l.out != nil && l.adoptable && l.binding == nil {
+			l.conn.lock()
+			delivered += l.out.counts.Deliveries
+			l.conn.unlock()
+		}
+	}
+	if delivered > 0 {
+		d.r.logf("ROUTER_CORE", Warning, "The address %q is a topic, but this router delivered messages to it directly before it knew that "+
+			"(count: %d). The topic's subscriptions do not have them. Unless the topic is new, set joinWaitSeconds on this router, or "+
+			"configure the address as a waypoint", name, delivered)
+	}
 }
 
 // isTopic reports whether the name or prefix is that of topics.

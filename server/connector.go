@@ -44,11 +44,13 @@ type connector struct {
 	name        string // configured, or derived from the address
 	hostPort    string // as configured, for log lines (CFG L14)
 	uplink      bool   // connects this edge router to an interior router
+	toRouter    bool   // has role inter-router or edge
 	toBroker    bool   // has role route-container
 	required    bool   // the router is not ready without it
 	nextID      func() uint64
 	dial        dialFunc
 	noteFailure func(router.Failure)
+	ended       func() // called after each attempt; may be nil
 	logf        func(module string, level logging.Level, format string, args ...any)
 
 	cancel context.CancelFunc // stops run; nil until the connector is started
@@ -104,6 +106,9 @@ func (c *connector) run(ctx context.Context) {
 			return
 		case <-pause.C:
 			pause.Reset(c.attempt(ctx))
+			if c.ended != nil {
+				c.ended()
+			}
 		}
 	}
 }
@@ -241,10 +246,12 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		name:        name,
 		hostPort:    hostPort(e),
 		uplink:      o.Role == router.RoleEdge && s.mode() == router.Edge,
+		toRouter:    o.Role.OfRouters(),
 		toBroker:    o.Role == router.RoleRouteContainer,
 		required:    e.Bool("required"),
 		nextID:      s.router.NextConnectionID,
 		noteFailure: s.router.NoteFailure,
+		ended:       func() { s.router.ConnectorAttemptEnded(o.Host) },
 		logf:        s.logf,
 		quit:        s.quit,
 		done:        make(chan struct{}),

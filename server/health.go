@@ -35,13 +35,16 @@ func (s *Server) stalledFor(limit time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// notReadyReasons lists why the router is not ready for clients: it is starting or draining, a required connector or a broker is
+// notReadyReasons lists why the router is not ready for clients: it is starting, joining or draining, a required connector or a broker is
 // not connected, or it is an edge router without a working uplink.
 func (s *Server) notReadyReasons() (missing []string) {
 	select {
 	case <-s.ready:
 	default:
 		missing = append(missing, "the router is starting")
+	}
+	if s.router.Joining() {
+		missing = append(missing, "the router is waiting for other routers to report their queues and topics")
 	}
 	if s.drain.started.Load() {
 		missing = append(missing, errDraining.Error())

@@ -234,6 +234,7 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, m := range brokers {
 		s.connectBroker(m)
 	}
+	s.startJoin(connectors, len(brokers) > 0)
 	for i, l := range listeners {
 		err := l.bind(s.ctx)
 		if err != nil && i == 0 && len(connectors) == 0 {

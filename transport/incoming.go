@@ -50,6 +50,9 @@ type Incoming struct {
 func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	growStack(0)
 	o := in.Options
+	if o.Role == router.RoleNormal && in.Instead == nil {
+		in.Router.AwaitJoin() // before the handshake's time limit starts
+	}
 	o.ID = in.Router.NextConnectionID()
 	o.Host = peerAddress(nc)
 	accepted := func() {

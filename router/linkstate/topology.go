@@ -223,3 +223,11 @@ func (e *Engine) inFlux() bool {
 	}
 	return false
 }
+
+// Synchronized reports whether the paths are up to date, and every reachable router has advertised itself and has sent the link
+// state and the addresses that it advertised.
+func (e *Engine) Synchronized() bool {
+	return !e.recompute && !slices.ContainsFunc(e.nodes, func(n *node) bool {
+		return n.outLink() != 0 && (n.raAt.IsZero() || n.lsSeq < max(1, n.raLSSeq) || n.mobileSeq < n.raMobileSeq)
+	})
+}

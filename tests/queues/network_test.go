@@ -20,6 +20,7 @@ import (
 type router struct {
 	t        testing.TB
 	id, mode string
+	settings attributes // of the router section
 	sections []string
 	ports    []int // of all listeners
 	clients  int   // port of the normal listener
@@ -96,6 +97,7 @@ func (r *router) connectTo(port int) {
 func (r *router) writeConfig() {
 	r.t.Helper()
 	settings := attributes{"id": r.id, "mode": r.mode}
+	maps.Copy(settings, r.settings)
 	if r.mode == "interior" {
 		settings["helloMaxAgeSeconds"] = 20 // A busy machine must not look like a lost neighbour.
 	}
@@ -119,6 +121,13 @@ func start(routers ...*router) {
 			return !slices.ContainsFunc(r.ports, func(port int) bool { return !strings.Contains(log, fmt.Sprint("Listening on 127.0.0.1:", port)) })
 		}, func() string { return fmt.Sprintf("router %s does not listen on all of %v", r.id, r.ports) })
 	}
+}
+
+// awaitLog waits until the router has logged a line that contains text.
+func (r *router) awaitLog(text string) {
+	r.t.Helper()
+	rig.Eventually(r.t, patience, func() bool { return strings.Contains(strings.Join(r.process.Log(), "\n"), text) },
+		func() string { return fmt.Sprintf("router %s has not logged %q", r.id, text) })
 }
 
 // reload makes the running router apply its changed sections.

@@ -1,0 +1,176 @@
+package router
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// A router that has just started does not know the queues and topics of the network. It would treat their names as ordinary
+// addresses, and pass a message straight to one local consumer instead of storing it. New clients therefore wait until the router has
+// the queue directory (QUEUE 2.7). A network without embedded queues delays them only for its connectors' first attempts.
+
+// propDirectorySize is the property of a router's open that states how many names its directory has.
+const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
+
+const (
+	// joinLimit is the time after the start at which clients stop waiting, unless a longer one is configured. It covers the retry
+	// delay of the neighbours' connectors and the convergence of the routes.
+	joinLimit = 10 * time.Second
+	// firstAttemptLimit bounds the wait for a connector whose peer does not answer.
+	firstAttemptLimit = 2 * time.Second
+)
+
+// joinState decides whether new clients must wait for the queue directory. The core owns it, except for the atomic fields.
+type joinState struct {
+	active    bool            // from StartJoin until the time limit
+	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
+	hasBroker bool            // the router has an embedded broker
+	required  bool            // the configuration says that the network has queues, and no neighbour has confirmed it yet
+	expected  int32           // the largest directory size that a neighbour has announced
+	reached   int32           // the value of expected when the directory was last found complete
+
+	// pendingSize is expected while that exceeds reached, and otherwise 0. It is announced to neighbours, which may be starting too.
+	pendingSize atomic.Int32
+	// gate is non-nil while clients must wait, and is closed when they may continue.
+	gate atomic.Pointer[chan struct{}]
+}
+
+// StartJoin starts the period in which [Router.AwaitJoin] may block. It must be called before the listeners are bound. connectors
+// has the ConnOptions.Host of each connector to another router. If wait is positive, clients wait up to that long for the first
+// neighbour that knows a queue; otherwise they wait only for the neighbours that are connected.
+func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Duration) {
+	r.callCore(func(r *core) {
+		j := &r.join
+		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
+		for _, c := range connectors {
+			j.dialling[c] = true
+		}
+		r.after(firstAttemptLimit, func() {
+			clear(j.dialling)
+			r.updateJoin()
+		})
+		if wait <= 0 {
+			wait = joinLimit
+		}
+		r.after(wait, func() { r.abandonJoin(wait) })
+		r.updateJoin()
+	})
+}
+
+// ConnectorAttemptEnded reports that a connector that was passed to [Router.StartJoin] has failed or lost its connection.
+func (r *Router) ConnectorAttemptEnded(connector string) {
+	if r.Joining() {
+		r.postCall(func(r *core) {
+			delete(r.join.dialling, connector)
+			r.updateJoin()
+		})
+	}
+}
+
+// Joining reports whether new clients must wait for the queue directory.
+func (r *Router) Joining() bool { return r.core.join.gate.Load() != nil }
+
+// AwaitJoin blocks while new clients must wait for the queue directory, and at most until the router is closed.
+func (r *Router) AwaitJoin() {
+	if gate := r.core.join.gate.Load(); gate != nil {
+		select {
+		case <-*gate:
+		case <-r.coreDone:
+		}
+	}
+}
+
+// directorySize returns the value of propDirectorySize for this router's open.
+func (r *Router) directorySize() int32 {
+	return max(r.core.queues.size.Load(), r.core.join.pendingSize.Load())
+}
+
+// joinNeighbour takes the directory size from the open of another router.
+func (r *core) joinNeighbour(c *Conn) {
+	j := &r.join
+	if !j.active {
+		return
+	}
+	if !c.o.Incoming {
+		delete(j.dialling, c.o.Host)
+	}
+	v, _ := c.remote.Load().properties.Get(propDirectorySize)
+	size, _ := v.(int32)
+	j.expected = max(j.expected, size)
+	r.updateJoin()
+}
+
+// updateJoin makes new clients wait or lets them continue, after a change of the connections, the routes or the directory.
+func (r *core) updateJoin() {
+	j := &r.join
+	if !j.active {
+		return
+	}
+	if j.required { // a neighbour may learn of the queues only after its open
+		j.expected = max(j.expected, min(1, r.queues.foreign))
+	}
+	if j.expected > j.reached && r.hasExpectedDirectory() {
+		j.reached, j.required = j.expected, false
+	}
+	pending := int32(0)
+	if j.expected > j.reached {
+		pending = j.expected
+	}
+	j.pendingSize.Store(pending)
+	j.setGate(len(j.dialling) > 0 || j.required || pending > 0)
+}
+
+// hasExpectedDirectory reports whether the directory is as complete as that of the neighbours. A neighbour's count may include names
+// that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
+// addresses of the routers that it can reach, unless it is configured to wait.
+func (r *core) hasExpectedDirectory() bool {
+	j, d := &r.join, &r.queues
+	return d.foreign >= j.expected || ((d.size.Load() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll())
+}
+
+// hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
+// interior router.
+func (r *core) hasHeardFromAll() bool {
+	if r.edge != nil {
+		return r.edge.directory != nil && r.edge.directory.received
+	}
+	for c := range r.open.routers {
+		if c.o.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {
+			return false
+		}
+	}
+	return r.linkState == nil || r.linkState.Synchronized()
+}
+
+// abandonJoin ends the period of waiting, and warns if clients were still waiting after limit.
+func (r *core) abandonJoin(limit time.Duration) {
+	j := &r.join
+	missing := ""
+	switch size := r.queues.size.Load(); {
+	case j.expected > j.reached && size < j.expected:
+		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
+	case j.required:
+		missing = "no other router has reported a queue or topic"
+	}
+	if missing != "" {
+		r.logf("ROUTER_CORE", Warning, "Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
+			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
+	}
+	j.active = false
+	j.pendingSize.Store(0)
+	j.setGate(false)
+}
+
+// setGate makes new clients wait, or releases those that are waiting.
+func (j *joinState) setGate(wait bool) {
+	switch gate := j.gate.Load(); {
+	case wait && gate == nil:
+		j.gate.Store(new(make(chan struct{})))
+	case !wait && gate != nil:
+		j.gate.Store(nil)
+		close(*gate)
+	}
+}

@@ -1,0 +1,118 @@
+package queues
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"qdrouter/tests/freeport"
+)
+
+// publishAtOnce subscribes and publishes at a router that has only just started, and checks that a durable subscription, which has no
+// consumer, gets the message too.
+func publishAtOnce(t *testing.T, host, access *router) {
+	t.Helper()
+	s := access.connect(t)
+	online := s.receiver("news") // nothing in this attach says that it is for a topic
+	online.expectAttached()
+	online.grant(1)
+	s.sender(named, "news").put(durable("first"))
+	accept(online.expect("first")...)
+	dialAs(t, host.clients, "archive").session().receiver("news", durableSubscriber("all")).fetch("first")
+}
+
+func leaveSubscription(t *testing.T, host *router) {
+	t.Helper()
+	s := dialAs(t, host.clients, "archive").session()
+	s.receiver("news", durableSubscriber("all")).suspend()
+	s.conn.close()
+}
+
+// QUEUE 2.7: the first clients of a router do not bypass a topic, whichever way the router learns of it.
+func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
+	t.Parallel()
+	networks := map[string]func(t *testing.T, host *router) (running []*router, starting []*router){
+		"second router": func(t *testing.T, host *router) ([]*router, []*router) {
+			return nil, []*router{interior(t, "B").join(host)}
+		},
+		"two hops away": func(t *testing.T, host *router) ([]*router, []*router) {
+			middle := interior(t, "B").join(host)
+			return []*router{middle}, []*router{interior(t, "C").join(middle)}
+		},
+		"router with its own queues": func(t *testing.T, host *router) ([]*router, []*router) {
+			return nil, []*router{interior(t, "B", queueSection("one"), queueSection("two")).join(host)}
+		},
+		"edge router": func(t *testing.T, host *router) ([]*router, []*router) {
+			return nil, []*router{edge(t, "E").join(host)}
+		},
+		"edge router with its own queues": func(t *testing.T, host *router) ([]*router, []*router) {
+			return nil, []*router{edge(t, "E", queueSection("one"), queueSection("two")).join(host)}
+		},
+	}
+	for name, build := range networks {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			host := interior(t, "A", storeSection(t), topicSection("news"))
+			running, starting := build(t, host)
+			start(host)
+			start(running...)
+			for _, r := range running {
+				awaitTopic(t, r.clients, "news")
+			}
+			leaveSubscription(t, host)
+			start(starting...)
+			publishAtOnce(t, host, starting[0])
+		})
+	}
+}
+
+// QUEUE 2.7: with joinWaitSeconds, a router without connectors waits for the neighbours to connect.
+func TestHubWaitsForItsNeighbours(t *testing.T) {
+	t.Parallel()
+	hub := interior(t, "H")
+	hub.settings = attributes{"joinWaitSeconds": 60}
+	host := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
+	start(host)
+	leaveSubscription(t, host)
+	start(hub) // A connects at its next attempt
+	publishAtOnce(t, host, hub)
+}
+
+// QUEUE 2.7: a router that stays alone admits clients in the end, and says what that means.
+func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]attributes{"by default": nil, "after joinWaitSeconds": {"joinWaitSeconds": 1}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			alone := interior(t, "B")
+			alone.settings = settings
+			alone.connectTo(freeport.Get(t))
+			start(alone)
+			s := alone.connect(t)
+			consumer := s.receiver("local")
+			consumer.grant(1)
+			s.sender(named, "local").send(text("hello"))
+			consumer.expect("hello")
+			if settings != nil {
+				alone.awaitLog("Admitting clients after 1s, although no other router has reported a queue or topic")
+			} else if slices.ContainsFunc(alone.process.Log(), func(line string) bool { return strings.Contains(line, "Admitting clients") }) {
+				t.Error("clients waited for the time limit, although nothing showed that the network has queues")
+			}
+		})
+	}
+}
+
+// QUEUE 2.7: a router reports that it has served a topic as an ordinary address.
+func TestBypassedTopicIsLogged(t *testing.T) {
+	t.Parallel()
+	hub := interior(t, "H")
+	host := interior(t, "A", topicSection("news")).join(hub)
+	start(hub)
+	s := hub.connect(t)
+	consumer := s.receiver("news")
+	consumer.grant(1)
+	s.sender(named, "news").send(text("early"))
+	accept(consumer.expect("early")...)
+	start(host)
+	hub.awaitLog(`The address "news" is a topic, but this router delivered messages to it directly before it knew that (count: 1)`)
+}
