@@ -105,7 +105,7 @@ func TestPatternList(t *testing.T) {
 		}
 	}
 	if (*List)(nil).Has("a", "u") {
-		t.Error("no list has something")
+		t.Error("a nil list allows an address")
 	}
 }
 
@@ -114,7 +114,7 @@ func BenchmarkList(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if !l.Has("q.joe", "joe") {
-			b.Fatal("not there")
+			b.Fatal("the list does not allow q.joe for the user joe")
 		}
 	}
 }

@@ -92,7 +92,7 @@ func TestPatternNormal(t *testing.T) {
 func TestPatternConflicts(t *testing.T) {
 	var p Patterns[int]
 	if !p.Add("a.#.*", 1) || p.Add("a/*/#", 2) || p.Add("a.*.#.#", 3) || !p.Add("a.*", 4) {
-		t.Fatal("conflicts are wrong")
+		t.Fatal("Add must refuse exactly the patterns whose normal form exists")
 	}
 	if v, _ := p.Match("a.b.c"); v != 1 {
 		t.Errorf("a.b.c = %d", v)

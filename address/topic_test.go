@@ -126,7 +126,7 @@ func TestHostileTopics(t *testing.T) {
 	}
 	subject := strings.Repeat("a.", 10000)
 	if found := topics.Match([]byte(subject+"x"), nil); len(found) != 0 {
-		t.Errorf("%v match what none does", found)
+		t.Errorf("%v match, want no match", found)
 	}
 	if found := topics.Match([]byte(subject+"b"), nil); len(found) != 20 {
 		t.Errorf("%d match, want 20", len(found))

@@ -496,9 +496,8 @@ func TestInitiator(t *testing.T) {
 	v.wantIdle()
 }
 
-// connectionErrors are what ends a connection with exactly this condition and description
-// (CFG 11.1). Each comes after an open, a begin of channel 0, a sender "in" attached on handle 1
-// with 9 credit, and a receiver "out" on handle 2.
+// connectionErrors are the inputs that end a connection with exactly this condition and description (CFG 11.1). Each follows an
+// open, a begin of channel 0, a sender "in" attached on handle 1 with 9 credit, and a receiver "out" on handle 2.
 var connectionErrors = []struct {
 	name, rule  string
 	wire        []byte
@@ -556,14 +555,14 @@ func TestUndecodable(t *testing.T) {
 		name, body string
 		cond       Symbol
 	}{
-		{"no described value", "45", ErrCondDecodeError},
-		{"descriptor of nothing", "00 53 1f 45", ErrCondNotImplemented},
-		{"symbolic descriptor of nothing", "00 a3 03 61 3a 62 45", ErrCondNotImplemented},
-		{"end that is no list", "00 53 17 40", ErrCondDecodeError},
-		{"cut begin", "00 53 11 c0 20 04", ErrCondDecodeError},
-		{"cut transfer", "00 53 14 c0 20 04", ErrCondDecodeError},
-		{"cut disposition", "00 53 15 c0 20 04", ErrCondDecodeError},
-		{"cut flow", "00 53 13 c0 20 04", ErrCondDecodeError},
+		{"not a described value", "45", ErrCondDecodeError},
+		{"unknown descriptor", "00 53 1f 45", ErrCondNotImplemented},
+		{"unknown symbolic descriptor", "00 a3 03 61 3a 62 45", ErrCondNotImplemented},
+		{"end that is not a list", "00 53 17 40", ErrCondDecodeError},
+		{"truncated begin", "00 53 11 c0 20 04", ErrCondDecodeError},
+		{"truncated transfer", "00 53 14 c0 20 04", ErrCondDecodeError},
+		{"truncated disposition", "00 53 15 c0 20 04", ErrCondDecodeError},
+		{"truncated flow", "00 53 13 c0 20 04", ErrCondDecodeError},
 		{"attach without a name", "00 53 12 c0 04 03 40 43 42", ErrCondDecodeError},
 		{"begin with wrong types", "00 53 11 c0 08 04 40 a1 01 61 43 43", ErrCondDecodeError},
 	}
@@ -691,7 +690,7 @@ func TestEmptyFrames(t *testing.T) {
 	v.wantFrame(0, nil)
 }
 
-// TestExtendedHeader: what is between the frame header and the body is skipped (CFG R10).
+// TestExtendedHeader: the octets between the frame header and the body are skipped (CFG R10).
 func TestExtendedHeader(t *testing.T) {
 	v := opened(t)
 	body := (&Begin{}).Append(nil)

@@ -21,7 +21,7 @@ type busyOwner struct {
 	out    []byte
 }
 
-// listen has a new engine hear b in pieces, the first of so many octets.
+// listen feeds b to a new engine in pieces. The first piece has the given length.
 func listen(b []byte, first int) (o *busyOwner, err error) {
 	o = new(busyOwner)
 	o.c = NewConn(ConnConfig{ContainerID: "us", MaxFrameSize: 4096, ChannelMax: 300, SessionFrames: 20}, o)
@@ -146,7 +146,7 @@ func (o *busyOwner) RemoteDetach(l *Link, d *Detach) {
 func (o *busyOwner) RemoteEnd(s *Session, e *End) { o.noted("end %d", s.Channel()) }
 func (o *busyOwner) RemoteClose(cl *Close)        { o.noted("close") }
 
-// checkListening has an engine hear b, after a good open when opened.
+// checkListening feeds b to an engine, after a valid open if opened is set.
 func checkListening(t *testing.T, b []byte, opened bool) {
 	t.Helper()
 	if opened {
@@ -160,7 +160,7 @@ func checkListening(t *testing.T, b []byte, opened bool) {
 		t.Errorf("%d octets made the engine allocate %d, limit %d", len(b), n, limit)
 	}
 	if e := (*Error)(nil); err != nil && !errors.As(err, &e) {
-		t.Fatalf("error %v is no *Error", err)
+		t.Fatalf("error %v is not an *Error", err)
 	}
 	first := 0
 	if len(b) > 0 {

@@ -177,8 +177,8 @@ func newPair(t *rapid.T) *pair {
 		}, e)
 		p.ends[i] = e
 	}
-	// One end begins everything; its numbers may be about to wrap. That cannot be had through
-	// the API: we start at 0.
+	// One end begins the session and attaches all links. Its serial numbers may be about to wrap, which the API cannot arrange
+	// because it starts at 0.
 	a := p.ends[0]
 	start := Serial(rapid.SampledFrom([]uint32{0, 4294967295, 4294967280, 2147483640}).Draw(t, "start"))
 	a.c.Open()
@@ -304,7 +304,7 @@ func (p *pair) deliverSome(t *rapid.T) {
 func (p *pair) send(t *rapid.T) {
 	e, k := p.book(t, RoleSender)
 	if k.current != nil || k.l.Credit() == 0 || e.s.OutWindow() == 0 {
-		t.Skip("not now")
+		t.Skip("the link cannot send now")
 	}
 	p.payloads++
 	k.started++
@@ -319,7 +319,7 @@ func (p *pair) send(t *rapid.T) {
 	k.work(rapid.IntRange(1, 2000).Draw(t, "room"))
 }
 
-func (p *pair) goOn(t *rapid.T) {
+func (p *pair) continueSending(t *rapid.T) {
 	_, k := p.book(t, RoleSender)
 	k.work(rapid.IntRange(1, 2000).Draw(t, "room"))
 }
@@ -382,15 +382,15 @@ func TestTwoEngines(t *testing.T) {
 		p := newPair(t)
 		for range 10 { // rapid alone would leave it at some thirty steps
 			t.Repeat(map[string]func(*rapid.T){
-				"deliver": p.deliverSome,
-				"send":    p.send,
-				"go on":   p.goOn,
-				"abort":   p.abort,
-				"grant":   p.grant,
-				"drain":   p.drain,
-				"word":    p.word,
-				"hold":    p.hold,
-				"":        func(*rapid.T) { p.check() },
+				"deliver":  p.deliverSome,
+				"send":     p.send,
+				"continue": p.continueSending,
+				"abort":    p.abort,
+				"grant":    p.grant,
+				"drain":    p.drain,
+				"word":     p.word,
+				"hold":     p.hold,
+				"":         func(*rapid.T) { p.check() },
 			})
 		}
 
@@ -404,7 +404,7 @@ func TestTwoEngines(t *testing.T) {
 		p.check()
 		for i, e := range p.ends {
 			if want := p.ends[1-i].said; !maps.EqualFunc(e.heard, want, slices.Equal) {
-				t.Fatalf("heard %v, said %v", e.heard, want)
+				t.Fatalf("received the dispositions %v, want those sent: %v", e.heard, want)
 			}
 			for _, k := range e.links {
 				if k.l.Role == RoleReceiver {
@@ -412,7 +412,7 @@ func TestTwoEngines(t *testing.T) {
 				}
 				o := p.other(i, k)
 				if k.current != nil || len(o.got) != len(k.sent) || o.partial != nil {
-					t.Fatalf("link %s: %d of %d deliveries arrived, one on its way: %t", k.l.Name, len(o.got), len(k.sent), k.current != nil)
+					t.Fatalf("link %s: %d of %d deliveries arrived, one in flight: %t", k.l.Name, len(o.got), len(k.sent), k.current != nil)
 				}
 				if k.started != o.received || k.l.Credit() != o.l.CreditOut() {
 					t.Fatalf("link %s: started %d, received %d; credit %d at the sender, %d at the receiver",
@@ -446,7 +446,7 @@ func TestDisposeKeepsOrder(t *testing.T) {
 				gathered++
 			}
 			if !maps.EqualFunc(e.heard, e.said, slices.Equal) || gathered > words {
-				t.Fatalf("%d words in %d frames: heard %v, said %v", words, gathered, e.heard, e.said)
+				t.Fatalf("%d dispositions in %d frames: received %v, sent %v", words, gathered, e.heard, e.said)
 			}
 		}
 		for range rapid.IntRange(0, 60).Draw(t, "words") {

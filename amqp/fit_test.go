@@ -56,20 +56,20 @@ func TestAttachFits(t *testing.T) {
 		before := whole()
 		v.c.send(0, before)
 		if len(v.c.Out) > tt.room {
-			t.Errorf("room for %d octets: a frame of %d", tt.room, len(v.c.Out))
+			t.Errorf("a limit of %d octets: a frame of %d", tt.room, len(v.c.Out))
 		}
 		var got Attach
 		if _, err := got.Decode(v.c.Out[FrameHeaderSize:]); err != nil {
 			t.Fatal(err)
 		}
 		if has(&got) != tt.want {
-			t.Errorf("room for %d of %d octets: left are %q, want %q", tt.room, full, has(&got), tt.want)
+			t.Errorf("a limit of %d for %d octets: the remaining fields are %q, want %q", tt.room, full, has(&got), tt.want)
 		}
 		if got.Name != "l" || got.Handle != 3 || got.Source.Address.V != "from" || got.Target.Address.V != "to" || got.Source.Durable.V != 2 {
-			t.Errorf("room for %d octets: %+v", tt.room, got)
+			t.Errorf("a limit of %d octets: %+v", tt.room, got)
 		}
 		if has(before) != "properties offered unsettled filter source target" {
-			t.Error("what was to be sent was changed")
+			t.Error("the caller's attach was modified")
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 // Invariants of every decoder: it does not panic, it consumes no more than its input, it allocates at most a multiple of the input,
 // and its result survives an encode and decode round trip.
 
-// checkAllocation calls f, which decodes so many octets.
+// checkAllocation calls f, which decodes the given number of octets, and checks how much it allocates.
 func checkAllocation(t *testing.T, octets int, f func()) {
 	t.Helper()
 	// The worst are empty arrays inside an array: 3 octets each, 80 for the
@@ -67,7 +67,7 @@ func FuzzDecodeValue(f *testing.F) {
 	})
 }
 
-// checkPerformative decodes body, and what it means once more.
+// checkPerformative decodes body, and checks that the result survives a round trip.
 func checkPerformative(t *testing.T, body []byte, decode func([]byte) (Performative, int, error)) {
 	t.Helper()
 	var p Performative

@@ -246,8 +246,7 @@ func TestAbortedIn(t *testing.T) {
 	}
 }
 
-// TestCreditUsed: what we may send is the receiver's delivery-count and credit less what it has
-// not yet seen (part 2 §2.6.7).
+// TestCreditUsed: our credit is the receiver's link-credit minus the deliveries that it has not yet seen (part 2 §2.6.7).
 func TestCreditUsed(t *testing.T) {
 	v, _ := inSession(t)
 	out := v.attachReceiver("out", 1)
@@ -335,7 +334,7 @@ func TestAllow(t *testing.T) {
 	v.peerTransfer(&Transfer{DeliveryID: Some[uint32](0)}, "x")
 	v.wantEvents(`transfer l id=0 settled=false "x"`)
 	if !l.Overdrawn() {
-		t.Error("nobody notices that it came without credit")
+		t.Error("Overdrawn is false after a delivery without credit")
 	}
 	l.Allow(2, false)
 	v.want(&Flow{NextIncomingID: Some[uint32](1), IncomingWindow: 2048, OutgoingWindow: UnlimitedWindow,
@@ -398,7 +397,7 @@ func TestHasLink(t *testing.T) {
 	in := v.attachSender("in", 1, 0)
 	s := in.Session
 	if !s.HasLink("in", RoleReceiver) || s.HasLink("in", RoleSender) || s.HasLink("other", RoleReceiver) {
-		t.Error("names of one attached link")
+		t.Error("HasLink must be true only for the name and role of the attached link")
 	}
 	v.manual = true
 	in.Detach(true, nil)
@@ -558,7 +557,7 @@ func TestSendFramesInPieces(t *testing.T) {
 	out.SendFrames(d, true, false, []byte("first"), 1<<20)
 	v.wantTransfer(0, &Transfer{Handle: out.Handle(), DeliveryID: Some(uint32(id)), DeliveryTag: []byte{0, 0, 0, 0, 0, 0, 0, 7}, MessageFormat: Some[uint32](0), Settled: Some(true), More: true}, "first")
 	if sent, started := out.SendFrames(d, false, false, []byte("x"), 0); sent != 0 || started {
-		t.Errorf("without room: sent %d, %t", sent, started)
+		t.Errorf("with an output limit of 0: sent %d, %t", sent, started)
 	}
 	if sent, _ := out.SendFrames(d, false, false, make([]byte, 5000), 1000); sent < 900 || sent > 1000 || s.nextOutgoingID != 3 {
 		t.Errorf("sent %d in %d frames, want two frames", sent, s.nextOutgoingID)
@@ -588,8 +587,8 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-// TestSettleSecond: the receiver states, the sender settles, and the engine passes both on, each
-// way (part 2 §2.6.12, rcv-settle-mode second).
+// TestSettleSecond: the receiver sends an outcome, the sender settles, and the engine passes both on, each way (part 2 §2.6.12,
+// rcv-settle-mode second).
 func TestSettleSecond(t *testing.T) {
 	v, s := inSession(t)
 	in, out := v.attachSender("in", 1, 0), v.attachReceiver("out", 2)
@@ -609,8 +608,7 @@ func TestSettleSecond(t *testing.T) {
 	v.want(&Disposition{Role: RoleSender, First: uint32(id), Settled: true, State: StateAccepted})
 }
 
-// TestSteadyStateDoesNotAllocate: a delivery in, its way out and its settlement, whatever the
-// numbers are.
+// TestSteadyStateDoesNotAllocate: receiving, forwarding and settling a delivery allocates nothing, whatever the serial numbers are.
 func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	v, s := inSession(t)
 	in, out := v.attachSender("in", 1, 0), v.attachReceiver("out", 2)
@@ -723,8 +721,8 @@ func TestHugeCredit(t *testing.T) {
 	}
 }
 
-// TestHandleFreeAtDetach: a peer may use its handle, and the link's name, again as soon as it has
-// sent its detach, as Proton does; ours comes when it comes (part 2 §2.6.4).
+// TestHandleFreeAtDetach: a peer may use its handle, and the link's name, again as soon as it has sent its detach, as Proton does;
+// our detach may follow at any time (part 2 §2.6.4).
 func TestHandleFreeAtDetach(t *testing.T) {
 	v, s := inSession(t)
 	v.manual = true
@@ -743,7 +741,7 @@ func TestHandleFreeAtDetach(t *testing.T) {
 	v.wantEvents("detach l closed=true without error")
 	third := attach()
 	if first == second || second == third {
-		t.Fatal("a link came back to life")
+		t.Fatal("a detached link was reused for a new attach")
 	}
 	links := 0
 	s.Links(func(*Link) { links++ })
@@ -778,8 +776,8 @@ func TestAfterPeerDetach(t *testing.T) {
 	}
 }
 
-// TestRenewedByUs: a name that we attach again before the peer has answered our detach is the new
-// link's when the old one is forgotten.
+// TestRenewedByUs: if we attach a name again before the peer has answered our detach, the name still belongs to the new link after
+// the old one is removed.
 func TestRenewedByUs(t *testing.T) {
 	v, s := inSession(t)
 	first := s.NewLink("l", RoleReceiver)
@@ -903,9 +901,9 @@ func TestSendLongState(t *testing.T) {
 	}
 }
 
-// TestLongWordsFitTheFrame: errors and states from a peer with larger frames are truncated to this peer's max-frame-size, keeping
-// the condition.
-func TestLongWordsFitTheFrame(t *testing.T) {
+// TestLongErrorsAndStatesFitTheFrame: errors and states from a peer with larger frames are truncated to this peer's max-frame-size,
+// keeping the condition.
+func TestLongErrorsAndStatesFitTheFrame(t *testing.T) {
 	long := strings.Repeat("ä", 2000)
 	info := Raw(AppendValue(nil, Map{{Symbol("k"), long}}))
 	short := func(d string) *Error { return &Error{Condition: "x:y", Description: d} }
@@ -920,29 +918,29 @@ func TestLongWordsFitTheFrame(t *testing.T) {
 		s.Dispose(RoleReceiver, 7, 9, true, state)
 		d := v.wantAny(&Disposition{}).(*Disposition)
 		if d.First != 7 || d.Last != Some[uint32](9) || !d.Settled {
-			t.Errorf("told %s", show(d))
+			t.Errorf("the engine sent %s", show(d))
 		}
 		return d.State
 	}
 	exact := AppendRejected(nil, short(strings.Repeat("d", 300)))
 	if got := told(exact); string(got) != string(exact) {
-		t.Errorf("what fits was changed: %x", got)
+		t.Errorf("a state that fits was changed: %x", got)
 	}
 	for _, e := range []*Error{short(long), {Condition: "x:y", Info: info}, {Condition: "x:y", Description: long, Info: info}} {
 		got, err := DecodeRejected(told(AppendRejected(nil, e)))
 		if err != nil || got.Condition != "x:y" || got.Info != nil || !strings.HasPrefix(e.Description, got.Description) || !utf8.ValidString(got.Description) ||
 			e.Description != "" && len(got.Description) < 300 {
-			t.Errorf("%.50v was told as %v, %v", e, got, err)
+			t.Errorf("%.50v was sent as %v, %v", e, got, err)
 		}
 	}
 	if got := told(AppendRejected(nil, &Error{Condition: Symbol(long)})); string(got) != string(AppendRejected(nil, nil)) {
-		t.Errorf("a long condition was told as %x", got)
+		t.Errorf("a long condition was sent as %x", got)
 	}
 	if got := told(AppendModified(nil, true, true, info)); string(got) != string(AppendModified(nil, true, true, nil)) {
-		t.Errorf("modified was told as %x", got)
+		t.Errorf("modified was sent as %x", got)
 	}
 	if got := told(AppendValue(nil, Described{uint64(0x34), List{long}})); got != nil {
-		t.Errorf("a state of another kind was told as %x", got)
+		t.Errorf("a state of another kind was sent as %x", got)
 	}
 
 	e := &Error{Condition: "x:y", Description: long, Info: info}
@@ -951,7 +949,7 @@ func TestLongWordsFitTheFrame(t *testing.T) {
 	v.c.Close(e)
 	for _, got := range []*Error{v.wantAny(&Detach{}).(*Detach).Error, v.wantAny(&End{}).(*End).Error, v.wantAny(&Close{}).(*Close).Error} {
 		if got == nil || got.Condition != "x:y" || got.Info != nil || len(got.Description) < 300 || !strings.HasPrefix(long, got.Description) {
-			t.Errorf("told %v", got)
+			t.Errorf("the engine sent the error %v", got)
 		}
 	}
 }

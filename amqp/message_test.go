@@ -48,10 +48,10 @@ func TestWalkMessage(t *testing.T) {
 		{"body only, all", wireValue, DepthAll, Sections{BodyRange: Range{0, 6}, End: 6}},
 		{"sequences", wireSequence + wireSequence, DepthAll, Sections{BodyRange: Range{0, 14}, End: 14}},
 		{"header and body", wireHeader + wireValue, DepthMessageAnnotations, Sections{Header: header, Body: 9, End: 9}},
-		{"a later section that is no body", wireHeader + wireProperties, DepthMessageAnnotations, Sections{Header: header, Body: -1, End: 9}},
+		{"a later section that is not a body", wireHeader + wireProperties, DepthMessageAnnotations, Sections{Header: header, Body: -1, End: 9}},
 		{"no body", wireHeader, DepthProperties, Sections{Header: header, Body: 9, End: 9}},
 		{"no body, all", wireHeader + wireFooter, DepthAll, Sections{Header: header, Footer: Range{9, 15}, Body: 9, End: 15}},
-		{"what is behind the depth is not looked at (FC U02)", wireAnnotation + "00 53 73 c0 ff", DepthMessageAnnotations,
+		{"sections beyond the depth are not checked (FC U02)", wireAnnotation + "00 53 73 c0 ff", DepthMessageAnnotations,
 			Sections{MessageAnnotations: Range{0, 11}, Body: -1, End: 11}},
 		{"named and long descriptors", "00 a3 10 61 6d 71 70 3a 68 65 61 64 65 72 3a 6c 69 73 74 45 00 80 00 00 00 00 00 00 00 77 40", DepthAll,
 			Sections{Header: Range{0, 20}, BodyRange: Range{20, 31}, Body: 20, End: 31}},
@@ -77,7 +77,7 @@ func TestWalkMessageMalformed(t *testing.T) {
 		depth      Depth
 	}{
 		{"empty", "", DepthHeader},
-		{"one octet", "00", DepthHeader},
+		{"one byte", "00", DepthHeader},
 		{"one octet that begins nothing", "61", DepthHeader},
 		{"text", "68 65 6c 6c 6f", DepthHeader},
 		{"descriptor cut short", "00 53", DepthHeader},
@@ -120,8 +120,8 @@ func TestWalkMessageMalformed(t *testing.T) {
 	}
 }
 
-// TestWalkMessageInParts: a message that comes octet by octet is waited for, and
-// judged as soon as it has come as far as it is walked (FC U02).
+// TestWalkMessageInParts: a message that arrives octet by octet gives ErrNeedMore until the requested depth has arrived, and is then
+// validated (FC U02).
 func TestWalkMessageInParts(t *testing.T) {
 	b := wire(wholeMessage)
 	for depth := DepthHeader; depth <= DepthAll; depth++ {
@@ -139,8 +139,7 @@ func TestWalkMessageInParts(t *testing.T) {
 			case err != nil || got != whole:
 				t.Errorf("depth %d, %d of %d octets: %+v, %v, want %+v", depth, i, len(b), got, err, whole)
 			}
-			// The same octets, but no more to come: all right at the end of a
-			// section only.
+			// The same octets as a complete message are valid only if they end at the end of a section.
 			_, err = WalkMessage(b[:i:i], depth, true)
 			_, more := WalkMessage(b[:i:i], depth, false)
 			if atEnd := i == 9 || i == 19 || i == 30 || i == 44 || i == 54 || i == 62 || i == 70; more == ErrNeedMore && (err == nil) != atEnd {
@@ -148,7 +147,7 @@ func TestWalkMessageInParts(t *testing.T) {
 			}
 		}
 	}
-	// Without the sections looked for, the descriptor of the next one settles it.
+	// If the requested sections are absent, the descriptor of the next section decides the result.
 	if _, err := WalkMessage(wire("00 53"), DepthHeader, false); err != ErrNeedMore {
 		t.Errorf("two octets: %v", err)
 	}
@@ -156,13 +155,13 @@ func TestWalkMessageInParts(t *testing.T) {
 		t.Errorf("three octets: %+v, %v", s, err)
 	}
 	if _, err := WalkMessage(wire("00 a3 10 61"), DepthHeader, false); err != ErrNeedMore {
-		t.Errorf("a name begun: %v", err)
+		t.Errorf("a partial symbolic descriptor: %v", err)
 	}
 	if _, err := WalkMessage(nil, DepthHeader, false); err != ErrNeedMore {
 		t.Errorf("nothing: %v", err)
 	}
 	if _, err := WalkMessage(wire("61"), DepthHeader, false); err == nil || err == ErrNeedMore {
-		t.Errorf("what can become no message: %v", err)
+		t.Errorf("a prefix that no valid message has: %v", err)
 	}
 }
 
@@ -351,7 +350,7 @@ func TestMessageRoundTrip(t *testing.T) {
 		}
 		b := m.Append(nil)
 		if got, err := DecodeMessage(b); err != nil || !reflect.DeepEqual(got, m) {
-			t.Fatalf("%+v became %+v, %v by way of %x", m, got, err, b)
+			t.Fatalf("%+v became %+v, %v through the encoding %x", m, got, err, b)
 		}
 	})
 }

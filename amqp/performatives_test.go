@@ -15,9 +15,9 @@ var performatives = []struct {
 	name, wire string
 	p          Performative
 }{
-	{"open (2.7.1), the least", "00 53 10 c0 04 01 a1 01 63", &Open{ContainerID: "c"}},
+	{"open (2.7.1), minimal", "00 53 10 c0 04 01 a1 01 63", &Open{ContainerID: "c"}},
 	{"open without a name (CFG R28)", "00 53 10 c0 03 01 a1 00", &Open{}},
-	{"open, all of it", `00 53 10 c0 2d 0a a1 01 63 a1 01 68 70 00 00 40 00 60 7f ff 70 00 00 1f 40
+	{"open, all fields", `00 53 10 c0 2d 0a a1 01 63 a1 01 68 70 00 00 40 00 60 7f ff 70 00 00 1f 40
 		a3 02 65 6e 40 e0 06 02 a3 01 61 01 62 a3 01 64 c1 07 02 a3 01 70 a1 01 76`,
 		&Open{ContainerID: "c", Hostname: Some("h"), MaxFrameSize: Some[uint32](16384), ChannelMax: Some[uint16](32767),
 			IdleTimeout: Some[uint32](8000), OutgoingLocales: wire("a3 02 65 6e"), OfferedCapabilities: wire("e0 06 02 a3 01 61 01 62"),
@@ -34,7 +34,7 @@ var performatives = []struct {
 	{"attach to a coordinator (part 4 §4.5.1)", "00 53 12 c0 12 07 a1 01 6c 43 42 40 40 40 00 53 30 c0 04 01 a3 01 78",
 		&Attach{Name: "l", Coordinator: &Coordinator{Capabilities: wire("a3 01 78")}}},
 	{"attach without termini", "00 53 12 c0 06 03 a1 01 6c 43 42", &Attach{Name: "l"}},
-	{"attach, the rest of it", "00 53 12 c0 1c 0e a1 01 6c 43 42 40 40 40 40 c1 01 00 41 52 07 53 09 a3 01 61 e0 02 00 a3 c1 01 00",
+	{"attach, remaining fields", "00 53 12 c0 1c 0e a1 01 6c 43 42 40 40 40 40 c1 01 00 41 52 07 53 09 a3 01 61 e0 02 00 a3 c1 01 00",
 		&Attach{Name: "l", Unsettled: wire("c1 01 00"), IncompleteUnsettled: true, InitialDeliveryCount: Some[uint32](7),
 			MaxMessageSize: Some[uint64](9), OfferedCapabilities: wire("a3 01 61"), DesiredCapabilities: wire("e0 02 00 a3"), Properties: wire("c1 01 00")}},
 	{"attach with all of a source and a target (part 3 §3.5.3, §3.5.4)", `00 53 12 c0 4c 07 a1 01 6c 43 41 40 40
@@ -48,7 +48,7 @@ var performatives = []struct {
 				DynamicNodeProperties: wire("c1 01 00"), Capabilities: wire("a3 01 63")}}},
 	{"flow (2.7.4) of a session", "00 53 13 c0 0b 04 43 52 0a 52 07 70 00 00 08 00",
 		&Flow{NextIncomingID: Some[uint32](0), IncomingWindow: 10, NextOutgoingID: 7, OutgoingWindow: 2048}},
-	{"flow before a begin came", "00 53 13 c0 05 04 40 43 43 43", &Flow{}},
+	{"flow before the peer's begin", "00 53 13 c0 05 04 40 43 43 43", &Flow{}},
 	{"flow of a link", "00 53 13 c0 0a 07 43 43 43 43 43 52 05 52 fa",
 		&Flow{NextIncomingID: Some[uint32](0), Handle: Some[uint32](0), DeliveryCount: Some[uint32](5), LinkCredit: Some[uint32](250)}},
 	{"flow that drains", "00 53 13 c0 0b 09 43 43 43 43 43 43 52 01 40 41",
@@ -58,19 +58,19 @@ var performatives = []struct {
 	{"flow with echo", "00 53 13 c0 0b 0a 40 43 43 43 40 40 40 40 40 41", &Flow{Echo: true}},
 	{"transfer (2.7.5)", "00 53 14 c0 09 05 43 52 01 a0 01 2a 43 41",
 		&Transfer{DeliveryID: Some[uint32](1), DeliveryTag: []byte{42}, MessageFormat: Some[uint32](0), Settled: Some(true)}},
-	{"transfer, the least", "00 53 14 c0 02 01 43", &Transfer{}},
+	{"transfer, minimal", "00 53 14 c0 02 01 43", &Transfer{}},
 	{"transfer, continued", "00 53 14 c0 08 06 52 03 40 40 40 40 41", &Transfer{Handle: 3, More: true}},
 	{"transfer with an empty tag", "00 53 14 c0 05 03 43 40 a0 00", &Transfer{DeliveryTag: []byte{}}},
 	{"transfer with a state", "00 53 14 c0 0c 08 43 40 40 40 42 40 40 00 53 24 45",
 		&Transfer{Settled: Some(false), State: StateAccepted}},
 	{"transfer, aborted", "00 53 14 c0 0b 0a 43 40 40 40 40 40 40 40 40 41", &Transfer{Aborted: true}},
-	{"transfer, the rest of it", "00 53 14 c0 10 0b 43 40 40 40 40 40 50 01 00 53 24 45 41 41 41",
+	{"transfer, remaining fields", "00 53 14 c0 10 0b 43 40 40 40 40 40 50 01 00 53 24 45 41 41 41",
 		&Transfer{RcvSettleMode: Some(RcvSettleModeSecond), State: StateAccepted, Resume: true, Aborted: true, Batchable: true}},
 	{"transfer with a long tag", "00 53 14 d0 00 00 01 0c 00 00 00 03 52 01 43 b0 00 00 01 00 " + rep("2a", 256),
 		&Transfer{Handle: 1, DeliveryID: Some[uint32](0), DeliveryTag: bytes.Repeat([]byte{42}, 256)}},
 	{"disposition (2.7.6)", "00 53 15 c0 09 05 41 43 40 41 00 53 24 45",
 		&Disposition{Role: RoleReceiver, Settled: true, State: StateAccepted}},
-	{"disposition, the least", "00 53 15 c0 06 04 42 52 07 40 42", &Disposition{First: 7}},
+	{"disposition, minimal", "00 53 15 c0 06 04 42 52 07 40 42", &Disposition{First: 7}},
 	{"disposition of a range", "00 53 15 c0 0c 06 41 52 01 52 09 42 00 53 26 45 41",
 		&Disposition{Role: RoleReceiver, First: 1, Last: Some[uint32](9), State: StateReleased, Batchable: true}},
 	{"detach (2.7.7)", "00 53 16 c0 02 01 43", &Detach{}},
@@ -90,8 +90,8 @@ var saslBodies = []struct {
 }{
 	{"mechanisms (5.3.3.1)", "00 53 40 c0 09 01 e0 06 02 a3 01 61 01 62", &SASLMechanisms{Mechanisms: []Symbol{"a", "b"}}},
 	{"no mechanisms", "00 53 40 c0 05 01 e0 02 00 a3", &SASLMechanisms{Mechanisms: []Symbol{}}},
-	{"init (5.3.3.2), the least", "00 53 41 c0 0c 01 a3 09 41 4e 4f 4e 59 4d 4f 55 53", &SASLInit{Mechanism: "ANONYMOUS"}},
-	{"init, all of it", "00 53 41 c0 11 03 a3 05 50 4c 41 49 4e a0 04 00 61 00 62 a1 01 68",
+	{"init (5.3.3.2), minimal", "00 53 41 c0 0c 01 a3 09 41 4e 4f 4e 59 4d 4f 55 53", &SASLInit{Mechanism: "ANONYMOUS"}},
+	{"init, all fields", "00 53 41 c0 11 03 a3 05 50 4c 41 49 4e a0 04 00 61 00 62 a1 01 68",
 		&SASLInit{Mechanism: "PLAIN", InitialResponse: Some([]byte("\x00a\x00b")), Hostname: Some("h")}},
 	{"init with an empty response", "00 53 41 c0 06 02 a3 01 4d a0 00", &SASLInit{Mechanism: "M", InitialResponse: Some([]byte{})}},
 	{"challenge (5.3.3.3)", "00 53 42 c0 04 01 a0 01 3f", &SASLChallenge{Challenge: []byte("?")}},
@@ -183,8 +183,7 @@ var fieldCounts = map[byte]int{
 	CodeSASLMechanisms: 1, CodeSASLInit: 3, CodeSASLChallenge: 1, CodeSASLResponse: 1, CodeSASLOutcome: 2,
 }
 
-// mandatory has the fields that must be there, counted from 0. The container-id
-// of an open is not among them (CFG R28).
+// mandatory has the fields that must be present, counted from 0. The container-id of an open is not among them (CFG R28).
 var mandatory = map[byte][]int{
 	CodeBegin: {1, 2, 3}, CodeAttach: {0, 1, 2}, CodeFlow: {1, 2, 3}, CodeTransfer: {0}, CodeDisposition: {0, 1}, CodeDetach: {0},
 	CodeSASLMechanisms: {0}, CodeSASLInit: {0}, CodeSASLChallenge: {0}, CodeSASLResponse: {0}, CodeSASLOutcome: {0},
@@ -248,8 +247,8 @@ func TestFieldsAreChecked(t *testing.T) {
 	}
 }
 
-// TestFramesThatAreNone: what is no performative at all (CFG R12, FC U03).
-func TestFramesThatAreNone(t *testing.T) {
+// TestBodiesThatAreNotPerformatives: frame bodies that are not performatives are refused (CFG R12, FC U03).
+func TestBodiesThatAreNotPerformatives(t *testing.T) {
 	tests := []struct {
 		name, wire string
 		want       Symbol
@@ -273,8 +272,8 @@ func TestFramesThatAreNone(t *testing.T) {
 		{"a size without a count in a transfer", "00 53 14 d0 00 00 00 03 00 00 00 01 43", ErrCondDecodeError},
 		{"properties with an array of 2^31", "00 53 10 c0 19 0a a1 00 40 40 40 40 40 40 40 40 c1 0c 02 40 f0 00 00 00 05 80 00 00 00 40", ErrCondDecodeError},
 		{"a transfer with octets behind its fields", "00 53 14 c0 03 01 43 43", ErrCondDecodeError},
-		{"a source of a type nobody knows", "00 53 12 c0 0c 06 a1 01 6c 43 41 40 40 00 53 99 45", ErrCondNotImplemented},
-		{"a target of a type nobody knows", "00 53 12 c0 0d 07 a1 01 6c 43 42 40 40 40 00 53 99 45", ErrCondNotImplemented},
+		{"a source of an unknown type", "00 53 12 c0 0c 06 a1 01 6c 43 41 40 40 00 53 99 45", ErrCondNotImplemented},
+		{"a target of an unknown type", "00 53 12 c0 0d 07 a1 01 6c 43 42 40 40 40 00 53 99 45", ErrCondNotImplemented},
 		{"a target where the source belongs", "00 53 12 c0 0c 06 a1 01 6c 43 41 40 40 00 53 29 45", ErrCondNotImplemented},
 		{"a target that is a string", "00 53 12 c0 0c 07 a1 01 6c 43 42 40 40 40 a1 01 71", ErrCondDecodeError},
 		{"an error that is a string", "00 53 18 c0 04 01 a1 01 71", ErrCondDecodeError},
@@ -488,9 +487,8 @@ var (
 	})
 )
 
-// TestHotPathsAreThePlainOnes: the hand-written encoders and decoders do what
-// the general ones do.
-func TestHotPathsAreThePlainOnes(t *testing.T) {
+// TestHotPathsMatchTheGeneralCodec: the hand-written encoders and decoders do what the general ones do.
+func TestHotPathsMatchTheGeneralCodec(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tr := anyTransfer.Draw(t, "transfer")
 		b := tr.Append(nil)
@@ -536,7 +534,7 @@ func TestHotPathsAreThePlainOnes(t *testing.T) {
 	})
 }
 
-// TestDecodedTransferIsReused: what a transfer was before shows nowhere.
+// TestDecodedTransferIsReused: a reused Transfer keeps no field of its previous value.
 func TestDecodedTransferIsReused(t *testing.T) {
 	full := Transfer{1, Some[uint32](1), []byte{1}, Some[uint32](1), Some(true), true, Some[uint8](1), StateAccepted, true, true, true}
 	least := (&Transfer{}).Append(nil)

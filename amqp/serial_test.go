@@ -32,7 +32,7 @@ func TestSerial(t *testing.T) {
 	}
 }
 
-// TestSerialLaws: what is added comes after, by as much, from wherever one starts (RFC 1982 §3).
+// TestSerialLaws: adding n to any serial number gives one that is n later (RFC 1982 §3).
 func TestSerialLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := Serial(rapid.Uint32().Draw(t, "s"))

@@ -63,18 +63,18 @@ func TestIncomingWindowRenewed(t *testing.T) {
 	}
 	take(4)
 	if s.WindowLow() {
-		t.Error("low with 6 of 10 left")
+		t.Error("WindowLow is true with 6 of 10 frames left")
 	}
 	take(1)
 	if !s.WindowLow() {
-		t.Error("not low with 5 of 10 left")
+		t.Error("WindowLow is false with 5 of 10 frames left")
 	}
 	s.FlowDue()
 	s.FlowDue()
 	v.want(flow(10))
 	v.wantIdle()
 	if s.WindowLow() {
-		t.Error("low just after the flow")
+		t.Error("WindowLow is true just after the flow")
 	}
 
 	s.Hold = true
@@ -120,13 +120,13 @@ func TestHoldWindow(t *testing.T) {
 	v.want(flow(1))
 	take(1)
 	if s.HoldPassed() {
-		t.Error("passed with the last one told of")
+		t.Error("HoldPassed is true at the last announced frame")
 	}
 	s.FlowDue()
 	v.want(flow(0))
 	take(1)
 	if !s.HoldPassed() {
-		t.Error("not passed with one more than told of")
+		t.Error("HoldPassed is false one frame beyond the announced window")
 	}
 	s.FlowDue()
 	v.want(flow(8))
@@ -140,7 +140,7 @@ func TestHoldWindow(t *testing.T) {
 func TestUnlimitedWindow(t *testing.T) {
 	v, s := inSession(t)
 	if s.WindowLow() {
-		t.Error("low at the begin")
+		t.Error("WindowLow is true at the begin")
 	}
 	in := v.attachSender("in", 1, 0)
 	s.WindowTarget = 2
@@ -149,7 +149,7 @@ func TestUnlimitedWindow(t *testing.T) {
 		Handle: Some[uint32](0), DeliveryCount: Some[uint32](0), LinkCredit: Some[uint32](100)})
 	v.peerTransfer(presettled(1, 0), "")
 	if !s.WindowLow() {
-		t.Error("not low with 1 of 2 left")
+		t.Error("WindowLow is false with 1 of 2 frames left")
 	}
 	for id := range uint32(4) {
 		v.peerTransfer(presettled(1, 1+id), "")
@@ -170,7 +170,7 @@ func TestFirstWindow(t *testing.T) {
 	v.grant(in, 100)
 	for id := range uint32(3) {
 		if s.WindowLow() {
-			t.Errorf("low after %d", id)
+			t.Errorf("WindowLow is true after delivery %d", id)
 		}
 		v.peerTransfer(presettled(1, id), "")
 	}
@@ -228,7 +228,7 @@ func TestOutgoingWindow(t *testing.T) {
 	flow(2, 5)
 	window(2)
 	send(1)
-	flow(2, 3) // narrower than what is on its way
+	flow(2, 3) // fewer than the frames in flight
 	window(0)
 	flow(6, 0)
 	window(0)
@@ -253,7 +253,7 @@ func TestOutgoingWindowStopsFrames(t *testing.T) {
 	s := v.begin(0, &Begin{IncomingWindow: 2})
 	out := v.attachReceiver("out", 1)
 	v.giveCredit(out, 1)
-	s.remoteLimit = 2 // giveCredit has told a wide one
+	s.remoteLimit = 2 // giveCredit has announced a wide window
 	d := &OutDelivery{Tag: 1}
 	payload := []byte(strings.Repeat("0123456789", 150))
 	out.Start(d)
@@ -369,8 +369,8 @@ func TestPeerEnd(t *testing.T) {
 	v.sendRefused(0, &Detach{Handle: 1}, ErrCondNotAllowed, "no such channel: 0")
 }
 
-// TestOurEnd: nothing follows our end, and what the peer sent before it knew is ignored, however
-// wrong (part 2 §2.5.4, FC U10).
+// TestOurEnd: nothing follows our end, and frames that the peer sent before it saw our end are ignored, even invalid ones (part 2
+// §2.5.4, FC U10).
 func TestOurEnd(t *testing.T) {
 	v, s := inSession(t)
 	in := v.attachSender("in", 1, 0)
@@ -451,10 +451,10 @@ func TestDispose(t *testing.T) {
 		{"other role", []word{{r, 1, 1, true, acc}, {s, 2, 2, true, acc}}, []word{{r, 1, 1, true, acc}, {s, 2, 2, true, acc}}},
 		{"two runs in turn", []word{{r, 1, 1, true, acc}, {r, 51, 51, true, rel}, {r, 2, 2, true, acc}, {r, 52, 52, true, rel}},
 			[]word{{r, 1, 2, true, acc}, {r, 51, 52, true, rel}}},
-		{"the second word on a delivery", []word{{r, 1, 1, true, acc}, {r, 2, 2, false, rej}, {r, 2, 2, true, acc}},
+		{"a second disposition for a delivery", []word{{r, 1, 1, true, acc}, {r, 2, 2, false, rej}, {r, 2, 2, true, acc}},
 			[]word{{r, 1, 1, true, acc}, {r, 2, 2, false, rej}, {r, 2, 2, true, acc}}},
 		{"the same twice", []word{{r, 1, 1, false, acc}, {r, 1, 1, false, acc}}, []word{{r, 1, 1, false, acc}, {r, 1, 1, false, acc}}},
-		{"the sender's word is on other deliveries", []word{{r, 1, 1, true, acc}, {s, 2, 2, true, rej}, {r, 2, 2, true, acc}},
+		{"the sender's disposition is for other deliveries", []word{{r, 1, 1, true, acc}, {s, 2, 2, true, rej}, {r, 2, 2, true, acc}},
 			[]word{{r, 1, 2, true, acc}, {s, 2, 2, true, rej}}},
 	}
 	for _, tt := range tests {
@@ -475,7 +475,7 @@ func TestDispose(t *testing.T) {
 	}
 }
 
-// TestDispositionsReported as they came.
+// TestDispositionsReported: dispositions are reported as they arrived.
 func TestDispositionsReported(t *testing.T) {
 	v, _ := inSession(t)
 	v.peer(&Disposition{Role: RoleReceiver, First: 4294967295, Last: Some[uint32](3), State: StateAccepted},
@@ -527,7 +527,7 @@ func TestTable(t *testing.T) {
 		}
 	}
 	if !reflect.DeepEqual(table.get(12345), (*int)(nil)) {
-		t.Error("something where nothing was put")
+		t.Error("get returns a value for a number that was never put")
 	}
 }
 
@@ -552,20 +552,20 @@ func TestCreditBeforeBegin(t *testing.T) {
 		&Attach{Name: "in", Role: RoleSender, InitialDeliveryCount: Some[uint32](4294967290)})
 	v.wantEvents("open peer", "begin 0", "attach receiver in")
 	if s.WindowLow() {
-		t.Error("low with 4 of 4 left")
+		t.Error("WindowLow is true with 4 of 4 frames left")
 	}
 	for id := range uint32(4) {
 		v.peerTransfer(presettled(0, id), "")
 	}
 	if !s.WindowLow() || in.CreditOut() != 96 {
-		t.Errorf("not low with 0 of 4 left; credit out %d", in.CreditOut())
+		t.Errorf("WindowLow is false with 0 of 4 frames left, or the credit %d is not 96", in.CreditOut())
 	}
 	in.FlowDue()
 	v.want(&Flow{NextIncomingID: Some[uint32](2), IncomingWindow: 4, OutgoingWindow: unlimited,
 		Handle: Some[uint32](0), DeliveryCount: Some[uint32](4294967294), LinkCredit: Some[uint32](96)})
 }
 
-// TestEchoBeforeAttach: a flow that came right behind the attach is answered after ours.
+// TestEchoBeforeAttach: a flow that directly follows the attach is answered after ours.
 func TestEchoBeforeAttach(t *testing.T) {
 	v, _ := inSession(t)
 	v.manual = true
@@ -631,7 +631,7 @@ func TestWindowOfDetachedLink(t *testing.T) {
 		v.sessionFlows = 0
 		v.peerTransfer(late, "")
 		if v.sessionFlows != 1 {
-			t.Fatal("the owner was not told that there is something to write")
+			t.Fatal("SessionFlow was not called exactly once to announce pending output")
 		}
 		v.want(&Flow{NextIncomingID: Some(4294967295 + 5*(i+1)), IncomingWindow: 10, OutgoingWindow: unlimited})
 	}

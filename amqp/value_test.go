@@ -584,7 +584,7 @@ func TestValueRoundTrip(t *testing.T) {
 		}
 		got, n, err := DecodeValue(b)
 		if err != nil || n != len(b) || !reflect.DeepEqual(got, v) {
-			t.Fatalf("%#v became %#v, %d, %v by way of %x", v, got, n, err, b)
+			t.Fatalf("%#v became %#v, %d, %v through the encoding %x", v, got, n, err, b)
 		}
 	})
 }

@@ -20,7 +20,7 @@ func TestClusters(t *testing.T) {
 			problems: []string{"9 brokerCluster.sslProfile: ~brokerCluster: Cannot find sslProfile 'x'"}},
 		{name: "no such listener", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=[::1]:1\n announce: x\n}",
 			problems: []string{"9 brokerCluster.announce: ~brokerCluster: there is no listener 'x' with a role other than broker"}},
-		{name: "somebody else", file: broker + "brokerCluster {\n name: c\n member: n3\n members: n1=[::1]:1\n}",
+		{name: "not a member", file: broker + "brokerCluster {\n name: c\n member: n3\n members: n1=[::1]:1\n}",
 			problems: []string{"7 brokerCluster.member: ~brokerCluster: 'n3' is not among the members n1=[::1]:1"}},
 		{name: "no port", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=localhost\n}",
 			problems: []string{"8 brokerCluster.members: ~brokerCluster: 'n1=localhost' does not have the form id=host:port"}},

@@ -86,9 +86,9 @@ func TestConfErrors(t *testing.T) {
 			problems: []string{"2 router.id: ~router: Invalid value: expected text, found a map"}},
 		{name: "map not closed", file: "router {\n id: {\n a: b\n",
 			problems: []string{`2: map "id" has no closing "}"`, `1: section "router" has no closing "}"`, "2 router.id: ~router: Invalid value: expected text, found a map"}},
-		{name: "quoted line that is no JSON", file: "router {\n \"id\": A\n}",
+		{name: "quoted line that is not JSON", file: "router {\n \"id\": A\n}",
 			problems: []string{`2: expected a JSON value, found 'A': "id": A`}, warnings: []string{invalid(`"id": A`, "2")}},
-		{name: "all errors are told (B11, B17 to B20)",
+		{name: "all errors are reported (B11, B17 to B20)",
 			file: "router {\n mode: edgy\n workerThreads: four\n}\nlistner {\n}\nlistener {\n prot: 5672\n http: maybe\n cost: 0\n host:\n}",
 			problems: []string{
 				"11: attribute without a value: host:",

@@ -49,7 +49,7 @@ func TestLoadErrors(t *testing.T) {
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.router.config.address: Invalid value for enum['multicast', 'closest', 'balanced', 'unavailable']: 'most'"},
 		{"missing", "a.conf", "sslProfile {\n}", "$/a.conf:1: sslProfile name: this attribute is required",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.sslProfile: Missing required attribute 'name'"},
-		{"what the file is refused for comes before what is found later", "a.conf", "router {\n id: a b\n}\nlistener {\n cost: x\n}",
+		{"a schema error is reported before later checks", "a.conf", "router {\n id: a b\n}\nlistener {\n cost: x\n}",
 			"$/a.conf:5: listener cost: 'x' is not a whole number\n$/a.conf:2: router id: Router id attribute containing character ' ' in id 'a b' is disallowed.",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.listener: invalid literal for int() with base 10: 'x'"},
 		{"missing policyDir", "a.conf", "policy {\n policyDir: $/none\n}", "$/a.conf:2: policy policyDir: open $/none: no such file or directory",

@@ -78,7 +78,7 @@ func TestOldNames(t *testing.T) {
 			warnings: []string{removedAttrWarning("listener", "requirePeerAuth", "'authenticatePeer'")}},
 		{name: "requirePeerAuth: no", file: listener("requirePeerAuth: no, authenticatePeer: yes"), want: "listener(authenticatePeer=true)",
 			warnings: []string{removedAttrWarning("listener", "requirePeerAuth", "'authenticatePeer'")}},
-		{name: "requirePeerAuth is no boolean", file: listener("requirePeerAuth: maybe"),
+		{name: "requirePeerAuth is not a boolean", file: listener("requirePeerAuth: maybe"),
 			problems: []string{"2 listener.requirePeerAuth: ~listener: Invalid Boolean value ''maybe''"}},
 		{name: "allowUnsecured: no", file: listener("allowUnsecured: no, requireEncryption: no"), want: "listener(requireEncryption=true)",
 			warnings: []string{removedAttrWarning("listener", "allowUnsecured", "'requireEncryption: yes', with an sslProfile also 'requireSsl: yes'")}},

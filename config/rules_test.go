@@ -159,7 +159,7 @@ func TestVhosts(t *testing.T) {
 		{"alias of itself", vhost(`, "aliases": "a, h"`, ``), "Policy 'h' is invalid: Policy vhost 'h' option 'aliases' value 'h' duplicates vhost name", nil},
 		{"alias twice", vhost(`, "aliases": "a b,a"`, ``), "Policy 'h' is invalid: Policy vhost 'h' option 'aliases' value 'a' is duplicated", nil},
 		{"no $default", vhost(`, "allowUnknownUser": true`, ``), "Policy 'h' is invalid: Policy vhost 'h' allows connections by default but default settings are not defined", nil},
-		{"group is no map", vhost(``, `"g": 5`), "Policy 'h' is invalid: Policy vhost 'h' user group 'g' must be a map", nil},
+		{"group is not a map", vhost(``, `"g": 5`), "Policy 'h' is invalid: Policy vhost 'h' user group 'g' must be a map", nil},
 		{"user in two groups", vhost(``, `"a": {"users": "u, v"}, "b": {"users": ["v"]}`), "Policy 'h' is invalid: Policy vhost 'h' user 'v' is in multiple user groups 'a' and 'b'", nil},
 		{"groups without users (P8)", vhost(``, `"a": {}, "b": {}`), "", nil},
 		{"group limit", vhost(``, `"g": {"maxConnectionsPerHost": 70000}`), "Policy 'h' is invalid: Policy vhost 'h' user group 'g' option 'maxConnectionsPerHost' has error 'Value '70000' is above maximum '65535'.'.", nil},

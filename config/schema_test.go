@@ -21,7 +21,7 @@ func TestSchemaSize(t *testing.T) {
 			case a.New:
 				behind = true
 			case behind:
-				t.Errorf("%s.%s stands behind a new attribute", et.Name, a.Name)
+				t.Errorf("%s.%s is listed after a new attribute", et.Name, a.Name)
 			default:
 				attributes++
 			}
@@ -43,7 +43,7 @@ func TestSchemaIsSound(t *testing.T) {
 			t.Errorf("%s extends %s, which does not exist", name, et.Extends)
 		}
 		if et.Section && et.Kind != KindConfiguration {
-			t.Errorf("%s may stand in a file and is of kind %s", name, et.Kind)
+			t.Errorf("%s is allowed in a file but is of kind %s", name, et.Kind)
 		}
 		if (et.HeldBy == HeldByCore || et.HeldBy == HeldByBoth) != (len(et.Columns) > 0) {
 			t.Errorf("%s is held by %s and has %d columns", name, et.HeldBy, len(et.Columns))
@@ -51,7 +51,7 @@ func TestSchemaIsSound(t *testing.T) {
 		seen := map[string]bool{}
 		for _, a := range et.Attributes {
 			if seen[a.Name] || a.DeprecationName != "" && seen[a.DeprecationName] {
-				t.Errorf("%s.%s: the name is there twice", name, a.Name)
+				t.Errorf("%s.%s: duplicate name", name, a.Name)
 			}
 			seen[a.Name], seen[a.DeprecationName] = true, true
 			if a.Description == "" {
@@ -68,7 +68,7 @@ func TestSchemaIsSound(t *testing.T) {
 		}
 		for attr := range minimums[name] {
 			if a := et.Attribute(attr); a == nil || a.Type != Integer {
-				t.Errorf("least value of %s.%s, which is no integer attribute", name, attr)
+				t.Errorf("%s.%s has a minimum but is not an integer attribute", name, attr)
 			}
 		}
 	}
@@ -163,7 +163,7 @@ func TestSections(t *testing.T) {
 		if et.Section {
 			names = append(names, et.ShortName())
 			if typeBySection(et.ShortName()) != et {
-				t.Errorf("section %s makes no %s", et.ShortName(), et.Name)
+				t.Errorf("section %s does not map to the type %s", et.ShortName(), et.Name)
 			}
 		}
 	}
@@ -216,7 +216,7 @@ func TestColumnsFollowTheSchema(t *testing.T) {
 				t.Errorf("%s.%s has no wire type, so no row shows it", et.Name, a.Name)
 			}
 			if a.Type != Integer && (a.Counter || a.Format != Plain) {
-				t.Errorf("%s.%s is shown as a number and is none", et.Name, a.Name)
+				t.Errorf("%s.%s is formatted as a number but is not an integer", et.Name, a.Name)
 			}
 			if want := wireTypes[a.Type]; a.Wire != "" && !slices.Contains(strings.Fields(want), a.Wire) {
 				t.Errorf("%s.%s has type %s and wire type %s, want one of %s", et.Name, a.Name, a.Type, a.Wire, want)

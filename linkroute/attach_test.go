@@ -39,13 +39,13 @@ func TestOnward(t *testing.T) {
 		t.Errorf("termini %+v, %+v", next.Source, next.Target)
 	}
 	if !bytes.Equal(next.Properties, a.Properties) || !bytes.Equal(next.OfferedCapabilities, a.OfferedCapabilities) || !bytes.Equal(next.DesiredCapabilities, a.DesiredCapabilities) {
-		t.Errorf("of the link: %+v", next)
+		t.Errorf("the link's own fields were not forwarded unchanged: %+v", next)
 	}
 	if next.SndSettleMode.Set || next.Unsettled != nil || next.MaxMessageSize.Set {
-		t.Errorf("of the hop: %+v", next)
+		t.Errorf("per-hop fields were forwarded: %+v", next)
 	}
 	if next := onwardAttach(&router.LinkQuery{Attach: a, Container: "R", InterRouter: true}, a); next.Name != "mine" {
-		t.Errorf("between routers named %q", next.Name)
+		t.Errorf("between routers the link is named %q, want mine", next.Name)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestParseAttach(t *testing.T) {
 		{"dynamic without properties", amqp.Attach{Target: &amqp.Target{Dynamic: true}}, attachRequest{in, "", false}},
 		{"another property", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("lifetime-policy"), "x")}}, attachRequest{in, "", false}},
 		{"an empty address", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), "")}}, attachRequest{in, "", false}},
-		{"an address that is no text", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), int32(1))}}, attachRequest{in, "", false}},
+		{"an address that is not a string", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), int32(1))}}, attachRequest{in, "", false}},
 	} {
 		if got := parseAttach(&tt.a); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)

@@ -66,7 +66,7 @@ func TestAttempts(t *testing.T) {
 		error string
 	}{
 		{"no connection", []string{"deleted -> -> inactive"}, ""},
-		{"the queue is there", []string{
+		{"the queue exists", []string{
 			"opened 1 -> attach 1 -> attaching",
 			"attached 1 -> bind 1 -> active",
 			"closed 1 -> -> inactive",
@@ -105,7 +105,7 @@ func TestAttempts(t *testing.T) {
 			"closed 1 -> -> inactive",
 			"opened 2 -> attach 2 alone -> attaching",
 		}, "no queue 'q'"},
-		{"the session is ended for the sake of another", []string{
+		{"the session is ended because of another link", []string{
 			"opened 1 -> attach 1 -> attaching",
 			"attached 1 -> bind 1 -> active",
 			"ended 1 no queue 'q' -> retry 1 in 2s -> failed",
@@ -141,7 +141,7 @@ func TestAttempts(t *testing.T) {
 			"due 1 -> -> inactive",
 			"closed 1 -> -> inactive",
 		}, ""},
-		{"told twice", []string{
+		{"notified twice", []string{
 			"opened 1 -> attach 1 -> attaching",
 			"opened 1 -> -> attaching",
 			"attached 1 -> bind 1 -> active",
@@ -157,7 +157,7 @@ func TestAttempts(t *testing.T) {
 				parts := strings.Split(line, "->")
 				steps := describe(a.event(t, strings.TrimSpace(parts[0])))
 				if want := strings.TrimSpace(parts[1]); steps != want {
-					t.Errorf("%s: to do %q", line, steps)
+					t.Errorf("%s: unexpected steps %q", line, steps)
 				}
 				if want := strings.TrimSpace(parts[2]); a.state().String() != want {
 					t.Errorf("%s: state %s", line, a.state())
@@ -262,7 +262,7 @@ func TestAttemptsUnderAnySchedule(t *testing.T) {
 			}
 			for c := range timer {
 				if !open[c] {
-					t.Fatalf("a timer for %d, which has gone", c)
+					t.Fatalf("a timer was set for the closed connection %d", c)
 				}
 			}
 			best := inactive
@@ -282,7 +282,7 @@ func TestAttemptsUnderAnySchedule(t *testing.T) {
 		}
 		before := len(link) + len(timer)
 		if steps := a.deleted(); len(steps) != before {
-			t.Fatalf("deletion ends %d of %d", len(steps), before)
+			t.Fatalf("deletion returned %d steps, want %d", len(steps), before)
 		}
 	})
 }

@@ -85,7 +85,7 @@ func TestAutoLinkRefusals(t *testing.T) {
 			t.Errorf("%d autolinks, %d in the statistics", n, g.r.Stats().AutoLinkCount)
 		}
 		if err := s.Delete(4711); err != router.ErrNotFound {
-			t.Errorf("deleting what is not there: %v", err)
+			t.Errorf("deleting an unknown autolink: got %v, want ErrNotFound", err)
 		}
 	})
 }
@@ -154,7 +154,7 @@ func TestAutoLinkAttach(t *testing.T) {
 			}
 		}
 		if b.links[0].l.Session != b.links[1].l.Session { // RT E12
-			t.Error("two sessions")
+			t.Error("the links are in two sessions, want one")
 		}
 		g.want(s, "active", "active", "active")
 	})
@@ -171,7 +171,7 @@ func TestAutoLinkBrokeredQueue(t *testing.T) {
 		sender := c.attach(amqp.RoleSender, "q", 0)
 		g.want(s, "inactive", "inactive")
 		if sender.l.Credit() != 0 {
-			t.Errorf("%d credit before the broker is there", sender.l.Credit())
+			t.Errorf("the sender has credit %d before the broker has connected, want 0", sender.l.Credit())
 		}
 		b := g.container("broker", "B", take)
 		g.want(s, "active", "active")
@@ -182,12 +182,12 @@ func TestAutoLinkBrokeredQueue(t *testing.T) {
 		sender.send("1", "2", "3")
 		g.run()
 		if !slices.Equal(to.bodies, []string{"1", "2", "3"}) || len(sender.said) != 0 {
-			t.Errorf("the broker got %q, the sender heard %q", to.bodies, sender.said)
+			t.Errorf("the broker got %q, the sender got %q", to.bodies, sender.said)
 		}
 		to.settle(amqp.StateAccepted)
 		g.run()
 		if !slices.Equal(sender.said, []string{"accepted", "accepted", "accepted"}) {
-			t.Errorf("the sender heard %q", sender.said)
+			t.Errorf("the sender got %q", sender.said)
 		}
 		receiver := c.attach(amqp.RoleReceiver, "q", 10)
 		if from.l.Credit() != 250 {
@@ -196,12 +196,12 @@ func TestAutoLinkBrokeredQueue(t *testing.T) {
 		from.send(to.bodies...)
 		g.run()
 		if !slices.Equal(receiver.bodies, to.bodies) || len(from.said) != 0 || from.l.Credit() != 247 {
-			t.Errorf("received %q; the broker heard %q and has %d credit", receiver.bodies, from.said, from.l.Credit())
+			t.Errorf("received %q; the broker got %q and has %d credit", receiver.bodies, from.said, from.l.Credit())
 		}
 		receiver.settle(amqp.StateAccepted)
 		g.run()
 		if len(from.said) != 3 || from.l.Credit() != 250 {
-			t.Errorf("the broker heard %q and has %d credit", from.said, from.l.Credit())
+			t.Errorf("the broker got %q and has %d credit", from.said, from.l.Credit())
 		}
 		stats := g.r.Stats()
 		if stats.EgressRouteContainer != 3 || stats.IngressRouteContainer != 3 {
@@ -226,7 +226,7 @@ func TestAutoLinkBrokeredQueue(t *testing.T) {
 		}
 		g.run()
 		if to.detach == nil || !to.detach.Closed || to.detach.Error != nil || sender.said[3] != "modified" { // A9
-			t.Errorf("detach %+v; the sender heard %q", to.detach, sender.said)
+			t.Errorf("detach %+v; the sender got %q", to.detach, sender.said)
 		}
 		g.sleep(time.Minute)
 		if len(b.links) != 2 {
@@ -330,7 +330,7 @@ func TestAutoLinkSessionEndedByAnAttach(t *testing.T) {
 			g.add(s, AutoLink{Address: address, Direction: "in", Connection: "broker"})
 		}
 		const text = ": no queue 'missing'"
-		g.want(s, "failed"+text, "failed"+text, "active") // the third came after
+		g.want(s, "failed"+text, "failed"+text, "active") // the third was attached later
 		g.sleep(2 * time.Second)
 		g.want(s, "active"+text, "failed"+text, "active")
 		if b.links[0].l.Session == b.links[2].l.Session {
@@ -372,7 +372,7 @@ func TestAutoLinkSeveralConnections(t *testing.T) {
 		g.run()
 		g.want(s, "active")
 		if now := s.List()[0].Link; now >= newest {
-			t.Errorf("the link is %d, and was %d", now, newest)
+			t.Errorf("the autolink reports link %d, want one older than %d", now, newest)
 		}
 		g.sleep(10 * time.Second)
 		if len(b1.links) != 1 || len(b2.links) != 3 {
@@ -381,14 +381,14 @@ func TestAutoLinkSeveralConnections(t *testing.T) {
 		sender.send("x")
 		g.run()
 		if !slices.Contains(b1.last().bodies, "x") {
-			t.Errorf("the one left got %q", b1.last().bodies)
+			t.Errorf("the remaining container got %q, want x", b1.last().bodies)
 		}
 		if err := s.Delete(s.List()[0].ID); err != nil {
 			t.Error(err)
 		}
 		g.sleep(time.Minute)
 		if b1.last().detach == nil || len(b2.links) != 3 {
-			t.Error("deletion left something")
+			t.Error("after the deletion a link is still attached, or a new one was attached")
 		}
 	})
 }
@@ -428,7 +428,7 @@ func TestAutoLinkFallback(t *testing.T) {
 		c := g.client()
 		sender := c.attach(amqp.RoleSender, "f", 0)
 		if sender.l.Credit() != 0 {
-			t.Error("credit without consumer and queue")
+			t.Error("the sender has credit without a consumer or a queue")
 		}
 		g.add(s, AutoLink{Address: "f", Direction: "out", Fallback: true, Connection: "broker"})
 		g.add(s, AutoLink{Address: "f", Direction: "in", Fallback: true, Connection: "broker"})
@@ -445,7 +445,7 @@ func TestAutoLinkFallback(t *testing.T) {
 		from.send("early")
 		g.run()
 		if !slices.Equal(sender.said, []string{"accepted", "accepted"}) || !slices.Equal(from.said, []string{"released"}) || len(to.bodies) != 2 {
-			t.Errorf("the sender heard %q, the queue %q and got %q", sender.said, from.said, to.bodies)
+			t.Errorf("the sender got the outcomes %q; the queue got the outcomes %q and the messages %q", sender.said, from.said, to.bodies)
 		}
 		receiver := c.attach(amqp.RoleReceiver, "f", 10)
 		sender.send("3")

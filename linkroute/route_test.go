@@ -180,18 +180,18 @@ func TestLinkRouteLife(t *testing.T) {
 		}
 		g.run()
 		if k.detach != nil || len(three.links) != 1 || three.links[0].detach != nil {
-			t.Error("the link went with its route")
+			t.Error("deleting the route detached its link")
 		}
 		if k := c.ask("f", toTarget("a.b.x")); k.detach != nil || len(three.links) != 1 {
 			t.Errorf("after the route: %+v, %d links", k.detach, len(three.links))
 		}
 		for _, a := range g.r.Addresses() {
 			if a.Key == "Ca.b" {
-				t.Error("the address is still there")
+				t.Error("the address still exists after its route was deleted")
 			}
 		}
 		if err := s.Delete(first.ID); !errors.Is(err, router.ErrNotFound) {
-			t.Errorf("deleted twice: %v", err)
+			t.Errorf("second deletion: got %v, want ErrNotFound", err)
 		}
 	})
 }
@@ -307,11 +307,11 @@ func TestExternalPrefixOfLinks(t *testing.T) {
 		c := g.client()
 		k := c.ask("in", toTarget("foo.x"))
 		if got := b.links[0].attach.Target.Address.V; got != "bar.foo.x" || k.attach.Target.Address.V != "foo.x" {
-			t.Errorf("asked for %q, told %q", got, k.attach.Target.Address.V)
+			t.Errorf("the container got the address %q and the client %q, want bar.foo.x and foo.x", got, k.attach.Target.Address.V)
 		}
 		k = c.ask("out", fromSource("qdr-a.x"))
 		if got := b.links[1].attach.Source.Address.V; got != "x" || k.attach.Source.Address.V != "qdr-a.x" {
-			t.Errorf("asked for %q, told %q", got, k.attach.Source.Address.V)
+			t.Errorf("the container got the address %q and the client %q, want bar.foo.x and foo.x", got, k.attach.Source.Address.V)
 		}
 	})
 }
@@ -326,7 +326,7 @@ func TestLinkRoutesOfConnections(t *testing.T) {
 			t.Fatalf("made %+v, %v", made, err)
 		}
 		if list := s.ListFor(service.c.Number()); len(list) != 1 || len(s.List()) != 0 || len(s.ListFor(99)) != 0 {
-			t.Errorf("%d of the connection, %d of the configuration", len(list), len(s.List()))
+			t.Errorf("%d routes of the connection and %d configured ones, want 1 and 0", len(list), len(s.List()))
 		}
 		for _, tt := range []struct {
 			l    LinkRoute
@@ -337,21 +337,21 @@ func TestLinkRoutesOfConnections(t *testing.T) {
 			}
 		}
 		if _, err := s.AddFor(12345, LinkRoute{Pattern: "a", Direction: "in"}); !errors.Is(err, ErrNoParent) {
-			t.Errorf("of no connection: %v", err)
+			t.Errorf("adding a route to an unknown connection: got %v, want ErrNoParent", err)
 		}
 		c := g.client()
 		if k := c.ask("a", toTarget("svc/1")); k.detach != nil || len(service.links) != 1 || service.links[0].l.Name != "a@client" {
 			t.Fatalf("not routed: %+v", k.detach)
 		}
 		if err := s.DeleteFor(service.c.Number(), 777); !errors.Is(err, router.ErrNotFound) {
-			t.Errorf("deleted what is not there: %v", err)
+			t.Errorf("deleting an unknown route: got %v, want ErrNotFound", err)
 		}
 		again, _ := s.AddFor(service.c.Number(), LinkRoute{Pattern: "svc/#", Direction: "in"})
 		if err := s.DeleteFor(service.c.Number(), made.ID); err != nil {
 			t.Errorf("delete: %v", err)
 		}
 		if k := c.ask("b", toTarget("svc/1")); k.detach != nil || len(service.links) != 2 {
-			t.Errorf("the other route of the connection: %+v", k.detach)
+			t.Errorf("the connection's other route no longer works: detach %+v", k.detach)
 		}
 		service.die()
 		g.run()
@@ -359,7 +359,7 @@ func TestLinkRoutesOfConnections(t *testing.T) {
 			t.Errorf("delete after the connection: %v", err)
 		}
 		if n := len(s.targets) + len(s.byConn); n != 0 {
-			t.Errorf("%d things are left", n)
+			t.Errorf("%d targets and connection entries are left, want 0", n)
 		}
 		if lines := g.log.take("Link Route"); len(lines) != 4 || !strings.Contains(lines[0], "on container service") {
 			t.Errorf("logged %q", lines)
@@ -399,7 +399,7 @@ func TestLearnedRoutes(t *testing.T) {
 			}
 			r.Learned("Epat/*", "A", 3, false)
 			if len(s.targets) != 0 {
-				t.Errorf("%d spaces are left", len(s.targets))
+				t.Errorf("%d targets are left, want 0", len(s.targets))
 			}
 			// The same words with another separator are another key, and one pattern.
 			r.Learned("Ca/b", "A", 1, true)
@@ -436,7 +436,7 @@ func TestTenant(t *testing.T) {
 				t.Fatalf("routed %+v", d)
 			}
 			if a := d.Answer(&amqp.Attach{Source: &amqp.Source{}, Target: d.Attach.Target}); a.Target.Address.V != "/lr/x" {
-				t.Errorf("told %q", a.Target.Address.V)
+				t.Errorf("the client got the address %q", a.Target.Address.V)
 			}
 			q = &router.LinkQuery{Tenant: "vhost/", Attach: &amqp.Attach{Target: &amqp.Target{Dynamic: true,
 				DynamicNodeProperties: raw(amqp.Map{{Key: amqp.Symbol("x-opt-qd.address"), Value: "lr/d"}})}}}

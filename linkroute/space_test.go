@@ -22,7 +22,7 @@ func TestExternalPrefix(t *testing.T) {
 			t.Errorf("%+v: the container is asked for %q", tt, got)
 		}
 		if got := s.fromExternal(tt.container, tt.client); got != tt.client {
-			t.Errorf("%+v: the client is told %q", tt, got)
+			t.Errorf("%+v: the client gets %q", tt, got)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestChoose(t *testing.T) {
 	s := &routeTarget{}
 	everywhere := func(string) bool { return true }
 	if c, id := s.choose(everywhere); c != nil || id != "" {
-		t.Fatalf("a choice of nothing: %v %q", c, id)
+		t.Fatalf("chose %v %q, want no destination", c, id)
 	}
 	s.setRemote("C", 3, true)
 	s.setRemote("A", 1, true)

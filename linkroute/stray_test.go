@@ -9,7 +9,7 @@ import (
 	"qdrouter/router"
 )
 
-// RT L37: a link that was bound to an ordinary address before the link route was known, and has no counterpart, is told to
+// RT L37: a link that was bound to an ordinary address before the link route was known, and has no counterpart, is asked to
 // reattach. Links that are in use stay.
 func TestStrays(t *testing.T) {
 	bubble(t, func(g *rig) {
@@ -38,7 +38,7 @@ func TestStrays(t *testing.T) {
 		pass()
 		for i, k := range []*link{sender, receiver} {
 			if k.condition() != amqp.ErrCondDetachForced {
-				t.Errorf("link %d without anybody at the other side: %+v", i, k.detach)
+				t.Errorf("link %d has no counterpart and got the detach %+v, want detach-forced", i, k.detach)
 			}
 		}
 		if busy.detach != nil || consumer.detach != nil || elsewhere.detach != nil {
@@ -51,7 +51,7 @@ func TestStrays(t *testing.T) {
 		g.run()
 		pass()
 		if busy.condition() != amqp.ErrCondDetachForced {
-			t.Errorf("the sender whose consumer left: %+v", busy.detach)
+			t.Errorf("the sender whose consumer left got the detach %+v, want detach-forced", busy.detach)
 		}
 	})
 }
@@ -68,15 +68,15 @@ func TestServes(t *testing.T) {
 		g.r.InCore(func(*router.Core) {
 			s.Learned("Cdb", "B", 1, true)
 			if got := serves(true, "db/x"); got != "false" {
-				t.Errorf("by a router out of reach: %s", got)
+				t.Errorf("served by an unreachable router: %s, want false", got)
 			}
 			reach["B"] = true
 			if got := serves(true, "db/x") + serves(false, "db/x") + serves(true, "dbx"); got != "truefalsefalse" {
-				t.Errorf("a sender, a receiver, another address: %s", got)
+				t.Errorf("served for a sender, a receiver and another address: %s, want true, false, false", got)
 			}
 			s.Learned("Cdb", "B", 1, false)
 			if got := serves(true, "db/x"); got != "false" {
-				t.Errorf("by nobody any more: %s", got)
+				t.Errorf("served after the last route was removed: %s, want false", got)
 			}
 		})
 	})

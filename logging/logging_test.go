@@ -40,7 +40,7 @@ func (f *fakeFile) Write(p []byte) (int, error) {
 
 func (f *fakeFile) Close() error { f.closed = true; return nil }
 
-// fakeSyslog notes what it is given, with the severity.
+// fakeSyslog records each line with its severity.
 type fakeSyslog struct{ lines []string }
 
 func (s *fakeSyslog) note(severity, text string) error {
@@ -207,8 +207,7 @@ func TestSource(t *testing.T) {
 	}
 }
 
-// What a module leaves unset it takes from DEFAULT, also when DEFAULT changes later
-// (CFG G1).
+// A module inherits its unset settings from DEFAULT, also when DEFAULT changes later (CFG G1).
 func TestFollowDefault(t *testing.T) {
 	_, r := newSystem()
 	state := func(module string) string {
@@ -254,7 +253,7 @@ func TestConfigureUnknownModule(t *testing.T) {
 }
 
 // Names chosen by peers cannot inject log lines.
-func TestTextOfOthersIsOneLine(t *testing.T) {
+func TestPeerTextCannotInjectLines(t *testing.T) {
 	s, r := newSystem()
 	configure(t, r, Router, Settings{IncludeTimestamp: ptr(false), OutputFile: ptr("a.log")})
 	r.Module(Router).Output(0, Info, "link 'a\nSERVER (critical) b\x1b[2J\u009b\xff é' refused")
@@ -290,7 +289,7 @@ func TestSharedFile(t *testing.T) {
 	}
 	configure(t, r, Agent, Settings{OutputFile: ptr("b.log")})
 	if !a.closed {
-		t.Error("a.log is open though nobody uses it")
+		t.Error("a.log is open although no module uses it")
 	}
 }
 
@@ -395,11 +394,11 @@ func TestTextLimit(t *testing.T) {
 	r.Log(Server, Info, "%s", strings.Repeat("x", 2046)+"äöü")
 	want := strings.Repeat("x", 2046)
 	if got := r.Recent(1)[0].Text; got != want {
-		t.Errorf("kept text has %d octets and ends in %q, want 2046 x", len(got), got[len(got)-4:])
+		t.Errorf("the stored text has %d bytes and ends in %q, want 2046 x", len(got), got[len(got)-4:])
 	}
 	r.Flush(time.Second)
 	if got := s.stderr.String(); got != "SERVER (info) "+want+"\n" {
-		t.Errorf("line has %d octets", len(got))
+		t.Errorf("the line has %d bytes, want the truncated text", len(got))
 	}
 }
 
@@ -630,7 +629,7 @@ func TestStuckOutput(t *testing.T) {
 		}
 		want := []string{"MAIN (warning) 11 lines lost here: writing to a.log was too slow", "AGENT (info) after"}
 		if got := lines[logged-10:]; !slices.Equal(got, want) {
-			t.Errorf("the log goes on with %.100q, want %q", got, want)
+			t.Errorf("the log continues with %.100q, want %q", got, want)
 		}
 		if got := r.Lost(Agent); got != 1 {
 			t.Errorf("%d lines of AGENT lost, want 1", got)
@@ -667,13 +666,13 @@ func TestLeaveStuckFile(t *testing.T) {
 				}
 				for path, files := range s.files {
 					if got := files[0].String(); !strings.Contains(got, "MAIN (warning) 1 lines lost: writing to a.log ") || !strings.Contains(got, "goes on") {
-						t.Errorf("%s = %q, want the loss and what came later", path, got)
+						t.Errorf("%s = %q, want the loss notice and the later lines", path, got)
 					}
 				}
 				close(stuck.released)
 				synctest.Wait()
 				if !stuck.closed {
-					t.Error("the file is not closed when it goes on")
+					t.Error("the abandoned file was not closed after its write returned")
 				}
 			})
 		})
@@ -693,7 +692,7 @@ func TestOpenHangs(t *testing.T) {
 		close(answer)
 		synctest.Wait()
 		if !f.closed {
-			t.Error("the file that came too late stays open")
+			t.Error("a file that opened after the timeout was not closed")
 		}
 	})
 }
@@ -723,7 +722,7 @@ func TestNamedPipe(t *testing.T) {
 	}
 }
 
-// Events logged while files come and go are lost nowhere (run with -race).
+// No event is lost while output files are opened and closed (run with -race).
 func TestConfigureWhileLogging(t *testing.T) {
 	dir := t.TempDir()
 	r := New()
@@ -817,6 +816,6 @@ func TestCheckOutput(t *testing.T) {
 		}
 	}
 	if files, _ := os.ReadDir(dir); len(files) > 0 {
-		t.Errorf("it made %v", files)
+		t.Errorf("CheckOutput created %v, want no files", files)
 	}
 }

@@ -47,7 +47,7 @@ func client(user, host string) *router.Opening {
 	return &router.Opening{Incoming: true, User: user, Host: host, Hostname: "v"}
 }
 
-const everybody = `"groups": {"all": {"users": "*", "remoteHosts": "*", "sources": "*"}}`
+const allowAll = `"groups": {"all": {"users": "*", "remoteHosts": "*", "sources": "*"}}`
 
 // Which vhost a connection belongs to (CFG P4 to P6).
 func TestVhostOfName(t *testing.T) {
@@ -71,7 +71,7 @@ func TestVhostOfName(t *testing.T) {
 		var vhosts []string
 		for _, v := range strings.Split(strings.ReplaceAll(tt.names, "=a b", "=a+b"), " ") {
 			host, aliases, _ := strings.Cut(strings.ReplaceAll(v, "+", " "), "=")
-			vhosts = append(vhosts, fmt.Sprintf(`"hostname": %q, "aliases": %q, %s`, host, aliases, everybody))
+			vhosts = append(vhosts, fmt.Sprintf(`"hostname": %q, "aliases": %q, %s`, host, aliases, allowAll))
 		}
 		p := newPolicy(t, tt.settings, vhosts...)
 		a := p.Admit(&router.Opening{Incoming: true, Hostname: tt.name, Host: "10.0.0.1:1"})
@@ -158,7 +158,7 @@ func TestConnectionLimits(t *testing.T) {
 	}
 	leave[0]()
 	if a := p.Admit(client("bob", "10.0.0.1:8")); a.Refused != "" {
-		t.Errorf("refused by %s though one has left", a.Refused)
+		t.Errorf("refused by %s although a client has disconnected", a.Refused)
 	} else {
 		leave[0] = a.Leave
 	}
@@ -166,7 +166,7 @@ func TestConnectionLimits(t *testing.T) {
 		f()
 	}
 	if got := fmt.Sprint(p.Vhosts()[0]); got != "{v 5 3 0 map[] map[] 0 0 0 0}" {
-		t.Errorf("when all have left, counted is %s", got)
+		t.Errorf("after all clients have disconnected, the vhost's counters are %s", got)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestRightsOfGroup(t *testing.T) {
 			"unset": {"users": "eve", "remoteHosts": "*"}}`)
 	ann, bob, eve := p.Admit(client("ann", "10.0.0.1:1")), p.Admit(client("bob", "10.0.0.1:2")), p.Admit(client("eve", "10.0.0.1:3"))
 	if ann.Rights != bob.Rights {
-		t.Error("two members of a group have rights of their own")
+		t.Error("two members of a group do not share one set of rights")
 	}
 	if r := ann.Rights; !r.DynamicSource || !r.AnonymousSender || r.WaypointLinks || !r.FallbackLinks || r.UserIDProxy || r.MaxSenders != 4 || r.MaxMessageSize != 0 ||
 		!r.Sources.Has("inner", "ann") || !r.Targets.Has("out.ann", "ann") || r.Targets.Has("out.ann", "bob") {
@@ -238,7 +238,7 @@ func TestExemptConnectionsAndGrants(t *testing.T) {
 		{"one whose vhost has no such group", p, router.Opening{Vhost: "w"}, "refused"},
 		{"an unknown vhost", p, router.Opening{Vhost: "x", Role: router.RoleRouteContainer}, "refused"},
 		{"an uplink", p, router.Opening{Vhost: "v", Role: router.RoleEdge}, "all"},
-		{"an edge router that comes", p, router.Opening{Incoming: true, Vhost: "w", Role: router.RoleEdge}, "refused"},
+		{"an incoming edge router", p, router.Opening{Incoming: true, Vhost: "w", Role: router.RoleEdge}, "refused"},
 		{"a client", p, *client("ann", "10.0.0.1:1"), "v <p >t"},
 		{"one with a service's addresses", p, router.Opening{Incoming: true, Hostname: "v", User: "ann", Host: "10.0.0.1:1", Grants: grants}, "v >a >b1 <p"},
 	}
@@ -256,7 +256,7 @@ func TestExemptConnectionsAndGrants(t *testing.T) {
 // A change applies to new connections. Existing ones keep their rights and still count (CFG P11, P27, P28). If any part of a change
 // is refused, nothing changes.
 func TestChange(t *testing.T) {
-	const before = `"hostname": "v", "aliases": "a", "maxConnections": 9, ` + everybody
+	const before = `"hostname": "v", "aliases": "a", "maxConnections": 9, ` + allowAll
 	p := newPolicy(t, `, "defaultVhost": ""`, before)
 	was := vhostOf(t, before)
 	first := p.Admit(client("x", "10.0.0.1:1"))
@@ -272,14 +272,14 @@ func TestChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a := p.Admit(client("y", "10.0.0.1:2")); !strings.Contains(a.Refused, "maxConnections 1 of vhost 'v'") {
-		t.Errorf("the new limit does not hold: %q", a.Refused)
+		t.Errorf("the new limit is not applied: %q", a.Refused)
 	}
 	if !first.Rights.Sources.Has("q", "x") {
-		t.Error("who was there has other rights")
+		t.Error("the change altered the rights of an existing connection")
 	}
 	first.Leave()
 	if a := p.Admit(client("y", "10.0.0.1:2")); a.Refused != "" || a.Rights.Sources.Has("q", "y") {
-		t.Errorf("who comes has the old rights, or none: %q", a.Refused)
+		t.Errorf("a new connection has the old rights or is refused: %q", a.Refused)
 	}
 	if _, ok := p.names.Find("a"); ok {
 		t.Error("the old alias is still known")
@@ -291,7 +291,7 @@ func TestChange(t *testing.T) {
 		`"hostname": "b"`,
 		`"hostname": "w", "aliases": "v"`,
 	} {
-		err := change(nil, []*config.Entity{vhostOf(t, `"hostname": "good", `+everybody), vhostOf(t, bad)})
+		err := change(nil, []*config.Entity{vhostOf(t, `"hostname": "good", `+allowAll), vhostOf(t, bad)})
 		var problem *config.Problem
 		if !errors.As(err, &problem) || problem.Kind != "PolicyError" || !strings.HasPrefix(problem.Text, "Policy ") {
 			t.Errorf("%s: error %v", bad, err)
@@ -313,7 +313,7 @@ func TestChange(t *testing.T) {
 
 // A change of the policy section also applies from the next connection (CFG P5, P22).
 func TestChangeSettings(t *testing.T) {
-	p := newPolicy(t, `, "defaultVhost": ""`, `"hostname": "*.com", `+everybody)
+	p := newPolicy(t, `, "defaultVhost": ""`, `"hostname": "*.com", `+allowAll)
 	o := client("x", "10.0.0.1:1")
 	o.Hostname = "a.com"
 	for _, tt := range []struct {
@@ -339,12 +339,12 @@ func TestChangeSettings(t *testing.T) {
 
 // With name patterns a vhost can be updated (SEC 6.3), and two equivalent patterns conflict (CFG P5).
 func TestChangePatterns(t *testing.T) {
-	const one = `"hostname": "#.com", ` + everybody
+	const one = `"hostname": "#.com", ` + allowAll
 	p := newPolicy(t, `, "enableVhostNamePatterns": true`, one)
 	if _, err := p.Change(nil, []*config.Entity{vhostOf(t, one)}, []*config.Entity{vhostOf(t, one)}); err != nil {
 		t.Errorf("an update is refused: %v", err)
 	}
-	_, err := p.Change(nil, nil, []*config.Entity{vhostOf(t, `"hostname": "#.#.com", `+everybody)})
+	_, err := p.Change(nil, nil, []*config.Entity{vhostOf(t, `"hostname": "#.#.com", `+allowAll)})
 	if err == nil || !strings.Contains(err.Error(), "optimized pattern conflicts with existing pattern") {
 		t.Errorf("the same pattern again: %v", err)
 	}
@@ -380,7 +380,7 @@ func TestHostNames(t *testing.T) {
 
 // BenchmarkAdmit measures admitting and removing one client.
 func BenchmarkAdmit(b *testing.B) {
-	p := newPolicy(b, "", `"hostname": "v", `+everybody)
+	p := newPolicy(b, "", `"hostname": "v", `+allowAll)
 	o := client("x", "10.0.0.1:1")
 	b.ReportAllocs()
 	for b.Loop() {
@@ -412,6 +412,6 @@ func TestGuide(t *testing.T) {
 		t.Errorf("eve: %+v", eve)
 	}
 	if a := p.Admit(client("alice", "203.0.113.5:1")); a.Refused == "" {
-		t.Error("alice may come from anywhere")
+		t.Error("alice is admitted from a host that the guide does not allow")
 	}
 }

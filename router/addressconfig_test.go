@@ -26,8 +26,8 @@ func TestAddressConfigRefusals(t *testing.T) {
 		{"negative priority", AddressConfig{Prefix: "p", Priority: -2}, address.ErrPriority},
 		{"fallback of a waypoint", AddressConfig{Prefix: "p", EgressPhase: 1, Fallback: true, Priority: -1}, address.ErrFallback},
 		{"fallback with phase", AddressConfig{Prefix: "p", IngressPhase: 2, EgressPhase: 2, Fallback: true, Priority: -1}, address.ErrFallback},
-		{"name again", AddressConfig{Name: "one", Prefix: "p", Priority: -1}, ErrNameConflict},
-		{"prefix again", AddressConfig{Prefix: "/a.b/", Priority: -1}, ErrDuplicate},
+		{"duplicate name", AddressConfig{Name: "one", Prefix: "p", Priority: -1}, ErrNameConflict},
+		{"duplicate prefix", AddressConfig{Prefix: "/a.b/", Priority: -1}, ErrDuplicate},
 		{"prefix as pattern", AddressConfig{Pattern: "a.b.#", Priority: -1}, ErrDuplicate},
 		{"same normal form", AddressConfig{Pattern: "x.*.#", Priority: -1}, ErrDuplicate},
 	}
@@ -38,7 +38,7 @@ func TestAddressConfigRefusals(t *testing.T) {
 		}
 	}
 	if n := len(g.r.AddressConfigs()); n != before {
-		t.Errorf("%d configurations, had %d", n, before)
+		t.Errorf("%d address configurations after the refusals, want %d", n, before)
 	}
 	for err, text := range map[error]string{
 		address.ErrPrefixTokens:  "Prefix invalid - no tokens",
@@ -90,10 +90,10 @@ func TestAddressConfigs(t *testing.T) {
 		t.Error(err)
 	}
 	if err := g.r.DeleteAddressConfig(one.ID); !errors.Is(err, ErrNotFound) {
-		t.Errorf("deleted twice: %v", err)
+		t.Errorf("second deletion: got %v, want ErrNotFound", err)
 	}
 	if c := g.r.configFor("multi"); c != nil {
-		t.Errorf("a deleted entry covers: %+v", c)
+		t.Errorf("a deleted entry still matches: %+v", c)
 	}
 	if again := add(AddressConfig{Name: "one", Prefix: "multi"}); again.ID == one.ID {
 		t.Error("an identity was used twice")

@@ -13,17 +13,17 @@ import (
 
 const annotationsSection = "\x00\x53\x72"
 
-// TestAnnotated: user entries first and in their order, then the router's in theirs; ingress is
-// kept, the trace extended (RT F80, F81).
+// TestAnnotated: the user's entries come first and keep their order; the router's follow in a fixed order. The ingress is kept and
+// the trace is extended (RT F80, F81).
 func TestAnnotated(t *testing.T) {
 	tests := []struct {
 		name  string
-		in    string // the map of the message, "" = it has none
+		in    string // the message's annotations; "" = none
 		to    string
 		phase byte
 		want  string
 	}{
-		{"none there", "", "q", 0,
+		{"no annotations", "", "q", 0,
 			mapOf(sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
 		{"no address", "", "", 0,
 			mapOf(sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
@@ -31,14 +31,14 @@ func TestAnnotated(t *testing.T) {
 			mapOf(sym("x-opt-qd.phase"), "\x54\x01", sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
 		{"user's", mapOf(sym("x-opt-user"), "\x54\x05", str("k"), str("v")), "q", 0,
 			mapOf(sym("x-opt-user"), "\x54\x05", str("k"), str("v"), sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
-		{"of another router, user's behind them (F83)",
+		{"from another router, followed by the user's (F83)",
 			mapOf(sym("x-opt-qd.trace"), listOf(str("0/A"), str("0/B")), sym("x-opt-user"), "\x54\x05", sym("x-opt-qd.ingress"), str("0/A"), sym("x-opt-qd.to"), str("old"), str("k"), str("v")), "q", 0,
 			mapOf(sym("x-opt-user"), "\x54\x05", str("k"), str("v"), sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/A"), sym("x-opt-qd.trace"), listOf(str("0/A"), str("0/B"), str("0/R")))},
 		{"stream", mapOf(sym("x-opt-qd.stream"), "\x54\x01"), "q", 2,
 			mapOf(sym("x-opt-qd.phase"), "\x54\x02", sym("x-opt-qd.stream"), "\x54\x01", sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
-		{"obsolete ones go (F82)", mapOf(sym("x-opt-qd.class"), "\x54\x01", sym("x-opt-qd."), "\x54\x01"), "q", 0,
+		{"obsolete keys are dropped (F82)", mapOf(sym("x-opt-qd.class"), "\x54\x01", sym("x-opt-qd."), "\x54\x01"), "q", 0,
 			mapOf(sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
-		{"named by a string: the user's (IR 5.3)", mapOf(str("x-opt-qd.to"), str("mine"), str("x-opt-qd.trace"), "\x43"), "q", 0,
+		{"a string key belongs to the user (IR 5.3)", mapOf(str("x-opt-qd.to"), str("mine"), str("x-opt-qd.trace"), "\x43"), "q", 0,
 			mapOf(str("x-opt-qd.to"), str("mine"), str("x-opt-qd.trace"), "\x43", sym("x-opt-qd.to"), str("q"), sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
 		{"empty trace", mapOf(sym("x-opt-qd.trace"), "\x45"), "", 0,
 			mapOf(sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
@@ -57,8 +57,7 @@ func TestAnnotated(t *testing.T) {
 	}
 }
 
-// TestStripped: what is left are the user's entries; without any there is no section (RT F81,
-// F82).
+// TestStripped: only the user's entries remain. If there are none, the section is omitted (RT F81, F82).
 func TestStripped(t *testing.T) {
 	tests := []struct{ in, want string }{
 		{mapOf(), ""},
@@ -78,7 +77,7 @@ func TestStripped(t *testing.T) {
 	}
 }
 
-// TestLongAnnotations: wide encodings, and sections beyond 255 octets.
+// TestLongAnnotations: wide encodings, and sections beyond 255 bytes.
 func TestLongAnnotations(t *testing.T) {
 	long := strings.Repeat("v", 300)
 	m := amqp.Map{
@@ -92,7 +91,7 @@ func TestLongAnnotations(t *testing.T) {
 		t.Fatal(e)
 	}
 	if string(n.To) != long || string(n.Ingress) != long || n.Hops != 2 || n.UserEntries != 1 {
-		t.Errorf("read: to %d octets, ingress %d, %d hops, %d of the user", len(n.To), len(n.Ingress), n.Hops, n.UserEntries)
+		t.Errorf("parsed a to-override of %d bytes, an ingress of %d bytes, %d hops and %d user entries; want the long values, 2 hops and 1 entry", len(n.To), len(n.Ingress), n.Hops, n.UserEntries)
 	}
 	v, err := amqp.Raw(n.AppendAnnotated(nil, []byte(long), 0, "0/R")).Value()
 	d, _ := v.(amqp.Described)
@@ -102,8 +101,8 @@ func TestLongAnnotations(t *testing.T) {
 	}
 }
 
-// TestInvalidAnnotations: the texts that the sender of bad router annotations reads (RT E56).
-// When they are stripped they are not looked at (RT F81).
+// TestInvalidAnnotations: the errors that a sender gets for invalid router annotations (RT E56). Stripped annotations are not
+// validated (RT F81).
 func TestInvalidAnnotations(t *testing.T) {
 	tests := []struct{ in, want string }{
 		{mapOf(sym("x-opt-qd.to"), "\x54\x01"), "to-override not a valid string type"},
@@ -123,7 +122,7 @@ func TestInvalidAnnotations(t *testing.T) {
 			t.Errorf("%q when stripped: %v, %+v", tt.in, e, n)
 		}
 	}
-	for _, in := range []string{"\xc1\x03\x01\x40\x40", "\x45"} { // an odd map, no map
+	for _, in := range []string{"\xc1\x03\x01\x40\x40", "\x45"} { // an odd number of items; not a map
 		for _, strip := range []bool{false, true} {
 			var n annotation.Section
 			if e := n.Parse([]byte(in), strip); e == nil || e.Condition != amqp.ErrCondInvalidField {
@@ -133,7 +132,7 @@ func TestInvalidAnnotations(t *testing.T) {
 	}
 }
 
-// TestPhaseRead: the phase that another router gave; what is none is ignored.
+// TestPhaseRead: the phase annotation of another router is parsed, and an invalid one is ignored.
 func TestPhaseRead(t *testing.T) {
 	for in, want := range map[string]byte{"\x54\x03": 3, "\x54\x09": 9, "\x54\x0a": 0, "\x54\xff": 0, "\xa1\x013": 0, "\x71\x00\x00\x00\x07": 7,
 		"\x50\x01": 1, "\x60\x00\x02": 2, "\x52\x03": 3, "\x80\x00\x00\x00\x00\x00\x00\x00\x04": 4, "\x55\x05": 5, "\x53\x16": address.FallbackPhase - '0'} {
@@ -144,10 +143,10 @@ func TestPhaseRead(t *testing.T) {
 	}
 }
 
-// TestAlikeBeginnings: messages of one read that another router brings each go where they are for, with what their sender
-// has annotated, whether they begin as the one before or not.
-func TestAlikeBeginnings(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+// TestMessagesWithCommonPrefix: each message in one read from another router reaches its own address with its own annotations,
+// whether or not it starts with the same bytes as the previous message.
+func TestMessagesWithCommonPrefix(t *testing.T) {
+	g := newRig(t, longHelloMaxAge)
 	from, _ := g.routerPeer("A")
 	data := from.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: amqp.AppendSymbol(nil, capRouterData)}})
 	ends := map[string]*end{"a": g.peer(nil).receiver("a", 10), "b": g.peer(nil).receiver("b", 10)}

@@ -30,7 +30,7 @@ func TestRefusals(t *testing.T) {
 		{"receiver without source (E20)", amqp.RoleReceiver, RoleNormal, amqp.Attach{Target: target("x")}, "qd:no-route-to-dest", "No route to the destination node"},
 		{"receiver without address (E20)", amqp.RoleReceiver, RoleNormal, amqp.Attach{Source: &amqp.Source{}}, "qd:no-route-to-dest", "No route to the destination node"},
 		{"receiver on another router (E20)", amqp.RoleReceiver, RoleNormal, amqp.Attach{Source: source("_topo/0/other/x")}, "qd:no-route-to-dest", "No route to the destination node"},
-		{"sender to nothing", amqp.RoleSender, RoleNormal, amqp.Attach{Target: target("amqp://h/")}, "qd:no-route-to-dest", "No route to the destination node"},
+		{"sender without a destination", amqp.RoleSender, RoleNormal, amqp.Attach{Target: target("amqp://h/")}, "qd:no-route-to-dest", "No route to the destination node"},
 		{"coordinator (E21)", amqp.RoleSender, RoleNormal, amqp.Attach{Coordinator: &amqp.Coordinator{}}, "amqp:precondition-failed",
 			"The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions."},
 		{"router control (E24)", amqp.RoleReceiver, RoleNormal, amqp.Attach{Source: source("x", "qd.router")}, "qd:forbidden", "Connectivity to the node is forbidden"},
@@ -247,7 +247,7 @@ func TestTenantAddressInAnnotations(t *testing.T) {
 	if got, err := amqp.DecodeMessage(r.got[0].payload); err != nil {
 		t.Error(err)
 	} else if to, _ := got.MessageAnnotations.Get("x-opt-qd.to"); to != "acme/q" {
-		t.Errorf("it goes on to %v", to)
+		t.Errorf("forwarded with x-opt-qd.to %v, want acme/q", to)
 	}
 }
 
@@ -360,12 +360,12 @@ func TestAttachResolver(t *testing.T) {
 		by   attachPeer
 		want attachDecision
 	}{
-		{"an address that nobody configured", sender("q"), client, attachDecision{key: "M0q", dist: Balanced, priority: -1}},
-		{"one with a waypoint's phases, in", sender("queue/a"), client, attachDecision{key: "M0queue/a", dist: Closest, priority: 7}},
-		{"and out", receiver("queue/a"), client, attachDecision{key: "M1queue/a", dist: Closest, priority: 7}},
+		{"an unconfigured address", sender("q"), client, attachDecision{key: "M0q", dist: Balanced, priority: -1}},
+		{"sender to a waypoint", sender("queue/a"), client, attachDecision{key: "M0queue/a", dist: Closest, priority: 7}},
+		{"receiver from a waypoint", receiver("queue/a"), client, attachDecision{key: "M1queue/a", dist: Closest, priority: 7}},
 		{"a phase by capability", sender("q", "qd.waypoint.3"), client, attachDecision{key: "M3q", dist: Balanced, priority: -1}},
 		{"a fallback's receiver", receiver("q", capFallback), client, attachDecision{key: "MFq", dist: Balanced, priority: -1}},
-		{"an unavailable one must be known", sender("no"), client, attachDecision{key: "M0no", dist: Unavailable, priority: -1, mustExist: true}},
+		{"an unknown address is unavailable", sender("no"), client, attachDecision{key: "M0no", dist: Unavailable, priority: -1, mustExist: true}},
 		{"a tenant's", receiver("own"), tenant, attachDecision{key: "M0acme/own", dist: Multicast, priority: -1}},
 		{"no target", &amqp.Attach{Role: amqp.RoleSender}, client, attachDecision{}},
 		{"no source", &amqp.Attach{Role: amqp.RoleReceiver}, client, attachDecision{refusal: errNoRoute}},
@@ -396,10 +396,10 @@ func TestRouterLinksOnlyFromRouters(t *testing.T) {
 		refusal  *amqp.Error
 	}{
 		{"a client", attachPeer{}, nil, true, "", nil},
-		{"a client that plays a router", attachPeer{}, []amqp.Symbol{capRouter}, true, "", errForbidden},
+		{"a client that poses as a router", attachPeer{}, []amqp.Symbol{capRouter}, true, "", errForbidden},
 		{"a neighbour", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouterData}, true, capRouterData, nil},
-		{"a neighbour of one without a network", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", errForbidden},
-		{"a client where routers are expected", attachPeer{role: RoleInterRouter}, nil, true, "", errRole},
+		{"a neighbour of a standalone router", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", errForbidden},
+		{"a client on an inter-router connection", attachPeer{role: RoleInterRouter}, nil, true, "", errRole},
 		{"a routed link of a neighbour", attachPeer{role: RoleInterRouter, controlLinkUp: true}, nil, true, "", nil},
 	}
 	for _, tt := range tests {

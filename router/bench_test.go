@@ -210,7 +210,7 @@ func BenchmarkTraced(b *testing.B) {
 // Forwarding allocates nothing in the steady state (design: garbage).
 func TestNoAllocations(t *testing.T) {
 	if underRace {
-		t.Skip("pools forget under the race detector")
+		t.Skip("the race detector makes sync.Pool drop items, so allocations cannot be counted")
 	}
 	for _, tt := range mills {
 		t.Run(tt.name, func(t *testing.T) {

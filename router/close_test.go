@@ -30,7 +30,7 @@ func TestRouterClose(t *testing.T) {
 	}
 	for _, p := range g.peers {
 		if p.closed == nil || p.closed.Error == nil || p.closed.Error.Condition != amqp.ErrCondConnectionForced || p.closed.Error.Description != "router is shutting down" {
-			t.Errorf("the peer was told %+v", p.closed)
+			t.Errorf("the peer got the close %+v, want amqp:connection:forced with the shutdown reason", p.closed)
 		}
 		if !p.done {
 			t.Error("a connection is left")
@@ -40,7 +40,7 @@ func TestRouterClose(t *testing.T) {
 		w := newWire()
 		c := g.r.NewConn(connOptions(g), w)
 		if !w.cut {
-			t.Error("a late connection is not cut")
+			t.Error("a connection that started after Close was not disconnected")
 		}
 		c.Begin()
 		c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "late"}))
@@ -60,7 +60,7 @@ func TestRouterCloseCuts(t *testing.T) {
 	a := g.peer(nil)
 	done := make(chan struct{})
 	go func() { g.r.Close(); close(done) }()
-	eventually(t, "the cut", func() bool {
+	eventually(t, "the peer to be disconnected", func() bool {
 		a.w.mu.Lock()
 		defer a.w.mu.Unlock()
 		return a.w.cut
@@ -73,7 +73,7 @@ func TestRouterCloseCuts(t *testing.T) {
 func TestConnectionLost(t *testing.T) {
 	states := map[string]func(g *rig, p *peer){
 		"open":               func(g *rig, p *peer) {},
-		"attach on its way":  func(g *rig, p *peer) { p.attach(amqp.RoleSender, amqp.Attach{Target: target("q")}); p.pump() },
+		"attach in flight":   func(g *rig, p *peer) { p.attach(amqp.RoleSender, amqp.Attach{Target: target("q")}); p.pump() },
 		"attached":           func(g *rig, p *peer) { p.sender("q"); p.receiver("q", 5); p.sender("") },
 		"refused":            func(g *rig, p *peer) { p.attach(amqp.RoleReceiver, amqp.Attach{}); g.run() },
 		"deliveries waiting": func(g *rig, p *peer) { p.receiver("q", 0); p.sender("q").sendN(3); g.run() },
@@ -104,7 +104,7 @@ func TestConnectionLost(t *testing.T) {
 			g.run()
 		},
 		"session ended": func(g *rig, p *peer) { p.receiver("q", 1); p.s.End(nil); g.run() },
-		"close on its way": func(g *rig, p *peer) {
+		"close in flight": func(g *rig, p *peer) {
 			p.sender("q")
 			p.c.Close(&amqp.Error{Condition: "x:y"})
 		},
@@ -139,7 +139,7 @@ func TestConnectionLost(t *testing.T) {
 				g.awaitCore()
 				s := g.r.Stats()
 				if s.AddrCount != base.AddrCount || s.LinkCount != 0 || s.ConnectionCount != 0 {
-					t.Errorf("%d addresses, had %d, %d links, %d connections", s.AddrCount, base.AddrCount, s.LinkCount, s.ConnectionCount)
+					t.Errorf("%d addresses (want %d), %d links and %d connections remain", s.AddrCount, base.AddrCount, s.LinkCount, s.ConnectionCount)
 				}
 			})
 		}
@@ -165,10 +165,10 @@ func TestKill(t *testing.T) {
 	}
 	g.run()
 	if !edge.done {
-		t.Error("the connection of an edge router is still there")
+		t.Error("the edge router's connection still exists after Kill")
 	}
 	if a.closed != nil || !a.done {
-		t.Errorf("done %v, told %+v", a.done, a.closed)
+		t.Errorf("connection ended: %v, close frame %+v", a.done, a.closed)
 	}
 	if lines := g.log.take("ROUTER_CORE"); !slices.Contains(lines, "[C1] Connection force-closed by request from connection [C7]") {
 		t.Errorf("log %q", lines)
@@ -185,14 +185,14 @@ func TestDeadConnectionIsNotWoken(t *testing.T) {
 	g.run()
 	g.r.timers.mu.Lock()
 	if b.c.timer.index == 0 {
-		t.Error("the connection is not to be woken")
+		t.Error("no timer is scheduled for the connection")
 	}
 	g.r.timers.mu.Unlock()
 	b.die()
 	g.run()
 	g.r.timers.mu.Lock()
 	if b.c.timer.index != 0 {
-		t.Error("a dead connection is to be woken")
+		t.Error("a timer is still scheduled for a closed connection")
 	}
 	g.r.timers.mu.Unlock()
 	s.wantCredit(t, 250, false)

@@ -123,7 +123,7 @@ func TestBusyRouterSendsHeartbeatsWithoutTheFlusher(t *testing.T) {
 
 // A consumer that does not read stalls and later resumes, as it does when every write is immediate (RT F93).
 func TestBusyRouterIsolatesSlowConsumers(t *testing.T) {
-	for _, way := range waysToStand {
+	for _, way := range stallCauses {
 		t.Run(way.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Multicast, Priority: -1})

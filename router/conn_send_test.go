@@ -12,7 +12,7 @@ import (
 // On a slow connection to another router, routing protocol messages, settlements and credit overtake earlier messages without
 // corrupting them.
 func TestUrgentBetweenRouters(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	a, fromA := g.routerPeer("A")
 	caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 	s := a.begin()
@@ -55,20 +55,20 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	heard := 0
 	for hellos() < was+3 || len(here.dispositions) == 0 {
 		if heard += 1000; heard > 3*writePieceSize {
-			t.Fatalf("after %d bytes the neighbour has got %d of 3 messages and heard %q", heard, hellos()-was, here.dispositions)
+			t.Fatalf("after %d bytes the neighbour has %d of 3 control messages and the dispositions %q", heard, hellos()-was, here.dispositions)
 		}
 		a.w.acceptMore(1000)
 		a.awaitWriter()
 		g.run()
 	}
 	if len(data.got) == n {
-		t.Error("the line was not slow")
+		t.Error("all data messages have arrived, so the connection was not slow enough for the test")
 	}
 	a.w.unblock()
 	a.awaitWriter()
 	g.run()
 	if len(data.got) != n {
-		t.Fatalf("%d of %d messages came", len(data.got), n)
+		t.Fatalf("%d of %d messages arrived", len(data.got), n)
 	}
 	for i, d := range data.got {
 		if !d.whole || len(d.payload) < 16000 {

@@ -66,7 +66,7 @@ func TestOutgoing(t *testing.T) {
 		t.Errorf("first frame %+v, %v", p, err)
 	}
 	if c.HasOpened() {
-		t.Error("open before the peer is")
+		t.Error("the connection counts as open before the peer's open has arrived")
 	}
 	c.Begin()
 	c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "b"}))
@@ -92,7 +92,7 @@ func TestBeyondCredit(t *testing.T) {
 	}
 	g.run()
 	if s.detach != nil || len(r.got) != 10+beyond {
-		t.Fatalf("%d came, detach %+v", len(r.got), s.detach)
+		t.Fatalf("%d messages arrived, detach %+v; want all messages and no detach", len(r.got), s.detach)
 	}
 	for i := range 10 + beyond {
 		r.sendDisposition(i, i, amqp.StateAccepted, true)
@@ -125,17 +125,17 @@ func TestOverrun(t *testing.T) {
 		t.Fatalf("detach %+v", s.detach)
 	}
 	if len(r.got) != most {
-		t.Errorf("%d came, want %d", len(r.got), most)
+		t.Errorf("%d messages arrived, want %d", len(r.got), most)
 	}
 	if other.detach != nil || a.done {
-		t.Error("more than the link has gone")
+		t.Error("another link or the connection has ended; want only the sender's link detached")
 	}
 	if n := len(g.links()); n != 2 {
 		t.Errorf("%d links are left, want 2", n)
 	}
 	r.sendDisposition(0, most-1, amqp.StateAccepted, true) // the sender's link is gone
 	if n := r.out().load.Load(); n != 0 {
-		t.Errorf("load %d is left", n)
+		t.Errorf("the receiver's load is %d, want 0", n)
 	}
 }
 
@@ -151,10 +151,10 @@ func TestHeartbeatOnSlowNetwork(t *testing.T) {
 		p.sender(edgeHeartbeat)
 		now := g.r.now()
 		if g.r.checkHeartbeats(now + int64(tt.limit) - 1e9); p.w.cut {
-			t.Errorf("%v with an idle time-out of %v is cut too early", tt.role, tt.idle)
+			t.Errorf("%v with an idle time-out of %v was disconnected too early", tt.role, tt.idle)
 		}
 		if g.r.checkHeartbeats(now + int64(tt.limit) + 1e9); !p.w.cut {
-			t.Errorf("%v with an idle time-out of %v is not cut", tt.role, tt.idle)
+			t.Errorf("%v with an idle time-out of %v was not disconnected", tt.role, tt.idle)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		lives  bool
 	}{
 		{"an edge router's message", RoleEdge, func(_ *peer, s *end) { s.sendSettled("x") }, true},
-		{"its empty frame", RoleEdge, func(p *peer, _ *end) { p.eng.Heartbeat() }, false},
+		{"an edge router's empty frame", RoleEdge, func(p *peer, _ *end) { p.eng.Heartbeat() }, false},
 		{"a client's message", RoleNormal, func(_ *peer, s *end) { s.sendSettled("x") }, false},
 	} {
 		g := newRig(t, nil)
@@ -219,24 +219,24 @@ func TestHeartbeatEndpoint(t *testing.T) {
 	g.r.checkHeartbeats(now + int64(minHeartbeatTimeout) + 1e9)
 	g.run()
 	if !a.done || a.closed != nil {
-		t.Errorf("silent: done %v, told %v", a.done, a.closed)
+		t.Errorf("silent peer: connection ended: %v, close frame %v", a.done, a.closed)
 	}
 	if next := g.r.checkHeartbeats(now + 100e9); next != 0 {
-		t.Errorf("still watched: %d", next)
+		t.Errorf("the next heartbeat check is at %d, want none", next)
 	}
 	b := g.peer(nil)
 	b.sender(edgeHeartbeat).close()
 	g.r.checkHeartbeats(now + 200e9)
 	g.run()
 	if b.done {
-		t.Error("cut though its link is gone")
+		t.Error("the connection was closed although its heartbeat link had been detached")
 	}
 }
 
 // Only the start of many or long properties is logged, and the rest is not even formatted.
 func TestPropsText(t *testing.T) {
 	if got := formatProperties(amqp.Map{{Key: amqp.Symbol("a"), Value: "x"}, {Key: amqp.Symbol("b"), Value: int32(1)}}); got != `{:a="x", :b=1}` {
-		t.Errorf("two properties are %s", got)
+		t.Errorf("two properties are formatted as %s", got)
 	}
 	many := make(amqp.Map, 100000)
 	for i := range many {

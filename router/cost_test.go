@@ -36,7 +36,7 @@ func TestCostDoesNotGrowWithScale(t *testing.T) {
 		// make creates n objects and returns the operation to measure.
 		make func(g *rig, n int) func(i int)
 	}{
-		{"a consumer comes and goes", func(g *rig, n int) func(int) {
+		{"a consumer attaches and detaches", func(g *rig, n int) func(int) {
 			p, other := g.peer(nil), g.peer(nil)
 			for range n {
 				p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}, Target: &amqp.Target{}})
@@ -44,7 +44,7 @@ func TestCostDoesNotGrowWithScale(t *testing.T) {
 			g.run()
 			return func(int) { other.receiver("q", 0).close() }
 		}},
-		{"a sender settles what waits", func(g *rig, n int) func(int) {
+		{"a sender settles a queued delivery", func(g *rig, n int) func(int) {
 			g.peer(nil).receiver("q", 0)
 			p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 1 << 30 })
 			s := p.sender("q")
@@ -52,20 +52,20 @@ func TestCostDoesNotGrowWithScale(t *testing.T) {
 			g.run()
 			return func(int) { s.send("").sendDisposition(p, amqp.StateAccepted, true) }
 		}},
-		{"a binding comes and goes", func(g *rig, n int) func(int) {
+		{"a binding is created and deleted", func(g *rig, n int) func(int) {
 			exchange(g)
 			for i := range n {
 				bind(g, i)
 			}
 			return func(i int) { _ = g.r.DeleteBinding(bind(g, n+i)) }
 		}},
-		{"an address configuration comes and goes", func(g *rig, n int) func(int) {
+		{"an address configuration is created and deleted", func(g *rig, n int) func(int) {
 			for i := range n {
 				configure(g, i)
 			}
 			return func(i int) { _ = g.r.DeleteAddressConfig(configure(g, n+i)) }
 		}},
-		{"one of each is looked at", func(g *rig, n int) func(int) {
+		{"one entity of each type is read", func(g *rig, n int) func(int) {
 			exchange(g)
 			p := g.peer(nil)
 			var binding, configured uint64
@@ -78,7 +78,7 @@ func TestCostDoesNotGrowWithScale(t *testing.T) {
 			return func(int) {
 				if len(g.r.Links(link.ID)) != 1 || len(g.r.Addresses(link.OwningAddr)) != 1 || len(g.r.Connections(link.ConnectionID)) != 1 ||
 					len(g.r.Bindings(binding)) != 1 || len(g.r.AddressConfigs(configured)) != 1 {
-					t.Fatal("one of them is not found")
+					t.Fatal("an entity was not found")
 				}
 			}
 		}},
@@ -99,7 +99,7 @@ func TestCostDoesNotGrowWithScale(t *testing.T) {
 				return (after.TotalAlloc - before.TotalAlloc) / times
 			}
 			if few, many := cost(300), cost(3000); many > 3*few+1000 {
-				t.Errorf("%d bytes beside 300, %d beside 3000", few, many)
+				t.Errorf("the operation allocates %d bytes with 300 objects and %d with 3000; want at most about three times as much", few, many)
 			}
 		})
 	}

@@ -36,7 +36,7 @@ func TestInitialCredit(t *testing.T) {
 	for _, address := range []string{"q", "multi.x"} {
 		s1, s2 := a.sender(address), b.sender(address)
 		if len(s1.flows) != 0 || len(s2.flows) != 0 {
-			t.Errorf("%s: credit for nobody: %v %v", address, s1.flows, s2.flows)
+			t.Errorf("%s: senders got credit without a consumer: %v %v", address, s1.flows, s2.flows)
 		}
 		r := b.receiver(address, 0)
 		s1.wantCredit(t, 7, false)
@@ -360,7 +360,7 @@ func TestWaitingSenders(t *testing.T) {
 			t.Fatalf("%s: %d senders wait, want %d", when, got, want)
 		}
 	}
-	waiting("nobody there", n-1)
+	waiting("no consumer", n-1)
 	c := g.peer(nil)
 	r := c.receiver("q", 10)
 	waiting("a consumer", 0)
@@ -370,7 +370,7 @@ func TestWaitingSenders(t *testing.T) {
 		}
 	}
 	r.close()
-	waiting("it left", 0)
+	waiting("the consumer has detached", 0)
 	for i := range 5 {
 		all[i+10].send(fmt.Sprint(i))
 	}

@@ -116,8 +116,8 @@ func (e *end) sendN(n int) (list []*sent) {
 	return list
 }
 
-// loseWays are the ways in which a link can end.
-var loseWays = map[string]func(*end){
+// linkEndings are the ways in which a link can end.
+var linkEndings = map[string]func(*end){
 	"detach": (*end).close,
 	"end":    func(e *end) { e.l.Session.End(nil); e.p.g.run() },
 	"close":  func(e *end) { e.p.eng.Close(nil); e.p.g.run() },
@@ -128,7 +128,7 @@ var loseWays = map[string]func(*end){
 // When a receiver's link ends, exactly the sent and unsettled deliveries are modified, and the unsent ones released (RT F54, S1). A
 // delivery that has an outcome keeps it.
 func TestReceiverGone(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		t.Run(way, func(t *testing.T) {
 			g := newRig(t, nil)
 			a, b := g.peer(nil), g.peer(nil)
@@ -170,7 +170,7 @@ func (g *rig) wantAddress(t *testing.T, key string, consumers uint32) {
 func (g *rig) wantNoAddress(t *testing.T, key string) {
 	t.Helper()
 	if a := g.r.lookup(address.Key(key)); a != nil {
-		t.Errorf("address %s is still there", key)
+		t.Errorf("address %s still exists", key)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestReceiverGoneWithFullSocket(t *testing.T) {
 // A partly sent message counts as not sent (RT 2.9, Q18), even if the receiver asked for settled deliveries.
 func TestPartlySent(t *testing.T) {
 	for _, mode := range []uint8{amqp.SndSettleModeMixed, amqp.SndSettleModeSettled} {
-		for way, lose := range loseWays {
+		for way, lose := range linkEndings {
 			t.Run(fmt.Sprint(way, " mode ", mode), func(t *testing.T) {
 				g := newRig(t, nil)
 				a := g.peer(nil)
@@ -216,7 +216,7 @@ func TestPartlySent(t *testing.T) {
 				wantDispositions(t, list, "released settled")
 				s.wantCredit(t, 250, false)
 				if n := out.load.Load(); n != 0 {
-					t.Errorf("load %d is left", n)
+					t.Errorf("the receiver's load is %d, want 0", n)
 				}
 			})
 		}
@@ -241,7 +241,7 @@ func TestSettlingReceiver(t *testing.T) {
 	wantDispositions(t, list, "accepted settled")
 	for _, d := range r.got {
 		if !d.settled {
-			t.Error("an unsettled delivery came")
+			t.Error("an unsettled delivery arrived, want only settled ones")
 		}
 	}
 	s.wantCredit(t, 250, false)
@@ -267,12 +267,12 @@ func TestStatesRelayed(t *testing.T) {
 	}{
 		{"receiver settles", []word{{"r", amqp.StateAccepted, true}}, []string{"accepted settled"}, nil},
 		{"without outcome", []word{{"r", nil, true}}, []string{"nothing settled"}, nil},
-		{"three ways", []word{{"r", amqp.StateAccepted, false}, {"s", nil, true}}, []string{"accepted"}, []string{"nothing settled"}},
+		{"three-way settlement", []word{{"r", amqp.StateAccepted, false}, {"s", nil, true}}, []string{"accepted"}, []string{"nothing settled"}},
 		{"state, then settled", []word{{"r", stateRejected, false}, {"r", nil, true}},
 			[]string{`rejected app:bad "no good"`, `rejected app:bad "no good" settled`}, nil},
-		{"said twice", []word{{"r", amqp.StateAccepted, false}, {"r", amqp.StateAccepted, false}, {"r", amqp.StateAccepted, true}},
+		{"repeated outcome", []word{{"r", amqp.StateAccepted, false}, {"r", amqp.StateAccepted, false}, {"r", amqp.StateAccepted, true}},
 			[]string{"accepted", "accepted settled"}, nil},
-		{"changed its mind", []word{{"r", amqp.StateAccepted, false}, {"r", amqp.StateReleased, false}, {"r", stateRejected, true}},
+		{"second, different outcome", []word{{"r", amqp.StateAccepted, false}, {"r", amqp.StateReleased, false}, {"r", stateRejected, true}},
 			[]string{"accepted", "accepted settled"}, nil},
 		{"received, then accepted", []word{{"r", stateReceived, false}, {"r", stateReceived, false}, {"r", amqp.StateAccepted, true}},
 			[]string{"received 1 0", "accepted settled"}, nil},
@@ -299,10 +299,10 @@ func TestStatesRelayed(t *testing.T) {
 				}
 			}
 			if !slices.Equal(x.dispositions, tt.sender) {
-				t.Errorf("the sender heard %q, want %q", x.dispositions, tt.sender)
+				t.Errorf("the sender got %q, want %q", x.dispositions, tt.sender)
 			}
 			if !slices.Equal(r.got[0].dispositions, tt.receiver) {
-				t.Errorf("the receiver heard %q, want %q", r.got[0].dispositions, tt.receiver)
+				t.Errorf("the receiver got %q, want %q", r.got[0].dispositions, tt.receiver)
 			}
 			s.wantCredit(t, 250, false)
 			for _, e := range []*end{s, r} {
@@ -311,7 +311,7 @@ func TestStatesRelayed(t *testing.T) {
 				}
 			}
 			if n := r.out().load.Load(); n != 0 {
-				t.Errorf("load %d is left", n)
+				t.Errorf("the receiver's load is %d, want 0", n)
 			}
 		})
 	}
@@ -341,7 +341,7 @@ func TestStateOnTransfer(t *testing.T) {
 
 // The messages of a lost sender stay with the receiver, which is not notified and may still settle them (RT F56).
 func TestSenderGone(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		t.Run(way, func(t *testing.T) {
 			g := newRig(t, nil)
 			a, b := g.peer(nil), g.peer(nil)
@@ -358,7 +358,7 @@ func TestSenderGone(t *testing.T) {
 			r.sendDisposition(2, 2, stateRejected, true)
 			for _, d := range r.got {
 				if d.dispositions != nil {
-					t.Errorf("the receiver heard %q", d.dispositions)
+					t.Errorf("the receiver got the dispositions %q, want none", d.dispositions)
 				}
 			}
 			if i := r.info(); i.Accepted != 2 || i.Rejected != 1 || i.Unsettled != 0 || out.load.Load() != 0 {
@@ -368,9 +368,9 @@ func TestSenderGone(t *testing.T) {
 	}
 }
 
-// An outcome that reached no sender is settled without being confirmed, whether it came before or after the loss (RT F56).
+// An outcome that reached no sender is settled without being confirmed, whether it arrived before or after the loss (RT F56).
 func TestOutcomeForALostSenderIsNotConfirmed(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		t.Run(way, func(t *testing.T) {
 			g := newRig(t, nil)
 			r := g.peer(nil).receiver("q", 2)
@@ -383,7 +383,7 @@ func TestOutcomeForALostSenderIsNotConfirmed(t *testing.T) {
 			r.sendDisposition(1, 1, amqp.StateAccepted, false)
 			for i, d := range r.got {
 				if len(d.dispositions) != 1 || d.dispositions[0] != stateText(nil)+" settled" {
-					t.Errorf("delivery %d: the receiver heard %q, want a settlement without a state", i, d.dispositions)
+					t.Errorf("delivery %d: the receiver got %q, want a settlement without a state", i, d.dispositions)
 				}
 			}
 		})
@@ -410,7 +410,7 @@ func TestSettledInQueue(t *testing.T) {
 	wantDispositions(t, list[1:], "accepted settled")
 	s.wantCredit(t, 250, false)
 	if n := r.out().load.Load(); n != 0 {
-		t.Errorf("load %d is left", n)
+		t.Errorf("the receiver's load is %d, want 0", n)
 	}
 }
 
@@ -435,15 +435,15 @@ func TestDispositionRanges(t *testing.T) {
 	wantDispositions(t, append(list[:4:4], list[6:]...), "accepted settled")
 	s.wantCredit(t, 250, false)
 	if n := b.s.OutWindow(); n == 0 {
-		t.Error("no window")
+		t.Error("the session's outgoing window is 0, want it open")
 	}
 	if n := r.out().load.Load(); n != 0 {
-		t.Errorf("load %d is left", n)
+		t.Errorf("the receiver's load is %d, want 0", n)
 	}
 }
 
-// The sender's disposition is still on its way to the receiver's connection when the receiver settles the delivery, which would
-// allow it to be recycled (architecture: both ends settle at once).
+// The sender's disposition is still in flight to the receiver's connection when the receiver settles the delivery, which would allow
+// it to be recycled (architecture: both ends settle at once).
 func TestSenderDispositionRacesSettlement(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil)
@@ -468,7 +468,7 @@ func TestSenderDispositionRacesSettlement(t *testing.T) {
 		wantDispositions(t, list, "accepted settled")
 		s.wantCredit(t, 250, false)
 		if n := r.out().load.Load(); n != 0 {
-			t.Errorf("load %d is left", n)
+			t.Errorf("the receiver's load is %d, want 0", n)
 		}
 	}
 }
@@ -497,7 +497,7 @@ func TestInFlightIsReleasedOnce(t *testing.T) {
 			}
 			finish(s, r, x)
 			if n := track.Load(); n != 0 {
-				t.Errorf("%s, credit %d: %d are counted", name, credit, n)
+				t.Errorf("%s, credit %d: %d deliveries still count as in flight, want 0", name, credit, n)
 			}
 		}
 	}
@@ -525,7 +525,7 @@ func TestMixedFrames(t *testing.T) {
 		x.last(m[2000:])
 		g.run()
 		if n := len(r.got) - had; n != len(all) {
-			t.Fatalf("%d of %d came", n, len(all))
+			t.Fatalf("%d of %d messages arrived", n, len(all))
 		}
 		r.sendDisposition(had, len(r.got)-1, amqp.StateAccepted, true)
 		r.grant(uint32(len(all)))
@@ -536,7 +536,7 @@ func TestMixedFrames(t *testing.T) {
 	}
 }
 
-// The disposition cache gives the same result as visiting every delivery each time, while deliveries come and go.
+// The disposition cache gives the same result as visiting every delivery each time, while deliveries are added and removed.
 func TestDispositionCacheMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := amqp.Serial(rapid.SampledFrom([]uint32{0, 1<<32 - 20}).Draw(t, "base"))
@@ -573,7 +573,7 @@ func TestDispositionCacheMatchesModel(t *testing.T) {
 				})
 			}
 			if !maps.Equal(got, want) {
-				t.Fatalf("heard %v, want %v", got, want)
+				t.Fatalf("got %v, want %v", got, want)
 			}
 		}
 	})
@@ -615,7 +615,7 @@ func TestRepeatedDispositionIsCached(t *testing.T) {
 	tell()
 	tell()
 	if got := r.got[0].dispositions; len(got) != 1 || got[0] != "received 3 0" {
-		t.Errorf("the sender said %q", got)
+		t.Errorf("the sender's dispositions arrived as %q", got)
 	}
 }
 

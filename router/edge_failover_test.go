@@ -45,28 +45,28 @@ func TestEdgeFailsOverOnRefusal(t *testing.T) {
 	refuse(1, true)
 	refuse(2, false)
 	s.connect(0)
-	want("the only one refuses", 0, true)
+	want("the only interior router refuses", 0, true)
 	s.connect(1)
-	want("the other one refuses too", 1, true)
+	want("the second router refuses too", 1, true)
 	s.connect(0)
-	want("one that has refused is back", 1, true)
+	want("a router that refused has reconnected", 1, true)
 	good := s.connect(2)
-	want("there is one that does not refuse", 2, false)
+	want("a third router accepts", 2, false)
 	s.connect(1)
-	want("and those who refuse are there as well", 2, false)
+	want("the refusing routers are connected too", 2, false)
 	good.cut()
-	want("it is lost", 0, true)
+	want("the accepting router is lost", 0, true)
 	refuse(1, false)
 	s.conns[len(s.conns)-1].cut() // that router restarts
 	s.connect(1)
 	want("policy has changed", 1, false)
 
-	var told []string
+	var failures []string
 	for _, f := range s.edge.r.Failures().Recent {
-		told = append(told, f.What+" "+f.Where+" "+f.Container)
+		failures = append(failures, f.What+" "+f.Where+" "+f.Container)
 	}
-	if list := []string{"connector failed interior:1 B", "connector failed interior:0 A"}; !slices.Equal(told, list) {
-		t.Errorf("failures %q, want %q", told, list)
+	if list := []string{"connector failed interior:1 B", "connector failed interior:0 A"}; !slices.Equal(failures, list) {
+		t.Errorf("failures %q, want %q", failures, list)
 	}
 }
 
@@ -83,8 +83,8 @@ func TestEdgeFailsOverWhenUnresponsive(t *testing.T) {
 		{"two heartbeats unanswered", 2, 6 * second, 0, false, true},
 		{"one", 2, 4 * second, 0, false, false},
 		{"no other connection", 1, 6 * second, 0, false, false},
-		{"a line by satellite", 2, 12 * second, 4 * second, false, false},
-		{"what came is not read yet", 2, 6 * second, 0, true, false},
+		{"a satellite link", 2, 12 * second, 4 * second, false, false},
+		{"input is still unread", 2, 6 * second, 0, true, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newSite(t, tt.interiors)
@@ -101,7 +101,7 @@ func TestEdgeFailsOverWhenUnresponsive(t *testing.T) {
 			r.callCore(func(*core) {})
 			s.edge.run()
 			if got := s.activeInterior() == 1; got != tt.leaves {
-				t.Errorf("goes over to the other one: %v, want %v", got, tt.leaves)
+				t.Errorf("failed over: %v, want %v", got, tt.leaves)
 			}
 			if err := up.c.Error(); (err != nil) != tt.leaves {
 				t.Errorf("the connection ended with %v", err)
@@ -123,7 +123,7 @@ func TestEdgeFailsOverWithoutLinks(t *testing.T) {
 	pass(attachTimeout)
 	s.edge.run()
 	if idle.c.Error() != nil || r.uplink.Load() != idle.c {
-		t.Fatal("the only connection is given up")
+		t.Fatal("the edge router closed its only uplink")
 	}
 	s.connect(0)
 	idle.w.fullAfter(0) // it stops reading, and misses even the close
@@ -142,8 +142,8 @@ func TestHeartbeatOvertakes(t *testing.T) {
 	data := s.interiors[0].peer(nil).receiver("q", 1000)
 	sender := s.edge.peer(nil).sender("q")
 	s.edge.run()
-	more := func(octets int) {
-		up.w.acceptMore(octets)
+	more := func(byteCount int) {
+		up.w.acceptMore(byteCount)
 		awaitWriter(t, up.c, up.w)
 		s.edge.run()
 	}
@@ -161,22 +161,22 @@ func TestHeartbeatOvertakes(t *testing.T) {
 	}
 	r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
 	if c := credit(); c != heartbeatCredit-1 {
-		t.Fatalf("credit %d for heartbeats: none was sent", c)
+		t.Fatalf("the heartbeat link has credit %d, want one heartbeat sent", c)
 	}
 	for heard := 0; credit() < heartbeatCredit; heard += 1000 {
 		if heard > 3*writePieceSize {
-			t.Fatalf("after %d octets the interior router has not had the heartbeat", heard)
+			t.Fatalf("the heartbeat has not reached the interior router after %d bytes", heard)
 		}
 		more(1000)
 	}
 	if len(data.got) == n {
-		t.Error("the line was not slow")
+		t.Error("all data messages have arrived, so the connection was not slow enough for the test")
 	}
 	up.w.unblock()
 	awaitWriter(t, up.c, up.w)
 	s.edge.run()
 	if len(data.got) != n {
-		t.Errorf("%d of %d messages came", len(data.got), n)
+		t.Errorf("%d of %d messages arrived", len(data.got), n)
 	}
 }
 

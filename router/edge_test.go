@@ -110,7 +110,7 @@ func (e *routerConnEnd) take(p []byte) {
 	e.c.End()
 	e.in = slices.Clone(e.in[n:])
 	if err != nil && err != ErrClosed {
-		e.t.Errorf("a router broke the protocol towards the other: %v", err)
+		e.t.Errorf("a router violated the protocol on the uplink: %v", err)
 	}
 	if err != nil {
 		e.w.Cut()
@@ -157,7 +157,7 @@ func TestEdgeAddresses(t *testing.T) {
 					} else {
 						snd = way.from.sender("q")
 						if snd.l.Credit() != 0 {
-							t.Errorf("%s: credit for nobody", name)
+							t.Errorf("%s: the sender has credit without a consumer", name)
 						}
 					}
 					rcv := way.to.receiver("q", 10)
@@ -171,7 +171,7 @@ func TestEdgeAddresses(t *testing.T) {
 					gone := snd.transfer(&amqp.OutDelivery{}, payload)
 					s.edge.run()
 					if got := fmt.Sprint(gone.dispositions); got != "[released settled]" {
-						t.Errorf("%s: after the receiver has gone %s", name, got)
+						t.Errorf("%s: after the receiver has detached, the dispositions are %s", name, got)
 					}
 					snd.close()
 				}
@@ -234,11 +234,11 @@ func TestEdgeFailover(t *testing.T) {
 		wantDispositions(t, []*sent{x, y}, "accepted settled")
 		wantBodies(t, up, fmt.Sprint("up ", i))
 		if got := rcv.bodies(); len(got) != i+1 {
-			t.Fatalf("%d messages have come down: %q", len(got), got)
+			t.Fatalf("%d messages arrived from the interior router: %q", len(got), got)
 		}
 		for _, other := range s.interiors[i+1:] {
 			if n := len(other.links()); n != 0 {
-				t.Errorf("a connection that stands by has %d links", n)
+				t.Errorf("a standby connection has %d links, want 0", n)
 			}
 		}
 		s.conns[i].cut()
@@ -283,7 +283,7 @@ func TestDuplicateEdgeID(t *testing.T) {
 	s.connect(0).cut()
 	s.connect(0)
 	if list := told(); len(list) > 0 {
-		t.Errorf("one that has come back: %q", list)
+		t.Errorf("an edge router that reconnected was reported as a duplicate: %q", list)
 	}
 	twin := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))
 	s.interiors[0].peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = RoleEdge }).
@@ -291,7 +291,7 @@ func TestDuplicateEdgeID(t *testing.T) {
 	s.edge.run()
 	want := []string{"router id twice: two edge routers have the id E: replies for the clients of one may go to the other; give each a unique id"}
 	if list := told(); !slices.Equal(list, want) {
-		t.Errorf("two are there: %q, want %q", list, want)
+		t.Errorf("two edge routers with one id: got %q, want %q", list, want)
 	}
 }
 
@@ -316,7 +316,7 @@ func TestEdgeNeverEchoes(t *testing.T) {
 		}
 		sum := len(mine.got) + len(theirs.got)
 		if want := map[Distribution]int{Balanced: 2 * n, Closest: 2 * n, Multicast: 4 * n}[dist]; sum != want {
-			t.Errorf("%v: %d here and %d there, want %d in all", dist, len(mine.got), len(theirs.got), want)
+			t.Errorf("%v: local consumers got %d messages and remote ones %d, want %d in total", dist, len(mine.got), len(theirs.got), want)
 		}
 	}
 }
@@ -345,7 +345,7 @@ func TestEdgeMultiplicity(t *testing.T) {
 	quick.l.Detach(true, nil)
 	s.edge.run()
 	if n := len(s.interiors[0].links()) - base; n != 0 {
-		t.Errorf("%d links are left of clients that have gone", n)
+		t.Errorf("%d links remain after their clients have left, want 0", n)
 	}
 }
 
@@ -373,7 +373,7 @@ func TestEdgeStreams(t *testing.T) {
 				rcv.accept()
 				wantDispositions(t, []*sent{long.sent, short}, "accepted settled")
 				if n := len(rcv.got); n != 2*i+2 {
-					t.Errorf("%v, %s: %d messages came", dist, way.name, n)
+					t.Errorf("%v, %s: %d messages arrived", dist, way.name, n)
 				}
 			}
 			rcv.close()
@@ -387,7 +387,7 @@ func TestEdgeStreams(t *testing.T) {
 			}
 		}
 		if streams != 2 {
-			t.Errorf("%v: %d links for streams, want one of either router, used again", dist, streams)
+			t.Errorf("%v: %d streaming links, want one for each router, reused", dist, streams)
 		}
 	}
 }
@@ -422,7 +422,7 @@ func TestEdgeExchange(t *testing.T) {
 		}
 		s.edge.run()
 		if n := len(s.edge.r.core.edge.proxies); n != 0 {
-			t.Errorf("%d proxies are left of an exchange", n)
+			t.Errorf("%d proxies remain after the exchange was deleted, want 0", n)
 		}
 	}
 }
@@ -478,12 +478,12 @@ func TestEdgePhases(t *testing.T) {
 	keys := s.interiors[0].keys()
 	for _, want := range []string{"M0way.1", "M1way.2", "M0way.3", "M1way.4", "M2own.1", "M3own.2", "MFdest.1", "M0dest.2", "MFdest.2"} {
 		if !slices.Contains(keys, want) {
-			t.Errorf("the interior router has not %s: %q", want, keys)
+			t.Errorf("the interior router lacks the address %s; it has %q", want, keys)
 		}
 	}
 }
 
-// TestEdgeStrays: when an interior router finds that a link route now covers an address, the edge router's clients are also told to
+// TestEdgeStrays: when an interior router finds that a link route now covers an address, the edge router's clients are also asked to
 // reattach (RT L37).
 func TestEdgeStrays(t *testing.T) {
 	s := newSite(t, 1)
@@ -541,15 +541,15 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		}
 		if line > 0 {
 			if k := answered(lookupTimeout); k > 0 {
-				t.Errorf("line of %v: %d are decided too early", line, k)
+				t.Errorf("network delay %v: %d attaches were answered before the timeout, want 0", line, k)
 			}
 		}
 		if k := answered(lookupTimeout + time.Second + 4*line); k != n {
-			t.Errorf("line of %v: %d of %d are decided", line, k, n)
+			t.Errorf("network delay %v: %d of %d attaches were answered after the timeout", line, k, n)
 		}
 		attach(1)
 		if k := answered(lookupTimeout + time.Second + 4*line); k != 1 {
-			t.Errorf("line of %v: one that comes later is not decided", line)
+			t.Errorf("network delay %v: a later attach was not answered", line)
 		}
 	}
 }
@@ -563,9 +563,9 @@ func TestEdgeStaleReachability(t *testing.T) {
 		then  func(s *site, own, other *end) *end
 	}{
 		{"at first", 0, func(_ *site, _, other *end) *end { return other }},
-		{"its own has left", 10, func(_ *site, own, other *end) *end { own.close(); return other }},
-		{"there were none meanwhile", 5, func(_ *site, _, other *end) *end { other.close(); return other.p.receiver("q", 10) }},
-		{"back at the same one", 5, func(s *site, _, other *end) *end { s.conns[1].cut(); s.edge.run(); s.connect(1); return other }},
+		{"the local consumer has left", 10, func(_ *site, own, other *end) *end { own.close(); return other }},
+		{"no remote consumers in between", 5, func(_ *site, _, other *end) *end { other.close(); return other.p.receiver("q", 10) }},
+		{"reconnected to the same router", 5, func(s *site, _, other *end) *end { s.conns[1].cut(); s.edge.run(); s.connect(1); return other }},
 		{"a minute later", 5, func(s *site, _, other *end) *end {
 			for range stalePeriod/time.Second + 1 {
 				time.Sleep(time.Second)
@@ -587,7 +587,7 @@ func TestEdgeStaleReachability(t *testing.T) {
 				snd.sendN(10)
 				s.edge.run()
 				if len(other.got) != c.share || len(own.got) != 10-c.share {
-					t.Errorf("%d went up and %d stayed, want %d up", len(other.got), len(own.got), c.share)
+					t.Errorf("%d messages went to the interior router and %d stayed local, want %d at the interior router", len(other.got), len(own.got), c.share)
 				}
 			})
 		})

@@ -2,12 +2,12 @@ package router
 
 import "strings"
 
-// Small encoded values, as strings of octets.
-func sym(s string) string { return "\xa3" + octet(len(s)) + s }
+// Small encoded values, as byte strings.
+func sym(s string) string { return "\xa3" + oneByte(len(s)) + s }
 
-func str(s string) string { return "\xa1" + octet(len(s)) + s }
+func str(s string) string { return "\xa1" + oneByte(len(s)) + s }
 
-func octet(n int) string { return string([]byte{byte(n)}) }
+func oneByte(n int) string { return string([]byte{byte(n)}) }
 
 func mapOf(parts ...string) string { return compound("\xc1", parts) }
 
@@ -15,5 +15,5 @@ func listOf(parts ...string) string { return compound("\xc0", parts) }
 
 func compound(code string, parts []string) string {
 	body := strings.Join(parts, "")
-	return code + octet(len(body)+1) + octet(len(parts)) + body
+	return code + oneByte(len(body)+1) + oneByte(len(parts)) + body
 }

@@ -15,11 +15,11 @@ func TestEventsEvictOnlyTheirGroup(t *testing.T) {
 	}
 	all, lost := r.Events()
 	if len(all) != 1+2*maxEvents || all[0].What != RouterLost || lost != 2*(10_000-maxEvents) {
-		t.Errorf("%d events, the first %s, and %d forgotten", len(all), all[0].What, lost)
+		t.Errorf("%d events, the first %s, and %d evicted; want the router's loss first and only client events evicted", len(all), all[0].What, lost)
 	}
 	for i := 1; i < len(all); i++ {
 		if all[i].ID <= all[i-1].ID {
-			t.Fatalf("event %d comes behind %d", all[i].ID, all[i-1].ID)
+			t.Fatalf("event %d is listed after %d", all[i].ID, all[i-1].ID)
 		}
 	}
 }

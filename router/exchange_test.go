@@ -102,7 +102,7 @@ func TestExchange(t *testing.T) {
 	for _, e := range []*end{one, many1, many2} {
 		for _, d := range e.got {
 			if !d.settled {
-				t.Errorf("an unsettled copy of %s", bodyOf(d.payload))
+				t.Errorf("got an unsettled copy of %s, want it presettled", bodyOf(d.payload))
 			}
 		}
 	}
@@ -327,7 +327,7 @@ func TestExchangeCredit(t *testing.T) {
 	}
 	plainSender := g.peer(nil).sender("x")
 	if len(plainSender.flows) != 0 {
-		t.Errorf("credit for nobody: %v", plainSender.flows)
+		t.Errorf("the sender has credit without a destination: %v", plainSender.flows)
 	}
 	r := a.receiver("x", 10)
 	s.wantCredit(t, 250, false)
@@ -364,7 +364,7 @@ func TestExchangeEntries(t *testing.T) {
 	}
 	keys("all", "M2x", "Lother", "M1hop")
 	if d := g.addressInfo("M1hop").Distribution; d != Balanced {
-		t.Errorf("a next hop where nobody may attach is %v", d)
+		t.Errorf("a next hop on an unavailable address has distribution %v, want balanced", d)
 	}
 	for i, want := range [][]string{{"M2x", "Lother", "M1hop"}, {"M2x", "Lother"}, {"M2x", "Lother"}} {
 		if err := g.r.DeleteBinding(y[i].ID); err != nil {
@@ -372,7 +372,7 @@ func TestExchangeEntries(t *testing.T) {
 		}
 		keys(fmt.Sprintf("%d bindings deleted", i+1), want...)
 		if err := g.r.DeleteBinding(y[i].ID); err != ErrNotFound {
-			t.Errorf("deleted twice: %v", err)
+			t.Errorf("second deletion: got %v, want ErrNotFound", err)
 		}
 	}
 	g.bind("ex", "a>hop@1", "c>x@2")
@@ -381,7 +381,7 @@ func TestExchangeEntries(t *testing.T) {
 	}
 	keys("exchange deleted")
 	if err := g.r.DeleteExchange(x.ID); err != ErrNotFound {
-		t.Errorf("deleted twice: %v", err)
+		t.Errorf("second deletion: got %v, want ErrNotFound", err)
 	}
 	if len(g.r.Bindings()) != 0 {
 		t.Errorf("bindings left: %v", g.r.Bindings())
@@ -517,7 +517,7 @@ func TestExchangeStream(t *testing.T) {
 		g.run()
 		for i, r := range list {
 			if len(r.got) != 1 || len(r.got[0].payload) == 0 {
-				t.Fatalf("settled %v: nothing has arrived at %d half way", settled, i)
+				t.Fatalf("settled %v: receiver %d has no data halfway through the stream", settled, i)
 			}
 		}
 		wantDispositions(t, []*sent{x.sent})
@@ -526,7 +526,7 @@ func TestExchangeStream(t *testing.T) {
 		for i, r := range list {
 			d := r.got[0]
 			if !bytes.Equal(d.payload, message) || d.settled != (settled || i < 3) {
-				t.Errorf("settled %v: %d has %d octets of %d, settled %v", settled, i, len(d.payload), len(message), d.settled)
+				t.Errorf("settled %v: receiver %d has %d bytes of %d, settled %v", settled, i, len(d.payload), len(message), d.settled)
 			}
 		}
 		if !settled {
@@ -586,7 +586,7 @@ func TestExchangeStreamSettledLate(t *testing.T) {
 	x.last(message[200000:])
 	g.run()
 	if len(hop.got) != 1 || !bytes.Equal(hop.got[0].payload, message) {
-		t.Errorf("it has not arrived: %+v", hop.got)
+		t.Errorf("the next hop did not get the intact message: %+v", hop.got)
 	}
 	wantDispositions(t, []*sent{x.sent})
 	if i := s.info(); i.Unsettled != 0 {
@@ -709,7 +709,7 @@ func TestExchangeChanges(t *testing.T) {
 	all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject("a", "x")))
 	g.run()
 	if len(hop.got) != met+1 {
-		t.Errorf("%d messages at the next hop, had %d", len(hop.got), met)
+		t.Errorf("%d messages at the next hop, want one more than %d", len(hop.got), met)
 	}
 	for _, x := range g.r.Exchanges() {
 		_ = g.r.DeleteExchange(x.ID)

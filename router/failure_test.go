@@ -27,6 +27,6 @@ func TestFailuresAreBounded(t *testing.T) {
 		t.Errorf("%d failures, the oldest %.10s", len(f.Recent), f.Recent[0].Reason)
 	}
 	if n := len(f.Recent[0].Reason); n != maxFailureText {
-		t.Errorf("a text of %d octets", n)
+		t.Errorf("the reason has %d bytes, want maxFailureText", n)
 	}
 }

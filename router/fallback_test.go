@@ -65,7 +65,7 @@ func TestFallback(t *testing.T) {
 				t.Errorf("the fallback is %v", d)
 			}
 			if len(s.flows) > 0 {
-				t.Fatalf("credit for nobody: %v", s.flows)
+				t.Fatalf("the sender has credit without a destination: %v", s.flows)
 			}
 			store := b.fallbackReceiver("dest.x", 100, capability)
 			s.wantCredit(t, 250, false)
@@ -211,7 +211,7 @@ func TestFallbackAnnotations(t *testing.T) {
 	b.sender("").transfer(&amqp.OutDelivery{}, again.Append(nil))
 	g.run()
 	if len(store.got) != 2 || len(direct.got) != 0 {
-		t.Errorf("the fallback got %d, the primary %d", len(store.got), len(direct.got))
+		t.Errorf("the fallback got %d messages and the primary consumer %d, want 2 and 0", len(store.got), len(direct.got))
 	}
 }
 
@@ -278,9 +278,9 @@ func TestFallbackStream(t *testing.T) {
 // The fallback, the consumers and the senders of an address may each be on either side of an edge connection (IR 6.3, EDGE 3.4).
 func TestFallbackAcrossUplink(t *testing.T) {
 	for _, way := range []struct{ name, sender, primary, fallback string }{
-		{"the fallback beyond", "E", "E", "A"},
-		{"the consumers beyond", "E", "A", "E"},
-		{"both beyond", "E", "A", "A"},
+		{"fallback at the interior router", "E", "E", "A"},
+		{"consumers at the interior router", "E", "A", "E"},
+		{"both at the interior router", "E", "A", "A"},
 		{"the fallback at the edge", "A", "A", "E"},
 		{"the consumers at the edge", "A", "E", "A"},
 		{"both at the edge", "A", "E", "E"},
@@ -291,7 +291,7 @@ func TestFallbackAcrossUplink(t *testing.T) {
 			at := map[string]*rig{"E": s.edge, "A": s.interiors[0]}
 			snd := at[way.sender].peer(nil).sender("dest.x")
 			if len(snd.flows) > 0 {
-				t.Fatalf("credit for nobody: %v", snd.flows)
+				t.Fatalf("the sender has credit without a destination: %v", snd.flows)
 			}
 			var all []*sent
 			send := func(text string, to *end) {

@@ -83,7 +83,7 @@ func TestBalancedTakesTheLeastLoaded(t *testing.T) {
 		g.run()
 	}
 	if n := counts(list); !slices.Equal(n, []int{3, 0, 3}) || list[1].info().Undelivered != 3 {
-		t.Fatalf("spread %v and %d that wait", n, list[1].info().Undelivered)
+		t.Fatalf("distribution %v with %d undelivered at the second consumer, want [3 0 3] and 3", n, list[1].info().Undelivered)
 	}
 	list[2].sendDisposition(0, 1, amqp.StateAccepted, true) // loads are 3, 3, 1
 	for range 3 {
@@ -165,7 +165,7 @@ func TestRunsEndWithTheRead(t *testing.T) {
 	g.run()
 	in := s.in()
 	if in.runLeft != 0 || in.runTo != nil || in.inRead != 0 {
-		t.Errorf("after the read: run %d to %v, %d in the read", in.runLeft, in.runTo, in.inRead)
+		t.Errorf("after the read, a run of %d to %v and a count of %d remain; want them reset", in.runLeft, in.runTo, in.inRead)
 	}
 	if n := counts(list); n[0] != 10 || n[1] != 10 {
 		t.Errorf("spread %v", n)
@@ -181,7 +181,7 @@ func TestClosest(t *testing.T) {
 	s.sendN(9)
 	g.run()
 	if n := counts(list); !slices.Equal(n, []int{3, 0, 3}) || list[1].info().Undelivered != 3 {
-		t.Errorf("spread %v and %d that wait", n, list[1].info().Undelivered)
+		t.Errorf("distribution %v with %d undelivered at the second consumer, want [3 0 3] and 3", n, list[1].info().Undelivered)
 	}
 	var took []*Request
 	cancel := g.r.Subscribe("close", false, func(q *Request) { took = append(took, q) })
@@ -283,7 +283,7 @@ func TestRouterOriginated(t *testing.T) {
 		t.Errorf("address %+v", i)
 	}
 	if n := r1.out().load.Load() + r2.out().load.Load(); n != 0 {
-		t.Errorf("load %d is left", n)
+		t.Errorf("the receiver's load is %d, want 0", n)
 	}
 }
 
@@ -315,7 +315,7 @@ func TestManyConsumers(t *testing.T) {
 	all[7].load.Store(1)
 	for i := 0; choose() != all[7]; i++ {
 		if i == n/maxComparedLinks {
-			t.Fatal("the one with the fewest is not found")
+			t.Fatal("the least loaded consumer was never chosen")
 		}
 	}
 	for _, out := range all {
@@ -324,7 +324,7 @@ func TestManyConsumers(t *testing.T) {
 	all[9].resume(true)
 	for i := 0; choose() != all[9]; i++ {
 		if i == n/maxSearchedLinks {
-			t.Fatal("the free one is not found")
+			t.Fatal("the only consumer with free capacity was never chosen")
 		}
 	}
 }

@@ -17,7 +17,7 @@ func symbols(s ...string) (list []amqp.Symbol) {
 	return list
 }
 
-// TestTraceMasksPasswords: the log is read by whoever may ask the agent, and has requests to it in full.
+// TestTraceMasksPasswords: any management client can read the log, and the frame trace contains complete management requests.
 func TestTraceMasksPasswords(t *testing.T) {
 	long := strings.Repeat("secret", 60)
 	for _, secret := range []any{"secret", amqp.Symbol("secret"), []byte("secret"), long, []byte(long)} {
@@ -56,19 +56,18 @@ func TestTraceMasksPasswords(t *testing.T) {
 	}
 }
 
-// TestTraceOfConnection: what goes to and fro is in the log, in the order it went, from when the
-// trace is switched on until it is off again (CFG G6, G12).
+// TestTraceOfConnection: while tracing is enabled, the frames of both directions are logged in order (CFG G6, G12).
 func TestTraceOfConnection(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
 	if lines := g.log.take("PROTOCOL"); lines != nil {
-		t.Errorf("traced without being asked: %q", lines)
+		t.Errorf("frames were logged before tracing was enabled: %q", lines)
 	}
 	if err := g.r.SetTrace(a.c.Number(), true); err != nil {
 		t.Fatal(err)
 	}
 	if g.r.SetTrace(99, true) != ErrNotFound {
-		t.Error("a connection that is not there is traced")
+		t.Error("SetTrace on an unknown connection did not return ErrNotFound")
 	}
 	s := a.sender("")
 	s.transfer(&amqp.OutDelivery{Tag: 1}, addressed("nobody", "x\x01"))
@@ -88,7 +87,7 @@ func TestTraceOfConnection(t *testing.T) {
 		}
 	}
 	if len(lines) != len(wants) {
-		t.Errorf("more lines:\n%s", strings.Join(lines[len(wants):], "\n"))
+		t.Errorf("unexpected further lines:\n%s", strings.Join(lines[len(wants):], "\n"))
 	}
 	s.transfer(&amqp.OutDelivery{Tag: 3}, addressed("nobody", "saslPassword\xa1\x06secret"))
 	g.run()
@@ -99,7 +98,7 @@ func TestTraceOfConnection(t *testing.T) {
 	s.transfer(&amqp.OutDelivery{Tag: 2}, addressed("nobody", "x"))
 	g.run()
 	if lines := g.log.take("PROTOCOL"); lines != nil {
-		t.Errorf("traced still: %q", lines)
+		t.Errorf("frames were logged after tracing was disabled: %q", lines)
 	}
 	g.r.SetProtocolTrace(true)
 	b := g.peer(nil)
@@ -116,8 +115,8 @@ func TestTraceOfConnection(t *testing.T) {
 	}
 }
 
-// TestMessageLog: the lines for messages received and sent, of the chosen fields in their order;
-// bodies never appear (CFG G13).
+// TestMessageLog: received and sent messages are logged with the selected fields in a fixed order. Bodies are never logged (CFG
+// G13).
 func TestMessageLog(t *testing.T) {
 	m := (&amqp.Properties{
 		MessageID: "id1", UserID: []byte("u1"), To: amqp.Some("a"), Subject: amqp.Some("s"), ReplyTo: amqp.Some("r"),
@@ -170,7 +169,7 @@ func TestMessageLog(t *testing.T) {
 	a.sender("q").send("x")
 	g.run()
 	if got := g.log.take("MESSAGE"); got != nil {
-		t.Errorf("logged without being asked: %q", got)
+		t.Errorf("messages were logged although message logging is off: %q", got)
 	}
 }
 

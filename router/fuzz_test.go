@@ -86,7 +86,7 @@ func FuzzInput(f *testing.F) {
 			g.awaitCore()
 		}
 		if s := g.r.Stats(); s.AddrCount != base || s.LinkCount != 0 || s.ConnectionCount != 0 {
-			t.Errorf("%d addresses, had %d; %d links, %d connections", s.AddrCount, base, s.LinkCount, s.ConnectionCount)
+			t.Errorf("%d addresses (want %d), %d links and %d connections remain", s.AddrCount, base, s.LinkCount, s.ConnectionCount)
 		}
 	})
 }

@@ -45,7 +45,7 @@ func TestLinkClosesAfterBeingChosen(t *testing.T) {
 			g.run()
 			if !settled {
 				if said := x.dispositions; len(said) == 0 || said[len(said)-1] != "released settled" {
-					t.Errorf("%d bytes: the sender heard %q", length, said)
+					t.Errorf("%d bytes: the sender got %q", length, said)
 				}
 			}
 			s.wantCredit(t, 250, false)
@@ -53,7 +53,7 @@ func TestLinkClosesAfterBeingChosen(t *testing.T) {
 				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.streamBacklog.Load())
 			}
 			if len(r.got) != 0 {
-				t.Errorf("it was delivered: %+v", r.got)
+				t.Errorf("a closed link got the delivery: %+v", r.got)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	in := s.in()
 	before := in.l.CreditOut() + in.pendingCredit
 	if !in.withheld {
-		t.Fatal("nothing is withheld")
+		t.Fatal("the sender's credit is not withheld")
 	}
 	a.c.lock()
 	b.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}})
@@ -157,7 +157,7 @@ func TestSettlementAtOnce(t *testing.T) {
 		g.run()
 		for _, x := range all {
 			if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != `rejected app:bad "no good" settled` {
-				t.Fatalf("%d bytes: the sender heard %q", length, x.dispositions)
+				t.Fatalf("%d bytes: the sender got %q", length, x.dispositions)
 			}
 		}
 		s.wantCredit(t, 250, false)
@@ -194,7 +194,7 @@ func TestMulticastSettlementAtOnce(t *testing.T) {
 				r.sendDisposition(0, 0, states[i], true)
 			}
 			if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != "rejected settled" || n > 2 {
-				t.Errorf("mask %b, %d bytes: the sender heard %q", mask, length, x.dispositions)
+				t.Errorf("mask %b, %d bytes: the sender got %q", mask, length, x.dispositions)
 			}
 			s.wantCredit(t, 250, false)
 		}
@@ -275,7 +275,7 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 		}
 		g.run()
 		if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != "accepted settled" || n > 2 {
-			t.Errorf("order %d: the sender heard %q", order, x.dispositions)
+			t.Errorf("order %d: the sender got %q", order, x.dispositions)
 		}
 		s.wantCredit(t, 250, false)
 	}
@@ -339,7 +339,7 @@ func TestWindowReopensAfterBacklogRace(t *testing.T) {
 	c.unlock()
 	<-done
 	if sess.windowClosed.Load() || sess.s.Hold {
-		t.Errorf("nothing waits, and holding is %v, Hold %v", sess.windowClosed.Load(), sess.s.Hold)
+		t.Errorf("the backlog is empty, but windowClosed is %v and Hold is %v; want both false", sess.windowClosed.Load(), sess.s.Hold)
 	}
 }
 
@@ -377,7 +377,7 @@ func TestReadersDoNotHerd(t *testing.T) {
 	for _, r := range list {
 		r.sendDisposition(0, len(r.got)-1, amqp.StateAccepted, true)
 		if n := r.out().load.Load(); n != 0 {
-			t.Errorf("load %d is left", n)
+			t.Errorf("the receiver's load is %d, want 0", n)
 		}
 	}
 }

@@ -10,10 +10,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestNothingHoldsAConnection: what a connection takes is free when it has gone, whatever it had to do
-// with others that stay.
+// TestNothingHoldsAConnection: a closed connection can be garbage collected, however it interacted with connections that stay open.
 func TestNothingHoldsAConnection(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	a, b := g.peer(nil), g.peer(nil)
 	stays, relay := a.sender("q"), a.sender("")
 	settled := b.receiver("q", 1000)

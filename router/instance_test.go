@@ -20,7 +20,7 @@ func TestInstance(t *testing.T) {
 	}
 	g.inCore(func(*Core) {
 		if due := g.r.core.linkState.Due(); due.Before(time.Unix(instance, 0)) {
-			t.Errorf("greets at %v, before %d", due, instance)
+			t.Errorf("the first HELLO is due at %v, before the instance time %d", due, instance)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func (g *rig) routerPeerOffering(id string, offered []amqp.Symbol) (p *peer, to 
 }
 
 // lastingNeighbours configures an interior router whose scripted neighbours need not repeat their HELLO.
-func lastingNeighbours(o *Options) {
+func longHelloMaxAge(o *Options) {
 	o.Mode = Interior
 	o.Net = linkstate.Config{HelloInterval: time.Hour, HelloMaxAge: time.Hour, RAInterval: time.Hour, RAIntervalFlux: time.Hour, RemoteLSMaxAge: time.Hour}
 }
@@ -54,7 +54,7 @@ func lastingNeighbours(o *Options) {
 // awaitRoutesToAB waits until the neighbours A and B are reachable, and A is a valid origin for B.
 func (g *rig) awaitRoutesToAB() {
 	g.t.Helper()
-	eventually(g.t, "ways to both", func() bool {
+	eventually(g.t, "routes to both neighbours", func() bool {
 		g.run()
 		ok := false
 		g.r.callCore(func(r *core) {
@@ -110,7 +110,7 @@ func TestRouterCreditAfterAborts(t *testing.T) {
 	for i, n := range []int{100, streamThreshold - 1, len(big)} {
 		for round := range 3 * capacity {
 			if l.l.Credit() == 0 {
-				t.Fatalf("no credit after %d deliveries of %d octets", round, n)
+				t.Fatalf("no credit after %d deliveries of %d bytes", round, n)
 			}
 			x := l.start(&amqp.OutDelivery{Settled: i%2 == 0})
 			x.more(big[:n])
@@ -124,7 +124,7 @@ func TestRouterCreditAfterAborts(t *testing.T) {
 // TestAdvertisementIsAppliedBeforeRelay: this router knows of a remote consumer before it relays the update, so the neighbour's
 // next message is not released (IR 2.13, RT F58).
 func TestAdvertisementIsAppliedBeforeRelay(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	a, fromA := g.routerPeer("A")
 	b, _ := g.routerPeer("B")
 	g.awaitRoutesToAB()
@@ -138,21 +138,21 @@ func TestAdvertisementIsAppliedBeforeRelay(t *testing.T) {
 	}
 	a.w.hook = func(p []byte) {
 		if bytes.Contains(p, []byte("M0fresh")) {
-			t.Error("the advertisement went back to where it came from")
+			t.Error("the advertisement was relayed back to its source")
 		}
 	}
 	fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma",
 		&linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Add: []string{"M0fresh"}, Delete: []string{}}, "0/A"))
 	g.run()
 	if !heard || !known {
-		t.Errorf("B heard of the consumer: %t; we knew by then: %t", heard, known)
+		t.Errorf("the update was relayed to B: %t; this router knew the consumer by then: %t; want both", heard, known)
 	}
 }
 
 // TestLongControlMessage: a control message that exceeds a buffer is still relayed on control links, the only ones on which it is
 // recognised (IR 2.2, 2.4).
 func TestLongControlMessage(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	_, fromA := g.routerPeer("A")
 	b, _ := g.routerPeer("B")
 	g.awaitRoutesToAB()
@@ -162,7 +162,7 @@ func TestLongControlMessage(t *testing.T) {
 	}
 	want := control.Encode("amqp:/_topo/0/B/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Exist: exist}, "0/A")
 	if len(want) <= streamThreshold {
-		t.Fatalf("%d octets are not too long", len(want))
+		t.Fatalf("the message has only %d bytes, too few for this test", len(want))
 	}
 	fromA.transfer(&amqp.OutDelivery{Settled: true}, want)
 	g.run()
@@ -170,23 +170,23 @@ func TestLongControlMessage(t *testing.T) {
 	for _, got := range b.ends[0].got { // its control link
 		m, err := control.Decode(got.payload)
 		if err != nil {
-			t.Fatalf("%d octets that came to B: %v", len(got.payload), err)
+			t.Fatalf("decoding the %d bytes that B received: %v", len(got.payload), err)
 		}
 		if u, ok := m.(*linkstate.MAU); ok && len(u.Exist) == len(exist) {
 			return
 		}
 		came = append(came, m)
 	}
-	t.Errorf("the addresses did not come to B on its control link, but %.400v", came)
+	t.Errorf("B did not get the addresses on its control link; it got %.400v", came)
 }
 
-// TestControlCounts: what the router itself says to others counts at the addresses it goes to, as in
-// 1.19: as coming from a process each time, and as passing through for each copy, but for greetings;
-// those have the neighbours as their receivers (MG 7.11).
+// TestControlCounts: as in 1.19, the router's control messages are counted at their destination addresses: once as coming from the
+// container, and once as transit for each copy. HELLO messages are the exception, because the neighbours count as their receivers
+// (MG 7.11).
 func TestControlCounts(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	if n := g.addressInfo("Lqdhello").Subscribers; n != 0 {
-		t.Errorf("%d receivers of greetings before there is a neighbour", n)
+		t.Errorf("%d receivers of HELLO without a neighbour, want 0", n)
 	}
 	a, _ := g.routerPeer("A")
 	g.routerPeer("B")
@@ -198,10 +198,10 @@ func TestControlCounts(t *testing.T) {
 		t.Errorf("qdhello: %d receivers, %d sent, %d through", x.Subscribers, x.FromContainer.Load(), x.Transit.Load())
 	}
 	if x := g.addressInfo("RA"); x.FromContainer.Load() == 0 || x.Transit.Load() != x.FromContainer.Load() {
-		t.Errorf("router A: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
+		t.Errorf("router A: %d sent, %d in transit", x.FromContainer.Load(), x.Transit.Load())
 	}
 	if x := g.addressInfo("Tqdrouter"); x.FromContainer.Load() == 0 || x.Transit.Load() < x.FromContainer.Load() {
-		t.Errorf("all routers: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
+		t.Errorf("all routers: %d sent, %d in transit", x.FromContainer.Load(), x.Transit.Load())
 	}
 	a.die()
 	eventually(t, "one neighbour less", func() bool { return g.addressInfo("Lqdhello").Subscribers == 1 })

@@ -41,7 +41,7 @@ func TestQueue(t *testing.T) {
 				got = append(got, it.copy.d)
 			}
 			if !slices.Equal(got, model) || q.len() != len(model) || (q.n == 0) != (len(model) == 0) {
-				t.Fatalf("%d items, want the %d that there are", len(got), len(model))
+				t.Fatalf("the queue has %d items that differ from the model's %d", len(got), len(model))
 			}
 			for _, d := range model {
 				if it := q.find(uint32(d.single[0].id)); it == nil || it.copy.d != d || q.find(streams[d].position) != it {
@@ -54,7 +54,7 @@ func TestQueue(t *testing.T) {
 		}
 		for i := q.n; i < len(q.ring); i++ {
 			if q.at(i).copy != nil || q.at(i).stream != nil {
-				t.Fatal("the queue holds on to what has left")
+				t.Fatal("the queue still references a removed item")
 			}
 		}
 	})
@@ -70,10 +70,10 @@ func TestLargeRingIsFreed(t *testing.T) {
 		q.pop()
 	}
 	if len(q.ring) != 0 {
-		t.Errorf("an empty queue keeps room for %d items", len(q.ring))
+		t.Errorf("an empty queue keeps a ring of %d items, want it freed", len(q.ring))
 	}
 	q.push(queuedDelivery{arrivedAt: 1})
 	if q.len() != 1 || q.at(0).arrivedAt != 1 {
-		t.Error("it cannot be used again")
+		t.Error("the queue does not work after its ring was freed")
 	}
 }

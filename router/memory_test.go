@@ -17,12 +17,12 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// memoryRig has a router whose messages may take that much memory.
-func memoryRig(t *testing.T, octets int64) *rig {
-	return newRig(t, func(o *Options) { o.MessageMemory, o.TestHooks = octets, true })
+// memoryRig returns a rig whose router has the given message memory limit.
+func memoryRig(t *testing.T, limit int64) *rig {
+	return newRig(t, func(o *Options) { o.MessageMemory, o.TestHooks = limit, true })
 }
 
-// sendMany sends messages of that size as long as there is credit, n at most.
+// sendMany sends up to n messages of the given size, as long as there is credit.
 func (e *end) sendMany(n, size int, settled bool) (list []*sent) {
 	body := strings.Repeat("x", size)
 	for range n {
@@ -37,8 +37,8 @@ func (e *end) sendMany(n, size int, settled bool) (list []*sent) {
 
 const refusedForMemory = `rejected amqp:resource-limit-exceeded "queued messages have reached the router's messageMemory limit" settled`
 
-// TestMemoryCredit: when much waits for a consumer and memory is scarce, those who send to it get no
-// more credit until it has taken some; those who send to others notice nothing.
+// TestMemoryCredit: when memory is scarce and a consumer has a large backlog, its senders get no more credit until the backlog
+// shrinks. Senders to other consumers are not affected.
 func TestMemoryCredit(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	slow := g.peer(nil).receiver("slow", 0)
@@ -54,16 +54,15 @@ func TestMemoryCredit(t *testing.T) {
 	}
 	anonymous := g.peer(nil).sender("")
 	if n := anonymous.l.Credit(); n == 0 || n == 250 {
-		t.Errorf("a sender of whom it is not known whom it sends to has a credit of %d", n)
+		t.Errorf("the anonymous sender has credit %d, want more than 0 and less than 250", n)
 	}
 	slow.grant(1000)
 	eventually(t, "the late sender has all its credit", func() bool { g.run(); return late.l.Credit() == 250 })
-	eventually(t, "so has the anonymous one", func() bool { g.run(); return anonymous.l.Credit() == 250 })
+	eventually(t, "the anonymous sender has all its credit", func() bool { g.run(); return anonymous.l.Credit() == 250 })
 }
 
-// TestMemoryFull: what would have to wait is refused when there is no memory, and the reason is told
-// to the client and to those who operate the router. What goes straight on is not touched by that,
-// and those for whom little waits have room left.
+// TestMemoryFull: without free memory, a message that would be queued is refused, and the reason is reported to the client and the
+// operator. Messages that are forwarded at once are not affected, and consumers with a small backlog still get messages.
 func TestMemoryFull(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	hoarder := g.peer(nil).receiver("slow", 0)
@@ -90,10 +89,10 @@ func TestMemoryFull(t *testing.T) {
 	wantDispositions(t, little)
 	modest.grant(1)
 	if len(modest.got) != 1 {
-		t.Error("a consumer for whom little waits got nothing")
+		t.Error("a consumer with a small backlog did not get its message")
 	}
 	var f Failure
-	eventually(t, "the failure is remembered", func() bool {
+	eventually(t, "the failure is recorded", func() bool {
 		all := g.r.Failures().Recent
 		i := slices.IndexFunc(all, func(f Failure) bool { return f.What == MessagesRefused })
 		if i >= 0 {
@@ -102,12 +101,11 @@ func TestMemoryFull(t *testing.T) {
 		return i >= 0 && f.Count >= 6
 	})
 	if f.ConnectionID != hoarder.p.c.o.ID || !strings.Contains(f.Reason, "messageMemory") {
-		t.Errorf("remembered is %+v", f)
+		t.Errorf("recorded failure %+v, want one that names the connection and messageMemory", f)
 	}
 }
 
-// TestMemoryRelief: who takes nothing of what waits for it, while there is no memory for others,
-// loses it to them.
+// TestMemoryRelief: when other clients need the memory, a stalled consumer loses its backlog.
 func TestMemoryRelief(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	still := g.peer(nil).receiver("slow", 0)
@@ -118,11 +116,11 @@ func TestMemoryRelief(t *testing.T) {
 	})
 	wantDispositions(t, list[:100], "released settled")
 	if still.p.closed != nil {
-		t.Error("the consumer was cut off")
+		t.Error("the consumer was disconnected, want it to stay connected")
 	}
 }
 
-// TestMemoryOfParts: of messages that come in part one connection may keep only so much.
+// TestMemoryOfParts: the memory for one connection's partial messages is limited.
 func TestMemoryOfParts(t *testing.T) {
 	g := memoryRig(t, 1<<20)
 	half := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 2 })
@@ -135,16 +133,16 @@ func TestMemoryOfParts(t *testing.T) {
 		parts = append(parts, p)
 	}
 	if n := int64(half.c.account.Used.Load()); n == 0 || n > g.r.partialLimit(&partialDelivery{}) {
-		t.Errorf("%d octets are kept of messages that have come in part", n)
+		t.Errorf("%d bytes are charged for partial messages, want more than 0 and at most the limit", n)
 	}
-	last := parts[len(parts)-1] // there was no room for it
+	last := parts[len(parts)-1] // it did not fit into memory
 	last.last([]byte("x"))
 	g.run()
 	wantDispositions(t, []*sent{last.sent}, refusedForMemory)
 }
 
-// TestMemoryOfOutput: who makes the router answer and does not read is cut off when others need the
-// memory, and is told of as the reason.
+// TestMemoryOfOutput: a client that provokes replies and does not read them is disconnected when other clients need the memory, and
+// is reported as the cause.
 func TestMemoryOfOutput(t *testing.T) {
 	g := memoryRig(t, 4<<20)
 	p := g.peer(nil)
@@ -156,7 +154,7 @@ func TestMemoryOfOutput(t *testing.T) {
 		p.pump()
 		g.awaitCore()
 		if n := p.c.account.Used.Load(); n > 4<<20 {
-			t.Fatalf("%d octets of output are kept", n)
+			t.Fatalf("%d bytes of output are buffered, want at most 4 MiB", n)
 		}
 	}
 	if e := p.c.Error(); !p.done || e == nil || !strings.Contains(e.Description, "does not read") {
@@ -164,8 +162,8 @@ func TestMemoryOfOutput(t *testing.T) {
 	}
 }
 
-// TestMemoryOfLinks: a client whose links take all there is for links is disconnected, refused ones
-// that it does not detach included, and others go on. What is detached costs nothing any more.
+// TestMemoryOfLinks: a client that uses up the memory for links is disconnected, and other clients continue. Refused links count
+// until the client detaches them. Detached links cost nothing.
 func TestMemoryOfLinks(t *testing.T) {
 	g := newRig(t, nil)
 	g.r.linkBudget.Limit.Store(1 << 20)
@@ -182,7 +180,7 @@ func TestMemoryOfLinks(t *testing.T) {
 		attach(polite, i, true)
 	}
 	if polite.done {
-		t.Fatalf("who detaches its links is cut off: %v", polite.c.Error())
+		t.Fatalf("a client that detaches its links was disconnected: %v", polite.c.Error())
 	}
 	n := 0
 	for ; !greedy.done && n < 300; n++ {
@@ -195,20 +193,20 @@ func TestMemoryOfLinks(t *testing.T) {
 		attach(polite, i, false)
 	}
 	if polite.done {
-		t.Errorf("another one is cut off: %v", polite.c.Error())
+		t.Errorf("another client was disconnected: %v", polite.c.Error())
 	}
 	greedy.die()
 	polite.die()
 	g.run()
 	if n := g.r.linkBudget.Used.Load(); n != 0 {
-		t.Errorf("%d octets are charged to nobody", n)
+		t.Errorf("%d bytes are still charged for links that have ended, want 0", n)
 	}
 }
 
 // TestLongAddressList: a router that joins learns all addresses, however long their list is and
 // however little memory there is for messages.
 func TestLongAddressList(t *testing.T) {
-	g := newRig(t, func(o *Options) { lastingNeighbours(o); o.MessageMemory, o.Log = 1<<20, silent{} })
+	g := newRig(t, func(o *Options) { longHelloMaxAge(o); o.MessageMemory, o.Log = 1<<20, silent{} })
 	_, fromA := g.routerPeerOffering("A", nil)
 	u := &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Delete: []string{}}
 	long := strings.Repeat("x", 1<<20)
@@ -225,8 +223,7 @@ func TestLongAddressList(t *testing.T) {
 	}
 }
 
-// TestTrimKeepsAnswers: an answer that is to be written when the core has done with a round of events
-// is written even when memory is given back in that round.
+// TestTrimKeepsAnswers: a reply that is due at the end of a round of core events is written even if memory is trimmed in that round.
 func TestTrimKeepsAnswers(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(nil)
@@ -238,7 +235,7 @@ func TestTrimKeepsAnswers(t *testing.T) {
 	p.pump()
 	done := make(chan struct{})
 	go func() { g.r.shrinkMaps(); close(done) }()
-	eventually(t, "both are in the queue", func() bool {
+	eventually(t, "both events are queued", func() bool {
 		g.r.queue.mu.Lock()
 		defer g.r.queue.mu.Unlock()
 		return len(g.r.queue.events) == 2
@@ -251,8 +248,8 @@ func TestTrimKeepsAnswers(t *testing.T) {
 	}
 }
 
-// TestGiveBack: a connection at rest has nothing left of the burst that it once had.
-func TestGiveBack(t *testing.T) {
+// TestIdleConnectionFreesMemory: an idle connection frees the memory that an earlier burst allocated.
+func TestIdleConnectionFreesMemory(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(nil)
 	const burst = 100
@@ -269,20 +266,20 @@ func TestGiveBack(t *testing.T) {
 		return cap(c.lock().freeDeliveries)
 	}
 	if n := kept(); n < burst {
-		t.Fatalf("%d deliveries are kept for use again", n)
+		t.Fatalf("only %d deliveries are kept for reuse, want the whole burst", n)
 	}
 	g.r.freeCachedMemory()
 	if n := kept(); n != 0 {
-		t.Errorf("there is still room for %d", n)
+		t.Errorf("the idle connection keeps capacity for %d items, want 0", n)
 	}
 	s.send("")
 	g.run()
 	if got := r.bodies(); len(got) != burst+1 {
-		t.Errorf("%d messages came, want %d", len(got), burst+1)
+		t.Errorf("%d messages arrived, want %d", len(got), burst+1)
 	}
 }
 
-// TestTrimDue: memory is given back soon after a load has gone, not within one, and not again and again.
+// TestTrimDue: memory is returned soon after a load has ended, but not during the load and not repeatedly.
 func TestTrimDue(t *testing.T) {
 	const mib = 1 << 20
 	looks := []struct {
@@ -291,12 +288,12 @@ func TestTrimDue(t *testing.T) {
 		kept, gone      int64
 		want            bool
 	}{
-		{"small and at work", 10, 10, 0, 0, false},
-		{"small and at rest", 10, 11, 0, 0, true},
+		{"small heap, busy", 10, 10, 0, 0, false},
+		{"small heap, idle", 10, 11, 0, 0, true},
 		{"a load", 900, 1000, 400, 0, false},
-		{"it has gone, some messages wait", 900, 1010, 400, 0, true},
+		{"the load has ended, some messages are queued", 900, 1010, 400, 0, true},
 		{"nothing new", 410, 1011, 400, 0, false},
-		{"the messages were taken", 410, 1012, 0, 0, true},
+		{"the messages were consumed", 410, 1012, 0, 0, true},
 		{"a client has left", 50, 1013, 0, 1, true},
 		{"nothing new", 50, 1014, 0, 1, false},
 	}
@@ -313,7 +310,7 @@ func TestTrimDue(t *testing.T) {
 	}
 }
 
-// TestTableShrinks: the room that a hundred thousand addresses took in the table is given back when they have gone (FC U30).
+// TestTableShrinks: the table frees the memory of 100,000 addresses when they are removed (FC U30).
 func TestTableShrinks(t *testing.T) {
 	g := newRig(t, nil)
 	inUse := func() int64 {
@@ -334,13 +331,13 @@ func TestTableShrinks(t *testing.T) {
 	})
 	g.r.shrinkMaps()
 	if more := inUse() - before; more > 1<<20 {
-		t.Errorf("%d octets more are in use than before", more)
+		t.Errorf("%d more bytes are in use than before, want at most 1 MiB", more)
 	}
 }
 
-// TestManyHoldLittle: when all memory is with consumers of whom each holds less than its share, management can be asked, and after
-// some seconds there is room again. Nobody is disconnected for it.
-func TestManyHoldLittle(t *testing.T) {
+// TestMemoryFilledByManySmallBacklogs: when many consumers, each below its fair share, use all the memory, management still answers,
+// and memory is freed within seconds. No client is disconnected.
+func TestMemoryFilledByManySmallBacklogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.r.SetMessageMemory(1 << 20)
@@ -353,12 +350,12 @@ func TestManyHoldLittle(t *testing.T) {
 		}
 		g.peer(nil).sender("agent").send("who?")
 		if g.run(); asked == nil || !g.r.budget.Full() {
-			t.Fatalf("request %v, %d octets kept", asked, g.r.budget.Used.Load())
+			t.Fatalf("management request %v with %d bytes in use; want it to arrive while memory is full", asked, g.r.budget.Used.Load())
 		}
 		asked.Settle(amqp.StateAccepted)
 		time.Sleep(8 * time.Second)
 		if g.run(); g.r.budget.Full() || len(g.r.allConns()) != len(g.peers) {
-			t.Errorf("%d octets kept, %d of %d connections", g.r.budget.Used.Load(), len(g.r.allConns()), len(g.peers))
+			t.Errorf("%d bytes in use and %d of %d connections open; want free memory and all connections", g.r.budget.Used.Load(), len(g.r.allConns()), len(g.peers))
 		}
 	})
 }

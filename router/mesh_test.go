@@ -61,7 +61,7 @@ func TestTransitOutstanding(t *testing.T) {
 	want := func(byRouter []int64, sum int64) {
 		t.Helper()
 		if got, n := a.transitOutstanding(); !slices.Equal(got, byRouter) || (got == nil) != (byRouter == nil) || n != sum {
-			t.Errorf("under way %v, in all %d; want %v, %d", got, n, byRouter, sum)
+			t.Errorf("in flight %v, in total %d; want %v, %d", got, n, byRouter, sum)
 		}
 	}
 	want(nil, 0)
@@ -106,13 +106,13 @@ func TestDuplicateMulticast(t *testing.T) {
 		want    bool
 	}{
 		{"from its origin", Multicast, near("A"), false, "0/A", []string{"0/A"}, false},
-		{"another way round", Multicast, near("B"), false, "0/A", []string{"0/A", "0/B"}, true},
+		{"over another path", Multicast, near("B"), false, "0/A", []string{"0/A", "0/B"}, true},
 		{"balanced", Balanced, near("B"), false, "0/A", []string{"0/A", "0/B"}, false},
 		{"control", Multicast, near("B"), true, "0/A", []string{"0/A", "0/B"}, false},
 		{"unknown origin", Multicast, near("B"), false, "0/X", []string{"0/X", "0/B"}, false},
 		{"unknown neighbour", Multicast, &neighbour{}, false, "0/A", []string{"0/A", "0/B"}, false},
-		{"back again", Multicast, near("A"), false, "0/A", []string{"0/A", "0/C", "0/A"}, true},
-		{"of a client", Multicast, nil, false, "0/A", []string{"0/A", "0/B"}, false},
+		{"already passed this router", Multicast, near("A"), false, "0/A", []string{"0/A", "0/C", "0/A"}, true},
+		{"from a client", Multicast, nil, false, "0/A", []string{"0/A", "0/B"}, false},
 	}
 	for _, tt := range tests {
 		m := &message{in: &inLink{link: link{neighbour: tt.near}, control: tt.control}}
@@ -125,7 +125,7 @@ func TestDuplicateMulticast(t *testing.T) {
 		store.fwd.Store(&forwarding{outs: consumerSet{}.with(&outLink{})})
 		m.in.conn, m.to, m.fwd = &Conn{r: r}, a, &forwarding{fallback: &hop{addr: store}}
 		if got := m.usableFallback() == nil; got != tt.want { // nor is it stored
-			t.Errorf("%s: kept from the fallback: %v", tt.name, got)
+			t.Errorf("%s: excluded from the fallback: %v", tt.name, got)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func TestStreamLinks(t *testing.T) {
 		{"multicast, not offered", nil, "m", linkstate.TreatMulticast, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			g := newRig(t, lastingNeighbours)
+			g := newRig(t, longHelloMaxAge)
 			a, fromA := g.routerPeerOffering("A", tt.offered)
 			caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 			data := a.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Capabilities: caps}})

@@ -31,11 +31,11 @@ func TestMulticastOutcome(t *testing.T) {
 		{"accepted, modified, released", []word{{0, rel, true}, {1, mod, true}, {2, acc, true}}, []string{"accepted settled"}},
 		{"modified, released", []word{{0, rel, true}, {1, mod, true}, {2, rel, true}}, []string{"modified failed settled"}},
 		{"all released", []word{{0, rel, true}, {1, rel, true}, {2, rel, true}}, []string{"released settled"}},
-		{"one says nothing yet", []word{{0, rel, true}, {1, acc, true}}, nil},
+		{"one has no outcome yet", []word{{0, rel, true}, {1, acc, true}}, nil},
 		{"decided, then settled", []word{{0, acc, false}, {1, acc, false}, {2, rel, false}, {0, nil, true}, {1, nil, true}, {2, nil, true}}, []string{"accepted", "accepted settled"}},
 		{"some settled before all decided", []word{{0, acc, true}, {1, acc, false}, {2, rej, true}, {1, nil, true}}, []string{"rejected", "rejected settled"}},
-		{"said twice", []word{{0, acc, false}, {0, acc, false}, {0, rej, false}, {1, acc, true}, {2, acc, true}, {0, rej, true}}, []string{"accepted", "accepted settled"}},
-		{"states that are none", []word{{0, stateReceived, false}, {1, private, false}, {0, acc, true}, {1, acc, true}, {2, acc, true}}, []string{"accepted settled"}},
+		{"repeated outcome", []word{{0, acc, false}, {0, acc, false}, {0, rej, false}, {1, acc, true}, {2, acc, true}, {0, rej, true}}, []string{"accepted", "accepted settled"}},
+		{"non-terminal states", []word{{0, stateReceived, false}, {1, private, false}, {0, acc, true}, {1, acc, true}, {2, acc, true}}, []string{"accepted settled"}},
 		{"declared", []word{{0, declared, true}, {1, acc, true}, {2, acc, true}}, []string{"rejected settled"}},
 		{"one settles without a state", []word{{0, nil, true}, {1, acc, true}, {2, rel, true}}, []string{"accepted settled"}},
 		{"all settle without a state", []word{{0, nil, true}, {1, nil, true}, {2, nil, true}}, []string{"nothing settled"}},
@@ -52,7 +52,7 @@ func TestMulticastOutcome(t *testing.T) {
 				list[w.receiver].sendDisposition(0, 0, w.state, w.settled)
 			}
 			if !slices.Equal(x.dispositions, tt.want) {
-				t.Errorf("the sender heard %q, want %q", x.dispositions, tt.want)
+				t.Errorf("the sender got %q, want %q", x.dispositions, tt.want)
 			}
 			if log := strings.Join(g.log.take("ROUTER_CORE"), " "); (tt.name == "declared") != strings.Contains(log, "Transactions are not supported for multicast messages") {
 				t.Errorf("log %q", log)
@@ -64,7 +64,7 @@ func TestMulticastOutcome(t *testing.T) {
 			}
 			for _, r := range list {
 				if r.got[0].dispositions != nil {
-					t.Errorf("a receiver heard %q", r.got[0].dispositions)
+					t.Errorf("a receiver got the dispositions %q, want none", r.got[0].dispositions)
 				}
 			}
 		})
@@ -73,7 +73,7 @@ func TestMulticastOutcome(t *testing.T) {
 
 // A lost receiver counts as released for an unsent copy and as modified for a sent one (RT F39).
 func TestMulticastReceiverGone(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		for _, tt := range []struct {
 			credit uint32
 			other  amqp.Raw
@@ -101,7 +101,7 @@ func TestMulticastReceiverGone(t *testing.T) {
 
 // The copies of a lost sender are settled towards the receivers as modified (RT F40).
 func TestMulticastSenderGone(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		t.Run(way, func(t *testing.T) {
 			g := newRig(t, nil, multi)
 			a := g.peer(nil)
@@ -111,11 +111,11 @@ func TestMulticastSenderGone(t *testing.T) {
 			g.run()
 			lose(s)
 			if !slices.Equal(r1.got[0].dispositions, []string{"modified failed settled"}) {
-				t.Errorf("the receiver heard %q", r1.got[0].dispositions)
+				t.Errorf("the receiver got the dispositions %q, want none", r1.got[0].dispositions)
 			}
 			r2.grant(1)
 			if len(r2.got) != 1 || !r2.got[0].settled || stateText(r2.got[0].state) != "modified failed" {
-				t.Errorf("the copy that waited: %+v", r2.got)
+				t.Errorf("the queued copy is %+v, want it settled as modified failed", r2.got)
 			}
 			r1.sendDisposition(0, 0, amqp.StateAccepted, true) // too late
 			for _, r := range []*end{r1, r2} {
@@ -139,7 +139,7 @@ func TestMulticastSenderSettles(t *testing.T) {
 	x.sendDisposition(a, nil, true)
 	r2.grant(1)
 	if !slices.Equal(r1.got[0].dispositions, []string{"received 1 0", "nothing settled"}) || !r2.got[0].settled {
-		t.Errorf("heard %q; settled %v", r1.got[0].dispositions, r2.got[0].settled)
+		t.Errorf("got the dispositions %q; settled %v", r1.got[0].dispositions, r2.got[0].settled)
 	}
 	s.wantCredit(t, 250, false)
 }

@@ -8,22 +8,21 @@ import (
 	"qdrouter/amqp"
 )
 
-// stall lets the time go by after which a link without credit counts as stalled. Where a test looks at
-// what is so before that, it runs in a bubble of synctest: no time passes there, however slow the machine is.
+// stall advances the time until a link without credit counts as stalled. A test that checks the state before the stall runs in a
+// synctest bubble, where no time passes however slow the machine is.
 func (p *peer) stall() {
 	p.later(stallAfter)
 }
 
-// later has the router look at the links of the peer as if so many nanoseconds had gone by.
+// later makes the router check the peer's links as if the given number of nanoseconds had passed.
 func (p *peer) later(nanoseconds int64) {
 	p.c.checkSlowConsumers(p.g.r.now() + nanoseconds + 1)
 	p.g.run()
 }
 
-// TestSettledOverload: settled deliveries for a consumer that is merely behind keep their
-// sender's credit; once it has been without credit for a while the credit goes back, and when
-// the queue reaches the capacity all settled ones but the head make way for the new one (RT
-// F93). Unsettled ones never do (RT F94).
+// TestSettledOverload: settled deliveries for a consumer that is only behind hold their sender's credit. Once the consumer has had
+// no credit for a while, the sender's credit is returned. When the queue then reaches the link capacity, all settled deliveries
+// except the first are dropped for the new one (RT F93). Unsettled deliveries are never dropped (RT F94).
 func TestSettledOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -72,7 +71,7 @@ func TestSettledOverload(t *testing.T) {
 		wantDispositions(t, []*sent{x}, "accepted settled")
 		s.wantCredit(t, 20, false)
 		if n := r.out().load.Load(); n != 0 {
-			t.Errorf("load %d is left", n)
+			t.Errorf("the receiver's load is %d, want 0", n)
 		}
 	})
 }
@@ -98,8 +97,8 @@ func TestUnsettledOverload(t *testing.T) {
 	wantDispositions(t, all, "accepted settled")
 }
 
-// TestOverloadAtTheStall: what has gathered beyond the capacity by then is dropped with the
-// stall, and a link that has only a full socket before it does not stall.
+// TestOverloadAtTheStall: the backlog beyond the link capacity is dropped when the link stalls. A full socket alone does not stall a
+// link.
 func TestOverloadAtTheStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -127,7 +126,7 @@ func TestOverloadAtTheStall(t *testing.T) {
 		b.stall()
 		r.grant(1000)
 		if b.c.slowCheckDue.Load() != 0 || len(b.c.out.stallWatch) != 0 {
-			t.Error("the connection still owes")
+			t.Error("a stall check is still pending for the connection")
 		}
 
 		b.w.fullAfter(0)
@@ -138,15 +137,15 @@ func TestOverloadAtTheStall(t *testing.T) {
 		g.run()
 		queued := r.info().Undelivered
 		if queued == 0 {
-			t.Fatal("nothing waits")
+			t.Fatal("no delivery is queued, want a backlog")
 		}
 		b.stall()
 		b.stall()
 		if i := r.info(); i.Undelivered != queued {
-			t.Errorf("%d of %d are left", i.Undelivered, queued)
+			t.Errorf("%d of %d queued deliveries are left, want all", i.Undelivered, queued)
 		}
 		if n := senders[0].l.Credit(); n >= 250 {
-			t.Errorf("the sender has credit %d", n)
+			t.Errorf("the sender has credit %d, want less than 250", n)
 		}
 		b.w.unblock()
 		b.awaitWriter()
@@ -154,16 +153,16 @@ func TestOverloadAtTheStall(t *testing.T) {
 		senders[0].wantCredit(t, 250, false)
 		b.later(unwritableAfter)
 		if b.c.slowCheckDue.Load() != 0 {
-			t.Error("the connection still owes")
+			t.Error("a stall check is still pending for the connection")
 		}
 	})
 }
 
-// TestSettledQueueOfLostLink: settled deliveries that wait when their link goes are counted as
-// dropped, and their credit goes back (RT F53).
+// TestSettledQueueOfLostLink: settled deliveries that are queued when their link ends count as dropped, and their credit is returned
+// (RT F53).
 func TestSettledQueueOfLostLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for way, lose := range loseWays {
+		for way, lose := range linkEndings {
 			g := newRig(t, nil)
 			a := g.peer(nil)
 			r := g.peer(nil).receiver("q", 2)

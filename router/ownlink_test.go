@@ -33,7 +33,7 @@ func TestWatch(t *testing.T) {
 	want := func(what string, want ...string) {
 		t.Helper()
 		if !slices.Equal(events, want) {
-			t.Errorf("%s: told %q, want %q", what, events, want)
+			t.Errorf("%s: the watch reported %q, want %q", what, events, want)
 		}
 		events = nil
 	}
@@ -64,9 +64,9 @@ func TestWatch(t *testing.T) {
 	watch("nothing", Watch{})
 
 	second := g.container("broker", "B", nil)
-	want("a second of that name", fmt.Sprint("name opened new ", second.c.Number()))
+	want("a second connection with that name", fmt.Sprint("name opened new ", second.c.Number()))
 	third := g.container("listener/0.0.0.0:amqp:x", "A", nil)
-	want("a generated name is no label", fmt.Sprint("id opened new ", third.c.Number()))
+	want("a generated name does not match", fmt.Sprint("id opened new ", third.c.Number()))
 	normal := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Name, cfg.ContainerID = "broker", "A" })
 	want("another role")
 	watch("normal", Watch{Number: normal.c.Number()})
@@ -81,10 +81,10 @@ func TestWatch(t *testing.T) {
 	want("the peer closed", "id closed first", "number closed first")
 	normal.die()
 	g.run()
-	want("the socket went", fmt.Sprint("normal closed new ", normal.c.Number()))
+	want("the socket was lost", fmt.Sprint("normal closed new ", normal.c.Number()))
 	g.inCore(func(k *Core) {
 		if n := len(g.r.core.open.watchesByNumber); n != 0 {
-			t.Errorf("%d watches of connections that have gone are kept", n)
+			t.Errorf("%d watches of closed connections remain", n)
 		}
 	})
 }
@@ -155,7 +155,7 @@ func (o *owner) Lost(connection bool) { o.events = append(o.events, fmt.Sprint("
 func (o *owner) want(t *testing.T, want ...string) {
 	t.Helper()
 	if !slices.Equal(o.events, want) {
-		t.Errorf("the owner was told %q, want %q", o.events, want)
+		t.Errorf("the owner got the callbacks %q, want %q", o.events, want)
 	}
 	o.events = nil
 }
@@ -203,7 +203,7 @@ func TestOwnSessions(t *testing.T) {
 	p := g.container("broker", "A", nil)
 	o1, o2, o3 := g.attachOwn(p, ClientSession, outgoing("a"), "", 0), g.attachOwn(p, ClientSession, incoming("b"), "", 0), g.attachOwn(p, RoutedSession, outgoing("c"), "", 0)
 	if p.routerLinks[0].l.Session != p.routerLinks[1].l.Session || p.routerLinks[2].l.Session == p.routerLinks[0].l.Session || p.routerLinks[0].l.Session == p.s {
-		t.Error("the sessions are not by class")
+		t.Error("want one session for each class of links, apart from the peer's own session")
 	}
 	p.routerLinks[0].l.Session.End(nil)
 	g.run()
@@ -220,7 +220,7 @@ func TestOwnSessions(t *testing.T) {
 	o4.want(t, "lost true")
 	g.r.InCore(func(k *Core) {
 		if _, err := k.Attach(p.c, ClientSession, outgoing("e"), &owner{}); err == nil {
-			t.Error("a link on a dead connection")
+			t.Error("Attach on a closed connection succeeded, want an error")
 		}
 	})
 	if n := len(g.links()); n != 0 {
@@ -246,7 +246,7 @@ func TestLoneSessions(t *testing.T) {
 	g.run()
 	last := g.attachOwn(p, LoneSession, outgoing("d"), "", 0)
 	if at(3) != at(1) {
-		t.Error("the session without a link is not used again")
+		t.Error("a session without links was not reused")
 	}
 	at(3).End(&amqp.Error{Condition: amqp.ErrCondNotFound, Description: "no queue"})
 	g.run()
@@ -257,7 +257,7 @@ func TestLoneSessions(t *testing.T) {
 	g.attachOwn(p, LoneSession, outgoing("e"), "", 0)
 	g.attachOwn(p, LoneSession, outgoing("f"), "", 0) // with the peer's own session and the one kept for routed links there are five
 	if at(4) == at(0) || at(4) == at(2) || at(5) != at(0) {
-		t.Error("the last link is not in the session of all, or the one before it is")
+		t.Error("want only the last link in the shared session")
 	}
 	if r := g.attachOwn(p, RoutedSession, outgoing("g"), "", 0); len(p.routerLinks) != 7 {
 		t.Errorf("no channel is left for routed links: %+v", r)
@@ -313,7 +313,7 @@ func TestRoutedSessions(t *testing.T) {
 		of[0] = nil
 		attach(0)
 		if limit == routedSessions && len(all) != limit {
-			t.Errorf("%d sessions in the end, %v was free", len(all), was)
+			t.Errorf("%d sessions in the end, want the limit; the free session was %v", len(all), was)
 		}
 	}
 }
@@ -324,7 +324,7 @@ func TestOwnSessionWithoutChannel(t *testing.T) {
 	p := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ChannelMax = RoleRouteContainer, 0 })
 	g.r.InCore(func(k *Core) {
 		if _, err := k.Attach(p.c, ClientSession, outgoing("e"), &owner{}); err == nil {
-			t.Error("a session beyond channel-max")
+			t.Error("Attach created a session beyond channel-max, want an error")
 		}
 	})
 }
@@ -346,7 +346,7 @@ func TestOwnLinkAttach(t *testing.T) {
 	o.want(t, "attached")
 	got := p.routerLinks[0].answer
 	if got.Name != a.Name || got.Role != amqp.RoleReceiver || string(got.Source.Filter) != string(filter) || got.Source.Durable.V != 2 || got.SndSettleMode.V != amqp.SndSettleModeMixed {
-		t.Errorf("asked for %+v %+v", got, got.Source)
+		t.Errorf("the router's attach is %+v with source %+v, want the requested fields", got, got.Source)
 	}
 	if o.a == nil || o.a.Properties == nil || string(o.a.Source.Filter) != string(filter) {
 		t.Errorf("the owner got %+v", o.a)
@@ -488,7 +488,7 @@ func TestOwnDetach(t *testing.T) {
 	}
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	if len(whole.dispositions) != 0 {
-		t.Errorf("said %q about a delivery of a link that is gone", whole.dispositions)
+		t.Errorf("the router sent the dispositions %q for a delivery of a detached link", whole.dispositions)
 	}
 	in.want(t, "attached")
 	out.want(t, "attached")
@@ -539,7 +539,7 @@ func TestHoldAddress(t *testing.T) {
 	g.inCore(func(k *Core) {
 		h = k.HoldAddress("amqp://x/q", 1, false)
 		if k.HoldAddress("_local/q", 0, false) != nil || k.HoldAddress("/", 0, false) != nil {
-			t.Error("held what is no mobile address")
+			t.Error("HoldAddress accepted an address that is not mobile")
 		}
 	})
 	if a := g.addressInfo("M1q"); a.Distribution != Balanced {

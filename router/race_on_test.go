@@ -2,6 +2,5 @@
 
 package router
 
-// underRace: the race detector makes pools forget at random, so that allocations cannot be
-// counted.
+// underRace: the race detector makes sync.Pool drop items at random, so that allocations cannot be counted.
 const underRace = true

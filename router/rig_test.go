@@ -65,7 +65,7 @@ func (g *rig) close() {
 	}
 	g.r.Close()
 	if n := g.r.budget.Used.Load(); n != 0 {
-		g.t.Errorf("%d bytes of the budget are not given back", n)
+		g.t.Errorf("%d bytes of the budget are not released", n)
 	}
 	for _, p := range g.peers {
 		if n := p.c.account.Used.Load(); n != 0 {
@@ -298,7 +298,7 @@ type end struct {
 	detach *amqp.Detach
 	flows  []amqp.Flow // of the router, for this link
 	got    []*got
-	taken  int // how many of got accept has accepted
+	taken  int // the number of deliveries in got that accept has accepted
 }
 
 // deliveryKey names a delivery of one direction of a connection.
@@ -421,7 +421,7 @@ func readOnce(c *Conn, data []byte, busy bool) (used int, err error) {
 
 func (g *rig) awaitFlushers() {
 	for i := range g.r.shards {
-		eventually(g.t, "the flusher's end", func() bool { return g.paused || !g.r.shards[i].flusher.pending.Load() })
+		eventually(g.t, "the flusher to finish", func() bool { return g.paused || !g.r.shards[i].flusher.pending.Load() })
 	}
 }
 
@@ -453,7 +453,7 @@ func (p *peer) feed() {
 func (p *peer) awaitWriter() { awaitWriter(p.g.t, p.c, p.w) }
 
 func awaitWriter(t testing.TB, c *Conn, w *wire) {
-	eventually(t, "the writer's end", func() bool {
+	eventually(t, "the writer to finish", func() bool {
 		s := c.lock()
 		defer s.unlock()
 		return !s.writing || w.full()
@@ -777,7 +777,7 @@ func wantDispositions(t *testing.T, list []*sent, want ...string) {
 	t.Helper()
 	for i, x := range list {
 		if !slices.Equal(x.dispositions, want) {
-			t.Errorf("delivery %d of %d: router said %q, want %q", i, len(list), x.dispositions, want)
+			t.Errorf("delivery %d of %d: the router sent %q, want %q", i, len(list), x.dispositions, want)
 		}
 	}
 }

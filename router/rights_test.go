@@ -27,7 +27,7 @@ func TestAdmission(t *testing.T) {
 		t.Errorf("asked about %+v, want %+v", asked, want)
 	}
 	if o := p.eng.Remote; o.MaxFrameSize.V != 2000 || o.ChannelMax.V != 2 {
-		t.Errorf("our open says frames of %d and channels up to %d", o.MaxFrameSize.V, o.ChannelMax.V)
+		t.Errorf("the router's open has max-frame-size %d and channel-max %d, want 2000 and 2", o.MaxFrameSize.V, o.ChannelMax.V)
 	}
 	if w := p.s.OutWindow(); w != 2 {
 		t.Errorf("the session's window is %d frames, want 5000/2000", w)
@@ -39,7 +39,7 @@ func TestAdmission(t *testing.T) {
 	p.eng.Close(nil)
 	g.run()
 	if p.die(); left != 1 {
-		t.Errorf("told %d times that the connection has ended", left)
+		t.Errorf("policy was notified of the connection's end %d times, want once", left)
 	}
 }
 
@@ -59,10 +59,10 @@ func TestAdmissionRefused(t *testing.T) {
 		t.Errorf("the close is %+v", p.closed)
 	}
 	if !p.done || p.c.Disallowed() == nil || p.c.Disallowed().Why != "maxConnections 3 of vhost v" || left != 1 {
-		t.Errorf("done %v, for %v, told %d times", p.done, p.c.Disallowed(), left)
+		t.Errorf("connection ended: %v, reason %v, policy notified %d times", p.done, p.c.Disallowed(), left)
 	}
 	if n := len(g.r.Connections()); n != 0 {
-		t.Errorf("%d connections are open", n)
+		t.Errorf("%d connections are open, want 0", n)
 	}
 	lines := strings.Join(g.log.take("POLICY"), "\n")
 	if !strings.Contains(lines, "DENY AMQP Open for user 'anonymous', rhost '127.0.0.1', vhost '': maxConnections 3 of vhost v") {
@@ -75,7 +75,7 @@ func TestAdmissionRefused(t *testing.T) {
 	c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "mute"}))
 	c.End()
 	if c.tick(g.r.now()); !w.cut {
-		t.Error("it is not cut")
+		t.Error("a refused peer that never answers was not disconnected")
 	}
 	c.Done()
 }
@@ -98,7 +98,7 @@ func TestSessionLimit(t *testing.T) {
 	p.in = amqp.AppendFrame(nil, 0, 3, &amqp.Begin{})
 	p.feed()
 	if d := p.c.Disallowed(); d == nil || d.Why != "maxSessions 3 of group 'staff' of vhost 'v'" || d.Told.Condition != amqp.ErrCondFramingError {
-		t.Errorf("the end is put down to %v", d)
+		t.Errorf("the denial is %v, want maxSessions with a framing error", d)
 	}
 	if !p.done || denials.Sessions.Load() != 1 || !strings.HasSuffix(g.log.take("POLICY")[0], "maxSessions 3") {
 		t.Errorf("done %v, counted %d", p.done, denials.Sessions.Load())
@@ -133,28 +133,28 @@ func TestRights(t *testing.T) {
 		links  int
 		want   string // setting
 	}{
-		{"a target of the list", &all, sender("out.x", nil), 100, ""},
+		{"an allowed target", &all, sender("out.x", nil), 100, ""},
 		{"another", &all, sender("in.x", nil), 0, "targets"},
-		{"a source of the list", &all, receiver("in.x", nil), 100, ""},
+		{"an allowed source", &all, receiver("in.x", nil), 100, ""},
 		{"another", &all, receiver("out.x", nil), 0, "sources"},
 		{"a receiver without source", &all, receiver("", nil), 0, "sources"},
-		{"senders below their number", without(func(r *Rights) { r.MaxSenders = 2 }), sender("out.x", nil), 1, ""},
-		{"at it", without(func(r *Rights) { r.MaxSenders = 2 }), sender("elsewhere", nil), 2, "maxSenders 2"},
-		{"receivers at it", without(func(r *Rights) { r.MaxReceivers, r.MaxSenders = 2, 5 }), dynamic, 2, "maxReceivers 2"},
+		{"senders below the limit", without(func(r *Rights) { r.MaxSenders = 2 }), sender("out.x", nil), 1, ""},
+		{"senders at the limit", without(func(r *Rights) { r.MaxSenders = 2 }), sender("elsewhere", nil), 2, "maxSenders 2"},
+		{"receivers at the limit", without(func(r *Rights) { r.MaxReceivers, r.MaxSenders = 2, 5 }), dynamic, 2, "maxReceivers 2"},
 		{"an anonymous sender", &all, sender("", nil), 0, ""},
-		{"without the right", without(func(r *Rights) { r.AnonymousSender = false }), sender("", nil), 0, "allowAnonymousSender"},
+		{"an anonymous sender without permission", without(func(r *Rights) { r.AnonymousSender = false }), sender("", nil), 0, "allowAnonymousSender"},
 		{"a coordinator", without(func(r *Rights) { r.AnonymousSender = false }), &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, 0, "allowAnonymousSender"},
 		{"a dynamic source", &all, dynamic, 0, ""},
 		{"routed by an allowed address", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, ""},
-		{"routed by another", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("out.x")}}, 0, "sources"},
-		{"a dynamic target routed by another", &all, &amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, "targets"},
+		{"routed by a forbidden address", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("out.x")}}, 0, "sources"},
+		{"a dynamic target routed by a forbidden address", &all, &amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, "targets"},
 		{"a dynamic target with an allowed address", without(func(r *Rights) { r.AnonymousSender = false }),
 			&amqp.Attach{Target: &amqp.Target{Dynamic: true, Address: amqp.Some("out.x")}}, 0, "allowAnonymousSender"},
-		{"without the right", without(func(r *Rights) { r.DynamicSource = false }), dynamic, 0, "allowDynamicSource"},
+		{"an anonymous sender without permission", without(func(r *Rights) { r.DynamicSource = false }), dynamic, 0, "allowDynamicSource"},
 		{"a waypoint", &all, receiver("in", waypoint), 0, ""},
-		{"without the right", without(func(r *Rights) { r.WaypointLinks = false }), receiver("in", waypoint), 0, "allowWaypointLinks"},
+		{"an anonymous sender without permission", without(func(r *Rights) { r.WaypointLinks = false }), receiver("in", waypoint), 0, "allowWaypointLinks"},
 		{"a fallback", &all, sender("out.x", fallback), 0, ""},
-		{"without the right", without(func(r *Rights) { r.FallbackLinks = false }), sender("out.x", fallback), 0, "allowFallbackLinks"},
+		{"an anonymous sender without permission", without(func(r *Rights) { r.FallbackLinks = false }), sender("out.x", fallback), 0, "allowFallbackLinks"},
 		{"nothing allowed", new(Rights), receiver("in", nil), 0, "sources"},
 	}
 	for _, tt := range tests {
@@ -184,23 +184,23 @@ func TestLinkLimit(t *testing.T) {
 	other := p.begin()
 	first := send(p.s)
 	if !admitted(first) || !admitted(send(other)) || admitted(send(p.s)) || admitted(send(other)) {
-		t.Fatal("of four senders not the first two are admitted")
+		t.Fatal("want exactly the first two of four senders admitted")
 	}
 	first.l.Detach(true, nil)
 	if !admitted(send(p.s)) || admitted(send(p.s)) {
-		t.Fatal("one more, and only one, has room when one is detached")
+		t.Fatal("want exactly one more sender admitted after a detach")
 	}
 	other.End(nil)
 	again := p.begin()
 	if !admitted(send(again)) { // all in one read of the router
-		t.Fatal("a session that has ended takes its links with it")
+		t.Fatal("the links of an ended session still count towards the limit")
 	}
 	p.receiver("q", 1)
 	if admitted(p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("r")}, Target: &amqp.Target{}})) {
 		t.Fatal("a second receiver is admitted")
 	}
 	if s, r := denials.Senders.Load(), denials.Receivers.Load(); s != 3 || r != 1 {
-		t.Errorf("counted are %d senders and %d receivers", s, r)
+		t.Errorf("denials of %d senders and %d receivers were counted, want 3 and 1", s, r)
 	}
 	f := g.r.Failures()
 	last := f.Recent[len(f.Recent)-1]
@@ -266,7 +266,7 @@ func TestMessageRights(t *testing.T) {
 		if tt.want == "" {
 			x := tt.from.transfer(&amqp.OutDelivery{}, tt.payload)
 			if g.run(); len(x.dispositions) > 0 {
-				t.Errorf("message %d: router said %q", i, x.dispositions)
+				t.Errorf("message %d: the router sent %q", i, x.dispositions)
 			}
 		}
 	}
@@ -327,7 +327,7 @@ func TestMessageSize(t *testing.T) {
 				r, s = q.receiver("q", 10), p.sender("q")
 			}
 			if n := s.answer.MaxMessageSize.V; n != uint64(limit) {
-				t.Errorf("%s: our attach says %d", name, n)
+				t.Errorf("%s: the router's attach has max-message-size %d", name, n)
 			}
 			body := strings.Repeat("x", limit-8) // leave space for the section header
 			s.transfer(&amqp.OutDelivery{}, plain(body))
@@ -337,7 +337,7 @@ func TestMessageSize(t *testing.T) {
 				t.Errorf("%s: %d messages arrived", name, len(bodies))
 			}
 			if limit > streamThreshold && (len(r.got) != 2 || !r.got[1].aborted) {
-				t.Errorf("%s: what had gone on is not aborted", name)
+				t.Errorf("%s: the partly forwarded message was not aborted", name)
 			}
 			wantDispositions(t, []*sent{last}, `rejected amqp:link:message-size-exceeded "Message size exceeded" settled`)
 			if s.detach == nil || !s.detach.Closed || s.detach.Error != nil {
@@ -347,14 +347,14 @@ func TestMessageSize(t *testing.T) {
 				t.Errorf("%s: the close is %+v", name, p.closed)
 			}
 			if d := p.c.Disallowed(); d == nil || d.Error() != fmt.Sprintf("amqp:connection:forced: Message size exceeded: maxMessageSize %d of group 'staff' of vhost 'v'", limit) {
-				t.Errorf("%s: the end is put down to %v", name, d)
+				t.Errorf("%s: the denial is %v, want maxMessageSize", name, d)
 			}
 			if n := denials.Messages.Load(); n != 1 {
 				t.Errorf("%s: %d counted", name, n)
 			}
 			p.die()
 			if lines := strings.Join(g.log.take("ROUTER_CORE"), "\n"); !strings.Contains(lines, "del=2 presett=0 psdrop=0 acc=0 rej=1") {
-				t.Errorf("%s: its link is counted as %s", name, lines)
+				t.Errorf("%s: the log lacks the link's expected counters: %s", name, lines)
 			}
 			g.close()
 		}

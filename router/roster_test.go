@@ -23,14 +23,14 @@ func TestRosterIsAList(t *testing.T) {
 				t.Fatalf("removed %d, %t, want %d", v, ok, gone)
 			}
 			if _, ok := s.Remove(uint64(gone)); ok || s.Has(strconv.Itoa(gone)) {
-				t.Fatalf("%d is there after it was removed", gone)
+				t.Fatalf("%d still exists after it was removed", gone)
 			}
 		}
 		id := rand.IntN(2000)
 		v, named := s.Named(strconv.Itoa(id))
 		those := slices.Collect(s.Those([]uint64{uint64(id)}))
 		if there := slices.Contains(want, id); named != there || there && v != id || there != slices.Equal(those, []int{id}) {
-			t.Fatalf("%d is there: %t; by its name %d, %t; by its identity %v", id, there, v, named, those)
+			t.Fatalf("%d should exist: %t; lookup by name gives %d, %t; lookup by identity gives %v", id, there, v, named, those)
 		}
 		if got := slices.Collect(s.All()); !slices.Equal(got, want) || s.Len() != len(want) || len(want) > 0 && !s.Has(strconv.Itoa(want[0])) {
 			t.Fatalf("%d of them: %v, want %v", s.Len(), got, want)

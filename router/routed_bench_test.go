@@ -55,7 +55,7 @@ func BenchmarkRouted(b *testing.B) {
 // TestNoAllocationsRouted: forwarding over a routed link does not allocate.
 func TestNoAllocationsRouted(t *testing.T) {
 	if underRace {
-		t.Skip("pools forget under the race detector")
+		t.Skip("the race detector makes sync.Pool drop items, so allocations cannot be counted")
 	}
 	for _, settled := range []bool{false, true} {
 		m := newRoutedMill(t, settled, 100)

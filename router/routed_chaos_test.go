@@ -281,7 +281,7 @@ func chaos(t *testing.T, seed uint64) {
 		for _, l := range g.r.Links() {
 			t.Logf("%+v", l)
 		}
-		t.Errorf("%d links at clients, %d at containers, %d here", up, far, len(g.links()))
+		t.Errorf("%d links at clients, %d at containers, %d at the router", up, far, len(g.links()))
 	}
 	for _, p := range clients {
 		p.die()
@@ -301,7 +301,7 @@ func chaos(t *testing.T, seed uint64) {
 		snd := p.c.lock()
 		snd.eng.Sessions(func(s *amqp.Session) {
 			if k, ok := s.Owner.(*session); ok && (k.in.Len()+k.out.Len() != 0 || k.streamBacklog.Load() != 0) {
-				t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
+				t.Errorf("a session of the container has %d incoming and %d outgoing unsettled deliveries and a backlog of %d bytes, want none", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
 			}
 			s.Links(func(l *amqp.Link) { t.Errorf("a link of the container's session is left: %s", l.Name) })
 		})

@@ -103,7 +103,7 @@ func newMix(t *testing.T, client, container *peer, reverse bool) *mix {
 		x.got = append(x.got, e.got...)
 	}
 	if len(x.got) != 120 {
-		t.Fatalf("%d of 120 messages came", len(x.got))
+		t.Fatalf("%d of 120 messages arrived", len(x.got))
 	}
 	x.from.s = x.senders[0].l.Session
 	x.from.s.Ordered = true
@@ -176,7 +176,7 @@ var mixed = []struct {
 func (x *mix) check(what string) {
 	x.t.Helper()
 	if !slices.Equal(x.said.lines, x.told.lines) {
-		x.t.Errorf("%s: said and told are\n%s", what, side(x.said.lines, x.told.lines))
+		x.t.Errorf("%s: the frames sent and received differ:\n%s", what, side(x.said.lines, x.told.lines))
 	}
 }
 
@@ -219,8 +219,8 @@ func TestRoutedOrder(t *testing.T) {
 	}
 }
 
-// mingle performs random operations in bursts.
-func (x *mix) mingle(rng *rand.Rand) {
+// runRandomBursts performs random operations in bursts.
+func (x *mix) runRandomBursts(rng *rand.Rand) {
 	for range 6 {
 		for range 10 {
 			mixed[rng.IntN(len(mixed))].do(x, rng)
@@ -229,8 +229,8 @@ func (x *mix) mingle(rng *rand.Rand) {
 	}
 }
 
-// checkMingled is check for transfers that may have been queued, whose settlement may then travel with them (RT F38).
-func (x *mix) checkMingled() {
+// checkRandomBursts is check for transfers that may have been queued, whose settlement may then travel with them (RT F38).
+func (x *mix) checkRandomBursts() {
 	x.t.Helper()
 	for _, l := range []*listener{x.said, x.told} {
 		l.lines = slices.DeleteFunc(l.lines, func(s string) bool { return strings.HasPrefix(s, "sent ") })
@@ -261,10 +261,10 @@ func TestRoutedOrderUnderBackpressure(t *testing.T) {
 					_, client, container := routedWith(t, frames)
 					x := newMix(t, client, container, reverse)
 					o.prepare(x)
-					x.mingle(rand.New(rand.NewPCG(seed, 0)))
+					x.runRandomBursts(rand.New(rand.NewPCG(seed, 0)))
 					o.end(x)
 					client.g.run()
-					x.checkMingled()
+					x.checkRandomBursts()
 				})
 			}
 		}
@@ -303,7 +303,7 @@ func routedTwice(t *testing.T, edit func(*ConnOptions, *amqp.ConnConfig)) (clien
 		n, err := to.c.Input(to.half)
 		to.c.End()
 		if err != nil {
-			t.Fatalf("the routers do not understand each other: %v", err)
+			t.Fatalf("protocol error between the routers: %v", err)
 		}
 		to.half = append([]byte(nil), to.half[n:]...)
 		return true
@@ -335,11 +335,11 @@ func TestRoutedOrderOverTwoRouters(t *testing.T) {
 					client, container := routedTwice(t, func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = frames })
 					x := newMix(t, client, container, reverse)
 					x.to.holdWindow = frames != 0
-					x.mingle(rand.New(rand.NewPCG(seed, 0)))
+					x.runRandomBursts(rand.New(rand.NewPCG(seed, 0)))
 					x.to.holdWindow = false
 					x.to.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 					client.g.run()
-					x.checkMingled()
+					x.checkRandomBursts()
 				})
 			}
 		}
@@ -364,7 +364,7 @@ func TestDispositionsBypassBlockedLane(t *testing.T) {
 	told := func(what string, want int) {
 		t.Helper()
 		if got := len(x.told.lines); got != want {
-			t.Fatalf("%s the container was told %d things, want %d", what, got, want)
+			t.Fatalf("%s: the container got %d frames, want %d", what, got, want)
 		}
 	}
 	send()
@@ -373,16 +373,16 @@ func TestDispositionsBypassBlockedLane(t *testing.T) {
 	told("with the window closed", 1)
 	x.to.c.expireLaneWaits(client.g.r.now())
 	client.g.run()
-	told("before it is time", 1)
+	told("before the timeout", 1)
 	x.to.c.expireLaneWaits(client.g.r.now() + laneWait)
 	client.g.run()
-	told("when nothing had moved for long", 2)
+	told("after a long stall", 2)
 	answer(1)
 	told("and later", 3)
 	send()
 	x.to.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 	client.g.run()
-	told("when there was room for one more", 4)
+	told("after the window opened for one transfer", 4)
 	answer(laneMax)
 	told("then", 4)
 	answer(1)
@@ -392,7 +392,7 @@ func TestDispositionsBypassBlockedLane(t *testing.T) {
 	client.g.run()
 	slices.Sort(x.said.lines)
 	slices.Sort(x.told.lines)
-	x.check("all that was said, in any order")
+	x.check("all frames, in any order")
 }
 
 // routeCommits is routeTo that also routes coordinator links to the container.

@@ -78,14 +78,14 @@ func TestStrayHalfSent(t *testing.T) {
 		r.scanForStrays()
 	})
 	if in.partial == nil {
-		t.Error("the core took the message from the reader")
+		t.Error("the core discarded the partial message, which the reader owns")
 	}
 	g.run()
 	if s.detach == nil {
 		t.Fatal("the sender is not detached")
 	}
-	eventually(t, "nothing is kept", func() bool { g.run(); return in.conn.account.Used.Load() == 0 })
+	eventually(t, "the partial message is freed", func() bool { g.run(); return in.conn.account.Used.Load() == 0 })
 	if in.partial != nil || in.first != nil || in.sess.partials.Len() != 0 {
-		t.Error("something is left of the message")
+		t.Error("the partial message was not discarded after the detach")
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestRoutedStress: clients attach, send, receive, settle, detach and end sessions at random over routed links to
-// one container, each peer from a goroutine of its own. No delivery is lost or decided twice, none
-// is left behind, and credit agrees in the end.
+// TestRoutedStress: clients attach, send, receive, settle, detach and end sessions at random over routed links to one container,
+// each peer from a goroutine of its own. No delivery is lost or gets two outcomes, none is left behind, and credit agrees in the
+// end.
 func TestRoutedStress(t *testing.T) {
 	g, first, container := routed(t)
 	first.eng.Close(nil)
@@ -145,7 +145,7 @@ func TestRoutedStress(t *testing.T) {
 				}
 			}
 			if n > 1 {
-				t.Errorf("client %d: delivery %d was decided as %q", i, x.id, x.dispositions)
+				t.Errorf("client %d: delivery %d has more than one outcome: %q", i, x.id, x.dispositions)
 			}
 		}
 		for _, e := range p.ends {
@@ -166,7 +166,7 @@ func TestRoutedStress(t *testing.T) {
 	if sent < 100 {
 		t.Errorf("only %d deliveries were sent", sent)
 	}
-	for _, e := range container.routerLinks { // each link's messages came in order
+	for _, e := range container.routerLinks { // each link's messages arrived in order
 		last := -1
 		for _, d := range e.got {
 			var n int
@@ -190,7 +190,7 @@ func TestRoutedStress(t *testing.T) {
 	defer snd.unlock()
 	snd.eng.Sessions(func(s *amqp.Session) {
 		if k := s.Owner.(*session); k.in.Len()+k.out.Len() != 0 || k.streamBacklog.Load() != 0 {
-			t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
+			t.Errorf("a session of the container has %d incoming and %d outgoing unsettled deliveries and a backlog of %d bytes, want none", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
 		}
 	})
 }

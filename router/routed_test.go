@@ -100,7 +100,7 @@ func TestRoutedAttachWaits(t *testing.T) {
 	e.l.Grant(7) // before there is an answer (RT L13)
 	g.run()
 	if e.answer != nil {
-		t.Fatal("answered before the container")
+		t.Fatal("the router answered the attach before the container did")
 	}
 	if len(container.routerLinks) != 1 {
 		t.Fatalf("the container was asked for %d links", len(container.routerLinks))
@@ -113,13 +113,13 @@ func TestRoutedAttachWaits(t *testing.T) {
 		t.Errorf("settle modes %+v", far.answer)
 	}
 	if far.l.Credit() != 7 {
-		t.Errorf("credit %d came with the attach, want 7", far.l.Credit())
+		t.Errorf("credit %d arrived with the attach, want 7", far.l.Credit())
 	}
 	far.l.Attach(&amqp.Attach{Source: &amqp.Source{Address: amqp.Some("really"), Durable: amqp.Some(uint32(2))}, Target: &amqp.Target{Address: amqp.Some("here")}})
 	far.send("at once")
 	g.run()
 	if e.answer == nil || e.answer.Source.Address.V != "really" || e.answer.Source.Durable.V != 2 {
-		t.Errorf("the client was told %+v", e.answer)
+		t.Errorf("the client got the attach %+v, want the container's source", e.answer)
 	}
 	wantBodies(t, e, "at once")
 	near, other := e.info(), g.r.Links()
@@ -169,8 +169,8 @@ func TestRoutedCredit(t *testing.T) {
 	credit(5)
 }
 
-// TestRoutedGreatCredit: a receiver without a limit gives 2^32-1 credit, but serial number arithmetic allows only half of that.
-func TestRoutedGreatCredit(t *testing.T) {
+// TestRoutedUnlimitedCredit: a receiver without a limit gives 2^32-1 credit, but serial number arithmetic allows only half of that.
+func TestRoutedUnlimitedCredit(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
 	far.grant(10)
@@ -180,14 +180,14 @@ func TestRoutedGreatCredit(t *testing.T) {
 	container.eng.Out = amqp.AppendFlowFrame(container.eng.Out, far.l.Session.Channel(), &f)
 	g.run()
 	if near.l.Credit() != 1<<31-1 {
-		t.Errorf("the sender has credit %d", near.l.Credit())
+		t.Errorf("the sender has credit %d, want less than 250", near.l.Credit())
 	}
 	near.send("one")
 	g.run()
 	wantBodies(t, far, "one")
 }
 
-// TestRoutedDrain: a drain and the answer to it travel the whole way, and give no credit (RT L27).
+// TestRoutedDrain: a drain and the answer to it are forwarded end to end, and give no credit (RT L27).
 func TestRoutedDrain(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedReceiver(t, client, container, 0)
@@ -201,10 +201,10 @@ func TestRoutedDrain(t *testing.T) {
 	near.l.FlowDue() // a second drain
 	g.run()
 	if far.l.Credit() != 1000 {
-		t.Fatalf("a second drain made credit %d", far.l.Credit())
+		t.Fatalf("after a second drain the credit is %d, want 1000", far.l.Credit())
 	}
 	if near.l.CreditOut() != 1000 {
-		t.Fatalf("the receiver was told that it is drained: %d left", near.l.CreditOut())
+		t.Fatalf("the drain ended before the sender answered: credit %d, want 1000", near.l.CreditOut())
 	}
 	far.send("a")
 	far.send("b")
@@ -278,7 +278,7 @@ func TestRoutedMessages(t *testing.T) {
 		}
 		d := far.got[i]
 		if d.tag != string(tt.d.RawTag) || d.format != tt.d.Format || d.settled != tt.d.Settled || !bytes.Equal(d.payload, tt.payload) || !d.whole {
-			t.Errorf("%s: tag %q, format %d, settled %v, %d octets, whole %v", tt.name, d.tag, d.format, d.settled, len(d.payload), d.whole)
+			t.Errorf("%s: tag %q, format %d, settled %v, %d bytes, complete %v", tt.name, d.tag, d.format, d.settled, len(d.payload), d.whole)
 		}
 		if string(d.state) != string(tt.d.State) {
 			t.Errorf("%s: state %x, want %x", tt.name, d.state, tt.d.State)
@@ -312,11 +312,11 @@ func TestRoutedOutcomes(t *testing.T) {
 		{"modified", []word{{amqp.AppendModified(nil, true, true, annotations), true}}, nil},
 		{"modified, not failed", []word{{amqp.AppendModified(nil, false, true, nil), true}}, []word{{amqp.AppendModified(nil, true, true, nil), true}}}, // F73
 		{"received, then accepted", []word{{received, false}, {amqp.StateAccepted, true}}, nil},
-		{"twice the same", []word{{received, false}, {received, false}, {amqp.StateReleased, true}}, []word{{received, false}, {amqp.StateReleased, true}}}, // F76
-		{"another of the same", []word{{described(999, []byte("1")), false}, {described(999, []byte("2")), false}, {own, true}}, nil},
+		{"the same state twice", []word{{received, false}, {received, false}, {amqp.StateReleased, true}}, []word{{received, false}, {amqp.StateReleased, true}}}, // F76
+		{"the same type with other fields", []word{{described(999, []byte("1")), false}, {described(999, []byte("2")), false}, {own, true}}, nil},
 		{"transaction", []word{{txn, true}}, nil},
 		{"declared", []word{{described(amqp.CodeDeclared, []byte("id")), true}}, nil},
-		{"settled alone", []word{{nil, true}}, nil},
+		{"settlement without a state", []word{{nil, true}}, nil},
 		{"two steps", []word{{amqp.StateAccepted, false}, {amqp.StateAccepted, true}}, nil},
 	}
 	for _, tt := range tests {
@@ -343,34 +343,34 @@ func TestRoutedOutcomes(t *testing.T) {
 			}
 			wantDispositions(t, []*sent{x}, texts...)
 			if n := near.l.Credit(); n != 0 {
-				t.Errorf("the outcome made credit %d", n)
+				t.Errorf("the sender has credit %d after the outcome, want 0", n)
 			}
 		})
 	}
-	t.Run("of the sender", func(t *testing.T) {
+	t.Run("from the sender", func(t *testing.T) {
 		_, client, container := routed(t)
 		near, far := routedReceiver(t, client, container, 2)
 		first, second := far.send("a"), far.send("b")
 		client.g.run()
-		container.sayAs(first, received, false)
-		container.sayAs(first, nil, true)
+		container.sendSenderState(first, received, false)
+		container.sendSenderState(first, nil, true)
 		near.sendDisposition(1, 1, amqp.StateAccepted, false)
-		container.sayAs(second, nil, true) // three-way settlement (F70)
+		container.sendSenderState(second, nil, true) // three-way settlement (F70)
 		if got := near.got[0].dispositions; !slices.Equal(got, []string{"received 3 77", "nothing settled"}) {
-			t.Errorf("of the first was said %q", got)
+			t.Errorf("the first delivery got the dispositions %q", got)
 		}
 		if got := near.got[1].dispositions; !slices.Equal(got, []string{"nothing settled"}) {
-			t.Errorf("of the second was said %q", got)
+			t.Errorf("the second delivery got the dispositions %q", got)
 		}
 		wantDispositions(t, []*sent{second}, "accepted")
 		if n := near.out().sess.out.Len(); n != 0 {
-			t.Errorf("%d deliveries are not forgotten", n)
+			t.Errorf("%d deliveries are still tracked, want 0", n)
 		}
 	})
 }
 
-// sayAs sends the sender's state of a delivery in the session that the router began.
-func (p *peer) sayAs(x *sent, state amqp.Raw, settled bool) {
+// sendSenderState sends the sender's state of a delivery in the session that the router began.
+func (p *peer) sendSenderState(x *sent, state amqp.Raw, settled bool) {
 	s := p.routerLinks[0].l.Session
 	s.Dispose(amqp.RoleSender, x.id, x.id, settled, state)
 	p.g.run()
@@ -418,7 +418,7 @@ func TestRoutedFaults(t *testing.T) {
 	near.transfer(&amqp.OutDelivery{}, text)
 	g.run()
 	if d := far.got[len(far.got)-1]; !d.whole || !bytes.Equal(d.payload, text) {
-		t.Errorf("%d octets of %d arrived", len(d.payload), len(text))
+		t.Errorf("%d of %d bytes arrived", len(d.payload), len(text))
 	}
 }
 
@@ -434,7 +434,7 @@ func TestRoutedHeaderInPieces(t *testing.T) {
 		st.more(m[i : i+1])
 		g.run()
 		if len(far.got) != 0 && i < 4 {
-			t.Fatalf("something arrived after %d octets", i+1)
+			t.Fatalf("the message was forwarded after %d bytes, before its header was complete", i+1)
 		}
 	}
 	st.last(m[6:])
@@ -455,7 +455,7 @@ func TestRoutedAbort(t *testing.T) {
 	st.more(append(plain(""), make([]byte, 50000)...))
 	g.run()
 	if len(far.got) != 1 || far.got[0].whole {
-		t.Fatal("nothing came of the beginning")
+		t.Fatal("the start of the message was not forwarded as an incomplete delivery")
 	}
 	st.abort()
 	g.run()
@@ -477,7 +477,7 @@ func TestRoutedAbort(t *testing.T) {
 	st.abort()
 	g.run()
 	if near.l.Credit() != was-1 && near.l.Credit() != was {
-		t.Errorf("credit %d, want that of before, %d", near.l.Credit(), was)
+		t.Errorf("credit %d, want the earlier %d or one less", near.l.Credit(), was)
 	}
 	near.send("good")
 	container.w.unblock()
@@ -486,10 +486,10 @@ func TestRoutedAbort(t *testing.T) {
 		t.Errorf("the last message is %q", b[len(b)-1])
 	}
 	if near.l.Credit() != far.l.CreditOut() {
-		t.Errorf("the sender has credit %d, the receiver means %d", near.l.Credit(), far.l.CreditOut())
+		t.Errorf("the sender has credit %d, but the receiver has granted %d", near.l.Credit(), far.l.CreditOut())
 	}
 	if s := near.in().sess; s.in.Len() != 1 || s.partials.Len() != 0 {
-		t.Errorf("%d deliveries are unsettled, want the last; %d not whole", s.in.Len(), s.partials.Len())
+		t.Errorf("%d deliveries are unsettled and %d incomplete, want 1 and 0", s.in.Len(), s.partials.Len())
 	}
 }
 
@@ -517,11 +517,11 @@ func TestRoutedDetach(t *testing.T) {
 						a.l.Detach(closed, fault)
 						g.run()
 						if a.detach != nil {
-							t.Fatal("answered before the other end has")
+							t.Fatal("the detach was answered before the other end had answered")
 						}
 						if d := b.detach; d == nil || d.Closed != closed || d.Error == nil || d.Error.Condition != fault.Condition ||
 							d.Error.Description != fault.Description || string(d.Error.Info) != string(fault.Info) {
-							t.Fatalf("passed on as %+v", d)
+							t.Fatalf("the detach was forwarded as %+v, want it unchanged", d)
 						}
 						b.l.Detach(answer, nil)
 						g.run()
@@ -603,7 +603,7 @@ func TestRoutedLost(t *testing.T) {
 		wantDispositions(t, []*sent{x}, "accepted settled")
 		wantDispositions(t, []*sent{y}, "modified failed settled")
 		if d := near.detach; d == nil || !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" || d.Error.Description != text {
-			t.Errorf("the client was told %+v", d)
+			t.Errorf("the client got the attach %+v, want the container's source", d)
 		}
 	})
 	t.Run("its session", func(t *testing.T) {
@@ -612,7 +612,7 @@ func TestRoutedLost(t *testing.T) {
 		far.l.Session.End(nil)
 		g.run()
 		if d := near.detach; d == nil || !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
-			t.Errorf("the client was told %+v", d)
+			t.Errorf("the client got the attach %+v, want the container's source", d)
 		}
 		_, again := routedReceiver(t, client, container, 5) // in a new session (L35)
 		again.send("again")
@@ -631,7 +631,7 @@ func TestRoutedLost(t *testing.T) {
 			client.die()
 			g.run()
 			if d := far.detach; d == nil || d.Closed != (expiry == "") || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
-				t.Errorf("the container was told %+v", d)
+				t.Errorf("the container got the detach %+v, want qd:routed-link-lost", d)
 			}
 			wantDispositions(t, []*sent{x}, "modified failed settled")
 		})
@@ -644,7 +644,7 @@ func TestRoutedLost(t *testing.T) {
 		container.die()
 		g.run()
 		if d := e.detach; e.answer == nil || e.answer.Target != nil || d == nil || !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
-			t.Errorf("the client was told %+v, %+v", e.answer, d)
+			t.Errorf("the client got %+v, %+v", e.answer, d)
 		}
 		if n := len(g.links()); n != 0 {
 			t.Errorf("%d links are left", n)
@@ -665,7 +665,7 @@ func TestRoutedLost(t *testing.T) {
 		g.run()
 		far := container.routerLinks[0]
 		if far.detach == nil {
-			t.Error("the container was told nothing")
+			t.Error("the container got no detach")
 		}
 	})
 	t.Run("client detaches before the container answered", func(t *testing.T) {
@@ -737,7 +737,7 @@ func TestRoutedRefusedTogether(t *testing.T) {
 	g.run()
 	for i, e := range list {
 		if e.answer == nil || e.answer.Target != nil || e.detach == nil || e.detach.Error == nil || e.detach.Error.Description != "no such queue" {
-			t.Errorf("client %d was told %+v %+v", i, e.answer, e.detach)
+			t.Errorf("client %d got %+v %+v", i, e.answer, e.detach)
 		}
 		if container.routerLinks[i].detach == nil {
 			t.Errorf("the container's detach %d was not answered", i)
@@ -765,7 +765,7 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 		t.Fatal("the sender was not stopped")
 	}
 	if held := near.out().pair.backlog; held < routedHighWater || held > 2*routedHighWater {
-		t.Errorf("%d octets wait", held)
+		t.Errorf("the backlog is %d bytes, want between one and two times routedHighWater", held)
 	}
 	for range 1000 {
 		far2.sendSettled("free")
@@ -807,7 +807,7 @@ func TestRoutedStreamBlocked(t *testing.T) {
 		}
 	}
 	if total > 40<<20 || total < 1<<20 {
-		t.Fatalf("the container could send %d octets", total)
+		t.Fatalf("the container could send %d bytes, want 1 to 40 MiB", total)
 	}
 	if far2.l.Session.OutWindow() == 0 {
 		t.Fatal("the other client's link is in the same session")
@@ -815,12 +815,12 @@ func TestRoutedStreamBlocked(t *testing.T) {
 	far2.sendSettled("free")
 	g.run()
 	if len(near2.got) != 1 {
-		t.Error("the other client's link is held up")
+		t.Error("the other client's link is blocked")
 	}
 	client.w.unblock()
 	g.run()
 	if got := len(near.got[0].payload); got != total {
-		t.Errorf("%d of %d octets arrived", got, total)
+		t.Errorf("%d of %d bytes arrived", got, total)
 	}
 	if far.l.Session.OutWindow() == 0 {
 		t.Error("the window stays closed")
@@ -858,17 +858,17 @@ func TestRoutedBeyondCredit(t *testing.T) {
 	}
 	g.run()
 	if len(near.got) != 10 || far.detach != nil {
-		t.Fatalf("%d came on credit for 10, detach %+v", len(near.got), far.detach)
+		t.Fatalf("%d messages arrived on credit for 10, detach %+v", len(near.got), far.detach)
 	}
 	near.grant(10)
 	g.run()
 	if len(near.got) != 20 || far.l.Credit() != 0 {
-		t.Errorf("%d came on credit for 20; the sender has credit %d", len(near.got), far.l.Credit())
+		t.Errorf("%d messages arrived on credit for 20; the sender has credit %d", len(near.got), far.l.Credit())
 	}
 	near.grant(10)
 	g.run()
 	if len(near.got) != 10+beyond || far.l.Credit() != 30-10-beyond {
-		t.Errorf("%d came; the sender has credit %d, want %d", len(near.got), far.l.Credit(), 30-10-beyond)
+		t.Errorf("%d messages arrived; the sender has credit %d, want %d", len(near.got), far.l.Credit(), 30-10-beyond)
 	}
 }
 
@@ -884,10 +884,10 @@ func TestRoutedOverrun(t *testing.T) {
 	far.grant(100) // the detach follows the queued messages
 	g.run()
 	if d := near.detach; d == nil || d.Error == nil || d.Error.Condition != amqp.ErrCondTransferLimitExceeded {
-		t.Errorf("the sender was told %+v", d)
+		t.Errorf("the sender got the detach %+v, want transfer-limit-exceeded", d)
 	}
 	if far.detach == nil {
-		t.Error("the far end was told nothing")
+		t.Error("the far end got no detach")
 	}
 	if n := len(g.links()); n != 0 {
 		t.Errorf("%d links are left", n)
@@ -904,11 +904,11 @@ func TestRoutedOverrunEarly(t *testing.T) {
 	near.l.SendFrames(&amqp.OutDelivery{}, true, true, plain("a"), 1<<20)
 	g.run()
 	if d := near.detach; near.answer == nil || d == nil || d.Error == nil || d.Error.Condition != amqp.ErrCondTransferLimitExceeded {
-		t.Errorf("the sender was told %+v, %+v", near.answer, d)
+		t.Errorf("the sender got %+v, %+v", near.answer, d)
 	}
 	far := container.routerLinks[0]
 	if far.detach == nil {
-		t.Error("the far end was told nothing")
+		t.Error("the far end got no detach")
 	}
 	far.l.Attach(&amqp.Attach{Source: far.answer.Source, Target: far.answer.Target})
 	far.l.Detach(true, nil)
@@ -947,7 +947,7 @@ func TestRoutedCounts(t *testing.T) {
 	}
 	near.close()
 	if n := g.r.Stats(); n.Ingress != 4 || n.Egress != 4 {
-		t.Errorf("after the link has gone: %+v", n)
+		t.Errorf("after the link has ended: %+v", n)
 	}
 }
 
@@ -992,7 +992,7 @@ func TestRoutedAddresses(t *testing.T) {
 		g.r.core.mapAddress("Epat/*", n, -1)
 		g.r.core.mapAddress("M0q", n, -1)
 		if n := g.r.core.nextHop("B"); n != nil || g.r.core.reachableRouter("B") {
-			t.Errorf("a way to an unknown router: %v", n)
+			t.Errorf("got a route to an unknown router: %v", n)
 		}
 	})
 	if a := g.addressInfo("Clr"); a.Containers != 2 || a.Distribution != LinkBalanced {
@@ -1013,7 +1013,7 @@ func TestRoutedAddresses(t *testing.T) {
 		}
 	}
 	if want := []string{"Epat/* B 7 true", "Epat/* B 7 false"}; !slices.Equal(told, want) {
-		t.Errorf("told %q, want %q", told, want)
+		t.Errorf("link routing was notified of %q, want %q", told, want)
 	}
 	if n := g.r.Stats().LinkRouteCount; n != 1 {
 		t.Errorf("%d link routes", n)
@@ -1047,7 +1047,7 @@ func TestRoutedAttachTooLong(t *testing.T) {
 		e := client.attach(amqp.RoleReceiver, a)
 		g.run()
 		if e.detach == nil || e.detach.Error == nil || e.detach.Error.Condition != "amqp:frame-size-too-small" {
-			t.Errorf("told %+v", e.detach)
+			t.Errorf("got the detach %+v", e.detach)
 		}
 	}
 	e := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr")}, Target: &amqp.Target{}, Properties: filter})
@@ -1085,7 +1085,7 @@ func TestRoutedAnswerTooLong(t *testing.T) {
 			far := container.routerLinks[len(container.routerLinks)-1]
 			for what, e := range map[string]*end{"client": e, "container": far} {
 				if e.detach == nil || !e.detach.Closed || e.detach.Error == nil || e.detach.Error.Condition != "amqp:frame-size-too-small" {
-					t.Errorf("%v, %s: the %s is told %+v", role, name, what, e.detach)
+					t.Errorf("%v, %s: the %s got the detach %+v, want amqp:frame-size-too-small", role, name, what, e.detach)
 				}
 			}
 			if e.answer == nil || role == amqp.RoleReceiver && e.answer.Source != nil || role == amqp.RoleSender && e.answer.Target != nil {
@@ -1115,7 +1115,7 @@ func TestRoutedAnswerTooLong(t *testing.T) {
 	}
 }
 
-// TestAnswerTooLong: the same holds for links that are not routed, whose answer repeats the attach (RT E14). A peer may send larger
+// TestAnswerTooLong: the same applies to links that are not routed, whose answer repeats the attach (RT E14). A peer may send larger
 // frames than it accepts.
 func TestAnswerTooLong(t *testing.T) {
 	g := newRig(t, nil)
@@ -1131,7 +1131,7 @@ func TestAnswerTooLong(t *testing.T) {
 			e := client.attach(role, a)
 			g.run()
 			if e.detach == nil || e.detach.Error == nil || e.detach.Error.Condition != "amqp:frame-size-too-small" {
-				t.Errorf("%v: told %+v", role, e.detach)
+				t.Errorf("%v: got the detach %+v", role, e.detach)
 			}
 			e.l.Detach(true, nil)
 			g.run()
@@ -1140,7 +1140,7 @@ func TestAnswerTooLong(t *testing.T) {
 	e := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q"), Filter: filter}, Target: &amqp.Target{}})
 	g.run()
 	if e.detach != nil || e.answer == nil || e.answer.Source == nil {
-		t.Errorf("answered %+v, told %+v", e.answer, e.detach)
+		t.Errorf("got the attach %+v and the detach %+v", e.answer, e.detach)
 	}
 	if client.closed != nil || !other.l.Attached() || len(g.links()) != 2 {
 		t.Errorf("closed %+v, %d links", client.closed, len(g.links()))

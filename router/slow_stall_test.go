@@ -11,8 +11,8 @@ import (
 	"qdrouter/router/internal/slowconsumer"
 )
 
-// waysToStand are the ways in which a consumer that has credit takes nothing. on makes it go on.
-var waysToStand = []struct {
+// stallCauses are the ways in which a consumer with credit can stall. on resumes the consumer.
+var stallCauses = []struct {
 	name string
 	edit func(*ConnOptions, *amqp.ConnConfig)
 	stop func(*peer)
@@ -23,7 +23,7 @@ var waysToStand = []struct {
 		func(p *peer) { p.holdWindow = true }, func(p *peer) { p.holdWindow = false; p.s.FlowDue() }},
 }
 
-// missAfter is how long a consumer must have stood still to miss messages of a multicast (RT F36a).
+// missAfter is how long a consumer must have been stalled to miss messages of a multicast (RT F36a).
 func missAfter(settled bool) int64 {
 	if settled {
 		return unwritableAfter
@@ -33,11 +33,11 @@ func missAfter(settled bool) int64 {
 
 var large = strings.Repeat("x", 16000)
 
-// TestStandingConsumer: a consumer that has credit and takes nothing does not stop its publishers. They
-// get the credit of settled messages back, the others of its address get what is sent from then on, and
-// when it goes on it gets messages again (RT F93).
-func TestStandingConsumer(t *testing.T) {
-	for _, way := range waysToStand {
+// TestStalledConsumerDoesNotBlockPublishers: a stalled consumer that has credit does not block its publishers. They get the credit
+// for settled messages back, and the other consumers of the address get all later messages. When the stalled consumer resumes, it
+// gets messages again (RT F93).
+func TestStalledConsumerDoesNotBlockPublishers(t *testing.T) {
+	for _, way := range stallCauses {
 		for _, dist := range []Distribution{Balanced, Closest, Multicast} {
 			t.Run(fmt.Sprint(way.name, " ", dist), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestStandingConsumer(t *testing.T) {
 						g.run()
 					}
 					slow.stall()
-					a.wantCredit(t, 0, false) // it may be a slow one
+					a.wantCredit(t, 0, false) // the consumer may only be slow
 					slow.later(unwritableAfter)
 					a.wantCredit(t, 250, false)
 					r := g.peer(nil).receiver("q", 1000000)
@@ -73,7 +73,7 @@ func TestStandingConsumer(t *testing.T) {
 					}
 					g.run()
 					if n := s.info().Undelivered; n != 0 || len(s.got) <= was || !strings.Contains(fmt.Sprint(s.bodies()), "after") {
-						t.Errorf("%d wait, and it got %d", n, len(s.got)-was)
+						t.Errorf("%d deliveries are queued and the resumed consumer got %d; want an empty queue and the new message", n, len(s.got)-was)
 					}
 				})
 			})
@@ -81,11 +81,10 @@ func TestStandingConsumer(t *testing.T) {
 	}
 }
 
-// TestStandingUnsettled: unsettled deliveries that such a consumer has not been sent go back when their
-// sender can send nothing else, large ones and copies of a multicast too; what it has been sent stays
-// with it.
+// TestStandingUnsettled: unsettled deliveries that are queued for a stalled consumer are released when their sender can send nothing
+// else. That includes large messages and multicast copies. Deliveries that were already sent stay with the consumer.
 func TestStandingUnsettled(t *testing.T) {
-	for _, way := range waysToStand {
+	for _, way := range stallCauses {
 		for _, dist := range []Distribution{Balanced, Multicast} {
 			for _, size := range []int{16000, 2 * streamThreshold} {
 				t.Run(fmt.Sprint(way.name, " ", dist, " ", size), func(t *testing.T) {
@@ -115,12 +114,12 @@ func TestStandingUnsettled(t *testing.T) {
 						}
 					}
 					if released == 0 {
-						t.Fatal("nothing went back")
+						t.Fatal("no delivery was released")
 					}
 					way.on(slow)
 					g.run()
 					if len(s.bodies()) != len(all)-released {
-						t.Fatalf("it got %d, and %d of %d went back", len(s.bodies()), released, len(all))
+						t.Fatalf("the consumer got %d messages and %d of %d were released; want it to get all the others", len(s.bodies()), released, len(all))
 					}
 					s.sendDisposition(0, len(s.got)-1, amqp.StateAccepted, true)
 					a.wantCredit(t, 50, false)
@@ -135,8 +134,7 @@ func TestStandingUnsettled(t *testing.T) {
 	}
 }
 
-// TestSlowCredit: a consumer that gives no credit for long may have its reasons: unsettled deliveries
-// wait for it.
+// TestSlowCredit: a consumer may withhold credit on purpose for a long time, so unsettled deliveries stay queued for it.
 func TestSlowCredit(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(nil)
@@ -151,14 +149,14 @@ func TestSlowCredit(t *testing.T) {
 	wantDispositions(t, all, "accepted settled")
 }
 
-// TestSettledOfRouters: settled messages that come from another router hold nobody's credit. What of
-// them waits for a consumer is bounded in number and in octets, whole and streamed, and one that is
-// merely slow goes on getting messages.
-func TestSettledOfRouters(t *testing.T) {
+// TestPresettledBacklogFromRoutersIsBounded: settled messages from another router hold no sender's credit. Their backlog for a
+// consumer is bounded in count and in bytes, for complete and for streamed messages. A consumer that is only slow keeps getting
+// messages.
+func TestPresettledBacklogFromRoutersIsBounded(t *testing.T) {
 	for _, size := range []int{10, 16000, 2 * streamThreshold} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			g := newRig(t, lastingNeighbours)
-			g.r.SetMessageMemory(12 * overloadBytes) // so that as much may wait while it moves
+			g := newRig(t, longHelloMaxAge)
+			g.r.SetMessageMemory(12 * overloadBytes) // so that this backlog is allowed while the consumer makes progress
 			from, _ := g.routerPeer("A")
 			caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 			data := from.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: caps}})
@@ -182,24 +180,23 @@ func TestSettledOfRouters(t *testing.T) {
 			g.run()
 			kept := slow.c.account.Used.Load()
 			if most > overloadFromRouters+100 || kept > overloadBytes+int64(2*size)+4<<20 {
-				t.Errorf("up to %d waited, now %d octets", most, kept)
+				t.Errorf("the backlog reached %d messages and is now %d bytes, above the overload limits", most, kept)
 			}
 			if i := r.info(); i.Undelivered+i.DroppedPresettled+uint64(len(r.got)) != uint64(n) || i.DroppedPresettled == 0 {
-				t.Errorf("%d sent, %d came, %+v", n, len(r.got), i)
+				t.Errorf("%d messages sent, %d arrived; link %+v", n, len(r.got), i)
 			}
 			r.grant(100000)
 			if i := r.info(); i.Undelivered != 0 || len(r.got) < 2 {
-				t.Errorf("%d came, %+v", len(r.got), i)
+				t.Errorf("%d messages arrived; link %+v", len(r.got), i)
 			}
 		})
 	}
 }
 
-// TestStandingMulticast: large messages of a multicast are held up by consumers that take nothing for as
-// long as it takes to see that they stand, not longer. What waits for these is bounded then, they go on
-// with whole messages, and the others miss nothing.
-func TestStandingMulticast(t *testing.T) {
-	for _, way := range waysToStand {
+// TestStalledConsumerDoesNotBlockMulticast: stalled consumers block large multicast messages only until the stall is detected. After
+// that their backlog is bounded, they resume with complete messages, and the other consumers miss nothing.
+func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
+	for _, way := range stallCauses {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way.name, " settled ", settled), func(t *testing.T) {
 				g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Multicast, Priority: -1})
@@ -227,7 +224,7 @@ func TestStandingMulticast(t *testing.T) {
 					p.later(unwritableAfter)
 				}
 				if held.windowClosed.Load() {
-					t.Fatal("the sender's session is held for consumers that stand")
+					t.Fatal("stalled consumers keep the sender's session window closed")
 				}
 				for _, p := range slow {
 					p.later(missAfter(settled))
@@ -235,16 +232,16 @@ func TestStandingMulticast(t *testing.T) {
 				for range 50 {
 					send()
 					if held.windowClosed.Load() {
-						t.Fatalf("held again after %d messages", n)
+						t.Fatalf("the sender's session window closed again after %d messages", n)
 					}
 				}
 				for _, p := range slow {
 					if k := p.c.account.Used.Load(); k > overloadBytes+1<<20 {
-						t.Errorf("%d octets wait for one of them", k)
+						t.Errorf("%d bytes are queued for a stalled consumer, above the overload limit", k)
 					}
 				}
 				if got := good.bodies(); len(got) != n || got[n-1] != body {
-					t.Errorf("the good one got %d of %d", len(got), n)
+					t.Errorf("the healthy consumer got %d of %d messages", len(got), n)
 				}
 				for _, p := range slow {
 					way.on(p)
@@ -252,27 +249,27 @@ func TestStandingMulticast(t *testing.T) {
 					e := p.ends[0]
 					for _, d := range e.got {
 						if !d.aborted && (!d.whole || bodyOf(d.payload) != body) {
-							t.Fatalf("a message of %d octets, whole %v", len(d.payload), d.whole)
+							t.Fatalf("got a message of %d bytes, complete %v; want it intact or aborted", len(d.payload), d.whole)
 						}
 					}
 					was := len(e.got)
 					send()
 					if len(e.got) != was+1 || !e.got[was].whole {
-						t.Errorf("it got %d after it went on", len(e.got)-was)
+						t.Errorf("the consumer got %d messages after it resumed, want 1 complete message", len(e.got)-was)
 					}
 				}
 				if k := held.streamBacklog.Load(); k != 0 {
-					t.Errorf("%d octets held", k)
+					t.Errorf("%d bytes are still held", k)
 				}
 			})
 		}
 	}
 }
 
-// TestStandingAborted: a message of a multicast that grows and grows behind a consumer that stands ends
-// there as aborted, and is whole for the others.
-func TestStandingAborted(t *testing.T) {
-	for _, way := range waysToStand {
+// TestGrowingMulticastIsAbortedForStalledConsumer: a multicast message that keeps growing is aborted for a stalled consumer, and
+// arrives complete at the others.
+func TestGrowingMulticastIsAbortedForStalledConsumer(t *testing.T) {
+	for _, way := range stallCauses {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way.name, " settled ", settled), func(t *testing.T) {
 				g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Multicast, Priority: -1})
@@ -297,23 +294,23 @@ func TestStandingAborted(t *testing.T) {
 				slow.later(missAfter(settled))
 				for done+piece < len(m) {
 					if held.windowClosed.Load() {
-						t.Fatalf("held after %d octets", done)
+						t.Fatalf("the sender's session window closed after %d bytes", done)
 					}
 					next()
 				}
 				if k := slow.c.account.Used.Load(); k > 1<<20 {
-					t.Errorf("%d octets still wait", k)
+					t.Errorf("%d bytes are still queued for the stalled consumer, want at most 1 MiB", k)
 				}
 				x.last(m[done:])
 				g.run()
 				if len(good.got) != 1 || !good.got[0].whole || !bytes.Equal(good.got[0].payload, m) {
-					t.Error("the good one did not get it")
+					t.Error("the healthy consumer did not get the intact message")
 				}
 				way.on(slow)
 				a.send("after")
 				g.run()
 				if len(r.got) != 2 || !r.got[0].aborted || !r.got[1].whole {
-					t.Fatalf("the other got %d", len(r.got))
+					t.Fatalf("the stalled consumer got %d messages, want an aborted one and a complete one", len(r.got))
 				}
 				good.sendDisposition(0, 1, amqp.StateAccepted, true)
 				if !settled {
@@ -321,15 +318,15 @@ func TestStandingAborted(t *testing.T) {
 				}
 				r.sendDisposition(1, 1, amqp.StateAccepted, true)
 				if n := r.out().load.Load(); n != 0 || held.streamBacklog.Load() != 0 {
-					t.Errorf("load %d, %d octets held", n, held.streamBacklog.Load())
+					t.Errorf("load %d, %d bytes held", n, held.streamBacklog.Load())
 				}
 			})
 		}
 	}
 }
 
-// TestSlowIsNoStanding: a consumer whose system still takes something, though the socket has no room for
-// more yet, is waited for.
+// TestSlowIsNoStanding: a consumer does not count as stalled while its host still accepts data, even if the socket is not writable
+// yet.
 func TestSlowIsNoStanding(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Multicast, Priority: -1})
 	g.peer(nil).receiver("q", 1000)
@@ -346,10 +343,10 @@ func TestSlowIsNoStanding(t *testing.T) {
 		slow.later(int64(i) * unwritableAfter)
 	}
 	if r.out().slowState() >= slowconsumer.Unwritable {
-		t.Error("a slow one counts as standing still")
+		t.Error("a slow consumer counts as stalled")
 	}
 	slow.later(10 * unwritableAfter)
 	if r.out().slowState() < slowconsumer.Unwritable {
-		t.Error("it does not count as standing still when it takes nothing any more")
+		t.Error("a consumer that accepts no more data does not count as stalled")
 	}
 }

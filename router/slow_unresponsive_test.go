@@ -11,7 +11,7 @@ import (
 
 var sharedAddresses = []AddressConfig{{Prefix: "all", Distribution: Multicast, Priority: -1}, {Prefix: "near", Distribution: Closest, Priority: -1}}
 
-// publish has a sender send up to n messages within d, to those addresses in turn, while good accepts what it gets.
+// publish sends up to n messages within d, to the addresses in turn, while the healthy consumer good accepts all that it gets.
 func publish(snd, good *end, n int, d time.Duration, to ...string) (all []*sent) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		for len(all) < n && snd.l.Credit() > 0 {
@@ -24,8 +24,8 @@ func publish(snd, good *end, n int, d time.Duration, to ...string) (all []*sent)
 	return all
 }
 
-// TestSilentConsumer: a consumer that has credit and says nothing keeps no sender from the others, at its router or another, and
-// misses nothing. When it settles after all, the sender has the credit that it began with, no more (RT F36b).
+// TestSilentConsumer: a consumer that has credit but sends no outcomes does not block delivery to other consumers, local or remote,
+// and misses no message. When it finally settles, the sender has its initial credit and no more (RT F36b).
 func TestSilentConsumer(t *testing.T) {
 	for _, c := range []struct {
 		name, target, silent, good string
@@ -45,7 +45,7 @@ func TestSilentConsumer(t *testing.T) {
 				snd := from.peer(nil).sender(c.target)
 				all := publish(snd, good, 2000, 1500*time.Millisecond, c.silent, c.good)
 				if len(good.got) != c.each || len(silent.got) != c.each {
-					t.Fatalf("%s, from %s to %s: the good one got %d, the silent one %d, want %d", c.name, from.r.opts.ID, g.r.opts.ID, len(good.got), len(silent.got), c.each)
+					t.Fatalf("%s, from %s to %s: the healthy consumer got %d, the unresponsive one %d, want %d", c.name, from.r.opts.ID, g.r.opts.ID, len(good.got), len(silent.got), c.each)
 				}
 				if leaves {
 					silent.close()
@@ -59,8 +59,8 @@ func TestSilentConsumer(t *testing.T) {
 	}
 }
 
-// TestSilentConsumerAfar: the same with a multicast from another router, be the others beside the consumer or beside the sender.
-func TestSilentConsumerAfar(t *testing.T) {
+// TestSilentConsumerOfRemoteSender: the same for a multicast from another router, with the healthy consumer at either router.
+func TestSilentConsumerOfRemoteSender(t *testing.T) {
 	for _, up := range []bool{false, true} {
 		for _, alone := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestSilentConsumerAfar(t *testing.T) {
 				silent, good := to.peer(nil).receiver("all", 10000), other.peer(nil).receiver("all", 10000)
 				all := publish(from.peer(nil).sender("all"), good, 2000, 1500*time.Millisecond, "all")
 				if len(good.got) != 2000 || len(silent.got) != 2000 {
-					t.Fatalf("up %v, alone %v: the good one got %d, the silent one %d", up, alone, len(good.got), len(silent.got))
+					t.Fatalf("up %v, alone %v: the healthy consumer got %d, the unresponsive one %d, want 2000 each", up, alone, len(good.got), len(silent.got))
 				}
 				silent.accept()
 				wantDispositions(t, all, "accepted settled")
@@ -86,7 +86,8 @@ func TestSilentConsumerAfar(t *testing.T) {
 	}
 }
 
-// TestBusyIsNotSilent: the outcome of a consumer counts, however late, when it keeps nobody from others or has shown that it reads.
+// TestBusyIsNotSilent: a consumer's outcome counts, however late it is, if the consumer blocks no other consumer or has shown that
+// it reads.
 func TestBusyIsNotSilent(t *testing.T) {
 	for _, c := range []struct {
 		name, other string
@@ -96,10 +97,10 @@ func TestBusyIsNotSilent(t *testing.T) {
 		role        Role
 	}{
 		{name: "the sender has credit", other: "all", credit: 1000, n: 249},
-		{name: "there is nobody else", other: "else", credit: 1000, n: 250},
-		{name: "it wants no more", other: "all", credit: 250, n: 250},
-		{name: "it is a broker", other: "all", credit: 1000, n: 250, role: RoleRouteContainer},
-		{name: "it has read all", other: "all", credit: 1000, n: 250, reads: true},
+		{name: "no other consumer", other: "else", credit: 1000, n: 250},
+		{name: "the consumer grants no more credit", other: "all", credit: 250, n: 250},
+		{name: "the consumer is a broker", other: "all", credit: 1000, n: 250, role: RoleRouteContainer},
+		{name: "the consumer has read everything", other: "all", credit: 1000, n: 250, reads: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -118,29 +119,29 @@ func TestBusyIsNotSilent(t *testing.T) {
 	}
 }
 
-// TestAllBusy: where nobody has accepted a multicast its sender waits for the outcomes, wherever the consumers are.
+// TestAllBusy: while no consumer has accepted a multicast, its sender waits for the outcomes, wherever the consumers are.
 func TestAllBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, 1, sharedAddresses...)
 		s.connect(0)
-		busy, nobody := s.edge.peer(nil).receiver("all", 1000), s.edge.peer(nil).receiver("else", 1)
-		all := publish(s.interiors[0].peer(nil).sender("all"), nobody, 1000, 9*time.Second, "all")
+		busy, unrelated := s.edge.peer(nil).receiver("all", 1000), s.edge.peer(nil).receiver("else", 1)
+		all := publish(s.interiors[0].peer(nil).sender("all"), unrelated, 1000, 9*time.Second, "all")
 		if wantDispositions(t, all); len(all) != 250 {
-			t.Errorf("%d were sent", len(all))
+			t.Errorf("%d messages were sent, want 250", len(all))
 		}
 		busy.accept()
 		wantDispositions(t, all, "accepted settled")
 	})
 }
 
-// TestPauseLosesNothing: a consumer of a multicast misses nothing by three seconds in which it takes nothing, nor by any time
-// in which its credit has gone. The others get more meanwhile than the sender may have unsettled (RT F36a, F36b).
+// TestPauseLosesNothing: a multicast consumer misses no message by stalling for three seconds, or by having no credit for any length
+// of time. Meanwhile the other consumers get more messages than the sender may have unsettled (RT F36a, F36b).
 func TestPauseLosesNothing(t *testing.T) {
-	const n = 40000 // more than may wait
+	const n = 40000 // more than the backlog limit
 	for credit, pause := range map[uint32]time.Duration{n: 3 * time.Second, 1000: 9 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil, sharedAddresses...)
-			way := waysToStand[1]
+			way := stallCauses[1]
 			if credit < n {
 				way.edit = nil
 			}
@@ -149,19 +150,19 @@ func TestPauseLosesNothing(t *testing.T) {
 			way.stop(p)
 			all := publish(g.peer(nil).sender("all"), good, n, pause, "all")
 			if len(all) < 10000 || len(all) == n {
-				t.Errorf("credit %d: %d were sent during the pause", credit, len(all))
+				t.Errorf("credit %d: %d messages were sent during the pause, want at least 10000 but not all", credit, len(all))
 			}
 			way.on(p)
 			slow.grant(n)
 			if len(slow.got) != len(all) {
-				t.Errorf("credit %d: it got %d of %d", credit, len(slow.got), len(all))
+				t.Errorf("credit %d: the paused consumer got %d of %d messages", credit, len(slow.got), len(all))
 			}
 		})
 	}
 }
 
-// TestManySilent: many consumers that hold a little each keep no anonymous sender from others, and together they take no more
-// than a quarter of the memory.
+// TestManySilent: many unresponsive consumers with a few deliveries each do not block an anonymous sender's messages to other
+// consumers. Together they use at most a quarter of the memory.
 func TestManySilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -173,7 +174,7 @@ func TestManySilent(t *testing.T) {
 		}
 		all := publish(g.peer(nil).sender(""), g.peer(nil).receiver("good", 10000), 100000, 2*time.Second, to...)
 		if kept := g.r.budget.Used.Load(); len(all) < 2000 || kept > 1<<18+advancedDeliveryBytes {
-			t.Errorf("%d were sent, %d octets are kept", len(all), kept)
+			t.Errorf("%d messages were sent and %d bytes are in use; want at least 2000 messages within a quarter of the memory", len(all), kept)
 		}
 	})
 }

@@ -98,19 +98,19 @@ func TestSpanRecordsOutcomeAndWaits(t *testing.T) {
 			time.Sleep(minWait)
 			r.grant(1)
 		}, "a to [peer-2] , no credit of peer-2"},
-		{"its receiver has gone", "a", func(g *rig, s, r *end) {
+		{"receiver lost", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
 			time.Sleep(minWait)
 			r.close()
 		}, "a to [peer-2] released, no credit of peer-2"},
-		{"settled, its receiver has gone", "a", func(g *rig, s, r *end) {
+		{"settled, receiver lost", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{Settled: true}, traced("x"))
 			g.run()
 			time.Sleep(minWait)
 			r.close()
 		}, "a to [peer-2] , no credit of peer-2"},
-		{"its sender has gone", "a", func(g *rig, s, r *end) {
+		{"sender lost", "a", func(g *rig, s, r *end) {
 			r.grant(1)
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
@@ -168,10 +168,10 @@ func TestTraceContextOfClients(t *testing.T) {
 		{"Hono", annotated("x-opt-trace-context", "traceparent", testParent), sampled},
 		{"not sampled", entry(testParent[:len(testParent)-1] + "0"), ""},
 		{"of a later version", entry("01-" + testParent[3:] + "-more"), sampled},
-		{"more than there is in this version", entry(testParent + "-more"), ""},
+		{"extra fields in this version", entry(testParent + "-more"), ""},
 		{"no trace", entry("00-00000000000000000000000000000000-b7ad6b7169203331-01"), ""},
 		{"not hexadecimal", entry("00-0af7651916cd43dd8448eb211c80319x-b7ad6b7169203331-01"), ""},
-		{"cut off", entry(testParent[:40]), ""},
+		{"truncated", entry(testParent[:40]), ""},
 		{"a number", entry(int32(7)), ""},
 		{"in the body", plain("traceparent " + testParent), ""},
 		{"another annotation", annotated("x-opt-mine", "traceparent", testParent), ""},
@@ -198,10 +198,10 @@ func TestShareOfTraces(t *testing.T) {
 	half := &Tracing{Share: 0.5}
 	for last, want := range map[byte]bool{0: true, 0x7f: true, 0x80: false, 0xff: false} {
 		if got := half.samples([16]byte{8: 0xff, 9: last}); got != want {
-			t.Errorf("half of the traces, one whose random octets begin with %#x: %v, want %v", last, got, want)
+			t.Errorf("share 0.5, trace id whose random part starts with %#x: sampled %v, want %v", last, got, want)
 		}
 	}
 	if all := (&Tracing{Share: 1}); !all.samples([16]byte{8: 0xff, 9: 0xff, 10: 0xff, 11: 0xff, 12: 0xff, 13: 0xff, 14: 0xff, 15: 0xff}) {
-		t.Error("a share of 1 leaves a trace out")
+		t.Error("a share of 1 did not sample a trace")
 	}
 }

@@ -61,7 +61,7 @@ func TestCounts(t *testing.T) {
 	s.send("nobody")
 	g.run()
 	want.Ingress, want.Presettled, want.DroppedPresettled, want.Released = 10, 4, 1, 2
-	check("nobody there")
+	check("no consumer")
 	s.close()
 	check("all gone")
 	lines := g.log.take("ROUTER_CORE")
@@ -110,7 +110,7 @@ func TestZeroCreditSince(t *testing.T) {
 			}
 		}
 	}
-	want("nobody there", true, true)
+	want("no consumer", true, true)
 	r := b.receiver("q", 0)
 	want("receiver without credit", false, true)
 	r.grant(1)
@@ -122,7 +122,7 @@ func TestZeroCreditSince(t *testing.T) {
 	g.run()
 	want("two deliveries", true, true)
 	r.grant(5)
-	want("more credit for us", true, false)
+	want("more credit for the router", true, false)
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	want("one settled", false, false)
 	s.transfer(&amqp.OutDelivery{}, plain(string(make([]byte, 100000))))
@@ -144,7 +144,7 @@ func TestZeroCreditSince(t *testing.T) {
 
 // TestIngressHistogram: a consumer's link counts by the router at which deliveries entered the network (RT 6.1).
 func TestIngressHistogram(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
+	g := newRig(t, longHelloMaxAge)
 	from, _ := g.routerPeer("A")
 	data := from.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: amqp.AppendSymbol(nil, capRouterData)}})
 	r := g.peer(nil).receiver("q", 100)

@@ -43,7 +43,7 @@ func TestStreamBegins(t *testing.T) {
 	x.more(m[:131071])
 	g.run()
 	if len(r.got) != 0 {
-		t.Fatalf("%d bytes came out", len(r.got[0].payload))
+		t.Fatalf("%d bytes were forwarded below the streaming threshold, want none", len(r.got[0].payload))
 	}
 	x.more(m[131071:131072])
 	g.run()
@@ -53,7 +53,7 @@ func TestStreamBegins(t *testing.T) {
 	x.more(m[131072:200000])
 	g.run()
 	if len(r.got[0].payload) != 200000 {
-		t.Errorf("%d bytes came out, want 200000", len(r.got[0].payload))
+		t.Errorf("%d bytes were forwarded, want 200000", len(r.got[0].payload))
 	}
 	x.last(m[200000:])
 	g.run()
@@ -118,11 +118,11 @@ func TestStreamSizes(t *testing.T) {
 					s.transfer(&amqp.OutDelivery{Settled: i%2 == 0}, m)
 					g.run()
 					if len(r.got) != i+1 || !r.got[i].whole {
-						t.Fatalf("frames of %d, portions of %d: message of %d did not come", frame, once, n)
+						t.Fatalf("frames of %d, portions of %d: message of %d bytes did not arrive", frame, once, n)
 					}
 					got := r.got[i].payload
 					if strip && !bytes.Equal(got, m) || !strip && !bytes.HasSuffix(got, m) {
-						t.Errorf("frames of %d, portions of %d: message of %d came changed", frame, once, n)
+						t.Errorf("frames of %d, portions of %d: message of %d bytes arrived damaged", frame, once, n)
 					}
 				}
 			}
@@ -145,7 +145,7 @@ func TestStreamWaits(t *testing.T) {
 	g.run()
 	wantBodies(t, free, "free")
 	if len(r.got) != 1 {
-		t.Errorf("%d deliveries began", len(r.got))
+		t.Errorf("%d deliveries have started, want 1", len(r.got))
 	}
 	x.last(m[140000:])
 	g.run()
@@ -202,10 +202,10 @@ func TestStreamBackPressure(t *testing.T) {
 		}
 	}
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
-		t.Fatalf("%d of %d bytes came, %d were fed; held %d", len(d.payload), len(m), fed, sess.streamBacklog.Load())
+		t.Fatalf("%d of %d bytes arrived, %d were fed; backlog %d", len(d.payload), len(m), fed, sess.streamBacklog.Load())
 	}
 	if sess.streamBacklog.Load() != 0 || sess.windowClosed.Load() || sess.s.Hold {
-		t.Errorf("after all: held %d, holding %v, Hold %v", sess.streamBacklog.Load(), sess.windowClosed.Load(), sess.s.Hold)
+		t.Errorf("at the end: backlog %d, windowClosed %v, Hold %v; want 0, false, false", sess.streamBacklog.Load(), sess.windowClosed.Load(), sess.s.Hold)
 	}
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	wantDispositions(t, []*sent{x.sent}, "accepted settled")
@@ -219,9 +219,9 @@ func TestSessionWindow(t *testing.T) {
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.MaxFrameSize = 1 << 20 }) // so that the first window is soon used up
 	s := a.sender("q")
 	least := a.s.OutWindow()
-	send := func(octets int) {
+	send := func(byteCount int) {
 		x := s.start(&amqp.OutDelivery{Settled: true})
-		for rest := bigMessage(octets); ; rest = rest[16000:] {
+		for rest := bigMessage(byteCount); ; rest = rest[16000:] {
 			if len(rest) <= 16000 {
 				x.last(rest)
 				break
@@ -243,7 +243,7 @@ func TestSessionWindow(t *testing.T) {
 		t.Errorf("after a long message, a window of %d frames", n)
 	}
 	if n := len(r.bodies()); n != 11 {
-		t.Errorf("%d messages came", n)
+		t.Errorf("%d messages arrived", n)
 	}
 }
 
@@ -253,13 +253,13 @@ func TestStreamAborted(t *testing.T) {
 	for way, abort := range map[string]func(*sending){
 		"abort":  func(x *sending) { x.abort(); x.e.p.g.run() },
 		"detach": func(x *sending) { x.e.close() },
-		"end":    func(x *sending) { loseWays["end"](x.e) },
-		"drop":   func(x *sending) { loseWays["drop"](x.e) },
-		"close":  func(x *sending) { loseWays["close"](x.e) },
+		"end":    func(x *sending) { linkEndings["end"](x.e) },
+		"drop":   func(x *sending) { linkEndings["drop"](x.e) },
+		"close":  func(x *sending) { linkEndings["close"](x.e) },
 	} {
 		for _, settled := range []bool{false, true} {
 			for _, length := range []int{1000, 200000} {
-				t.Run(fmt.Sprintf("%s, settled %v, %d octets", way, settled, length), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s, settled %v, %d bytes", way, settled, length), func(t *testing.T) {
 					g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Multicast, Priority: -1})
 					a := g.peer(nil)
 					r, none := g.peer(nil).receiver("q", 10), g.peer(nil).receiver("q", 0)
@@ -270,13 +270,13 @@ func TestStreamAborted(t *testing.T) {
 					abort(x)
 					if length < streamThreshold {
 						if len(r.got) != 0 {
-							t.Errorf("a message that was never whole came out")
+							t.Errorf("a message that was never completed was forwarded")
 						}
 					} else if len(r.got) != 1 || !r.got[0].aborted || r.got[0].whole {
 						t.Errorf("got %+v", r.got)
 					}
 					if x.dispositions != nil {
-						t.Errorf("the sender heard %q", x.dispositions)
+						t.Errorf("the sender got %q", x.dispositions)
 					}
 					if way == "abort" {
 						s.wantCredit(t, 250, false)
@@ -328,7 +328,7 @@ func TestStreamWithoutConsumer(t *testing.T) {
 		y.abort()
 		g.run()
 		if y.dispositions != nil {
-			t.Errorf("of an aborted one the sender heard %q", y.dispositions)
+			t.Errorf("the sender got the dispositions %q for an aborted delivery", y.dispositions)
 		}
 		r = r.p.receiver("q", 10)
 		s.wantCredit(t, 250, false)
@@ -341,7 +341,7 @@ func TestStreamWithoutConsumer(t *testing.T) {
 // If its receiver is lost, a partly sent stream counts as released. The rest is read and dropped, and settlement follows the last
 // frame (RT 2.9, F57).
 func TestStreamReceiverGone(t *testing.T) {
-	for way, lose := range loseWays {
+	for way, lose := range linkEndings {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way, " ", settled), func(t *testing.T) {
 				g, s, r := streamRig(t, 10)
@@ -350,7 +350,7 @@ func TestStreamReceiverGone(t *testing.T) {
 				x.more(m[:1<<20])
 				g.run()
 				if len(r.got) != 1 {
-					t.Fatal("nothing came")
+					t.Fatal("the start of the stream did not arrive")
 				}
 				out := r.out()
 				lose(r)
@@ -463,7 +463,7 @@ func TestStreamForSubscriber(t *testing.T) {
 	x.more(m[:maxRequestSize/2])
 	g.run()
 	if took != nil {
-		t.Fatal("part of a message came")
+		t.Fatal("the subscriber got an incomplete message")
 	}
 	x.last(m[maxRequestSize/2:])
 	g.run()
@@ -481,7 +481,7 @@ func TestStreamForSubscriber(t *testing.T) {
 	wantDispositions(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 8388608 bytes" settled`)
 	s.wantCredit(t, 250, false)
 	if len(took) != 1 {
-		t.Error("it was handed over")
+		t.Error("the subscriber got a message over the size limit")
 	}
 }
 
@@ -516,7 +516,7 @@ func TestStreamRefused(t *testing.T) {
 			wantDispositions(t, []*sent{x.sent}, tt.want)
 			s.wantCredit(t, 250, false)
 			if len(r.got) != 0 {
-				t.Errorf("it was forwarded: %+v", r.got)
+				t.Errorf("the invalid message was forwarded: %+v", r.got)
 			}
 			warned := 0
 			for _, line := range g.log.take("ROUTER") {
@@ -638,7 +638,7 @@ func TestStreamingLinkReturns(t *testing.T) {
 			b.c.lock()
 			done := make(chan struct{})
 			go func() { a.pump(); close(done) }()
-			eventually(t, "the end, as far as it concerns the sender's connection", func() bool {
+			eventually(t, "the sender's connection to finish the stream", func() bool {
 				if !a.c.mu.TryLock() {
 					return false
 				}
@@ -650,7 +650,7 @@ func TestStreamingLinkReturns(t *testing.T) {
 			g.run()
 			if way == "last" {
 				if len(b.c.out.streams.idle) != 0 {
-					t.Error("idle, though the receiver has not settled")
+					t.Error("the streaming link is idle although the receiver has not settled")
 				}
 				r.sendDisposition(0, 0, amqp.StateAccepted, true)
 			}
@@ -675,7 +675,7 @@ func TestStalledStreamAlone(t *testing.T) {
 		g.run()
 	}
 	if n := len(r.bodies()); n != 500 {
-		t.Errorf("%d messages came beside it", n)
+		t.Errorf("%d messages arrived next to the blocked stream, want 500", n)
 	}
 	sess := s.in().sess
 	for range 20 {
@@ -691,7 +691,7 @@ func TestStalledStreamAlone(t *testing.T) {
 		x.last(nil)
 	}
 	if held := sess.streamBacklog.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowBytes {
-		t.Errorf("%d bytes wait, the window is %d", held, a.s.OutWindow())
+		t.Errorf("the backlog is %d bytes and the window %d; want a bounded backlog and a closed window", held, a.s.OutWindow())
 	}
 }
 
@@ -704,8 +704,8 @@ func TestSenderIgnoresClosedWindow(t *testing.T) {
 	x := s.start(&amqp.OutDelivery{})
 	x.sendSome(bigMessage(1<<20), false)
 	piece := make([]byte, 16000)
-	send := func(octets int) {
-		for n := 0; n < octets && a.ended == 0; n += len(piece) {
+	send := func(byteCount int) {
+		for n := 0; n < byteCount && a.ended == 0; n += len(piece) {
 			a.eng.Out = amqp.AppendTransferFrame(a.eng.Out, 0, &amqp.Transfer{Handle: s.l.Handle(), More: true}, piece)
 			if len(a.eng.Out) > 1<<20 {
 				g.run()
@@ -715,7 +715,7 @@ func TestSenderIgnoresClosedWindow(t *testing.T) {
 	}
 	send(maxStreamBacklog + 2*windowBytes)
 	if a.ended != 0 {
-		t.Fatal("the session ended, though there is room")
+		t.Fatal("the session ended although memory is available")
 	}
 	g.r.SetMessageMemory(maxStreamBacklog)
 	send(1 << 20)
@@ -723,12 +723,12 @@ func TestSenderIgnoresClosedWindow(t *testing.T) {
 		t.Errorf("%d sessions ended, %v", a.ended, a.endError)
 	}
 	if n := g.r.budget.Used.Load(); n != 0 {
-		t.Errorf("%d bytes wait", n)
+		t.Errorf("%d bytes are still in use, want 0", n)
 	}
 	s = a.attachOn(a.begin(), amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target("q")})
 	g.run()
 	if s.l.Credit() == 0 {
-		t.Error("the peer cannot go on in another session")
+		t.Error("the peer has no credit in another session")
 	}
 }
 
@@ -747,7 +747,7 @@ func TestSmallPieces(t *testing.T) {
 // left to it and the remaining streams share one. A link is closed only when it has nothing unsettled, and is reused only when it
 // is idle (IR 1.8).
 func TestStreamSessions(t *testing.T) {
-	g := newRig(t, func(o *Options) { lastingNeighbours(o); o.TestHooks = true })
+	g := newRig(t, func(o *Options) { longHelloMaxAge(o); o.TestHooks = true })
 	a, fromA := g.routerPeerOffering("A", []amqp.Symbol{"ANONYMOUS-RELAY", "qd.streaming-links"})
 	a.onAttach = func(e *end) { echo(e); e.l.Grant(10) }
 	caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
@@ -809,7 +809,7 @@ func TestStreamSessions(t *testing.T) {
 		}
 	}
 	if closed != streams-2 || a.ended < own-2 || a.ended > own {
-		t.Errorf("%d links closed and %d sessions ended, want %d and those that were their own", closed, a.ended, streams-2)
+		t.Errorf("%d links closed and %d sessions ended, want %d links and their dedicated sessions", closed, a.ended, streams-2)
 	}
 	third := round()
 	settle()

@@ -221,7 +221,7 @@ func (p *client) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 
 func (p *client) SessionFlow(s *amqp.Session) {
 	for _, k := range p.links {
-		k.goOn()
+		k.continueSending()
 	}
 }
 
@@ -241,7 +241,7 @@ func (p *client) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 	body := bodyOf(k.part)
 	k.part = nil
 	if len(body) < 8 {
-		p.fault = fmt.Errorf("a body of %d bytes came", len(body))
+		p.fault = fmt.Errorf("a body of %d bytes arrived", len(body))
 		return nil
 	}
 	n := binary.BigEndian.Uint64([]byte(body))
@@ -250,7 +250,7 @@ func (p *client) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 	x := w.rec[n]
 	x.got++
 	if x.ends[k] {
-		p.fault = fmt.Errorf("message %d came twice", n)
+		p.fault = fmt.Errorf("message %d arrived twice", n)
 	}
 	x.ends[k] = true
 	w.mu.Unlock()
@@ -270,7 +270,7 @@ func (p *client) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	for id := amqp.Serial(d.First); !amqp.Serial(d.Last.Or(d.First)).Before(id); id++ {
 		x := p.sent[id]
 		if x == nil {
-			p.fault = fmt.Errorf("a word on delivery %d, which is none", id)
+			p.fault = fmt.Errorf("got a disposition for the unknown delivery %d", id)
 			return
 		}
 		if d.Settled {
@@ -334,11 +334,11 @@ func (k *clientLink) send() {
 	k.od = &amqp.OutDelivery{Tag: x.n, Settled: x.settled}
 	k.begun = false
 	p.sent[k.l.Start(k.od)] = x
-	k.goOn()
+	k.continueSending()
 }
 
-// goOn sends as much of a message in progress as the session window allows.
-func (k *clientLink) goOn() {
+// continueSending sends as much of a message in progress as the session window allows.
+func (k *clientLink) continueSending() {
 	if k.cur == nil || k.closed || k.p.dead {
 		return
 	}
@@ -622,7 +622,7 @@ func stress(t *testing.T, seed uint64) {
 		}
 		if quiet || t.Failed() || time.Now().After(end) {
 			if !quiet {
-				t.Error("it does not come to rest")
+				t.Error("deliveries are still in flight at the deadline")
 			}
 			break
 		}
@@ -686,11 +686,11 @@ func (w *world) check(stay []*client) {
 		case amqp.CodeReleased, amqp.CodeModified: // or its receiver was lost
 		case amqp.CodeAccepted:
 			if x.got == 0 && !w.settling { // otherwise a receiver of settled deliveries may have been lost before it arrived
-				t.Errorf("message %d was accepted by nobody", x.n)
+				t.Errorf("message %d is reported as accepted, but no receiver got it", x.n)
 			}
 		default:
 			if !x.decided[code] {
-				t.Errorf("message %d is %#x, receivers said %v", x.n, code, x.decided)
+				t.Errorf("message %d has the outcome %#x, but its receivers sent %v", x.n, code, x.decided)
 			}
 		}
 	}
@@ -746,7 +746,7 @@ func (w *world) forgotten(base RouterStats) {
 	}
 	s := w.r.Stats()
 	if s.AddrCount != base.AddrCount || s.LinkCount != 0 || s.ConnectionCount != 0 {
-		t.Errorf("%d addresses, had %d; %d links, %d connections", s.AddrCount, base.AddrCount, s.LinkCount, s.ConnectionCount)
+		t.Errorf("%d addresses (want %d), %d links and %d connections remain", s.AddrCount, base.AddrCount, s.LinkCount, s.ConnectionCount)
 	}
 	if out := s.Accepted + s.Rejected + s.Released + s.Modified + s.Presettled; out > s.Ingress {
 		t.Errorf("%d outcomes of %d deliveries", out, s.Ingress)
@@ -756,7 +756,7 @@ func (w *world) forgotten(base RouterStats) {
 		w.gone = slices.DeleteFunc(w.gone, func(x weakLink) bool { return x.gone() })
 	}
 	for _, x := range w.gone {
-		t.Errorf("a %s is kept", x.what)
+		t.Errorf("a %s was not garbage collected", x.what)
 	}
 	w.r.Close()
 }

@@ -37,11 +37,11 @@ func TestConsumers(t *testing.T) {
 		for _, v := range views {
 			got := v.s.appendTo(nil)
 			if len(got) != v.s.len() || !slices.Equal(got, v.want) {
-				t.Fatalf("%d consumers, want the %d that there were", len(got), len(v.want))
+				t.Fatalf("%d consumers in the snapshot, want the original %d", len(got), len(v.want))
 			}
 			for i, out := range got {
 				if v.s.at(i) != out {
-					t.Fatalf("at(%d) is another", i)
+					t.Fatalf("at(%d) returns the wrong consumer", i)
 				}
 			}
 		}
@@ -50,7 +50,7 @@ func TestConsumers(t *testing.T) {
 
 // TestConsumersCost: adding or removing one consumer does not copy the whole set. The test measures this by allocations.
 func TestConsumersCost(t *testing.T) {
-	octets := func(n int) uint64 {
+	bytesPerChange := func(n int) uint64 {
 		var s consumerSet
 		all := make([]*outLink, n)
 		for i := range all {
@@ -65,9 +65,9 @@ func TestConsumersCost(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		return (after.TotalAlloc - before.TotalAlloc) / 1000
 	}
-	few, many := octets(5000), octets(50000)
-	if t.Logf("%d octets of 5,000, %d of 50,000", few, many); many > 5*few || many > 50000 {
-		t.Errorf("a change costs %d octets with 5,000 consumers and %d with 50,000", few, many)
+	few, many := bytesPerChange(5000), bytesPerChange(50000)
+	if t.Logf("%d bytes with 5,000 consumers, %d with 50,000", few, many); many > 5*few || many > 50000 {
+		t.Errorf("a change costs %d bytes with 5,000 consumers and %d with 50,000", few, many)
 	}
 }
 

@@ -51,34 +51,34 @@ func TestTimerHeap(t *testing.T) {
 			last = c.timer.at
 			x.remove(c)
 			if c.timer.index != 0 {
-				t.Fatal("a removed connection has a place")
+				t.Fatal("a removed connection still has a heap index")
 			}
 		}
 	})
 }
 
-// TestWokenMeanwhile: what asks for a connection to be woken while it is being woken is not
-// forgotten, and a connection that has gone does not come back.
-func TestWokenMeanwhile(t *testing.T) {
+// TestWakeUpDuringTick: a wake-up that is requested during a connection's tick is not lost, and a removed connection is not
+// scheduled again.
+func TestWakeUpDuringTick(t *testing.T) {
 	const until = 1000
 	tests := []struct {
 		name      string
 		meanwhile func(x *timers, c *Conn)
-		at        int64 // what tick answers
+		at        int64 // the time that tick returns
 		want      int64 // 0 = not in the heap
 	}{
 		{"nothing", func(*timers, *Conn) {}, 150, 150},
-		{"nothing, and never again", func(*timers, *Conn) {}, 0, 0},
+		{"no request, and tick returns no time", func(*timers, *Conn) {}, 0, 0},
 		{"sooner", func(x *timers, c *Conn) { x.wakeBy(c, 120) }, 150, 120},
 		{"later", func(x *timers, c *Conn) { x.wakeBy(c, 180) }, 150, 150},
-		{"and tick knows nothing", func(x *timers, c *Conn) { x.wakeBy(c, 180) }, 0, 180},
+		{"a request, and tick returns no time", func(x *timers, c *Conn) { x.wakeBy(c, 180) }, 0, 180},
 		{"gone", func(x *timers, c *Conn) { x.remove(c) }, 150, 0},
 	}
 	for _, tt := range tests {
 		var x timers
 		x.init(new(Router))
 		c := &Conn{}
-		x.set(c, until) // as run has it
+		x.set(c, until) // as run does
 		tt.meanwhile(&x, c)
 		x.reschedule(c, tt.at, until)
 		got := int64(0)
@@ -91,8 +91,8 @@ func TestWokenMeanwhile(t *testing.T) {
 	}
 }
 
-// TestSweep: deliveries that are old and not settled count as stuck until they are, and links
-// without credit for long as blocked until they have some (RT S4, S5).
+// TestSweep: old unsettled deliveries count as stuck until they are settled. Links that have long had no credit count as blocked
+// until they get some (RT S4, S5).
 func TestSweep(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 3 }), g.peer(nil)
@@ -126,7 +126,7 @@ func TestSweep(t *testing.T) {
 		"[C2][L1] Link blocked with zero credit for 12 seconds"+whose,
 		"[C2][L1] Stuck delivery: At least one delivery on this link has been undelivered/unsettled for more than 10 seconds"+whose)
 	g.r.scanStuckDeliveries(now + 42e9)
-	want("and no news", 3, 3, 2)
+	want("no further change", 3, 3, 2)
 	r.grant(5)
 	r.sendDisposition(0, 1, amqp.StateAccepted, true)
 	g.r.scanStuckDeliveries(now + 72e9)
@@ -136,8 +136,8 @@ func TestSweep(t *testing.T) {
 	want("all settled", 0, 0, 0)
 }
 
-// TestSweepOfMany: a sweep holds up a connection for some of its deliveries at a time, and looks only at
-// those that it has not found to be old before, wherever they wait and leave.
+// TestSweepOfMany: a sweep locks a connection for a limited number of deliveries at a time. It skips the deliveries that it has
+// already marked as old, wherever they are queued or removed.
 func TestSweepOfMany(t *testing.T) {
 	const n = 3 * scanBatchSize
 	g := newRig(t, nil)
@@ -163,7 +163,7 @@ func TestSweepOfMany(t *testing.T) {
 			t.Errorf("%d looks", looks)
 		}
 		if l.markOld(before) {
-			t.Error("it looks at them again")
+			t.Error("the sweep visits deliveries that are already marked as old")
 		}
 	}
 	g.r.scanStuckDeliveries(now + 12e9)
@@ -186,8 +186,7 @@ func TestSweepOfMany(t *testing.T) {
 	want("all settled", 0, 0)
 }
 
-// TestSweepWhileAttaching: the sweep looks at links that the core has not decided about. It is for the
-// race detector.
+// TestSweepWhileAttaching: the sweep visits links whose attach the core has not handled yet. This test is for the race detector.
 func TestSweepWhileAttaching(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(nil)
@@ -211,8 +210,8 @@ func TestSweepWhileAttaching(t *testing.T) {
 	<-done
 }
 
-// TestIdle: a peer that sends nothing for the idle time is told so and cut off, and so is one that
-// has begun a frame and does not come to its end (CFG L10, R33).
+// TestIdle: a peer that sends nothing for the idle timeout is disconnected with that reason, and so is a peer that starts a frame
+// and does not finish it (CFG L10, R33).
 func TestIdle(t *testing.T) {
 	const idle = 10 * time.Second
 	limited := func(o *ConnOptions, _ *amqp.ConnConfig) { o.IdleTimeout = idle }
@@ -232,18 +231,18 @@ func TestIdle(t *testing.T) {
 			a.feed()
 			since := a.c.partialFrameSince.Load()
 			now = since + frameIdleTimeouts*int64(idle)
-			a.c.lastRead.Store(now - 1) // octets of it come now and then
+			a.c.lastRead.Store(now - 1) // bytes of the frame trickle in
 		}
 		next := a.c.tick(now)
 		g.run()
 		if a.closed == nil || a.closed.Error == nil || a.closed.Error.Condition != amqp.ErrCondResourceLimitExceeded || a.closed.Error.Description != why {
-			t.Errorf("told %+v", a.closed)
+			t.Errorf("the peer got the close %+v", a.closed)
 		}
 		if !a.done || next <= now || a.c.Error() == nil || a.c.Error().Description != why {
 			t.Errorf("done %v, next %d, error %v", a.done, next, a.c.Error())
 		}
 	}
-	g := newRig(t, nil) // and with a full socket, that cannot be told
+	g := newRig(t, nil) // with a full socket, the close frame cannot be sent
 	a := g.peer(limited)
 	a.w.fullAfter(0)
 	a.eng.Out = amqp.AppendFlowFrame(a.eng.Out, 0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(0)), IncomingWindow: 9, Echo: true})
@@ -251,12 +250,12 @@ func TestIdle(t *testing.T) {
 	a.c.tick(a.c.lastRead.Load() + int64(idle))
 	g.run()
 	if !a.done || a.closed != nil {
-		t.Errorf("done %v, told %v", a.done, a.closed)
+		t.Errorf("connection ended: %v, close frame %v", a.done, a.closed)
 	}
 }
 
-// A router that stood still, or whose readers are late, cuts no peer whose frames lie in the socket,
-// nor one that stood still with it.
+// A router that was paused, or whose readers are late, disconnects neither a peer whose frames are unread in the socket nor one that
+// was paused with it.
 func TestIdleAfterStop(t *testing.T) {
 	const idle = 10 * time.Second
 	g := newRig(t, nil)
@@ -264,20 +263,19 @@ func TestIdleAfterStop(t *testing.T) {
 	now := a.c.lastRead.Load() + int64(3*idle)
 	a.w.unread.Store(true)
 	if next := a.c.tick(now); next <= now || next > now+int64(time.Second) || a.c.Error() != nil {
-		t.Errorf("with frames unread: next look after %v, error %v", time.Duration(next-now), a.c.Error())
+		t.Errorf("with frames unread: next check after %v, error %v", time.Duration(next-now), a.c.Error())
 	}
 	a.w.unread.Store(false)
 	g.r.resumedAt.Store(now - 1)
 	if next := a.c.tick(now); next != now-1+int64(idle) || a.c.Error() != nil {
-		t.Errorf("after a stop: next look after %v, error %v", time.Duration(next-now), a.c.Error())
+		t.Errorf("after a pause: next check after %v, error %v", time.Duration(next-now), a.c.Error())
 	}
 	if a.c.tick(now - 1 + int64(idle)); a.c.Error() == nil {
 		t.Error("a peer that stays silent is kept")
 	}
 }
 
-// TestHeartbeat: a peer that asks for frames gets empty ones, at half its time at the latest, when
-// there is nothing to say (CFG L12).
+// TestHeartbeat: an idle connection sends empty frames within half of the peer's idle timeout (CFG L12).
 func TestHeartbeat(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.IdleTimeout = 8000 })

@@ -140,21 +140,21 @@ func TestReadHashRefuses(t *testing.T) {
 	page1 := testPage // the pair key, value
 	page2 := 2 * testPage
 	tests := map[string][]byte{
-		"nothing":                     nil,
-		"too short":                   good[:71],
-		"another magic":               change(12, 1),
-		"another version":             change(16, 99),
-		"a page size of no power":     change(20, 1, 2),
-		"encryption":                  change(24, 1),
-		"checksums":                   change(26, 1),
-		"an odd item count":           change(page1+20, 3),
-		"more items than room":        change(page1+20, 0, 4),
-		"an offset in the header":     change(page1+26, 4, 0),
-		"an offset beyond the page":   change(page1+26, 0xff, 0xff),
-		"a chain into a ring":         change(page2+16, 2),
-		"a chain of no overflow page": change(page2+25, bdbHashPage),
-		"an empty overflow page":      change(page2+22, 0, 0),
-		"an overfull overflow page":   change(page2+22, 0xff, 0xff),
+		"nothing":                                nil,
+		"too short":                              good[:71],
+		"another magic":                          change(12, 1),
+		"another version":                        change(16, 99),
+		"a page size that is not a power of two": change(20, 1, 2),
+		"encryption":                             change(24, 1),
+		"checksums":                              change(26, 1),
+		"an odd item count":                      change(page1+20, 3),
+		"more items than fit into the page":      change(page1+20, 0, 4),
+		"an offset in the header":                change(page1+26, 4, 0),
+		"an offset beyond the page":              change(page1+26, 0xff, 0xff),
+		"a cyclic overflow chain":                change(page2+16, 2),
+		"a chain to a page of another type":      change(page2+25, bdbHashPage),
+		"an empty overflow page":                 change(page2+22, 0, 0),
+		"an overfull overflow page":              change(page2+22, 0xff, 0xff),
 	}
 	for name, data := range tests {
 		if err := readBDBHash(data, func(_, _ []byte) {}); err == nil {

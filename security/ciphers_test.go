@@ -108,7 +108,7 @@ func FuzzCiphers(f *testing.F) {
 			t.Fatalf("%q: %v and an error", text, ids)
 		}
 		if ids, _, _ := parseCiphers("!AESGCM:" + text); slices.Contains(ids, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256) {
-			t.Fatalf("%q brings back what is killed", text)
+			t.Fatalf("%q enabled a suite that ! had excluded", text)
 		}
 	})
 }

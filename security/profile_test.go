@@ -134,12 +134,12 @@ func TestClientsAreVerifiedAgainstCurrentCAs(t *testing.T) {
 		}
 	}
 	alice, bob := old.For(t, "alice"), next.For(t, "bob")
-	admits("of the authority", alice, true)
+	admits("signed by the CA", alice, true)
 	admits("of another of that name", bob, false)
 	admits("without a certificate", testca.Pair{}, false)
 	admits("expired", old.Issue(t, x509.Certificate{NotAfter: time.Now().Add(-time.Minute)}), false)
 	next.Write(t, dir, "ca")
-	admits("of the old authority", alice, false)
+	admits("signed by the old CA", alice, false)
 	admits("of the new one", bob, true)
 
 	p = NewProfile(ProfileSettings{CertFile: certFile, PrivateKeyFile: keyFile, Password: noPassword})
@@ -213,7 +213,7 @@ func TestServersAreVerified(t *testing.T) {
 		{"right", ca.For(t, "localhost"), true, true},
 		{"of another host", ca.For(t, "elsewhere"), true, false},
 		{"of another host, which does not matter", ca.For(t, "elsewhere"), false, true},
-		{"of another authority, which always matters", other.For(t, "localhost"), false, false},
+		{"of another CA, which always matters", other.For(t, "localhost"), false, false},
 	} {
 		client, err := p.Client("localhost", tt.verifyHost)
 		if err != nil {
@@ -225,7 +225,7 @@ func TestServersAreVerified(t *testing.T) {
 	}
 	_, err := NewProfile(ProfileSettings{CACertFile: filepath.Join(dir, "none")}).Client("localhost", false)
 	if err == nil || !strings.HasPrefix(err.Error(), "SSL CA configuration failed") { // SEC 1.8
-		t.Errorf("without the file of authorities: %v", err)
+		t.Errorf("without the CA file: %v", err)
 	}
 }
 
@@ -317,7 +317,7 @@ func TestExpires(t *testing.T) {
 		p := NewProfile(ProfileSettings{CertFile: certFile, PrivateKeyFile: keyFile, CACertFile: caFile, Password: noPassword})
 		first, soon := p.Expires(now)
 		if first.Sub(now.Add(tt.own)).Abs() > time.Minute || len(soon) != tt.soon {
-			t.Errorf("own for %v, authority for %v: %v and %d warnings, want %d", tt.own, tt.authority, first, len(soon), tt.soon)
+			t.Errorf("certificate valid for %v, CA for %v: %v and %d warnings, want %d", tt.own, tt.authority, first, len(soon), tt.soon)
 		}
 	}
 }

@@ -70,17 +70,17 @@ func TestOffer(t *testing.T) {
 		want      string
 		refusal   string // a part of it
 	}{
-		{"no file: what needs no password", t.TempDir(), ListenerSettings{}, "ANONYMOUS", ""},
+		{"no file: only mechanisms without a password", t.TempDir(), ListenerSettings{}, "ANONYMOUS", ""},
 		{"no file and authentication", t.TempDir(), ListenerSettings{AuthenticatePeer: true}, "", "neither a usersFile nor a SASL configuration file"},
 		{"no mech_list: strongest first", all, ListenerSettings{}, "SCRAM-SHA-512 SCRAM-SHA-256 SCRAM-SHA-1 PLAIN ANONYMOUS", ""},
-		{"DIGEST-MD5 for who asks for it", all, ListenerSettings{SASLMechanisms: "DIGEST-MD5 PLAIN"}, "DIGEST-MD5 PLAIN", ""},
-		{"what every user has", verifiers, ListenerSettings{}, "SCRAM-SHA-256 PLAIN ANONYMOUS", ""},
+		{"DIGEST-MD5 on request", all, ListenerSettings{SASLMechanisms: "DIGEST-MD5 PLAIN"}, "DIGEST-MD5 PLAIN", ""},
+		{"only mechanisms that every user supports", verifiers, ListenerSettings{}, "SCRAM-SHA-256 PLAIN ANONYMOUS", ""},
 		{"order of mech_list", packaged, ListenerSettings{}, "ANONYMOUS DIGEST-MD5 PLAIN", ""},
 		{"authentication", packaged, ListenerSettings{AuthenticatePeer: true}, "DIGEST-MD5 PLAIN", ""},
 		{"saslMechanisms", packaged, ListenerSettings{SASLMechanisms: "PLAIN EXTERNAL"}, "PLAIN", ""},
 		{"case of saslMechanisms", packaged, ListenerSettings{SASLMechanisms: " plain\tanonymous"}, "ANONYMOUS PLAIN", ""},
 		{"nothing in common", packaged, ListenerSettings{SASLMechanisms: "SCRAM-SHA-256"}, "", ""},
-		{"required and not there", packaged, ListenerSettings{SASLMechanisms: "SCRAM-SHA-256", AuthenticatePeer: true}, "", "saslMechanisms is SCRAM-SHA-256"},
+		{"required but unavailable", packaged, ListenerSettings{SASLMechanisms: "SCRAM-SHA-256", AuthenticatePeer: true}, "", "saslMechanisms is SCRAM-SHA-256"},
 		{"EXTERNAL alone and authentication", packaged, ListenerSettings{SASLMechanisms: "EXTERNAL", AuthenticatePeer: true}, "", "EXTERNAL needs an sslProfile"},
 		{"ANONYMOUS does not authenticate", packaged, ListenerSettings{SASLMechanisms: "ANONYMOUS", AuthenticatePeer: true}, "", "authentication is required"},
 		{"GSSAPI alone is not open to all", all, ListenerSettings{SASLMechanisms: "GSSAPI"}, "", "this version lacks GSSAPI; it has "},
@@ -146,7 +146,7 @@ func TestUnreadableConfigurationIsAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := LoadSASL(dir, "x", ""); err == nil {
-		t.Error("a directory in place of the file is no error")
+		t.Error("a directory in place of the file is accepted, want an error")
 	}
 }
 
@@ -256,10 +256,10 @@ func TestReload(t *testing.T) {
 	write("nonsense")
 	check("broken", "alice", "Secret", false)
 	if err := u.verify("alice", "Secret"); !strings.Contains(err.Error(), "line 1") {
-		t.Errorf("broken file: error %v does not tell where", err)
+		t.Errorf("broken file: error %v does not name the line", err)
 	}
 	write("alice:Secret\n")
-	check("mended", "alice", "Secret", true)
+	check("repaired", "alice", "Secret", true)
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}

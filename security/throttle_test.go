@@ -73,7 +73,7 @@ func TestThrottleIsBounded(t *testing.T) {
 		t.Errorf("another user of the host waits %v, %v, want %v", d, err, initialDelay)
 	}
 	if d, err := g.remainingDelay(here, "bob", initialDelay, now); err != nil || d != 0 {
-		t.Errorf("who has waited waits %v, %v", d, err)
+		t.Errorf("a client that has already waited must wait %v, %v; want no delay", d, err)
 	}
 	for i := range 3 * maxThrottleEntries {
 		g.recordFailure(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), "alice", now)
@@ -108,7 +108,7 @@ func TestPasswordIsNotCheckedAfterDisconnect(t *testing.T) {
 		}
 	}
 	if err := plain("secret"); err != left || len(paused) != 1 || paused[0] != initialDelay {
-		t.Errorf("%v after %v, want him gone after %v", err, paused, initialDelay)
+		t.Errorf("%v after %v, want the client gone after %v", err, paused, initialDelay)
 	}
 }
 

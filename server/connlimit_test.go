@@ -9,21 +9,21 @@ func TestConnLimiterCounts(t *testing.T) {
 	a, _ := g.acquire(nothing)
 	b, _ := g.acquire(nothing)
 	if a == nil || b == nil {
-		t.Fatal("two of two were refused")
+		t.Fatal("a connection within the limit of two was refused")
 	}
 	if p, n := g.acquire(nothing); p != nil || n != 2 {
-		t.Errorf("third of two: %v with %d connections, want nil with 2", p, n)
+		t.Errorf("a third connection at a limit of two: got %v with %d connections, want nil with 2", p, n)
 	}
 	a.release()
 	if p, _ := g.acquire(nothing); p == nil {
-		t.Error("the place given back was not found")
+		t.Error("a released slot was not reused")
 	}
 	processed, denied, current := g.counts()
 	if processed != 4 || denied != 1 || current != 2 {
 		t.Errorf("processed %d, denied %d, current %d, want 4, 1, 2", processed, denied, current)
 	}
 	if p, _ := newConnLimiter(0).acquire(nothing); p != nil {
-		t.Error("maxConnections 0 admitted one")
+		t.Error("maxConnections 0 admitted a connection")
 	}
 }
 
@@ -41,7 +41,7 @@ func TestOldestHandshakeIsEvicted(t *testing.T) {
 	p1.opened()
 	enter(2)
 	if len(cut) != 0 {
-		t.Fatalf("cut %v with two unfinished", cut)
+		t.Fatalf("the connections %v were aborted with only two handshakes in progress, want none", cut)
 	}
 	enter(3)
 	p4 := enter(4)
@@ -52,6 +52,6 @@ func TestOldestHandshakeIsEvicted(t *testing.T) {
 	}
 	p1.release()
 	if _, _, current := g.counts(); current != 4 {
-		t.Errorf("%d connections, want 4: those cut leave when they end", current)
+		t.Errorf("%d connections, want 4: aborted connections count until they end", current)
 	}
 }

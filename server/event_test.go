@@ -13,7 +13,7 @@ import (
 // awaitEvent waits for an event whose reason contains about.
 func (r *testServer) awaitEvent(what, about string) {
 	r.t.Helper()
-	eventually(r.t, "told as an event: "+what+" "+about, func() bool {
+	eventually(r.t, "an event about "+what+" "+about, func() bool {
 		all, _ := r.router.Events()
 		for _, e := range all {
 			if e.What == what && strings.Contains(e.Address+" "+e.Reason, about) {

@@ -17,7 +17,7 @@ func targetsOf(list string) []target {
 	return ts
 }
 
-// CFG L14, L15. A step is what an attempt comes to:
+// CFG L14, L15. A step is the result of a connection attempt:
 //
 //	fail          no connection
 //	open          the peer's open, without failover list
@@ -75,12 +75,11 @@ func TestFailover(t *testing.T) {
 		})
 	}
 	if triesPerTarget != 2 || delayFailover != time.Second {
-		t.Error("the numbers of CFG L14 and L15 are pinned")
+		t.Error("triesPerTarget or delayFailover differs from the value in CFG L14 and L15")
 	}
 }
 
-// CFG L15: keys are symbols, the port is a string or a number, and whatever is
-// malformed is left out.
+// CFG L15: keys are symbols, the port is a string or a number, and malformed items are skipped.
 func TestReadFailoverList(t *testing.T) {
 	item := func(kv ...any) amqp.Map {
 		var m amqp.Map
@@ -193,7 +192,7 @@ func TestEdgeBackoff(t *testing.T) {
 			t.Errorf("attempt %d: a pause of %v to %v, want %v to %v", i, least, most, tt.least, tt.most)
 		}
 	}
-	for i := range 100000 { // it never gives up
+	for i := range 100000 { // the connector retries forever
 		if d := attempt(false, false, 0.5); i > 2 && (d > edgeMaxDelay || d < edgeMaxDelay/2) {
 			t.Fatalf("a pause of %v", d)
 		}

@@ -79,14 +79,14 @@ func TestReasonsAreKept(t *testing.T) {
 	if _, err := nc.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the wrong protocol is counted, the look is not", func() bool { return r.ListenerStatus("listener/127.0.0.1:0:l").Refused == 1 })
+	eventually(t, "the wrong protocol is counted, and the port probe is not", func() bool { return r.ListenerStatus("listener/127.0.0.1:0:l").Refused == 1 })
 
 	// Disconnecting without a close, as the old tools do, is not a failure either.
 	before := len(r.router.Connections())
 	nc = r.dialTo("l")
 	open(t, nc)
 	readFrame(t, nc) // read the router's open: closing with unread data would cause a reset, which is a failure
-	eventually(t, "the connection is there", func() bool { return len(r.router.Connections()) > before })
+	eventually(t, "the connection is listed", func() bool { return len(r.router.Connections()) > before })
 	nc.Close()
 	eventually(t, "the connection is gone", func() bool { return len(r.router.Connections()) == before })
 

@@ -29,7 +29,7 @@ func httpListener(name string, attrs ...string) string {
 	return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "http: yes", "name: " + name}, attrs...)...)
 }
 
-// browser returns an HTTP client that presents the certificate who, if it is not nil.
+// browser returns an HTTP client that presents the given certificate, if it is not nil.
 func browser(t *testing.T, who *testca.Pair) *http.Client {
 	config := &tls.Config{InsecureSkipVerify: true}
 	if who != nil {
@@ -114,7 +114,7 @@ func TestMetrics(t *testing.T) {
 	}
 	for _, more := range []string{"\ngo_goroutines ", "\nqdr_build_info{version=\"test\"} 1\n", "\nqdr_refusals_total{what=\"link\"} 0\n"} {
 		if !strings.Contains(rest, more) {
-			t.Errorf("behind the 22 there is no %q: %.500q", more, rest)
+			t.Errorf("%q is missing after the 22 metrics of the specification: %.500q", more, rest)
 		}
 	}
 	if status, again, _ := r.get(browser(t, nil), "web", "http", "/metrics"); status != 200 || strings.Count(again, "# TYPE qdr_") != strings.Count(body, "# TYPE qdr_") {
@@ -195,11 +195,11 @@ func TestGrafanaBoard(t *testing.T) {
 	})
 	names := regexp.MustCompile(`\b(qdr|process|go)_\w+`).FindAllString(string(board), -1)
 	if len(names) < 20 {
-		t.Fatalf("the board has %d metrics", len(names))
+		t.Fatalf("the dashboard uses %d metrics, want at least 20", len(names))
 	}
 	for _, name := range names {
 		if !regexp.MustCompile(`(?m)^` + name + `[ {]`).MatchString(body) {
-			t.Errorf("there is no %s", name)
+			t.Errorf("the dashboard's metric %s does not exist", name)
 		}
 	}
 }
@@ -390,7 +390,7 @@ func TestNoWebsocket(t *testing.T) {
 		{"no key", "web", "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: amqp", 400, "invalid websocket upgrade request"},
 		{"an old version", "web", "Sec-WebSocket-Version: 8\r\nSec-WebSocket-Key: MTIzNDU2Nzg5MDEyMzQ1Ng==", 426, "unsupported websocket version: use version 13"},
 		{"switched off", "off", "Sec-WebSocket-Version: 13", 403, "AMQP over websockets is disabled on this listener: websockets is no"},
-		{"nobody can log in", "closed", "Sec-WebSocket-Version: 13", 403, "AMQP over websockets is disabled on this listener: authentication is required, but no mechanism can be offered: "},
+		{"no client can log in", "closed", "Sec-WebSocket-Version: 13", 403, "AMQP over websockets is disabled on this listener: authentication is required, but no mechanism can be offered: "},
 	} {
 		nc := r.dialTo(tt.listener)
 		fmt.Fprintf(nc, "GET / HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n%s\r\n\r\n", tt.header)
@@ -439,7 +439,7 @@ func TestHTTPShutdown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := io.ReadAll(waiting); err != nil {
-		t.Errorf("who waits for nothing is not let go: %v", err)
+		t.Errorf("an idle HTTP client was not disconnected: %v", err)
 	}
 	if got := r.router.Connections(); len(got) != 1 {
 		t.Errorf("%d connections, want that of the websocket", len(got))
@@ -505,7 +505,7 @@ func TestEdgeConnectorDoesNotAffectInteriorReadiness(t *testing.T) {
 }
 
 // EDGE 5.6: an edge router is not ready if its interior router refuses the links that its clients need, and it reports why.
-func TestNotReadyWhereRefused(t *testing.T) {
+func TestEdgeIsNotReadyWhenItsLinksAreRefused(t *testing.T) {
 	interior := start(t, section("router", "mode: interior", "id: I")+section("policy", "enableVhostPolicy: yes")+
 		section("listener", "host: 127.0.0.1", "port: 0", "name: edges", "role: edge")+
 		section("vhost", "hostname: $default", "groups: {\n\"all\": {\"users\": \"*\", \"remoteHosts\": \"*\", \"sources\": \"*\", \"targets\": \"*\", \"allowDynamicSource\": true}\n}"))

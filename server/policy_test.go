@@ -44,7 +44,7 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 		t.Fatal(err)
 	}
 	lastFailure := func(what string) (f router.Failure) {
-		eventually(t, "a failure is noted: "+what, func() bool {
+		eventually(t, "a failure is recorded: "+what, func() bool {
 			recent := r.router.Failures().Recent
 			if len(recent) > 0 {
 				f = recent[len(recent)-1]
@@ -64,21 +64,21 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 		}
 		var told *goamqp.ConnError
 		if !errors.As(err, &told) || told.RemoteErr == nil || told.RemoteErr.Description != "connection disallowed by local policy" {
-			t.Errorf("the second client hears %v", err)
+			t.Errorf("the second client got %v, want a refusal by local policy", err)
 		}
 	}
 	refused()
 	f := lastFailure(router.ConnectionRefused)
 	if f.User != "anonymous" || f.Container != "second" || !strings.HasSuffix(f.Reason, ": maxConnectionsPerUser 1 of group 'all' of vhost '$default'") {
-		t.Errorf("noted is %+v", f)
+		t.Errorf("the recorded failure is %+v, want one that names the client and the limit", f)
 	}
 
 	var told *goamqp.Error
 	if err := attach(first, "other"); !errors.As(err, &told) || told.Condition != "amqp:unauthorized-access" {
-		t.Errorf("a receiver of another address hears %v", err)
+		t.Errorf("a receiver of another address got %v, want amqp:unauthorized-access", err)
 	}
 	if f := lastFailure(router.LinkRefused); f.User != "anonymous" || !strings.HasSuffix(f.Reason, ": sources of group 'all' of vhost '$default'") {
-		t.Errorf("noted is %+v", f)
+		t.Errorf("the recorded failure is %+v, want one that names the client and the limit", f)
 	}
 
 	if err := r.Reload(parse(t, conf(2, "other"))); err != nil {
@@ -92,7 +92,7 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 		t.Errorf("the next client: %v", err)
 	}
 	if err := attach(first, "mine"); err != nil {
-		t.Errorf("who was there before: %v", err)
+		t.Errorf("the client that connected before the change: %v", err)
 	}
 	refused()
 
@@ -101,7 +101,7 @@ func testPolicy(t *testing.T, role, more string, client func(*testServer, string
 		t.Fatal(err)
 	}
 	var third *goamqp.Conn
-	eventually(t, "those who were refused have gone, and there is room for a third", func() bool {
+	eventually(t, "the refused clients have disconnected, and a third client fits", func() bool {
 		third, err = client(r, "l", nil)
 		return err == nil
 	})

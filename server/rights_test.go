@@ -230,7 +230,7 @@ func (n guardedNetwork) queueRoutes() (routes []guardedRoute) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, sender := range []string{identity, "admin"} { // the admin's reply shows that none came before it
+		for _, sender := range []string{identity, "admin"} { // the admin's reply shows that none arrived before it
 			c := n.connect(t, "A", sender)
 			defer c.close()
 			agent, id := "$management", "first"

@@ -180,7 +180,7 @@ func TestFailoverKeepsLiveChanges(t *testing.T) {
 	}
 	leads := func(id string) *testServer {
 		r := routers[id]
-		eventually(t, id+" to lead", func() bool {
+		eventually(t, id+" to become the leader", func() bool {
 			if m := r.Cluster("broker"); m.Status().State == cluster.Ready {
 				m.Transfer(id)
 			}

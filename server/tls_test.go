@@ -36,7 +36,7 @@ func tlsListener(name string, attrs ...string) string {
 	return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "name: " + name, "sslProfile: p"}, attrs...)...)
 }
 
-// tlsClient starts a TLS client on nc, with the certificate who if it is not nil.
+// tlsClient starts a TLS client on nc, with the given certificate if it is not nil.
 func tlsClient(t *testing.T, nc net.Conn, who *testca.Pair) *tls.Conn {
 	t.Helper()
 	config := &tls.Config{InsecureSkipVerify: true}
@@ -246,7 +246,7 @@ func TestMessageOverTLS(t *testing.T) {
 		section("connector", "name: c", "host: localhost", fmt.Sprintf("port: %d", at.Port()), "role: inter-router", "sslProfile: p"))
 	c := b.awaitNewestConnection("A")
 	if c.User != "CN=localhost" || c.SASL != "EXTERNAL" {
-		t.Errorf("the other router is %q by %q", c.User, c.SASL)
+		t.Errorf("the other router logged in as %q with %q, want CN=localhost with EXTERNAL", c.User, c.SASL)
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -296,7 +296,7 @@ func TestFailedHandshakeLogIsRateLimited(t *testing.T) {
 		io.WriteString(half, "\x16\x03\x01\x02\x00\x01")
 		half.Close()
 	}
-	eventually(t, "all are gone", func() bool { _, _, current := r.limiter.counts(); return current == 0 })
+	eventually(t, "all connections have ended", func() bool { _, _, current := r.limiter.counts(); return current == 0 })
 	lines := 0
 	for _, e := range r.logs.Recent(0) {
 		if strings.Contains(e.Text, "failed: ") || strings.Contains(e.Text, "Accepted") {
@@ -304,7 +304,7 @@ func TestFailedHandshakeLogIsRateLimited(t *testing.T) {
 		}
 	}
 	if lines != 3 {
-		t.Errorf("%d lines about three kinds of strangers", lines)
+		t.Errorf("%d log lines for three kinds of failure, want 3", lines)
 	}
 }
 

@@ -166,10 +166,10 @@ func TestTracingWithoutItsCollector(t *testing.T) {
 		}
 	}
 	r.awaitLog("Cannot export spans to the collector: ")
-	eventually(t, "told by management", func() bool { return strings.Contains(r.Tracing().LastError, "refused") })
+	eventually(t, "management reports the export error", func() bool { return strings.Contains(r.Tracing().LastError, "refused") })
 	begin := time.Now()
 	r.shutDown()
 	if took := time.Since(begin); took > testTimeout/2 {
-		t.Errorf("the end took %v", took)
+		t.Errorf("the shutdown took %v", took)
 	}
 }

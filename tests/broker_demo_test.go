@@ -216,7 +216,7 @@ func TestLinkRouteExampleLinks(t *testing.T) {
 	known(false)
 	var refusal *goamqp.Error
 	if _, err := s.NewReceiver(ctx, address, nil); !errors.As(err, &refusal) || refusal.Condition != "qd:no-route-to-dest" {
-		t.Errorf("without the broker a receiver is told %v", err)
+		t.Errorf("without the broker a receiver got %v, want qd:no-route-to-dest", err)
 	}
 	broker.Start(t)
 	known(true)

@@ -130,9 +130,9 @@ func TestBrokerSoak(t *testing.T) {
 		}
 		t.Logf("from %s: %d messages; outcomes %v; connections ended with %v", f.from, len(f.sent), f.total, f.errors)
 	}
-	t.Logf("%d deaths; %d messages, %d of them more than once", rounds, sent, twice)
+	t.Logf("%d broker kills; %d messages, %d of them more than once", rounds, sent, twice)
 	if sent == 0 {
-		t.Error("no load")
+		t.Error("no messages were sent")
 	}
 	n.waitHealthy("A")
 }

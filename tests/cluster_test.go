@@ -55,7 +55,7 @@ func waitMembers(t testing.TB, addr string, members int) (leader string) {
 		}
 		return count["ACTIVE"] == 1 && count["READY"] == members-1
 	}, func() string {
-		return fmt.Sprintf("the members are %v, %v, want %d that lead or follow", rows, err, members)
+		return fmt.Sprintf("the members are %v, %v, want %d leaders or followers", rows, err, members)
 	})
 	return leader
 }
@@ -76,7 +76,7 @@ func (n *network) waitLeader(ids ...string) (leader string) {
 			}
 		}
 		return false
-	}, func() string { return "no member has the queue" })
+	}, func() string { return "no member hosts the queue" })
 	return leader
 }
 
@@ -121,7 +121,7 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 		n.start(leader)
 	}
 	slices.Sort(gaps)
-	t.Logf("after %d kills messages came again within %v in the middle, and %v at most", kills, gaps[kills/2], gaps[kills-1])
+	t.Logf("after %d kills, delivery resumed within %v (median) and %v (maximum)", kills, gaps[kills/2], gaps[kills-1])
 
 	for _, step := range []func(string){n.stop, n.start} {
 		for _, id := range members {
@@ -137,13 +137,13 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 	})
 	twice := f.waitComplete(t)
 	if ids := f.unexplainedDuplicates(); len(ids) > 0 {
-		t.Errorf("the messages %v came twice, though their sender was in no doubt; outcomes of the first: %v", ids, f.tries[ids[0]])
+		t.Errorf("the messages %v arrived twice although their sender was not in doubt; outcomes of the first: %v", ids, f.tries[ids[0]])
 	}
 	if twice := once.waitComplete(t); twice > 0 {
-		t.Errorf("%d messages of %d were there twice in spite of a duplicateWindow; outcomes %v", twice, len(once.sent), once.total)
+		t.Errorf("%d messages of %d arrived twice despite a duplicateWindow; outcomes %v", twice, len(once.sent), once.total)
 	}
 	if len(f.errors)+len(once.errors) > 0 {
-		t.Errorf("clients had to connect again: %v %v", f.errors, once.errors)
+		t.Errorf("clients had to reconnect: %v %v", f.errors, once.errors)
 	}
 	t.Logf("%d messages, %d of them twice; outcomes %v", len(f.sent), twice, f.total)
 }

@@ -69,14 +69,14 @@ func TestCrowdSoak(t *testing.T) {
 		was, now := before[id], after[id]
 		t.Logf("router %s held %+v, holds %+v", id, was, now)
 		if now.links > was.links || 10*now.files > 11*was.files || 10*now.goroutines > 11*was.goroutines {
-			t.Errorf("router %s holds more than a tenth more than before", id)
+			t.Errorf("router %s has more links than before, or over a tenth more files or goroutines", id)
 		}
 		memoryBefore += was.memory
 		memoryAfter += was.memory + now.own - was.own // file-backed pages vary by megabytes, so count only the others
 	}
 	// In either measurement, Go may leave up to 2 MB of free pages resident in any process.
 	if 10*memoryAfter > 11*memoryBefore {
-		t.Errorf("the routers take %d octets together, and took %d before", memoryAfter, memoryBefore)
+		t.Errorf("the routers use %d bytes in total, want at most a tenth more than the earlier %d", memoryAfter, memoryBefore)
 	}
 	s.n.waitHealthy("A")
 }
@@ -103,7 +103,7 @@ func (s *soak) waitStableUsage(memory bool) map[string]resourceUsage {
 			least[id] = resourceUsage{links: min(now.links, was.links), files: min(now.files, was.files), goroutines: min(now.goroutines, was.goroutines)}
 		}
 		return time.Since(last) > time.Second
-	}, func() string { return fmt.Sprintf("the routers hold less and less: %+v", least) })
+	}, func() string { return fmt.Sprintf("the routers' resource use is still falling: %+v", least) })
 	if memory {
 		time.Sleep(atRest)
 		for id, h := range least {
@@ -121,20 +121,20 @@ type misbehaviour struct {
 	links    int  // links in each client's session; their frames are interleaved
 	messages int  // messages per link, as credit allows
 	bodySize int  // bytes in a message's body
-	still    bool // the receiver stops reading its socket for a while
+	stalls   bool // the receiver stops reading its socket for a while
 	late     bool // the receiver settles late, in random order
 	leaves   bool // the receiver disconnects instead of settling
 	halfway  bool // the sender disconnects in the middle of its last messages
 }
 
-var habits = []misbehaviour{
-	{name: "stands still", links: 1, messages: 200, bodySize: 50_000, still: true},
-	{name: "stands still and leaves", links: 1, messages: 200, bodySize: 50_000, still: true, leaves: true},
-	{name: "leaves with what it got", links: 20, messages: 10, bodySize: 100, late: true, leaves: true},
-	{name: "leaves within messages", links: 5, messages: 2, bodySize: 200_000, halfway: true},
+var misbehaviours = []misbehaviour{
+	{name: "stalls", links: 1, messages: 200, bodySize: 50_000, stalls: true},
+	{name: "stalls and disconnects", links: 1, messages: 200, bodySize: 50_000, stalls: true, leaves: true},
+	{name: "disconnects without settling", links: 20, messages: 10, bodySize: 100, late: true, leaves: true},
+	{name: "disconnects within messages", links: 5, messages: 2, bodySize: 200_000, halfway: true},
 	{name: "settles late", links: 2, messages: 200, bodySize: 100, late: true},
-	{name: "settles large ones late", links: 1, messages: 5, bodySize: 300_000, late: true},
-	{name: "mixes frames", links: 4, messages: 50, bodySize: 40_000},
+	{name: "settles large messages late", links: 1, messages: 5, bodySize: 300_000, late: true},
+	{name: "interleaves frames", links: 4, messages: 50, bodySize: 40_000},
 	{name: "sends 20 MB", links: 1, messages: 1, bodySize: 20_000_000},
 }
 
@@ -159,7 +159,7 @@ func newCrowd(t *testing.T, n *network, hold time.Duration) *crowd {
 // runOnce runs each misbehaviour once from each router to the next.
 func (c *crowd) runOnce() {
 	var all sync.WaitGroup
-	for _, h := range habits {
+	for _, h := range misbehaviours {
 		all.Go(func() {
 			for i, from := range c.n.ids {
 				c.round(c.t.Context(), h, from, c.n.ids[(i+1)%len(c.n.ids)])
@@ -173,7 +173,7 @@ func (c *crowd) runOnce() {
 func (c *crowd) runContinuously() (leave func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var all sync.WaitGroup
-	for _, h := range habits {
+	for _, h := range misbehaviours {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				c.round(ctx, h, c.n.ids[rand.IntN(len(c.n.ids))], c.n.ids[rand.IntN(len(c.n.ids))])
@@ -200,9 +200,9 @@ func (c *crowd) report() {
 	for _, name := range slices.Sorted(maps.Keys(c.rounds)) {
 		c.t.Logf("%4d rounds: %s", c.rounds[name], name)
 	}
-	for _, h := range habits {
+	for _, h := range misbehaviours {
 		if c.rounds[h.name+": done"] == 0 {
-			c.t.Errorf("no client that %s had its way", h.name)
+			c.t.Errorf("no client that %s completed a round", h.name)
 		}
 	}
 }
@@ -414,7 +414,7 @@ func (g *roundTB) receive(h misbehaviour, p *rawpeer.Peer, in []*rawpeer.Link, b
 			if until.IsZero() {
 				hold := g.crowd.hold/2 + rand.N(g.crowd.hold/2)
 				until = time.Now().Add(hold)
-				if h.still {
+				if h.stalls {
 					time.Sleep(hold)
 				}
 			}
@@ -465,11 +465,11 @@ func (g *roundTB) receive(h misbehaviour, p *rawpeer.Peer, in []*rawpeer.Link, b
 			}
 			m, err := amqp.DecodeMessage(bodies[i])
 			if err != nil {
-				return fmt.Errorf("%d octets are no message: %w", len(bodies[i]), err)
+				return fmt.Errorf("%d bytes are not a message: %w", len(bodies[i]), err)
 			}
 			bodies[i] = nil
 			if body, _ := m.Body.([]byte); len(body) != h.bodySize || bytes.Count(body, []byte{byte(i + 1)}) != len(body) {
-				return fmt.Errorf("a message came with %d octets, want %d, all %d", len(body), h.bodySize, i+1)
+				return fmt.Errorf("a message arrived with %d bytes, want %d, all %d", len(body), h.bodySize, i+1)
 			}
 			if h.late {
 				kept = append(kept, ids[i])

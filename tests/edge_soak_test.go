@@ -13,7 +13,7 @@ import (
 // reconnect within ten seconds. It needs less than 100 KiB for each, and no more idle CPU time than before.
 func TestEdgeSoak(t *testing.T) {
 	if soakTime(t) == 0 {
-		t.Skip("500 edge routers: make soak")
+		t.Skip("500 edge routers run only under make soak")
 	}
 	const edges, addresses = 500, 10
 	topology := []string{"A-B"}
@@ -55,9 +55,9 @@ func TestEdgeSoak(t *testing.T) {
 		time.Sleep(look)
 		busy = 100 * float64(a.CPU(t)-cpu) / float64(look)
 		each := (a.Resident(t) - idle.Resident(t)) / edges
-		t.Logf("%s: %d KiB an edge router, %.1f %% of a processor", when, each>>10, busy)
+		t.Logf("%s: %d KiB for each edge router, %.1f %% of a CPU", when, each>>10, busy)
 		if each > 100<<10 {
-			t.Errorf("%s an edge router takes %d octets", when, each)
+			t.Errorf("%s: an edge router takes %d bytes, want at most 100 KiB", when, each)
 		}
 		return busy
 	}
@@ -69,9 +69,9 @@ func TestEdgeSoak(t *testing.T) {
 	back := time.Now()
 	all()
 	took := time.Since(back)
-	t.Logf("all are back after %v", took)
+	t.Logf("all edge routers reconnected after %v", took)
 	if took > 10*time.Second {
-		t.Error("that is too late")
+		t.Error("the edge routers took more than 10 s to reconnect")
 	}
 	g := n.goClient(t, "B")
 	session := g.session()
@@ -79,7 +79,7 @@ func TestEdgeSoak(t *testing.T) {
 		g.must(g.sender(session, id+"/0").Send(g.ctx, textMessage("from B"), nil))
 	}
 	if after := atRest("after the return"); after > 2*before+1 {
-		t.Errorf("A takes %.1f %% of a processor, and took %.1f %%", after, before)
+		t.Errorf("A uses %.1f %% of a CPU, want about the earlier %.1f %%", after, before)
 	}
 	n.waitHealthy("B")
 }

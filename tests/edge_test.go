@@ -39,8 +39,8 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 			}
 		}
 		sent += 4
-		waitUntil(t, "all is at the brokers", func() bool { return atE.depth("site.q") == sent && atA.depth("core.q") == sent })
-		waitUntil(t, "there is another connection to take over", func() bool { return n.uplinks("E") == 2 })
+		waitUntil(t, "all messages are at the brokers", func() bool { return atE.depth("site.q") == sent && atA.depth("core.q") == sent })
+		waitUntil(t, "a standby connection exists", func() bool { return n.uplinks("E") == 2 })
 		n.relays["E>"+interior].cut()
 		for _, l := range across {
 			if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
@@ -85,7 +85,7 @@ func (n *network) checkTools(t *testing.T) {
 		from := all[(i+1)%len(all)]
 		tool(from, "qdmanage", option, to, "create", "--type", "address", "name=made", "prefix=by-"+from)
 		if rows := n.query(to, "router.config.address", "name", "prefix"); !slices.ContainsFunc(rows, func(row map[string]any) bool { return row["prefix"] == "by-"+from }) {
-			t.Errorf("%s made an address at %s, which has %v", from, to, rows)
+			t.Errorf("%s created an address at %s, but its addresses are %v", from, to, rows)
 		}
 	}
 }
@@ -124,14 +124,14 @@ func TestEdgesSurviveInteriorRouters(t *testing.T) {
 		whole("while " + id + " is gone")
 		n.start(id)
 		n.waitRoutes(n.ids...)
-		waitUntil(t, "both connections are there", func() bool { return n.uplinks("E") == 2 && n.uplinks("F") == 2 })
+		waitUntil(t, "both connections are up", func() bool { return n.uplinks("E") == 2 && n.uplinks("F") == 2 })
 	}
 	s.end()
 	if outcomes := m.end(); outcomes["accepted"] != m.count() { // the consumer at E received every message
 		t.Errorf("outcomes %v of %d messages, want all accepted", outcomes, m.count())
 	}
 	if k := listeners[0].countMissing(0, m.count()); k > 0 {
-		t.Errorf("the consumer beside the sender missed %d messages", k)
+		t.Errorf("the consumer at the sender's router missed %d messages", k)
 	}
 	checkNoDuplicates(t, listeners)
 }

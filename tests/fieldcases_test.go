@@ -231,7 +231,7 @@ func TestU22OddAddresses(t *testing.T) {
 	const longest = 2047 + 100 // bytes: the text (CFG G7), plus time, module and level
 	for _, line := range r.Log() {
 		if len(line) > longest {
-			t.Errorf("a log line of %d bytes begins %s", len(line), line[:200])
+			t.Errorf("a log line of %d bytes is too long; it starts with %s", len(line), line[:200])
 		}
 	}
 }

@@ -96,9 +96,9 @@ listener {
 		return files <= filesBefore
 	}, func() string { return fmt.Sprintf("%d descriptors, %d before", files, filesBefore) })
 	grown := r.RSS(t) - memory
-	t.Logf("%d guesses took %v; the router has %d octets more, and %d descriptors as before", guesses, took, grown, files)
+	t.Logf("%d guesses took %v; the router uses %d more bytes, and %d descriptors as before", guesses, took, grown, files)
 	if grown > 32<<20 {
-		t.Errorf("the router has %d octets more than before", grown)
+		t.Errorf("the router uses %d more bytes than before, want at most 32 MiB", grown)
 	}
 }
 

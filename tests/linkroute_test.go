@@ -168,7 +168,7 @@ func TestAttachWhileBrokerIsDown(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
 	b.disconnect()
-	waitUntil(t, "word at A that the broker is away", func() bool {
+	waitUntil(t, "A to learn that the broker is down", func() bool {
 		return !slices.ContainsFunc(n.query("A", "router.address", "key"), func(a map[string]any) bool { return a["key"] == "Clr" })
 	})
 	p := n.rawPeer(t, n.url("A"))
@@ -176,7 +176,7 @@ func TestAttachWhileBrokerIsDown(t *testing.T) {
 	b.listen()
 	d := p.Take("a detach", func(f rawpeer.Frame) bool { d, ok := f.Body.(*amqp.Detach); return ok && d.Handle == l.Attach.Handle }).Body.(*amqp.Detach)
 	if !d.Closed || d.Error == nil || d.Error.Condition != amqp.ErrCondDetachForced {
-		t.Errorf("told %+v, %v", d, d.Error)
+		t.Errorf("got the detach %+v, %v", d, d.Error)
 	}
 	p.Sender("lr.x").AwaitCredit(100)
 }
@@ -200,7 +200,7 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 	}
 	p.Barrier()
 	if k := l.PendingTransfers(); k != 0 {
-		t.Errorf("%d more messages came", k)
+		t.Errorf("%d more messages arrived, want none", k)
 	}
 }
 
@@ -250,7 +250,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		}
 		p.Outcomes(ids...)
 		if d := b.depth("lr.q"); d != 0 {
-			t.Errorf("%d messages are there before the discharge", d)
+			t.Errorf("%d messages are in the queue before the discharge, want 0", d)
 		}
 		if state := command(described(amqp.CodeDischarge, txn, !commit)); rawpeer.StateText(state) != "accepted" {
 			t.Errorf("discharge: %s", rawpeer.StateText(state))
@@ -272,7 +272,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		if state := command(described(amqp.CodeDischarge, txn, !commit), answers...); rawpeer.StateText(state) != "accepted" {
 			t.Errorf("discharge: %s", rawpeer.StateText(state))
 		}
-		waitUntil(t, "what is left after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
+		waitUntil(t, "the remaining messages after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
 		r.Flow(3) // the rolled-back messages are redelivered
 	}
 	if n := b.Info().Transactions; n != 0 {
@@ -477,7 +477,7 @@ func TestU12OfLinkRoutes(t *testing.T) {
 		})
 		client.Write(slices.Concat(frames...))
 		if d := far.Receive(); !d.WasAborted {
-			t.Fatalf("delivery %d came whole, %d octets", i, len(d.Payload))
+			t.Fatalf("delivery %d arrived complete with %d bytes, want it aborted", i, len(d.Payload))
 		}
 		if i%40 == 39 {
 			far.Flow(50)
@@ -487,7 +487,7 @@ func TestU12OfLinkRoutes(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	if before.HeapAlloc*11/10+1<<20 < after.HeapAlloc {
-		t.Errorf("the heap grew from %d to %d octets", before.HeapAlloc, after.HeapAlloc)
+		t.Errorf("the heap grew from %d to %d bytes", before.HeapAlloc, after.HeapAlloc)
 	}
 	id := near.Send(rawpeer.Message("good"), false)
 	d := far.Receive()
@@ -519,7 +519,7 @@ func TestU06StrictBroker(t *testing.T) {
 	b.OnFrame = func(f *rawpeer.Frame) {
 		if flow, ok := f.Body.(*amqp.Flow); ok && flow.NextIncomingID.Set {
 			if s := b.Sessions[f.Channel]; s == nil || flow.NextIncomingID.V-first > s.NextOutgoing-first {
-				t.Errorf("%v tells of a transfer that was never sent", f)
+				t.Errorf("%v acknowledges a transfer that was never sent", f)
 			}
 		}
 	}
@@ -568,12 +568,12 @@ func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawpeer.Peer {
 	p.ExpectHeader(amqp.HeaderSASL)
 	p.Write(amqp.HeaderSASL[:], amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}}))
 	if init := rawpeer.Expect[*amqp.SASLInit](p); string(init.InitialResponse.V) != "\x00router\x00secret" || init.Hostname.Or("localhost") != "localhost" {
-		t.Fatalf("the router says %q to %v", init.InitialResponse.V, init.Hostname)
+		t.Fatalf("the router sent the SASL response %q with the hostname %v", init.InitialResponse.V, init.Hostname)
 	}
 	p.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLOutcome{}))
 	p.SASL = false
 	if o := p.OpenWith(&amqp.Open{ContainerID: "broker"}); o.Hostname.Or("localhost") != "localhost" {
-		t.Fatalf("the router opens %v", o.Hostname)
+		t.Fatalf("the router's open has the hostname %v, want localhost", o.Hostname)
 	}
 	return p
 }
@@ -588,7 +588,7 @@ func TestStalledClientOfLinkRoute(t *testing.T) {
 	put := b.sender("lr.q")
 	b.sender("lr.great")(goamqp.NewMessage(make([]byte, 96<<20)))
 	begun, since := 0, time.Now()
-	waitUntil(t, "the end of what the routers take of it", func() bool {
+	waitUntil(t, "the routers to stop reading the message", func() bool {
 		if k := int(b.sent.Load()); k != begun {
 			begun, since = k, time.Now()
 			stalled.Write([]byte{0, 0, 0, 8, 2, 0, 0, 0}) // it writes, but does not read
@@ -605,7 +605,7 @@ func TestStalledClientOfLinkRoute(t *testing.T) {
 		r.Settle(d, amqp.StateAccepted)
 	}
 	stalled.Conn.Close()
-	waitUntil(t, "the message is whole again", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
+	waitUntil(t, "the rest of the message to arrive", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
 }
 
 // RT L33, L36, L35: when the broker stops, its clients are notified. After it restarts, new links reach it.

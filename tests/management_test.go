@@ -282,7 +282,7 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 		}
 		for i := range addresses {
 			if n := seen[fmt.Sprintf("M0u26/%d", i)]; n != 1 {
-				t.Fatalf("pages of %d: row %d came %d times", page, i, n)
+				t.Fatalf("pages of %d: row %d was returned %d times, want once", page, i, n)
 			}
 		}
 	}

@@ -164,7 +164,7 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 		const messages = 5
 		was := released()
 		rig.SendAccepted(t, r.URL(t), "queue.first", messages)
-		waitUntil(t, "a message that goes back", func() bool { return released() > was })
+		waitUntil(t, "a released message", func() bool { return released() > was })
 		s, ctx := rig.Dial(t, r.URL(t), nil)
 		receiver, err := s.NewReceiver(ctx, "queue.first", &goamqp.ReceiverOptions{Credit: 2 * messages})
 		if err != nil {

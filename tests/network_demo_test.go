@@ -120,7 +120,7 @@ func TestDemoWithClosedOutput(t *testing.T) {
 	}
 	out.Close()
 	if err := cmd.Wait(); err == nil {
-		t.Error("the demo says that all went well")
+		t.Error("the demo exited with status 0, want a failure")
 	}
 	if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
 		t.Errorf("the demo leaves %v, %v", left, err)

@@ -105,7 +105,7 @@ func TestNetworkU15HoppingConsumer(t *testing.T) {
 	}{
 		{"closes", func(c *consumer, _ *relay) { c.close() }, rig.Scale(12, 60), 5 * time.Second},
 		{"drops its connection", func(_ *consumer, way *relay) { way.cut() }, rig.Scale(12, 60), 5 * time.Second},
-		{"is not heard of any more", func(_ *consumer, way *relay) { way.blackhole() }, rig.Scale(3, 6), idle + 5*time.Second},
+		{"goes silent", func(_ *consumer, way *relay) { way.blackhole() }, rig.Scale(3, 6), idle + 5*time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			n := newNetwork(t, "A-B B-C C-A", netOptions{
@@ -152,7 +152,7 @@ func TestNetworkU15HoppingConsumer(t *testing.T) {
 				for range take {
 					m := c.take()
 					if body := fmt.Sprint(m.Value); seen[body] {
-						t.Errorf("message %s came again", body)
+						t.Errorf("message %s arrived twice", body)
 					} else {
 						seen[body] = true
 					}

@@ -90,7 +90,7 @@ func TestNetworkMulticastWhileRoutersRestart(t *testing.T) {
 	}
 	for _, l := range listeners {
 		if twice := l.countDuplicates(0, m.count()); twice > m.count()/100 {
-			t.Errorf("%d of %d messages came to %s more than once", twice, m.count(), l.at)
+			t.Errorf("%d of %d messages arrived at %s more than once", twice, m.count(), l.at)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func checkNoDuplicates(t *testing.T, listeners []*countingConsumer) {
 		t.Logf("%s got %d messages", l.at, len(l.got))
 		l.mu.Unlock()
 		if twice > 0 {
-			t.Errorf("%d messages came to %s more than once", twice, l.at)
+			t.Errorf("%d messages arrived at %s more than once", twice, l.at)
 		}
 	}
 }
@@ -195,10 +195,10 @@ func (m *multicast) checkExactlyOnce(when string, from, to int, listeners []*cou
 		missing := 0
 		rig.Eventually(m.t, patience, func() bool { missing = l.countMissing(from, to); return missing == 0 },
 			func() string {
-				return fmt.Sprintf("%s: %d of the messages %d to %d did not come to %s", when, missing, from, to-1, l.at)
+				return fmt.Sprintf("%s: %d of the messages %d to %d did not arrive at %s", when, missing, from, to-1, l.at)
 			})
 		if twice := l.countDuplicates(from, to); twice > 0 {
-			m.t.Errorf("%s: %d of the messages %d to %d came to %s more than once", when, twice, from, to-1, l.at)
+			m.t.Errorf("%s: %d of the messages %d to %d arrived at %s more than once", when, twice, from, to-1, l.at)
 		}
 	}
 }

@@ -181,18 +181,18 @@ func (s *soak) injectFault(f fault) {
 		}
 	}
 	start := time.Now()
-	mended := start
+	repaired := start
 	switch {
 	case f.stopped > 0:
 		s.n.nodes[f.router].proc.Pause(s.t)
 		s.pause(f.stopped)
-		mended = time.Now()
+		repaired = time.Now()
 		s.n.nodes[f.router].proc.Resume(s.t)
 	case f.router != "":
 		s.n.stop(f.router)
 		start = time.Now()
 		s.pause(down)
-		mended = time.Now()
+		repaired = time.Now()
 		s.n.start(f.router)
 	case f.once:
 		s.n.relays[f.edge].cut()
@@ -200,18 +200,18 @@ func (s *soak) injectFault(f fault) {
 		s.n.relays[f.edge].sever()
 		start = time.Now()
 		s.pause(down)
-		mended = time.Now()
+		repaired = time.Now()
 		s.n.relays[f.edge].restore()
 	}
-	s.waitFlowing(fmt.Sprintf("after %v", f), broken, mended, restarted)
+	s.waitFlowing(fmt.Sprintf("after %v", f), broken, repaired, restarted)
 	if f.stopped == 0 { // the return to the old paths counts as part of the fault
-		s.pause(time.Until(mended.Add(down)))
+		s.pause(time.Until(repaired.Add(down)))
 	}
 	s.waitHealed()
 	end := time.Now()
 	for _, flow := range through {
 		if gap := flow.longestGap(start, end); gap > rerouted {
-			s.t.Errorf("after %v no message came from %s to %s for %v, though a path was there", f, flow.from, flow.to, gap)
+			s.t.Errorf("after %v no message from %s arrived at %s for %v, although a path existed", f, flow.from, flow.to, gap)
 		} else {
 			s.t.Logf("%v: %s to %s was silent for %v", f, flow.from, flow.to, gap.Round(time.Millisecond))
 		}
@@ -263,7 +263,7 @@ func (s *soak) waitFlowing(when string, flows []*flow, start time.Time, limit ti
 		}
 		first := f.firstAfter(start)
 		if first.IsZero() {
-			s.t.Errorf("%s, nothing came from %s to %s within %v", when, f.from, f.to, limit)
+			s.t.Errorf("%s, no message from %s arrived at %s within %v", when, f.from, f.to, limit)
 			continue
 		}
 		s.t.Logf("%s, %s to %s flows within %v", when, f.from, f.to, first.Sub(start).Round(time.Millisecond))
@@ -601,7 +601,7 @@ func (f *flow) check(t *testing.T) {
 		case got == 0:
 			t.Errorf("%s: message %d was accepted, and did not arrive", name, id)
 		case got > 1+inDoubt:
-			t.Errorf("%s: message %d came %d times, with the outcomes %v", name, id, got, tries)
+			t.Errorf("%s: message %d arrived %d times, with the outcomes %v", name, id, got, tries)
 		case all != 1+inDoubt+tries["released"]:
 			t.Errorf("%s: message %d has the outcomes %v", name, id, tries)
 		}

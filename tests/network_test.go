@@ -449,7 +449,7 @@ listener {
 	})
 
 	// RT E44, E47: credit follows consumers at other routers too.
-	t.Run("credit comes and goes", func(t *testing.T) {
+	t.Run("credit follows remote consumers", func(t *testing.T) {
 		p := n.rawPeer(t, n.url("A"))
 		l := p.Sender("remote/credit")
 		n.waitAddress("A", "remote/credit", 0, 0)
@@ -482,14 +482,14 @@ listener {
 		}
 		for priority := range int64(10) {
 			if got := n.sentByPriority()[priority] - before[priority]; got != want[priority] {
-				t.Errorf("%d messages went by the link of priority %d, want %d", got, priority, want[priority])
+				t.Errorf("%d messages used the link of priority %d, want %d", got, priority, want[priority])
 			}
 		}
 		c.close()
 	})
 
 	// RT F60, IR 1.8: a stream uses its own link at every hop.
-	t.Run("a stream holds up nobody", func(t *testing.T) {
+	t.Run("a stream blocks no other message", func(t *testing.T) {
 		out := n.rawPeer(t, n.url("C"))
 		slow, fast := out.Receiver("streams", 1), n.consumer(t, "C", "streams/small")
 		n.waitAddress("A", "streams", 0, 1)
@@ -586,11 +586,11 @@ func TestNetworkBalancesByCost(t *testing.T) {
 			there++
 		}
 		if i == 4 && there != 0 {
-			t.Errorf("of the first five %d went over the connection of cost 5", there)
+			t.Errorf("%d of the first five messages went over the connection of cost 5, want 0", there)
 		}
 	}
 	if d := here - there; d < 4 || d > 6 {
-		t.Errorf("%d here and %d there, want about 5 more here", here, there)
+		t.Errorf("%d messages stayed local and %d went to the remote consumer, want about 5 more local ones", here, there)
 	}
 }
 
@@ -606,7 +606,7 @@ func nextReceiver(t *testing.T, consumers ...*consumer) *consumer {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	t.Fatal("nobody got the message")
+	t.Fatal("no consumer got the message")
 	return nil
 }
 

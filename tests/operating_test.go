@@ -28,13 +28,13 @@ connector {
 	for _, args := range []string{"--failures", "-l --json"} {
 		out := r.Qdstat(t, strings.Fields(args)...)
 		if !strings.Contains(out, "link refused") || !strings.Contains(out, "nowhere") {
-			t.Errorf("qdstat %s does not tell of the refused link:\n%s", args, out)
+			t.Errorf("qdstat %s does not report the refused link:\n%s", args, out)
 		}
 	}
 	if out := r.Qdmanage(t, "", "query", "--type", "router", "recentFailures"); !strings.Contains(out, "link refused") || !strings.Contains(out, "connector failed") {
-		t.Errorf("qdmanage does not tell of the refused link and the failed connector:\n%s", out)
+		t.Errorf("qdmanage does not report the refused link and the failed connector:\n%s", out)
 	}
 	if out := r.Qdmanage(t, "", "query", "--type", "connector", "lastError"); !strings.Contains(out, "Connection refused") {
-		t.Errorf("qdmanage does not tell why the connector fails:\n%s", out)
+		t.Errorf("qdmanage does not report why the connector fails:\n%s", out)
 	}
 }

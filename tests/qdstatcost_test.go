@@ -27,7 +27,7 @@ import (
 // router, so with few cores the cost includes qdstat's own CPU time.
 func TestCostOfQdstatLinks(t *testing.T) {
 	if os.Getenv("QDROUTER_MEASURE") != "1" {
-		t.Skip("a measurement; QDROUTER_MEASURE=1 makes it")
+		t.Skip("this is a measurement; set QDROUTER_MEASURE=1 to run it")
 	}
 	const (
 		connections = 10

@@ -138,7 +138,7 @@ listener {
 		for range now.maxConnections - clients {
 			conn, err := connect(now, here)
 			if err != nil {
-				t.Errorf("change %d: who has the new files does not come in: %v", i, err)
+				t.Errorf("change %d: a client with the new credentials is refused: %v", i, err)
 				break
 			}
 			more = append(more, conn)
@@ -146,7 +146,7 @@ listener {
 		refused := func(what string, a admission, from, why string) {
 			if conn, err := connect(a, from); err == nil {
 				conn.Close()
-				t.Errorf("change %d: %s comes in", i, what)
+				t.Errorf("change %d: %s is admitted, want it refused", i, what)
 			} else if !strings.Contains(err.Error(), why) {
 				t.Errorf("change %d: %s is refused by %v, want %q", i, what, err, why)
 			}
@@ -154,8 +154,8 @@ listener {
 		elsewhere := fmt.Sprint("127.0.1.", i)
 		refused("one more than the vhost's limit", now, here, "amqp:resource-limit-exceeded")
 		refused("the old password", admission{now.ca, now.own, was.password, 0}, elsewhere, "SASL PLAIN auth failed")
-		refused("a certificate of the old authority", admission{now.ca, was.own, now.password, 0}, elsewhere, "remote error: tls")
-		refused("who trusts only the old authority", was, elsewhere, "failed to verify certificate")
+		refused("a certificate of the old CA", admission{now.ca, was.own, now.password, 0}, elsewhere, "remote error: tls")
+		refused("a client that trusts only the old CA", was, elsewhere, "failed to verify certificate")
 		for _, conn := range more {
 			conn.Close()
 		}
@@ -166,12 +166,12 @@ listener {
 				}
 			}
 			return false
-		}, func() string { return "the vhost does not forget who has left" })
+		}, func() string { return "the vhost still counts clients that have disconnected" })
 	}
 	// All clients are still exchanging messages.
 	for i := range passed {
 		n := passed[i].Load()
-		rig.Eventually(t, time.Minute, func() bool { return t.Failed() || passed[i].Load() > n }, func() string { return fmt.Sprintf("client %d stands still", i) })
+		rig.Eventually(t, time.Minute, func() bool { return t.Failed() || passed[i].Load() > n }, func() string { return fmt.Sprintf("client %d is stalled", i) })
 	}
 }
 
@@ -200,7 +200,7 @@ func exchangeUntil(ctx context.Context, conn *amqp.Conn, address string, passed 
 			return err
 		}
 		if got := string(m.GetData()); got != want {
-			return fmt.Errorf("message %q came, want %q", got, want)
+			return fmt.Errorf("got the message %q, want %q", got, want)
 		}
 		if err := receiver.AcceptMessage(ctx, m); err != nil {
 			return err

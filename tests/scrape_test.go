@@ -19,7 +19,7 @@ import (
 // result depends on the machine, so the test needs QDROUTER_FULL=1.
 func TestScrapeOfManyAddresses(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
-		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")
+		t.Skip("this test needs an otherwise idle machine; set QDROUTER_FULL=1 to run it")
 	}
 	r := rig.Start(t, rig.Config{Extra: consoleListener})
 	s, ctx := rig.Dial(t, r.URL(t), nil)
@@ -63,6 +63,6 @@ func TestScrapeOfManyAddresses(t *testing.T) {
 	last := reaches(scrapes, first+15)
 	each := (r.CPU(t) - before) / time.Duration(last-first)
 	if t.Logf("a scrape takes %v", each); each >= 100*time.Millisecond {
-		t.Error("that is too much")
+		t.Error("a scrape takes too much CPU time, want less than 100 ms")
 	}
 }

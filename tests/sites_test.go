@@ -128,7 +128,7 @@ func TestSitesSurviveKills(t *testing.T) {
 	for queue, least := range map[string]int{"q": 0, "kept": len(kept.sent)} {
 		at, copied := browseQueue(t, n.nodes["A"].addrOf("clients"), queue), browseQueue(t, n.nodes["B"].addrOf("clients"), queue)
 		if !slices.Equal(at, copied) || len(at) < least {
-			t.Errorf("%s has %d messages of at least %d, and the copy %d:\n%.500q\n%.500q", queue, len(at), least, len(copied), at, copied)
+			t.Errorf("%s has %d messages of at least %d, and the replica %d:\n%.500q\n%.500q", queue, len(at), least, len(copied), at, copied)
 		}
 	}
 	t.Logf("%d messages went through, %d were kept; the bridge: %v", len(f.sent), len(kept.sent), bridge)
@@ -168,7 +168,7 @@ func TestClustersFollowClusters(t *testing.T) {
 		}
 		return nil
 	}
-	waitUntil(t, "the bridge to be made", func() bool {
+	waitUntil(t, "the bridge to be created", func() bool {
 		exec.Command(rig.Program("qdmanage"), "-b", backup.url(leader(backup)), "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=source").Run()
 		return ask(backup, "replicationBridge") != nil
 	})
@@ -219,7 +219,7 @@ func TestClustersFollowClusters(t *testing.T) {
 	rig.Eventually(t, patience, func() bool {
 		exec.Command(rig.Program("qdcluster"), "--transfer", "D", backup.nodes["A"].addrOf("clients")).Run()
 		return leader(backup) == "D"
-	}, func() string { return "the new member does not lead" })
+	}, func() string { return "the new member is not the leader" })
 	follows("at the new member")
 	// The bridge may run over an older member's connector, so it does not show that D's own has been connected yet.
 	waitUntil(t, "the new member to learn the address of the source's new member", func() bool {
@@ -247,7 +247,7 @@ func TestClustersFollowClusters(t *testing.T) {
 		at, copied = browseQueue(t, source.url(leader(source)), "q"), browseQueue(t, backup.url(leader(backup)), "q")
 		return slices.Equal(at, copied) && len(at) >= len(more.sent)
 	}, func() string {
-		return fmt.Sprintf("of %d messages the queue has %d, and the copy %d:\n%.500q\n%.500q", len(more.sent), len(at), len(copied), at, copied)
+		return fmt.Sprintf("of %d messages the queue has %d, and the replica %d:\n%.500q\n%.500q", len(more.sent), len(at), len(copied), at, copied)
 	})
 	t.Logf("%d messages went through, %d wait at both sites", len(f.sent), len(at))
 }
@@ -262,7 +262,7 @@ func TestBridgeReportsGap(t *testing.T) {
 	}})
 	copied := func(depth int64) {
 		t.Helper()
-		waitUntil(t, "the copy", func() bool {
+		waitUntil(t, "the replica", func() bool {
 			rows := n.query("B", "queue", "msgDepth")
 			return len(rows) == 1 && rig.Number(rows[0]["msgDepth"]) == depth && rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) == 0
 		})
@@ -413,7 +413,7 @@ func TestSitesSwapRoles(t *testing.T) {
 	stop()
 	twice := f.waitComplete(t)
 	if twice > 0 || len(f.errors) > 0 {
-		t.Errorf("%d messages of %d came twice; clients had to connect again: %v", twice, len(f.sent), f.errors)
+		t.Errorf("%d of %d messages arrived twice; clients had to reconnect: %v", twice, len(f.sent), f.errors)
 	}
 	t.Logf("%d messages; outcomes %v", len(f.sent), f.total)
 }
@@ -438,7 +438,7 @@ func TestSitesJoinedByAutoLinks(t *testing.T) {
 				before = applied
 			}
 			return applied > before+50
-		}, func() string { return fmt.Sprintf("the bridge does not get on: %v", bridge) })
+		}, func() string { return fmt.Sprintf("the bridge makes no progress: %v", bridge) })
 		n.relays["X-A"].cut()
 	}
 	stop()
@@ -448,7 +448,7 @@ func TestSitesJoinedByAutoLinks(t *testing.T) {
 		})
 	at, copied := browseQueue(t, n.nodes["A"].addrOf("clients"), "q"), browseQueue(t, n.nodes["B"].addrOf("clients"), "q")
 	if !reflect.DeepEqual(at, copied) || len(at) < 200 {
-		t.Errorf("the queue has %d messages, and the copy %d", len(at), len(copied))
+		t.Errorf("the queue has %d messages, and the replica %d", len(at), len(copied))
 	}
 	if bridge = n.query("B", "replicationBridge")[0]; rig.Number(bridge["gaps"]) > 0 {
 		t.Errorf("the bridge has %v, want no gap", bridge)

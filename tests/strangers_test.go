@@ -104,7 +104,7 @@ listener {
 				}
 				nc.SetReadDeadline(time.Now().Add(time.Minute))
 				if _, err := io.Copy(io.Discard, nc); rawpeer.IsTimeout(err) {
-					t.Errorf("who sends %.10q to listener %s is not cut off", h.input, h.listener)
+					t.Errorf("a client that sends %.10q to listener %s was not disconnected", h.input, h.listener)
 				}
 			})
 		}
@@ -125,7 +125,7 @@ listener {
 	visit(rig.Scale(10*len(habits), 10_000))
 	most := 1 + int(time.Since(begin).Minutes())
 	if now := memory(); 10*now > 11*memoryBefore {
-		t.Errorf("the router takes %d octets, and took %d before", now, memoryBefore)
+		t.Errorf("the router uses %d bytes, want at most a tenth more than the earlier %d", now, memoryBefore)
 	}
 	r.CheckHealthy(t, before)
 	waitUntil(t, "as few descriptors as before", func() bool { return openDescriptors(t, r) <= files })

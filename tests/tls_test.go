@@ -49,14 +49,14 @@ func TestClientsOverTLS(t *testing.T) {
 				checkReport(t, c.run(t, way.url, "large", "tls/"+c.name+way.mechanism), `{"received": 1, "presettled": 0, "outcomes": {"accepted": 1}, "bytes": 10485760, "intact": true}`)
 				for _, line := range r.Log()[before:] {
 					if strings.Contains(line, "Connection Opened") && !strings.Contains(line, "auth="+way.mechanism+" user="+way.user+" ") {
-						t.Errorf("not as %s: %s", way.user, line)
+						t.Errorf("the client did not log in as %s: %s", way.user, line)
 					}
 				}
 			})
 		}
 	}
 
-	// OpenSSL's client connects with a certificate. Without one, it is told the reason for the refusal (SEC 1.11).
+	// OpenSSL's client connects with a certificate. Without one, it gets the reason for the refusal (SEC 1.11).
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
 	}

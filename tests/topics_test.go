@@ -82,7 +82,7 @@ func TestFallbackOverTheNetwork(t *testing.T) {
 	receipt, err = back.SendWithReceipt(a.ctx, goamqp.NewMessage([]byte("nobody")), nil) // never redirected to the fallback that it came from
 	a.must(err)
 	if _, got := a.outcomeOf(receipt); got != "released" {
-		t.Errorf("back to nobody: %s", got)
+		t.Errorf("a message from the fallback without a consumer has the outcome %s, want released", got)
 	}
 	receipt = p.send(goamqp.NewMessage([]byte("stored again")))
 	if got := string(store.take().GetData()); got != "stored again" {

@@ -67,7 +67,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestCollectorThatComesBack(t *testing.T) {
 			}
 			if tt.sent > 0 {
 				if err := <-notes; err != nil || e.Status().LastError != "" {
-					t.Errorf("when it is back: %v, %+v", err, e.Status())
+					t.Errorf("after the collector has recovered: %v, %+v; want no error", err, e.Status())
 				}
 			}
 		})
@@ -210,7 +210,7 @@ func TestPeerStringsAreSanitized(t *testing.T) {
 	s.State = "\xfd"
 	body := e.encodeRequest([]*router.Span{s})
 	if err := proto.Unmarshal(body, &collector.ExportTraceServiceRequest{}); err != nil || len(body) > 2000 {
-		t.Errorf("%d octets, %v", len(body), err)
+		t.Errorf("%d bytes, %v; want a valid request of at most 2000 bytes", len(body), err)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestRefusedSpans(t *testing.T) {
 		}
 	}
 	if got, _ := partialSuccess([]byte("<html>")); got != 0 {
-		t.Errorf("no answer of OTLP: %d refused", got)
+		t.Errorf("a response that is not OTLP counts as %d refused spans, want 0", got)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestSharedDetails(t *testing.T) {
 	for i, a := range spans {
 		for _, b := range spans[:i] {
 			if want := slices.Equal(appendDetails(nil, a), appendDetails(nil, b)); sameDetails(a, b) != want {
-				t.Errorf("%+v and %+v: the same is not %v", a, b, want)
+				t.Errorf("%+v and %+v: want sameDetails = %v", a, b, want)
 			}
 		}
 	}

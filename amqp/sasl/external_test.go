@@ -7,7 +7,7 @@ import (
 )
 
 // CFG M4, M8: EXTERNAL is offered only to a client with a certificate, which alone determines its identity.
-func TestExternalIsForWhoHasACertificate(t *testing.T) {
+func TestExternalRequiresACertificate(t *testing.T) {
 	offer := Offer{OfferExternal(), OfferAnonymous()}
 	init := func(response string) []byte {
 		return body(&amqp.SASLInit{Mechanism: External, InitialResponse: amqp.Some([]byte(response))})
@@ -29,6 +29,6 @@ func TestExternalIsForWhoHasACertificate(t *testing.T) {
 		}
 	}
 	if _, done, _ := NewServer(offer).Frame(init("CN=alice"), nil); done {
-		t.Error("the offer of a listener let somebody in by EXTERNAL")
+		t.Error("EXTERNAL admitted a client without a certificate")
 	}
 }

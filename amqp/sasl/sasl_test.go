@@ -173,20 +173,20 @@ func TestServer(t *testing.T) {
 				t.Errorf("mechanism %q, want %q", got, tt.mech)
 			}
 			if (tt.user != "") != finished {
-				t.Errorf("done was said: %v, user %q", finished, tt.user)
+				t.Errorf("finished: %v, user %q", finished, tt.user)
 			}
 		})
 	}
 }
 
-// CFG M18: what is no single SASL performative cuts the connection.
-func TestServerCutsOnWhatIsNoSASLFrame(t *testing.T) {
+// CFG M18: a frame that is not exactly one SASL performative ends the connection.
+func TestServerRefusesInvalidSASLFrames(t *testing.T) {
 	good := body(&amqp.SASLInit{Mechanism: "ANONYMOUS"})
 	bodies := map[string][]byte{
-		"empty frame":      {},
-		"trailing octets":  append(bytes.Clone(good), 0x40),
-		"no described one": {0x40},
-		"unknown one":      {0x00, 0x53, 0x4f, 0x45},
+		"empty frame":           {},
+		"trailing octets":       append(bytes.Clone(good), 0x40),
+		"not a described value": {0x40},
+		"unknown performative":  {0x00, 0x53, 0x4f, 0x45},
 	}
 	for i := range good {
 		bodies["cut at "+string(rune('0'+i%10))+strings.Repeat("+", i/10)] = good[:i]
@@ -322,8 +322,7 @@ func TestClientMeetsServer(t *testing.T) {
 	}
 }
 
-// No input panics, nobody gets in without the password or ANONYMOUS, and what
-// is appended is whole frames.
+// No input causes a panic, no client is admitted without the password or ANONYMOUS, and the output consists of whole frames.
 func FuzzSASLServer(f *testing.F) {
 	add := func(ps ...amqp.Performative) {
 		var b []byte

@@ -18,7 +18,7 @@ func TestABackupTrustsOnlyAConfirmedLeader(t *testing.T) {
 	}{
 		{"a majority follows", []*Status{voter("a", Active, 3), voter("b", Ready, 3)}, "a"},
 		{"a leader that is cut off", []*Status{voter("a", Active, 3)}, ""},
-		{"a learner is no majority", []*Status{voter("a", Active, 3), {Member: "learner", Term: 3}}, ""},
+		{"a learner does not count towards the majority", []*Status{voter("a", Active, 3), {Member: "learner", Term: 3}}, ""},
 		{"a member knows a later term", []*Status{voter("a", Active, 3), voter("b", Ready, 4)}, ""},
 		{"a deposed leader and its successor", []*Status{voter("b", Active, 4), voter("a", Active, 3)}, "b"},
 	} {

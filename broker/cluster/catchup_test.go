@@ -20,7 +20,7 @@ func TestFollowerIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
 		{"just behind a busy leader", time.Second, 100, 90, true},
 		{"a whole sample behind", time.Second, 200, 90, false},
 		{"still behind the leader", time.Second, 300, 99, false},
-		{"level again", time.Second, 0, 300, true},
+		{"caught up again", time.Second, 0, 300, true},
 		{"without recent samples", sampleLifetime, 0, 300, false},
 		{"behind after that pause", 0, 900, 300, false},
 	} {

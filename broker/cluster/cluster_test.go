@@ -81,11 +81,11 @@ func TestEntriesOfAnEpochApplyWithoutGaps(t *testing.T) {
 	apply(entryPart, 2, 3, long[:10], nil)
 	apply(entryPart, 2, 4, long[10:20], nil)
 	if s.mark.Index != 4 {
-		t.Errorf("the store is at %d, in the middle of a batch", s.mark.Index)
+		t.Errorf("the store is at entry %d in the middle of a batch, want 4", s.mark.Index)
 	}
 	snapshot, _ := s.Snapshot()
 	if p := snapshot.(*fsmSnapshot); p.index != 4 {
-		t.Errorf("the log may be cut up to %d", p.index)
+		t.Errorf("the snapshot allows trimming the log up to entry %d, want 4", p.index)
 	}
 	// After a crash, Raft applies the parts again.
 	if err := s.store.Load().Close(); err != nil {

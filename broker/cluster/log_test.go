@@ -196,7 +196,7 @@ func TestLogStaysWithinASmallDisk(t *testing.T) {
 		t.Errorf("the log has %d bytes and the store reports %d", log, all)
 	}
 	disk.Fill(0)
-	eventually(t, "the log giving way", func() bool { return m.LogSize() < 3*raftlog.SegmentSize })
+	eventually(t, "the log to free space", func() bool { return m.LogSize() < 3*raftlog.SegmentSize })
 }
 
 func TestFullMemberRecoversWhenDrained(t *testing.T) {
@@ -243,7 +243,7 @@ func TestLargeBatchIsStreamed(t *testing.T) {
 	}
 	noError(t, term.Checkpoint())
 	if !slices.EqualFunc(payloads(t, term), ops[1:], func(p []byte, op queue.Op) bool { return bytes.Equal(p, op.Message.Payload) }) {
-		t.Error("the store has other messages than the batch")
+		t.Error("the store's messages differ from the batch")
 	}
 }
 
@@ -332,7 +332,7 @@ func TestMemberStartsFailedWithUnusableFiles(t *testing.T) {
 				t.Errorf("the statistics of a store that is not open do not say why: %+v", stats)
 			}
 			if len(m.Definitions()) > 0 || len(quarantines(dir)) > 0 {
-				t.Errorf("it has the queues %v and has quarantined %v without a majority", m.Definitions(), quarantines(dir))
+				t.Errorf("the member has the queues %v and has quarantined %v without a majority; want neither", m.Definitions(), quarantines(dir))
 			}
 		})
 	}
@@ -376,11 +376,11 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	to.Write([]byte("garbage"))
 	err := to.Close()
 	if left, _ := filepath.Glob(m.fsm.incomingPath() + "*"); err == nil || len(left) > 0 || HasLog(m.opt.Dir) {
-		t.Errorf("the error is %v, and it has left %v", err, left)
+		t.Errorf("got error %v and the leftover files %v; want an error and no files", err, left)
 	}
 }
 
-// Quarantined replicas give way to a snapshot. Data that an operator had set aside does not.
+// Quarantined replicas are deleted to make space for a snapshot. Data that was quarantined at an operator's request is kept.
 func TestQuarantineIsBounded(t *testing.T) {
 	if !smalldisk.Enter(t) {
 		return

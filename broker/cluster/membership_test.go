@@ -13,7 +13,7 @@ import (
 func TestWithoutALeader(t *testing.T) {
 	all := []string{"n1", "n2", "n3", "n4", "n5"}
 	if checkRecoverable(&Status{State: Stalled}, nil) == nil {
-		t.Error("a member that has nothing can be recovered")
+		t.Error("a member without data counts as recoverable")
 	}
 	for _, tt := range []struct {
 		name                string
@@ -22,12 +22,12 @@ func TestWithoutALeader(t *testing.T) {
 	}{
 		{"alone", nil, Stalled, "--recover", "<nil>"},
 		{"two of five", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Votes: true, Applied: 7}}, Stalled, "--recover", "<nil>"},
-		{"beside an empty one", []*Status{{Member: "n2", State: Starting}, {Member: "n3", State: Starting}}, Stalled, "--recover", "<nil>"},
-		{"another has more", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
-		{"another has more in its log", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 8}}, Stalled, "--recover", "n2 has later"},
-		{"or less, of a later leader", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 6, LastTerm: 1}}, Stalled, "--recover", "n2 has later"},
-		{"beside an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "no contact with n3", "is still working"},
-		{"a majority is there", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
+		{"next to an empty member", []*Status{{Member: "n2", State: Starting}, {Member: "n3", State: Starting}}, Stalled, "--recover", "<nil>"},
+		{"a peer has more entries", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
+		{"a peer has more entries in its log", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 8}}, Stalled, "--recover", "n2 has later"},
+		{"a peer has fewer entries of a later term", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 6, LastTerm: 1}}, Stalled, "--recover", "n2 has later"},
+		{"next to a peer of an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "no contact with n3", "is still working"},
+		{"a majority is up", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
 		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "no contact with n3", "is still working"},
 		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1 at the router of n2", "is still working"},
 		{"another was recovered", []*Status{{Member: "n2", Cluster: "B", State: Active}}, Stalled, "--add n1 at the router of n2", "is still working"},
@@ -37,7 +37,7 @@ func TestWithoutALeader(t *testing.T) {
 			t.Errorf("%s: it is %s: %s, want %s: %s", tt.name, state, why, tt.state, tt.why)
 		}
 		if err := checkRecoverable(self, tt.others); !strings.Contains(fmt.Sprint(err), tt.refusal) {
-			t.Errorf("%s: to recover is answered by %v, want %s", tt.name, err, tt.refusal)
+			t.Errorf("%s: checkRecoverable returned %v, want %s", tt.name, err, tt.refusal)
 		}
 	}
 }
@@ -62,6 +62,6 @@ func TestStoreOlderThanItsSnapshot(t *testing.T) {
 func TestPlaceholderIsNotStored(t *testing.T) {
 	w := &guardedLog{LogStore: raft.NewInmemStore(), m: new(Member)}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}); err == nil {
-		t.Error("it is stored")
+		t.Error("StoreLog accepted a placeholder entry")
 	}
 }

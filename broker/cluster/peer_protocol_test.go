@@ -30,7 +30,7 @@ func TestRepeatedRefusalIsLoggedOnce(t *testing.T) {
 		m.pollPeers()
 	}
 	if lines.Load() != 1 || !strings.Contains(m.Status().Why, refusal) || m.Others()[0].Why != refusal {
-		t.Errorf("%d log lines; its reason is %q, and that of n1 %q", lines.Load(), m.Status().Why, m.Others()[0].Why)
+		t.Errorf("%d log lines, own reason %q, reason of n1 %q; want one line and the refusal in both reasons", lines.Load(), m.Status().Why, m.Others()[0].Why)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
 		defer c.Close()
 	}
 	if got := exchange(t, m, `{"Name":"c","Member":"n1","Want":"status"}`); !strings.Contains(got, `"Status"`) {
-		t.Errorf("a member gets %q", got)
+		t.Errorf("a member got %q, want a status", got)
 	}
 	m.handshakes.mu.Lock()
 	defer m.handshakes.mu.Unlock()

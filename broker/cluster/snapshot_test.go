@@ -7,7 +7,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-// A copy for another member is not begun when it would fill the disk.
+// A snapshot for another member is not started if it would fill the disk.
 func TestSnapshotNeedsDiskSpace(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
@@ -21,14 +21,14 @@ func TestSnapshotNeedsDiskSpace(t *testing.T) {
 	if err := replaceFile(s.path(), []byte(`{"Index": 1}`)); err != nil {
 		t.Fatal(err)
 	}
-	for octets, fits := range map[int64]bool{16 << 20: false, 17 << 20: true} {
-		free.Store(octets)
+	for available, fits := range map[int64]bool{16 << 20: false, 17 << 20: true} {
+		free.Store(available)
 		_, f, err := s.Open("")
 		if err == nil {
 			f.Close()
 		}
 		if fits != (err == nil) {
-			t.Errorf("with %d octets free: %v", octets, err)
+			t.Errorf("with %d bytes free: %v", available, err)
 		}
 	}
 }

@@ -94,7 +94,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 		t.Errorf("beside an old member: common version %d, error %v", m.CommonVersion(), err)
 	}
 	if got := exchange(t, m, oldHello); !strings.Contains(got, `"Status"`) {
-		t.Errorf("an old member gets %s", got)
+		t.Errorf("an old member got %s, want a status", got)
 	}
 
 	answer.Store(fmt.Sprintf(`{"Version":%d,"MinVersion":2,"Status":{"Member":"n1","State":"STARTING"}}`, Version+1))
@@ -115,14 +115,14 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 	}
 	m.versions.saving.Unlock()
 	if got := exchange(t, m, oldHello); !strings.Contains(got, "upgrade member n1") {
-		t.Errorf("a downgraded member gets %s", got)
+		t.Errorf("a downgraded member got %s, want the advice to upgrade n1", got)
 	}
 	if got := exchange(t, m, `{"Name":"c","Member":"n1","Want":"status","Version":99,"MinVersion":98}`); !strings.Contains(got, "upgrade member n2") {
-		t.Errorf("a much newer member gets %s", got)
+		t.Errorf("a much newer member got %s, want the advice to upgrade n2", got)
 	}
 	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
 	if _, err := m.statusAt(peer); !strings.Contains(fmt.Sprint(err), "incompatible cluster protocol") {
-		t.Errorf("a connection to a downgraded member gives %v", err)
+		t.Errorf("connecting to a downgraded member: got %v, want an incompatible protocol error", err)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestMemoryOfQueues(t *testing.T) {
 	before := heap()
 	s, q := backlog(t, 1e6)
 	if n := heap() - before; n > 40<<20 {
-		t.Errorf("a million messages whose payloads are on disk take %d octets", n)
+		t.Errorf("a million messages whose payloads are on disk take %d bytes", n)
 	}
 	runtime.KeepAlive(s)
 	for seq := range Seq(1e6) { // one in 64 stays
@@ -50,7 +50,7 @@ func TestMemoryOfQueues(t *testing.T) {
 		s.Apply(ops)
 	}
 	if n := heap() - before; n > 12<<20 {
-		t.Errorf("%d messages left far apart take %d octets", q.Stats().Count, n)
+		t.Errorf("%d messages left far apart take %d bytes", q.Stats().Count, n)
 	}
 	runtime.KeepAlive(s)
 
@@ -65,7 +65,7 @@ func TestMemoryOfQueues(t *testing.T) {
 		idle.Apply(q.Remove(b, 1, Taken))
 	}
 	if n := (heap() - before) / 1000; n > 2048 {
-		t.Errorf("an idle queue takes %d octets", n)
+		t.Errorf("an idle queue takes %d bytes", n)
 	}
 	runtime.KeepAlive(idle)
 }
@@ -81,7 +81,7 @@ func TestMemoryOfShortPayloads(t *testing.T) {
 		ops = ops[:0]
 	}
 	if n := heap() - before; n > s.Memory {
-		t.Errorf("they take %d octets", n)
+		t.Errorf("the messages take %d bytes, above the payload memory limit", n)
 	}
 	runtime.KeepAlive(s)
 }

@@ -100,7 +100,7 @@ func TestCreditNeverExceedsFreeSpace(t *testing.T) {
 		}
 		for i, p := range m.peers {
 			if p.sent < 100 {
-				t.Errorf("seed %d: sender %d came to send only %d messages", seed, i, p.sent)
+				t.Errorf("seed %d: sender %d sent only %d messages, want at least 100", seed, i, p.sent)
 			}
 		}
 	}
@@ -137,6 +137,6 @@ func TestIdleSendersLoseTheirCredit(t *testing.T) {
 		m.step(1)
 	}
 	if late.sent < 10000 {
-		t.Errorf("beside ten idle senders it came to send %d messages", late.sent)
+		t.Errorf("next to ten idle senders, the active one sent %d messages, want at least 10000", late.sent)
 	}
 }

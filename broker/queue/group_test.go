@@ -60,7 +60,7 @@ func TestMessagesOfOtherConsumersGroupsAreNotOffered(t *testing.T) {
 	}
 }
 
-// BenchmarkGroups enqueues, acquires and dequeues one message of 1000 groups, which consumers look at in turn.
+// BenchmarkGroups enqueues, acquires and dequeues one message of 1000 groups, which consumers poll in turn.
 func BenchmarkGroups(b *testing.B) {
 	for _, n := range []int{1, 10, 100} {
 		b.Run(fmt.Sprint(n, "-consumers"), func(b *testing.B) {

@@ -22,11 +22,11 @@ func TestLimitsAreResolvedFromSettingsAndDefaults(t *testing.T) {
 		err     string
 	}{
 		{name: "nothing", def: StandardDefaults, want: "0/0/0 104857600/83886080/73400320"},
-		{name: "the book's percentages", def: book, want: "0/0/0 10000/9000/7500"},
-		{name: "stop is rounded, resume cut off", given: Limits{MaxCount: n(7), MaxSize: n(13)}, def: book, want: "7/6/5 13/12/9"},
+		{name: "the manual's percentages", def: book, want: "0/0/0 10000/9000/7500"},
+		{name: "stop is rounded, resume is truncated", given: Limits{MaxCount: n(7), MaxSize: n(13)}, def: book, want: "7/6/5 13/12/9"},
 		{name: "half is rounded up", given: Limits{MaxCount: n(5)}, def: Defaults{FlowStop: 90, FlowResume: 90}, want: "5/5/4 0/0/0"},
-		{name: "as large as can be", given: Limits{MaxSize: n(math.MaxInt64)}, def: Defaults{FlowStop: 100, FlowResume: 100}, want: "0/0/0 9223372036854775807/9223372036854775807/9223372036854775807"},
-		{name: "resume cut off to nothing is stop", given: Limits{MaxCount: n(1)}, def: StandardDefaults, want: "1/1/1 104857600/83886080/73400320"},
+		{name: "largest values", given: Limits{MaxSize: n(math.MaxInt64)}, def: Defaults{FlowStop: 100, FlowResume: 100}, want: "0/0/0 9223372036854775807/9223372036854775807/9223372036854775807"},
+		{name: "a resume truncated to 0 equals stop", given: Limits{MaxCount: n(1)}, def: StandardDefaults, want: "1/1/1 104857600/83886080/73400320"},
 		{name: "all given", given: Limits{n(5000), n(4000), n(3000), n(10000), n(8000), n(6000)}, def: book, want: "5000/4000/3000 10000/8000/6000"},
 		{name: "resume 0 is stop", given: Limits{FlowStopCount: n(100), FlowResumeCount: n(0)}, def: off, want: "0/100/100 10000/0/0"},
 		{name: "stop below the default of resume", given: Limits{MaxCount: n(1000), FlowStopCount: n(600)}, def: off, want: "1000/600/600 10000/0/0"},
@@ -39,7 +39,7 @@ func TestLimitsAreResolvedFromSettingsAndDefaults(t *testing.T) {
 		{name: "resume above stop", given: Limits{FlowStopCount: n(4), FlowResumeCount: n(5)}, def: book, err: "flowResumeCount: 5 is more than flowStopCount"},
 		{name: "stop above the maximum", given: Limits{MaxSize: n(4), FlowStopSize: n(5)}, def: book, err: "flowStopSize: 5 is more than maxSize"},
 		{name: "below 0", given: Limits{MaxSize: n(-4)}, def: book, err: "maxSize: -4"},
-		{name: "a ring without end", ring: true, given: Limits{MaxSize: n(0)}, def: book, err: "maxCount: a ring"},
+		{name: "a ring without a limit", ring: true, given: Limits{MaxSize: n(0)}, def: book, err: "maxCount: a ring"},
 	}
 	for _, tt := range tests {
 		d := Definition{Ring: tt.ring}

@@ -240,7 +240,7 @@ func (t *modelRun) put() {
 	}
 	b, got := t.q.Propose(nil, m)
 	if got != want {
-		t.fail("proposed %+v at %d messages, %d octets: %v, want %v", m, count, size, got, want)
+		t.fail("proposed %+v at %d messages, %d bytes: %v, want %v", m, count, size, got, want)
 	}
 	if got != OK {
 		return
@@ -490,7 +490,7 @@ func (t *modelRun) stored() []Op {
 func digest(s *State) string {
 	var b strings.Builder
 	for _, q := range s.All() {
-		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d octets, flow %+v\n", q.ID, *q.Definition, q.nextSeq, q.count, q.size, q.flow)
+		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d bytes, flow %+v\n", q.ID, *q.Definition, q.nextSeq, q.count, q.size, q.flow)
 		for seq, ok := q.index.next(anyState, 0); ok; seq, ok = q.index.next(anyState, seq+1) {
 			m, _ := q.Get(seq)
 			m.Payload, m.Returned, m.Lacks = nil, false, 0 // none is known after a restart
@@ -563,7 +563,7 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 		count, size := x.plain.depth()
 		got := x.q.Stats()
 		if got.Count != count || got.Size != size || got.FlowStopped != x.plain.stopped || got.FlowStoppedCount != x.plain.stoppedCount {
-			x.fail("%+v, want %d messages, %d octets, %v %d", got, count, size, x.plain.stopped, x.plain.stoppedCount)
+			x.fail("%+v, want %d messages, %d bytes, %v %d", got, count, size, x.plain.stopped, x.plain.stoppedCount)
 		}
 		x.plain.busyGroups()
 		var scheduled int64
@@ -584,6 +584,6 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 		x.detach(x.consumers[0])
 	}
 	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
-		t.Errorf("an empty queue keeps %d octets, %+v, %v", x.s.cached, i, x.q.annotations)
+		t.Errorf("an empty queue keeps %d bytes, %+v, %v", x.s.cached, i, x.q.annotations)
 	}
 }

@@ -172,13 +172,13 @@ func TestReplicasMatchTheirQueues(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, want := contents(there.state.Queue("a"), true), contents(a, true); got != want {
-			t.Fatalf("seed %d: the copy has\n%s\nwant\n%s", seed, got, want)
+			t.Fatalf("seed %d: the replica has\n%s\nwant\n%s", seed, got, want)
 		}
 		if got, want := contents(there.state.Queue("b"), false), sent.String(); got != want {
-			t.Fatalf("seed %d: the queue that gets messages has\n%s\nwant\n%s", seed, got, want)
+			t.Fatalf("seed %d: the enqueue-only queue has\n%s\nwant\n%s", seed, got, want)
 		}
 		if there.state.Queue("c") != nil || f.Unknown > 0 {
-			t.Errorf("seed %d: the copies know of queues without events, or %d messages are unknown", seed, f.Unknown)
+			t.Errorf("seed %d: the follower has a queue that is not replicated, or %d unknown messages", seed, f.Unknown)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func TestSyncRepairsAReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := contents(there.state.Queue("a"), true), contents(a, true); got != want {
-		t.Errorf("the copy has\n%s\nwant\n%s", got, want)
+		t.Errorf("the replica has\n%s\nwant\n%s", got, want)
 	}
 	has := map[string]int{}
 	for line := range strings.Lines(contents(there.state.Queue("b"), false)) {
@@ -224,7 +224,7 @@ func TestSyncRepairsAReplica(t *testing.T) {
 	}
 	for line := range strings.Lines(contents(b, false)) {
 		if m := line[:strings.LastIndex(line[:strings.LastIndex(line, " ")], " ")+1]; has[m+"0 "] != 1 {
-			t.Errorf("the queue that gets messages has %q %d times", m, has[m+"0 "])
+			t.Errorf("the enqueue-only queue has %q %d times", m, has[m+"0 "])
 		}
 	}
 }
@@ -257,21 +257,21 @@ func TestQueueAndReplicaSwapRoles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, want := contents(other.s.state.Queue("q"), true), contents(q, true); got != want {
-			t.Fatalf("turn %d: the copy has\n%s\nwant\n%s", turn, got, want)
+			t.Fatalf("turn %d: the replica has\n%s\nwant\n%s", turn, got, want)
 		}
 		run(q) // the site fails with events that the other has not received
 		copied := other.s.state.Queue("q")
 		other.s.commit(copied.SetRole(nil, queue.Live))
 		other.s.sync(copied, 100)
 		if err := live.f.follow(t, live.s, other.s, other.s.received); err == nil {
-			t.Fatalf("turn %d: a queue with messages that the other site has not got becomes a copy", turn)
+			t.Fatalf("turn %d: a queue with unreplicated messages became a replica, want an error", turn)
 		}
 		live.s.commit(q.SetRole(nil, queue.Former)) // the site is back, and learns of the promotion
 		if err := other.f.follow(t, other.s, live.s, 0); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := contents(copied, true), contents(q, true); got != want {
-			t.Fatalf("turn %d: the one that was promoted has\n%s\nwant\n%s", turn, got, want)
+			t.Fatalf("turn %d: the promoted queue has\n%s\nwant\n%s", turn, got, want)
 		}
 		if err := live.f.follow(t, live.s, other.s, other.s.received); err != nil {
 			t.Fatal(err)
@@ -334,7 +334,7 @@ func TestMessageWaitsUntilItsSequenceNumberIsFree(t *testing.T) {
 	purged := copied.Remove(nil, 1, queue.Purged)
 	here.put(q, 1)
 	if f.follow(t, there, here, 0) == nil {
-		t.Error("it does not wait")
+		t.Error("follow succeeded, want an error that makes the follower wait")
 	}
 	there.commit(purged)
 	f.mustFollow(there, here, 0)
@@ -364,7 +364,7 @@ func TestGapsWithinASync(t *testing.T) {
 			f.mustFollow(there, here, lost)
 			has := func(q *queue.Queue) []string { return slices.Sorted(strings.Lines(contents(q, false))) }
 			if got, want := has(there.state.Queue("q")), has(q); !slices.Equal(got, want) {
-				t.Fatalf("events %d, seed %d: the copy has %q, want %q", events, seed, got, want)
+				t.Fatalf("events %d, seed %d: the replica has %q, want %q", events, seed, got, want)
 			}
 		}
 	}
@@ -379,12 +379,12 @@ func TestReplicaIsIncompleteAfterALostSyncEvent(t *testing.T) {
 	f.mustFollow(there, &site{log: here.log[:first+1]}, first)
 	f.mustFollow(there, here, first+2)
 	if copied := there.state.Queue("q"); copied.Definition.Until == 0 {
-		t.Errorf("it counts as whole with %q", contents(copied, true))
+		t.Errorf("the replica counts as complete with only %q", contents(copied, true))
 	}
 }
 
-// The first part of a sync has a message whose own event comes before the second.
-func TestAMessageWithinASyncComesOnce(t *testing.T) {
+// The first part of a sync has a message whose own event arrives before the second part.
+func TestMessageWithinASyncArrivesOnce(t *testing.T) {
 	here, there := &site{T: t, origin: "here"}, &site{T: t}
 	q, f := here.declare(queue.Definition{Name: "q", Events: queue.Enqueues}), there.follower("bridge")
 	messages := []queue.Message{{Payload: []byte("1")}, {Payload: []byte("2")}}
@@ -410,7 +410,7 @@ func TestReplicaHasTheAttributesOfItsQueue(t *testing.T) {
 	here.commit(ops)
 	f.mustFollow(there, here, 0)
 	if got := there.state.Queue("q").Definition; got.MaxCount != 7 || got.DeadLetterAddress != "dead" || got.Role != queue.Copy {
-		t.Errorf("the copy is %+v", got)
+		t.Errorf("the replica's definition is %+v, want the source's limits and dead-letter address", got)
 	}
 }
 
@@ -424,7 +424,7 @@ func TestReplicaOfADeletedQueue(t *testing.T) {
 		here.commit(here.state.Delete(nil, q))
 		f.mustFollow(there, here, 0)
 		if c := there.state.Queue("q"); c.Stats().Count != want || c.Definition.Until != 0 {
-			t.Errorf("role %d: the copy has %d messages, want %d, and waits for those up to %d", role, c.Stats().Count, want, c.Definition.Until)
+			t.Errorf("role %d: the replica has %d messages, want %d, and waits for messages up to %d", role, c.Stats().Count, want, c.Definition.Until)
 		}
 	}
 }
@@ -436,6 +436,6 @@ func TestVersionsOfEvents(t *testing.T) {
 		t.Errorf("version 1 is %+v, %v", e, err)
 	}
 	if e, err := Parse(append([]byte{version + 1}, first[1:]...)); err == nil {
-		t.Errorf("a later version is %+v", e)
+		t.Errorf("an event of a later version was parsed as %+v, want an error", e)
 	}
 }

@@ -217,7 +217,7 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-func TestInterruptedRestoreIsNoEmptyStore(t *testing.T) {
+func TestInterruptedRestoreIsNotAnEmptyStore(t *testing.T) {
 	s := open(t, t.TempDir(), Options{})
 	defer s.Close()
 	var file bytes.Buffer

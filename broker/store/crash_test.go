@@ -269,7 +269,7 @@ func TestADiskErrorIsFinal(t *testing.T) {
 					t.Errorf("%d steps were tried after the error", n)
 				}
 				if got := modelOf(t, dir); !strings.Contains(got, "1=00000001") || strings.Contains(got, "too late") {
-					t.Errorf("there is %s", got)
+					t.Errorf("the store has %s, want only the operations before the disk error", got)
 				}
 			})
 		}
@@ -299,7 +299,7 @@ func TestAHangingDiskDoesNotBlockApply(t *testing.T) {
 		})
 	}
 	if n := done.Load(); n > 0 {
-		t.Errorf("%d are done before they are on the disk", n)
+		t.Errorf("%d operations were reported done before they were on the disk", n)
 	}
 	close(hang)
 	<-all
@@ -460,6 +460,6 @@ func TestALostPageDoesNotCrashTheProcess(t *testing.T) {
 		}
 	}
 	if refused == 0 {
-		t.Error("no page is missed")
+		t.Error("no damaged page made Open fail, so the test detected nothing")
 	}
 }

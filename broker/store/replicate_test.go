@@ -83,7 +83,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	replica.Checkpoint()
 	digests[2], _ = replica.Digest()
 	if digests[0] != digests[1] || digests[1] == digests[2] {
-		t.Errorf("the digests are %x, the last with a message less", digests)
+		t.Errorf("the digests are %x; want the first two equal, and the third, which lacks a message, different", digests)
 	}
 	original.Close()
 	replica.Close()

@@ -208,6 +208,6 @@ func TestManyChangesAtOnce(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("it is not done after a minute")
+		t.Fatal("the flush has not finished after a minute")
 	}
 }

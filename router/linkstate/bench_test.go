@@ -86,7 +86,7 @@ func BenchmarkLinkChange(b *testing.B) {
 		}
 		return int32(e.byID[id(i)].index)
 	}
-	var messages, octets, flux float64
+	var messages, totalBytes, flux float64
 	for _, l := range links[:20] { // the cost to the network of changing some of the links
 		flood := 2*len(links) - (size - 1)
 		asked := 0
@@ -94,7 +94,7 @@ func BenchmarkLinkChange(b *testing.B) {
 			asked += hops(i, index(l.a)) + hops(i, index(l.b))
 		}
 		messages += float64(2*flood+2*asked) / 20
-		octets += float64(2*flood*sizeOf(&RA{})+asked*(sizeOf(&LSR{})+sizeOf(&LSU{LinkState: LinkState{Peers: make([]Peer, 4)}}))) / 20
+		totalBytes += float64(2*flood*sizeOf(&RA{})+asked*(sizeOf(&LSR{})+sizeOf(&LSU{LinkState: LinkState{Peers: make([]Peer, 4)}}))) / 20
 		flux += float64(2*size*flood) / 20
 	}
 	distant := slices.DeleteFunc(slices.Clone(links), func(l pair) bool { return l.a == 0 || l.b == 0 })
@@ -115,7 +115,7 @@ func BenchmarkLinkChange(b *testing.B) {
 		step(Tick{})
 	}
 	b.ReportMetric(messages, "messages/change")
-	b.ReportMetric(octets/1e6, "MB/change")
+	b.ReportMetric(totalBytes/1e6, "MB/change")
 	b.ReportMetric(flux, "flux-messages/change")
 	b.ReportMetric(flux*float64(sizeOf(&RA{}))/1e6, "flux-MB/change")
 	b.ReportMetric(float64(fromNothing.Milliseconds()), "ms-from-nothing")

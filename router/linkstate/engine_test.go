@@ -78,7 +78,7 @@ func (s *script) wantNoLog(text string) {
 	s.t.Helper()
 	for _, l := range s.logs {
 		if strings.Contains(l, text) {
-			s.t.Errorf("log line %q", l)
+			s.t.Errorf("unexpected log line %q", l)
 		}
 	}
 }
@@ -180,7 +180,7 @@ func TestStartUp(t *testing.T) {
 	s.want(hello(1, "B", "A"))
 	s.want(ra("B", 1, 0), "relay", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter")
 	s.want(lsu("B", 1, "A:3"))
-	s.wantTicks(1, "route B out=1 link=1 hop= cost=3 hops=1 origins=") // its messages come over itself
+	s.wantTicks(1, "route B out=1 link=1 hop= cost=3 hops=1 origins=") // B is the origin of these messages
 
 	for _, line := range []string{
 		"ROUTER_HELLO 0 RCVD: HELLO(id=B pv=1 area=0 inst=7 seen=['A'])",
@@ -198,7 +198,7 @@ func TestStartUp(t *testing.T) {
 	}
 }
 
-// No HELLO is sent before the second that is the instance. Links that are up by then get one as it begins (IR 2.11).
+// No HELLO is sent before the second that is the instance. Links that are up by then get one at its start (IR 2.11).
 func TestSilentUntilStart(t *testing.T) {
 	s := &script{t: t, e: New(Config{ID: "A", Instance: instance, Start: epoch.Add(300 * ms)}), now: epoch}
 	if due := s.e.Due(); !due.Equal(epoch.Add(300 * ms)) {
@@ -259,7 +259,7 @@ func TestNewNeighbourAndPendingAddresses(t *testing.T) {
 }
 
 // A neighbour that expired gets an immediate HELLO when it returns.
-func TestGreetingAfterSilence(t *testing.T) {
+func TestHelloAfterSilence(t *testing.T) {
 	s := withB(t)
 	s.ticks(4)
 	s.want(hello(1, "B"), "HELLO(id=A pv=1 area=0 inst=1700000000 seen=['B']) > amqp:/_local/qdhello")
@@ -268,7 +268,7 @@ func TestGreetingAfterSilence(t *testing.T) {
 
 // IR 2.7: a router becomes a neighbour when its HELLO lists this router. Silence or a lost link ends that.
 func TestNeighbour(t *testing.T) {
-	t.Run("that does not name us is only seen", func(t *testing.T) {
+	t.Run("a router whose HELLO does not list us is only seen", func(t *testing.T) {
 		s := newScript(t)
 		s.step(LinkUp{1, 1})
 		s.want(hello(1, "B", "C"), "HELLO(id=A pv=1 area=0 inst=1700000000 seen=['B']) > amqp:/_local/qdhello")
@@ -276,7 +276,7 @@ func TestNeighbour(t *testing.T) {
 		s.want(Tick{}, "HELLO(id=A pv=1 area=0 inst=1700000000 seen=['B']) > amqp:/_local/qdhello",
 			"RA(id=A pv=1 area=0 inst=1700000000 ls_seq=0 mobile_seq=0) > amqp:/_topo/0/all/qdrouter")
 	})
-	t.Run("with our id is none and reported once", func(t *testing.T) {
+	t.Run("a router with our id is not a neighbour and is reported once", func(t *testing.T) {
 		s := newScript(t)
 		s.step(LinkUp{1, 1})
 		s.want(hello(1, "A", "A"))
@@ -286,13 +286,13 @@ func TestNeighbour(t *testing.T) {
 		}
 		s.wantLog("ROUTER_HELLO 6 Detected Neighbor Router with a Duplicate ID - A")
 	})
-	t.Run("that is ourselves is none and not reported", func(t *testing.T) {
+	t.Run("our own HELLO is ignored and not reported", func(t *testing.T) {
 		s := newScript(t)
 		s.step(LinkUp{1, 1})
 		s.want(Received{Link: 1, Message: &Hello{ID: "A", Version: 1, Instance: instance, Seen: []string{"A"}}})
 		s.wantNoLog("Duplicate")
 	})
-	t.Run("that started in the same second is reported, and we at the other end are not", func(t *testing.T) {
+	t.Run("a duplicate from the same second is reported, a loopback is not", func(t *testing.T) {
 		for links, reported := range map[LinkID]bool{1: true, 2: false} {
 			s := newScript(t)
 			s.step(LinkUp{1, 1})
@@ -309,11 +309,11 @@ func TestNeighbour(t *testing.T) {
 			}
 		}
 	})
-	t.Run("on no link of ours is none", func(t *testing.T) {
+	t.Run("a HELLO on an unknown link is ignored", func(t *testing.T) {
 		s := newScript(t)
 		s.want(hello(1, "B", "A"))
 	})
-	t.Run("silent for just the hello age stays", func(t *testing.T) {
+	t.Run("silence of exactly the hello age is tolerated", func(t *testing.T) {
 		s := withB(t)
 		if got := s.ticks(3); slices.Contains(got, "route B none") {
 			t.Errorf("after 3 s of silence: %q", got)
@@ -326,14 +326,14 @@ func TestNeighbour(t *testing.T) {
 			t.Errorf("after 4 s of silence: %q", got)
 		}
 	})
-	t.Run("whose link drops is lost at once, and that is advertised", func(t *testing.T) {
+	t.Run("a lost link is advertised at once", func(t *testing.T) {
 		s := withB(t)
 		s.want(LinkDown{1}, "route B none", "RA(id=A pv=1 area=0 inst=1700000000 ls_seq=2 mobile_seq=0) > amqp:/_topo/0/all/qdrouter")
 		s.wantLog("ROUTER_LS 1 Link to Neighbor Router Lost - link_tag=1")
 		s.wantLog("ROUTER 3 Router B is lost as a neighbour")
 		s.want(LinkDown{1}) // known already
 	})
-	t.Run("the second to be lost between two ticks waits for the next", func(t *testing.T) {
+	t.Run("a second loss between two ticks waits for the next tick", func(t *testing.T) {
 		s := withB(t)
 		s.step(LinkUp{2, 1})
 		s.step(hello(2, "C", "A"))
@@ -463,7 +463,7 @@ func TestTwoRoutersOfOneID(t *testing.T) {
 			case Duplicate:
 				duplicates++
 				if min(a.One, a.Other) != 1 || max(a.One, a.Other) != 2 {
-					t.Errorf("heard by %d and %d, want 1 and 2", a.One, a.Other)
+					t.Errorf("received by %d and %d, want 1 and 2", a.One, a.Other)
 				}
 			case Log:
 				s.logs = append(s.logs, fmt.Sprint(a.Module, " ", a.Level, " ", a.Text))
@@ -474,7 +474,7 @@ func TestTwoRoutersOfOneID(t *testing.T) {
 	s.wantLog("ROUTER 6 Two routers have the id B: neither is reachable until each has a unique id")
 	s.logs = slices.DeleteFunc(s.logs, func(l string) bool { return l != restart })
 	if duplicates != 1 || len(s.logs) != 2 {
-		t.Errorf("told %d times, after %d restarts, want once after 2", duplicates, len(s.logs))
+		t.Errorf("the duplicate id was logged %d times with %d restarts, want once with 2", duplicates, len(s.logs))
 	}
 }
 
@@ -535,12 +535,12 @@ func TestPauseDoesNotExpireNeighbours(t *testing.T) {
 	s.wantTicks(1)
 	s.wait(20 * time.Second)
 	if got := s.ticks(1); slices.ContainsFunc(got, func(l string) bool { return strings.HasPrefix(l, "route") }) {
-		t.Errorf("the first tick after a stop: %q", got)
+		t.Errorf("the first tick after a pause changed routes: %q", got)
 	}
 	s.step(hello(1, "B", "A"))
 	for range 3 { // the lifetime of a HELLO
 		if got := s.ticks(1); slices.Contains(got, "route B none") {
-			t.Errorf("B is lost: %q", got)
+			t.Errorf("B was dropped before its HELLO expired: %q", got)
 		}
 	}
 	if got := s.ticks(1); !slices.Contains(got, "route B none") {
@@ -576,8 +576,8 @@ func TestMobileSending(t *testing.T) {
 		{"a deletion", "-M0old", "add=[] del=['M0old'] hints=[]"},
 		{"attached and detached: silence", "+M0a -M0a", ""},
 		{"detached and attached: silence", "-M0old +M0old", ""},
-		{"the last of many decides, and its place", "+M0a +M0b -M0a +M0a -M0old +M0old -M0old", "add=['M0b', 'M0a'] del=['M0old'] hints=[3, 3]"},
-		{"twice is once", "+M0a +M0a -M0none", "add=['M0a'] del=[] hints=[3]"},
+		{"the last change decides the result and the position", "+M0a +M0b -M0a +M0a -M0old +M0old -M0old", "add=['M0b', 'M0a'] del=['M0old'] hints=[3, 3]"},
+		{"a repeated change is listed once", "+M0a +M0a -M0none", "add=['M0a'] del=[] hints=[3]"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -657,19 +657,19 @@ func TestMobileReceiving(t *testing.T) {
 		s := prepared(t)
 		s.want(diff("B", 2, []string{"M0c", "M0a"}, []string{"M0b", "M0none"}), "+M0c at B hint 3", "-M0b at B")
 	})
-	t.Run("a gap asks once and is dropped, also while the answer is due", func(t *testing.T) {
+	t.Run("differentials after a gap are dropped, with one request", func(t *testing.T) {
 		s := prepared(t)
 		s.want(diff("B", 3, []string{"M0c"}, nil), ask)
 		s.want(diff("B", 4, []string{"M0d"}, nil))
 		s.want(absolute("B", 4, "M0b", "M0c", "M0d"), "+M0c at B hint -1", "+M0d at B hint -1", "-M0a at B")
 		s.want(diff("B", 5, nil, []string{"M0d"}), "-M0d at B")
 	})
-	t.Run("a repeated one is dropped without a question", func(t *testing.T) {
+	t.Run("a repeated differential is dropped without a request", func(t *testing.T) {
 		s := prepared(t)
 		s.want(diff("B", 1, []string{"M0c"}, nil))
 		s.want(diff("B", 3, []string{"M0c"}, nil), ask)
 	})
-	t.Run("an advertisement ahead asks with the next tick, and again", func(t *testing.T) {
+	t.Run("an RA with a later sequence causes a request at each tick", func(t *testing.T) {
 		s := prepared(t)
 		s.want(ra("B", 1, 2), "relay")
 		s.wantTicks(1, ask)
@@ -679,7 +679,7 @@ func TestMobileReceiving(t *testing.T) {
 			t.Errorf("no second MAR in %q", got)
 		}
 	})
-	t.Run("an answer before the tick saves the question", func(t *testing.T) {
+	t.Run("an answer before the tick cancels the request", func(t *testing.T) {
 		s := prepared(t)
 		s.step(ra("B", 1, 2))
 		s.step(diff("B", 2, nil, nil))
@@ -692,7 +692,7 @@ func TestMobileReceiving(t *testing.T) {
 		s.want(Received{Link: 1, Message: &MAU{ID: "B", MobileSeq: 3, Treatments: []Treatment{9, 0}, Add: []string{"M0v", "M0w"}, Delete: []string{}}},
 			"+M0v at B hint -1", "+M0w at B hint 0")
 	})
-	t.Run("malformed ones are logged and dropped", func(t *testing.T) {
+	t.Run("a malformed MAU is logged and dropped", func(t *testing.T) {
 		for _, m := range []MAU{
 			{ID: "B", MobileSeq: 2},
 			{ID: "B", MobileSeq: 2, Add: []string{}},
@@ -706,12 +706,12 @@ func TestMobileReceiving(t *testing.T) {
 			s.wantLog("ROUTER_MA 5 Received malformed MAU from B")
 		}
 	})
-	t.Run("from an unknown router it is logged and dropped", func(t *testing.T) {
+	t.Run("an MAU from an unknown router is logged and dropped", func(t *testing.T) {
 		s := prepared(t)
 		s.want(absolute("X", 1, "M0q"))
 		s.wantLog("ROUTER_MA 5 Received MAU from an unknown router with router id X")
 	})
-	t.Run("keys of other classes are not taken", func(t *testing.T) {
+	t.Run("keys of other classes are ignored", func(t *testing.T) {
 		s := prepared(t)
 		s.want(diff("B", 2, []string{"", "M", "M0", "Lqdhello", "RB", "Felp/*/x"}, nil), "+Felp/*/x at B hint 3")
 	})
@@ -751,9 +751,9 @@ func TestNodes(t *testing.T) {
 	}
 }
 
-// TestAddressesSoon: an address change is announced within a tenth of a second, unless it is undone before then. The gap to the
-// next announcement grows with the number of routers (IR 2.6, 2.12).
-func TestAddressesSoon(t *testing.T) {
+// TestAddressChangesAreAnnouncedPromptly: an address change is announced within a tenth of a second, unless it is undone before
+// then. The gap to the next announcement grows with the number of routers (IR 2.6, 2.12).
+func TestAddressChangesAreAnnouncedPromptly(t *testing.T) {
 	s := newScript(t)
 	s.step(Tick{})
 	maus := func(wait time.Duration) (lines []string) {
@@ -793,7 +793,7 @@ func TestAddressesSoon(t *testing.T) {
 	for others, gap := range map[int]time.Duration{1: flushDelay, 10: 200 * time.Millisecond, 50: tickInterval, 1000: tickInterval} {
 		l := localAddresses{added: []pendingChange{{}}, since: epoch, flushed: epoch}
 		if got := l.flushAt(others).Sub(epoch); got != gap {
-			t.Errorf("%d routers hear of a change after %v, want %v", others, got, gap)
+			t.Errorf("with %d routers a change is announced after %v, want %v", others, got, gap)
 		}
 	}
 }
@@ -812,9 +812,9 @@ func TestRequestOnALostRoute(t *testing.T) {
 	}
 }
 
-// TestTwinsOfOneSecond: two routers with the same id and instance are distinguished by their process numbers. A router that
-// restarts, or is heard on two links, is not a duplicate (IR 1.11).
-func TestTwinsOfOneSecond(t *testing.T) {
+// TestDuplicateIDWithSameInstance: two routers with the same id and instance are distinguished by their process numbers. A router
+// that restarts, or is heard on two links, is not a duplicate (IR 1.11).
+func TestDuplicateIDWithSameInstance(t *testing.T) {
 	s := newScript(t)
 	advertise := func(link LinkID, instance int64, process uint64) {
 		s.step(Received{Link: link, Message: &RA{ID: "B", Version: 1, Instance: instance, LSSeq: int64(link), Process: process}})

@@ -146,7 +146,7 @@ func TestConvergence(t *testing.T) {
 			if bound := 3*time.Second + time.Duration(radius)*250*ms; took > bound {
 				t.Errorf("converged in 4s + %v, want at most %v for radius %d", took, bound, radius)
 			}
-			t.Logf("start: 4s + %v for radius %d, %d octets: %v", took, radius, n.bytes, n.sent)
+			t.Logf("start: 4s + %v for radius %d, %d bytes: %v", took, radius, n.bytes, n.sent)
 
 			c := n.cables[len(n.cables)/2] // of a random graph, one of the tree
 			type fault struct {
@@ -167,7 +167,7 @@ func TestConvergence(t *testing.T) {
 				f.do()
 				n.run(ms)
 				took := n.settled(t, f.bound+time.Duration(radius)*100*ms)
-				t.Logf("%s: %v, %d octets: %v", f.name, took, n.bytes, n.sent)
+				t.Logf("%s: %v, %d bytes: %v", f.name, took, n.bytes, n.sent)
 			}
 		})
 	}
@@ -189,7 +189,7 @@ func TestConvergenceWhenOverloaded(t *testing.T) {
 	}
 	n.run(time.Minute)
 	if waits := n.busy.Sub(n.now); waits > 2*time.Second {
-		t.Errorf("work for %v waits, after %v", waits, n.sent)
+		t.Errorf("the work backlog is %v, want at most 2s; messages sent: %v", waits, n.sent)
 	}
 	n.settled(t, 0)
 }

@@ -164,7 +164,7 @@ func TestPaths(t *testing.T) {
 		{"line", "R1-R2 R2-R3", 2, map[string]string{"R2": "R2 cost 1 hops 1 from ", "R3": "R2 cost 2 hops 2 from "}},
 		{"ring of four as seen on the wire", "R1-R2 R2-R3 R3-R4 R4-R1", 2, map[string]string{
 			"R2": "R2 cost 1 hops 1 from R4", "R3": "R2 cost 2 hops 2 from ", "R4": "R4 cost 1 hops 1 from R2"}},
-		{"cheap detour beats dear link, also to a neighbour", "R1-R3:9 R1-R2 R2-R3", 2, map[string]string{
+		{"a cheap detour beats an expensive link, also to a neighbour", "R1-R3:9 R1-R2 R2-R3", 2, map[string]string{
 			"R2": "R2 cost 1 hops 1 from ", "R3": "R2 cost 2 hops 2 from "}},
 		{"of equal costs the predecessor nearer to the origin wins, whatever its id", "R1-R9:1 R1-R2:2 R9-R5:3 R2-R5:2", 2, map[string]string{
 			"R9": "R9 cost 1 hops 1 from R2", "R2": "R2 cost 2 hops 1 from R9", "R5": "R9 cost 4 hops 2 from "}},
@@ -172,10 +172,10 @@ func TestPaths(t *testing.T) {
 			"b": "b cost 1 hops 1 from B", "B": "B cost 1 hops 1 from b", "z": "B cost 2 hops 2 from "}},
 		{"costs have a direction", "R1>R2:1 R2>R1:7 R2-R3 R1-R3:5", 2, map[string]string{
 			"R2": "R2 cost 1 hops 1 from ", "R3": "R2 cost 2 hops 2 from "}},
-		{"a router without link state is reached and is nobody's origin", "R1-R2 R1-R3 R3>R4", 2, map[string]string{
+		{"a router without link state is reachable but is not an origin", "R1-R2 R1-R3 R3>R4", 2, map[string]string{
 			"R2": "R2 cost 1 hops 1 from R3", "R3": "R3 cost 1 hops 1 from R2", "R4": "R3 cost 2 hops 2 from R2"}},
 		{"the far side of a split has no path", "R1-R2 R3-R4", 1, map[string]string{"R2": "R2 cost 1 hops 1 from "}},
-		{"an origin that reaches us, but not we it, does not count", "R1-R2 R3>R1", 1, map[string]string{"R2": "R2 cost 1 hops 1 from "}},
+		{"an origin that we cannot reach does not count", "R1-R2 R3>R1", 1, map[string]string{"R2": "R2 cost 1 hops 1 from "}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

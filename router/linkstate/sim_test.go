@@ -68,10 +68,10 @@ func (n *network) at(t time.Time, do func()) {
 
 func (n *network) after(d time.Duration, do func()) { n.at(n.now.Add(d), do) }
 
-// run lets d go by.
+// run advances the virtual time by d.
 func (n *network) run(d time.Duration) { n.runUntil(n.now.Add(d), func() bool { return false }) }
 
-// runUntil lets time go by until end or until ok holds after an event; it reports whether it did.
+// runUntil advances the virtual time until end, or until ok is true after an event. It reports whether ok became true.
 func (n *network) runUntil(end time.Time, ok func() bool) bool {
 	for len(n.queue) > 0 && !n.queue[0].at.After(end) {
 		x := heap.Pop(&n.queue).(timed)
@@ -632,14 +632,14 @@ func (r *simRouter) wrongMulticast(trees map[string]reference) string {
 	for todo := []copy{{r, nil}}; len(todo) > 0; todo = todo[1:] {
 		at, trace := todo[0].at, append(slices.Clip(todo[0].trace), todo[0].at.id)
 		if copies[at.id]++; copies[at.id] > 1 {
-			return fmt.Sprintf("a multicast from %s comes to %s over %s too", r.id, at.id, strings.Join(trace, " "))
+			return fmt.Sprintf("a multicast from %s reaches %s over %s too", r.id, at.id, strings.Join(trace, " "))
 		}
 		for _, out := range at.outs(trace, at.from(r.id)) {
 			todo = append(todo, copy{at.cables[out].other(at), trace})
 		}
 	}
 	if len(copies) != len(trees[r.id].dist) {
-		return fmt.Sprintf("a multicast from %s comes to %d of %d routers", r.id, len(copies), len(trees[r.id].dist))
+		return fmt.Sprintf("a multicast from %s reaches %d of %d routers", r.id, len(copies), len(trees[r.id].dist))
 	}
 	return ""
 }

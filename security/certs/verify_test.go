@@ -20,7 +20,7 @@ func TestVerifyServer(t *testing.T) {
 	}{
 		{"no extension at all", x509.Certificate{}, right, true},
 		{"for clients, it says", x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, right, true},
-		{"another authority of the same name", x509.Certificate{}, wrong, false},
+		{"another CA of the same name", x509.Certificate{}, wrong, false},
 	} {
 		chain := []*x509.Certificate{right.Issue(t, tt.leaf).Cert}
 		if err := VerifyServer(chain, tt.trust.Pool()); (err == nil) != tt.ok {

@@ -17,7 +17,7 @@ import (
 // The tutorial runs to its end and prints the output that it shows.
 func TestTutorial(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the tutorial is about the programs of this tree")
+		t.Skip("the tutorial applies only to the programs of this tree")
 	}
 	t.Parallel()
 	text := rig.ReadFile(t, "docs/tutorial.md")
@@ -40,7 +40,7 @@ var guides = []string{
 // Each guide works from top to bottom in an empty directory, and leaves no process running.
 func TestGuides(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the guides are about the programs of this tree")
+		t.Skip("the guides apply only to the programs of this tree")
 	}
 	t.Parallel()
 	clients := t.TempDir()
@@ -72,7 +72,7 @@ func TestGuides(t *testing.T) {
 // The source build and the shell completion of the installation guide work. tests/packages runs its other commands.
 func TestInstallGuide(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the guide is about the programs of this tree")
+		t.Skip("the guide applies only to the programs of this tree")
 	}
 	t.Parallel()
 	home := t.TempDir()
@@ -92,7 +92,7 @@ func TestInstallGuide(t *testing.T) {
 // skupper-router guide receives that router's messages.
 func TestMigrationGuides(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the guides are about the programs of this tree")
+		t.Skip("the guides apply only to the programs of this tree")
 	}
 	t.Parallel()
 	dir := t.TempDir()
@@ -138,7 +138,7 @@ func userPages(t *testing.T) (names []string) {
 // A conf block that names no file is a valid part of an interior router's configuration.
 func TestConfigurationFragments(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the pages are about the programs of this tree")
+		t.Skip("the pages apply only to the programs of this tree")
 	}
 	dir := t.TempDir()
 	ca := testca.New(t, "Example CA")

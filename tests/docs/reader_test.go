@@ -117,7 +117,7 @@ func (r *reader) exec(script string) string {
 	}
 	out := string(said[before.Size():])
 	if failed != nil {
-		r.t.Fatalf("this fails, or takes longer than three minutes:\n%s\n%s", script, out)
+		r.t.Fatalf("this script failed or took longer than three minutes:\n%s\n%s", script, out)
 	}
 	r.awaitRouters(script)
 	return out

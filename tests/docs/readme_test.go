@@ -29,7 +29,7 @@ func exampleConf(t *testing.T) string {
 	}
 	line := "port: " + examplePort
 	if strings.Count(string(text), line) != 1 {
-		t.Fatalf("examples/qdrouterd.conf has no one line %q", line)
+		t.Fatalf("examples/qdrouterd.conf must have the line %q exactly once", line)
 	}
 	path := filepath.Join(t.TempDir(), "qdrouterd.conf")
 	free := strings.NewReplacer(line, "port: 0", "port: "+consolePort, "port: 0")
@@ -43,7 +43,7 @@ func exampleConf(t *testing.T) string {
 // listening. The commands of docs/clients.md use the same router.
 func TestREADMECommands(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the README is about the programs of this tree")
+		t.Skip("the README applies only to the programs of this tree")
 	}
 	rig.NeedProton(t)
 	blocks := rig.FencedBlocks(rig.ReadFile(t, "README.md"), "sh")
@@ -137,7 +137,7 @@ func TestExamples(t *testing.T) {
 					t.Errorf("receiver: %v", err)
 				}
 				if n := strings.Count(string(sent), "was accepted"); n != 3 {
-					t.Errorf("sender says of %d messages that they were accepted, want 3:\n%s", n, sent)
+					t.Errorf("the sender reports %d accepted messages, want 3:\n%s", n, sent)
 				}
 				if want := "message 1\nmessage 2\nmessage 3\n"; received.String() != want {
 					t.Errorf("receiver printed\n%swant\n%s", received.String(), want)
@@ -149,7 +149,7 @@ func TestExamples(t *testing.T) {
 
 // A common first mistake is a sender without a receiver, or with a misspelled address. The examples report that instead of waiting
 // silently.
-func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
+func TestExampleSendersReportAMissingReceiver(t *testing.T) {
 	rig.NeedProton(t)
 	sender := filepath.Join(t.TempDir(), "sender")
 	build := exec.Command("go", "build", "-o", sender, "./examples/go/sender")
@@ -178,21 +178,21 @@ func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 			defer limit.Stop()
 			line, err := bufio.NewReader(said).ReadString('\n')
 			if !strings.Contains(line, "nobody receives from") || !strings.Contains(line, "helo") {
-				t.Errorf("the sender says %q, %v", line, err)
+				t.Errorf("the sender printed %q, %v; want a hint that the address has no receiver", line, err)
 			}
 			cmd.Process.Signal(os.Interrupt)
 			cmd.Wait()
 		})
 	}
 	if out, err := exec.Command(python, fmt.Sprintf("amqp://127.0.0.1:%d/hello", freeport.Get(t))).CombinedOutput(); err == nil || !strings.Contains(string(out), "refused") {
-		t.Errorf("with nobody at that port: %v, %q", err, out)
+		t.Errorf("with no listener on the port: got %v, %q; want connection refused", err, out)
 	}
 }
 
 // The programs report the version that they were built with (CFG A7, MG 11.1).
 func TestVersionIsStamped(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("nothing is known of their version")
+		t.Skip("the version of programs from another build is unknown")
 	}
 	for _, name := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers", "qdcluster", "qdreplicate"} {
 		out, err := exec.Command(rig.Program(name), "--version").Output()

@@ -75,6 +75,6 @@ func TestCitedRulesExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	if cites < 1000 {
-		t.Errorf("found %d citations only: are they written in another way now?", cites)
+		t.Errorf("found only %d citations, want at least 1000; has their format changed?", cites)
 	}
 }

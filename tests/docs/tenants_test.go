@@ -12,7 +12,7 @@ import (
 // The multi-tenant example passes --check --strict and prints the output that its README shows.
 func TestTenantsExample(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the example is about the programs of this tree")
+		t.Skip("the example applies only to the programs of this tree")
 	}
 	t.Parallel()
 	dir := t.TempDir()

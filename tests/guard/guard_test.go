@@ -77,7 +77,7 @@ var rules = []rule{
 	{folder: "web/console", imports: []string{"address", "amqp", "config", "management/client", "internal/access"}},
 	{folder: "management/jsontext", pure: true},
 	{folder: "management", imports: []string{"address", "amqp", "broker", "broker/cluster", "broker/queue", "config", "internal/queuelink", "router", "linkroute", "policy", "management/jsontext", "internal/access"}},
-	// What the tools are made of.
+	// The libraries of the tools.
 	{folder: "management/client", imports: []string{"amqp", "management/jsontext", "security", "security/certs"}},
 	{folder: "management/client/cli", imports: []string{"internal/tools", "management/client"}, modules: []string{"github.com/spf13/pflag"}},
 	{folder: "management/client/manage", imports: []string{"internal/tools", "management/client", "management/client/cli"}},
@@ -143,7 +143,7 @@ func TestImportsAreThoseOfTheArchitecture(t *testing.T) {
 	for _, p := range packages(t) {
 		r, ok := ruleOf(p.path())
 		if !ok {
-			t.Errorf("%s has no row in the table of what may import what", p.path())
+			t.Errorf("%s has no row in the import table", p.path())
 			continue
 		}
 		for _, imp := range p.Imports {
@@ -164,7 +164,7 @@ func forbidden(r rule, imp string) string {
 		case to.folder == r.folder || to.shared || slices.Contains(r.imports, to.folder):
 			return ""
 		}
-		return "the table has no arrow from " + r.folder + " to " + to.folder
+		return "the import table allows no import from " + r.folder + " to " + to.folder
 	}
 	first, _, _ := strings.Cut(imp, "/")
 	if !strings.Contains(first, ".") {

@@ -54,7 +54,7 @@ func moveDuringFailovers(t *testing.T, messages, kills int, transit bool) {
 	}, func() string { return fmt.Sprintf("%s still has %d messages", source, left) })
 	t.Log("commits:", jms.Must(t, "mover-stop"))
 
-	// If the queue has as many messages as were sent, and each of them is there, none is duplicated.
+	// If the queue has as many messages as were sent, and each of them is present, none is duplicated.
 	if got := depth(target); got != messages {
 		t.Errorf("%s has %d messages, want %d", target, got, messages)
 	}

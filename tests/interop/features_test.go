@@ -184,7 +184,7 @@ func TestFeatures(t *testing.T) {
 func (f feature) run(v *featureRun, but exception) {
 	switch {
 	case but.mark == "–":
-		v.Skip("the client has no such thing")
+		v.Skip("the client does not have this feature")
 	case but.err != "":
 		v.want = but.err
 	}

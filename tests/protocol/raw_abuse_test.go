@@ -42,16 +42,16 @@ func measureResources(t *testing.T) (now resources) {
 
 // An abuse generates the complete input of one kind of misbehaving peer.
 type abuse struct {
-	name   string
-	octets func(rnd *rand.Rand) []byte
+	name  string
+	input func(rnd *rand.Rand) []byte
 }
 
 var abuses = []abuse{
-	{"random octets", func(rnd *rand.Rand) []byte { return randomBytes(rnd, 2000) }},
-	{"random octets after a header", func(rnd *rand.Rand) []byte {
+	{"random bytes", func(rnd *rand.Rand) []byte { return randomBytes(rnd, 2000) }},
+	{"random bytes after a header", func(rnd *rand.Rand) []byte {
 		return append(amqp.HeaderAMQP[:], randomBytes(rnd, 2000)...)
 	}},
-	{"random octets after a SASL header", func(rnd *rand.Rand) []byte {
+	{"random bytes after a SASL header", func(rnd *rand.Rand) []byte {
 		return append(amqp.HeaderSASL[:], randomBytes(rnd, 2000)...)
 	}},
 	{"random frames after an open", func(rnd *rand.Rand) []byte {
@@ -87,7 +87,7 @@ var abuses = []abuse{
 		}
 		return b
 	}},
-	{"a conversation cut off", func(rnd *rand.Rand) []byte {
+	{"a truncated conversation", func(rnd *rand.Rand) []byte {
 		b := validConversation(1 << 10)
 		return b[:rnd.IntN(len(b))]
 	}},
@@ -263,7 +263,7 @@ func TestBadInput(t *testing.T) {
 						return
 					}
 					a := abuses[i%len(abuses)]
-					if err := r.sendGarbage(a.octets(rand.New(rand.NewPCG(seed, uint64(i)))), i%3); err != nil {
+					if err := r.sendGarbage(a.input(rand.New(rand.NewPCG(seed, uint64(i)))), i%3); err != nil {
 						t.Errorf("connection %d, %s: %v", i, a.name, err)
 					}
 				}
@@ -279,14 +279,14 @@ func TestBadInput(t *testing.T) {
 	rig.Eventually(t, rawWait, func() bool {
 		late = measureResources(t)
 		return late.descriptors <= early.descriptors && late.goroutines <= early.goroutines && late.heap <= early.heap+4<<20
-	}, func() string { return fmt.Sprintf("holds %+v, early on %+v", late, early) })
-	t.Logf("held %+v early on and %+v at the end", early, late)
+	}, func() string { return fmt.Sprintf("the process uses %+v, and used %+v early in the test", late, early) })
+	t.Logf("the process used %+v early in the test and %+v at the end", early, late)
 	b.stop(t)
 	r.checkHealthy(t, before)
 }
 
 // sendGarbage sends bytes on a new connection, and then disconnects: gracefully, at once, or with a reset.
-func (r *rawRouter) sendGarbage(octets []byte, how int) error {
+func (r *rawRouter) sendGarbage(input []byte, how int) error {
 	nc, err := net.Dial("tcp", r.ln.Addr().String())
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func (r *rawRouter) sendGarbage(octets []byte, how int) error {
 		defer close(done)
 		_, err = io.Copy(io.Discard, nc)
 	}()
-	_, _ = nc.Write(octets)
+	_, _ = nc.Write(input)
 	switch how {
 	case 0:
 		_ = tcp.CloseWrite()
@@ -311,7 +311,7 @@ func (r *rawRouter) sendGarbage(octets []byte, how int) error {
 	}
 	<-done
 	if how == 0 && err != nil && rawpeer.IsTimeout(err) {
-		return fmt.Errorf("the router did not end it: %w", err)
+		return fmt.Errorf("the router did not close the connection: %w", err)
 	}
 	return nil
 }

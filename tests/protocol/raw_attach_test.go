@@ -240,11 +240,11 @@ func TestE32AnonymousSender(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	for name, a := range map[string]*amqp.Attach{
-		"no termini":     {},
-		"no target":      {Source: &amqp.Source{Address: amqp.Some("mine")}},
-		"empty target":   {Target: &amqp.Target{}},
-		"empty address":  {Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("")}},
-		"a durable none": {Target: &amqp.Target{Durable: amqp.Some(uint32(2))}},
+		"no termini":                          {},
+		"no target":                           {Source: &amqp.Source{Address: amqp.Some("mine")}},
+		"empty target":                        {Target: &amqp.Target{}},
+		"empty address":                       {Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("")}},
+		"a durable target without an address": {Target: &amqp.Target{Durable: amqp.Some(uint32(2))}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a.InitialDeliveryCount = amqp.Some(uint32(0))
@@ -267,7 +267,7 @@ func TestE32AnonymousSender(t *testing.T) {
 			l.Detach(true)
 		})
 	}
-	t.Run("messages go where they say", func(t *testing.T) {
+	t.Run("messages are routed by their to field", func(t *testing.T) {
 		in := map[string]*rawpeer.Link{}
 		for _, a := range []string{"balanced/a", "closest/b", "multicast/c"} {
 			in[a] = p.Receiver(a, 10)
@@ -306,7 +306,7 @@ func TestE32AnonymousSender(t *testing.T) {
 }
 
 // An anonymous sender keeps working while an address appears, disappears and reappears.
-func TestE32AnonymousSenderAndConsumersThatGo(t *testing.T) {
+func TestE32AnonymousSenderAndDetachingConsumers(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
@@ -397,7 +397,7 @@ func TestE33DynamicSource(t *testing.T) {
 			r.syncCore()
 			for _, a := range r.Addresses() {
 				if a.Key[0] == 'L' && !own[a.Key] {
-					t.Errorf("%s is still there", a.Key)
+					t.Errorf("the address %s still exists", a.Key)
 				}
 			}
 			p.Close()

@@ -47,11 +47,11 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 		c.router.Log.(*rawLog).minLevel = router.Warning
 	})
 	before := r.counts()
-	octets, batches := 10, rig.Scale(20, 400)
+	bodySize, batches := 10, rig.Scale(20, 400)
 	if streamed {
-		octets, batches = 150_000, rig.Scale(5, 40)
+		bodySize, batches = 150_000, rig.Scale(5, 40)
 	}
-	payload := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some(address)}, Body: make([]byte, octets), BodyKind: amqp.BodyData}).Append(nil)
+	payload := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some(address)}, Body: make([]byte, bodySize), BodyKind: amqp.BodyData}).Append(nil)
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	a := &goroutineTB{t, make(chan string, 1)}
@@ -86,7 +86,7 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 				var room int
 				for room == 0 {
 					if f, room = l.LatestFlow(f); room > capacity {
-						a.Fatalf("credit of %d", room)
+						a.Fatalf("credit %d exceeds the link capacity", room)
 					}
 				}
 				var ids []uint32
@@ -225,7 +225,7 @@ func TestF56SendersThatLeave(t *testing.T) {
 					id := l.Send(rawpeer.Message("x"), false)
 					i := slices.Index(f.counts(t, r, q), 1)
 					if i < 0 {
-						t.Fatal("nobody has the message")
+						t.Fatal("no receiver got the message")
 					}
 					got[i]++
 					f.links[i].Settle(f.links[i].Receive(), amqp.StateAccepted)
@@ -279,7 +279,7 @@ func receiveSteadily(p *rawpeer.Peer, in *rawpeer.Link, t testing.TB, stop <-cha
 		}
 		if !tr.Aborted {
 			if m, err := amqp.DecodeMessage(current.Payload); err != nil || m.BodyKind != amqp.BodyData {
-				t.Fatalf("a message of %d octets: %v", len(current.Payload), err)
+				t.Fatalf("a message of %d bytes: %v", len(current.Payload), err)
 			}
 			if !current.WasSettled {
 				in.Settle(current, amqp.StateAccepted)

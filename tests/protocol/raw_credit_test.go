@@ -27,7 +27,7 @@ func TestE44InitialCredit(t *testing.T) {
 		ready    func(t *testing.T, r *rawRouter)
 		credit   bool
 	}{
-		{"nobody", 250, func(*testing.T, *rawRouter) {}, false},
+		{"no other link", 250, func(*testing.T, *rawRouter) {}, false},
 		{"another sender", 250, func(t *testing.T, r *rawRouter) { r.session(t).Sender("balanced/q") }, false},
 		{"a consumer of another address", 250, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/p", 10) }, false},
 		{"a consumer", 250, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/q", 10) }, true},
@@ -138,7 +138,7 @@ func TestE46Presettled(t *testing.T) {
 	r.expectQuiet(t, p, consumer)
 	in.Detach(true)
 	l.Send(rawpeer.Message("nobody"), true) // dropped
-	expectFlow(t, "nobody", l.NextFlow(), 6, 4, true)
+	expectFlow(t, "no consumer", l.NextFlow(), 6, 4, true)
 	l.Count += 4 // drained
 	l.Flow(0)
 	r.flush(t, p)
@@ -167,7 +167,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 					t.Errorf("outcome %s", got)
 				}
 			}
-			expectFlow(t, "the first nobody wants", l.NextFlow(), 1, 249, true)
+			expectFlow(t, "the first message without a consumer", l.NextFlow(), 1, 249, true)
 			// The sender has three more messages in flight before it drains.
 			first := l.SendAll(rawpeer.Numbered(3), settled)
 			if !settled {
@@ -278,7 +278,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 		expectFlow(t, "drain", in.NextFlow(), 10, 0, true)
 		r.expectQuiet(t, p, consumer)
 	})
-	t.Run("credit had before", func(t *testing.T) {
+	t.Run("credit granted before the drain", func(t *testing.T) {
 		r, p, consumer, _, in := start(t, 7)
 		drain(in, 7)
 		expectFlow(t, "drain", in.NextFlow(), 7, 0, true)
@@ -330,7 +330,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 			t.Errorf("received %q", got)
 		}
 	})
-	t.Run("in one breath with the attach", func(t *testing.T) {
+	t.Run("in one write with the attach", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.session(t)
 		h := p.Sessions[0].NextHandle
@@ -363,7 +363,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 		in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(1)), LinkCredit: amqp.Some(uint32(9)), Drain: true})
 		p.Write(b[half:]...)
 		if d := in.Receive(); len(d.Payload) != len(payload) {
-			t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
+			t.Errorf("%d bytes arrived, want %d", len(d.Payload), len(payload))
 		}
 		expectFlow(t, "drain", in.NextFlow(), 10, 0, true)
 		r.flush(t, p, consumer)

@@ -62,7 +62,7 @@ func TestF26OneAtATime(t *testing.T) {
 				id := l.Send(rawpeer.Message("x"), settled)
 				i := slices.Index(f.counts(t, r, p), 1)
 				if i < 0 {
-					t.Fatal("nobody has the message")
+					t.Fatal("no receiver got the message")
 				}
 				got[i]++
 				d := f.links[i].Receive()
@@ -164,7 +164,7 @@ func TestF26aRunsStopAtCredit(t *testing.T) {
 	}
 	// The rest of the first receiver's messages are queued. It gets less than one run more than its share.
 	if waits := 264 - got[0] - got[1]; waits > 132 {
-		t.Errorf("%d wait for the receiver without credit", waits)
+		t.Errorf("%d messages are queued for the receiver without credit, want at most 132", waits)
 	}
 }
 
@@ -369,7 +369,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 	p := r.session(t)
 	l := p.Sender("multicast/q")
 	l.AwaitCredit(250)
-	everybody := append([]*rawpeer.Peer{p}, f.peers...)
+	allPeers := append([]*rawpeer.Peer{p}, f.peers...)
 	for _, tt := range tests {
 		var names []string
 		for _, s := range tt.states {
@@ -379,7 +379,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 		t.Run(name+", settled", func(t *testing.T) {
 			id := l.Send(rawpeer.Message("x"), false)
 			for i, s := range tt.states {
-				r.expectQuiet(t, everybody[0]) // no outcome before the last copy has one
+				r.expectQuiet(t, allPeers[0]) // no outcome before the last copy has one
 				f.links[i].Settle(f.links[i].Receive(), s)
 				f.peers[i].Barrier()
 			}
@@ -387,7 +387,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 				t.Errorf("outcome %s, want %s", got, tt.want)
 			}
 			l.AwaitCredit(250)
-			r.expectQuiet(t, everybody...)
+			r.expectQuiet(t, allPeers...)
 		})
 		if tt.want == "none" || tt.states[0] != nil && rawpeer.StateText(tt.states[0]) == rawpeer.StateText(received) {
 			continue // these outcomes are only sent with the settlement
@@ -406,7 +406,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 				}
 			}
 			for i := range tt.states {
-				r.expectQuiet(t, everybody...)
+				r.expectQuiet(t, allPeers...)
 				f.links[i].Settle(d[i], tt.states[i])
 				f.peers[i].Barrier()
 			}
@@ -414,7 +414,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 				t.Errorf("outcome %s, want %s", got, tt.want)
 			}
 			l.AwaitCredit(250)
-			r.expectQuiet(t, everybody...)
+			r.expectQuiet(t, allPeers...)
 		})
 	}
 	r.log.wait(t, "ROUTER_CORE (warning)", "Transactions are not supported for multicast messages") // F37

@@ -27,18 +27,18 @@ func TestU02BrokenSections(t *testing.T) {
 		behind  bool // the damage is after the sections that routing to a named target needs, so the message may be forwarded
 	}
 	tests := []broken{
-		{"random octets", random, false},
+		{"random bytes", random, false},
 		{"header longer than the payload", []byte{0x00, 0x53, 0x70, 0xc0, 200, 2, 0x41, 0x50, 4}, false},
 		{"long header longer than the payload", []byte{0x00, 0x53, 0x70, 0xd0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 2, 0x41}, false},
 		{"properties cut in half", properties[:len(properties)/2], true},
 		{"message annotations a list", append([]byte{0x00, 0x53, 0x72, 0xc0, 3, 1, 0x52, 1}, message...), false},
 		{"header a map", append([]byte{0x00, 0x53, 0x70, 0xc1, 1, 0}, message...), false},
-		{"one octet", []byte{0x00}, false},
-		{"another octet", []byte{0x80}, false},
+		{"one byte", []byte{0x00}, false},
+		{"another single byte", []byte{0x80}, false},
 		{"nothing", nil, false},
 		{"sections in the wrong order", append([]byte{0x00, 0x53, 0x72, 0xc1, 1, 0, 0x00, 0x53, 0x70, 0x45}, message...), true},
 		{"a section that does not exist", append([]byte{0x00, 0x53, 0x79, 0x45}, message...), false},
-		{"to is no string", append([]byte{0x00, 0x53, 0x73, 0xc0, 5, 3, 0x40, 0x40, 0x52, 1}, rawpeer.Message("x")...), true},
+		{"to is not a string", append([]byte{0x00, 0x53, 0x73, 0xc0, 5, 3, 0x40, 0x40, 0x52, 1}, rawpeer.Message("x")...), true},
 	}
 	r := startRouter(t)
 	before := r.counts()
@@ -65,7 +65,7 @@ func TestU02BrokenSections(t *testing.T) {
 			t.Run(kind+"/"+tt.name, func(t *testing.T) {
 				check(t, l.Send(tt.payload, false))
 			})
-			t.Run(kind+"/"+tt.name+", octet by octet", func(t *testing.T) {
+			t.Run(kind+"/"+tt.name+", byte by byte", func(t *testing.T) {
 				pieces := append(rawpeer.Split(tt.payload, 1), nil) // the last frame is empty
 				if len(pieces) == 1 {
 					pieces = append(pieces, nil)
@@ -84,7 +84,7 @@ func TestU02BrokenSections(t *testing.T) {
 		p.Write(b...)
 		d := in.Receive()
 		if !bytes.Equal(d.Payload, message) {
-			t.Errorf("the message came as %x, want %x", d.Payload, message)
+			t.Errorf("the message arrived as %x, want %x", d.Payload, message)
 		}
 		in.Settle(d, amqp.StateAccepted)
 		if got := p.Outcomes(id)[id]; got != "accepted" {
@@ -142,7 +142,7 @@ func TestU04ContinuationWithoutIDs(t *testing.T) {
 			p.Write(b...)
 			d := in.Receive()
 			if !bytes.Equal(d.Payload, payload) {
-				t.Errorf("a message of %d octets came, sent were %d", len(d.Payload), len(payload))
+				t.Errorf("got a message of %d bytes that differs from the %d bytes sent", len(d.Payload), len(payload))
 			}
 			in.Settle(d, amqp.StateAccepted)
 			if got := p.Outcomes(id)[id]; got != "accepted" {
@@ -168,8 +168,8 @@ func TestU04ContinuationWithoutIDs(t *testing.T) {
 
 // FC U07, part 1: a receiver with much credit and a small session window.
 func TestU07SessionWindow(t *testing.T) {
-	for _, octets := range []int{20, 3000} { // one frame per message, and several
-		t.Run(fmt.Sprint(octets, " octets"), func(t *testing.T) {
+	for _, bodySize := range []int{20, 3000} { // one frame per message, and several
+		t.Run(fmt.Sprint(bodySize, " bytes"), func(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
 			p := r.dial(t)
@@ -182,7 +182,7 @@ func TestU07SessionWindow(t *testing.T) {
 			const count = 30
 			messages := make([][]byte, count)
 			for i := range messages {
-				messages[i] = rawpeer.Message(fmt.Sprintf("%0*d", octets, i))
+				messages[i] = rawpeer.Message(fmt.Sprintf("%0*d", bodySize, i))
 			}
 			l.SendAll(messages, true)
 			var got []byte
@@ -209,7 +209,7 @@ func TestU07SessionWindow(t *testing.T) {
 				p.Send(0, &f)
 			}
 			if !bytes.Equal(got, slices.Concat(messages...)) {
-				t.Errorf("%d octets came in %d frames, and are not what was sent", len(got), frames)
+				t.Errorf("the %d bytes that arrived in %d frames differ from those sent", len(got), frames)
 			}
 			r.flush(t, sender, p)
 			sender.DiscardFlows()
@@ -296,7 +296,7 @@ func TestU07OneUnsettledAmongMany(t *testing.T) {
 	r.expectQuiet(t, p, sender)
 	a.Settle(kept, amqp.StateReleased)
 	if got := sender.Outcomes(first)[first]; got != "released" {
-		t.Errorf("outcome of the one kept is %s", got)
+		t.Errorf("the delivery that was kept unsettled has the outcome %s, want released", got)
 	}
 	p.Close()
 	sender.Close()
@@ -349,7 +349,7 @@ func TestU07OwnWindow(t *testing.T) {
 				sent += room
 			}
 			if n := <-got; n != count {
-				t.Errorf("%d messages came, want %d", n, count)
+				t.Errorf("%d messages arrived, want %d", n, count)
 			}
 			consumer.Pending = nil
 			consumer.Close()

@@ -197,11 +197,11 @@ func TestR9FrameTooLarge(t *testing.T) {
 			checkWireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
 		})
 	}
-	t.Run("the largest is taken", func(t *testing.T) {
+	t.Run("the largest frame is accepted", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.open(t)
 		if got := paddedBegin(p, 16384); len(got) != 16384 {
-			t.Fatalf("frame of %d octets", len(got))
+			t.Fatalf("the test's frame has %d bytes, want 16384", len(got))
 		} else {
 			p.Write(got)
 		}
@@ -267,10 +267,10 @@ func TestR12UndecodableBody(t *testing.T) {
 		{"unknown descriptor", []byte{0x00, 0x53, 0x99, 0x45}, "amqp:not-implemented"},
 		{"unknown symbolic descriptor", []byte("\x00\xa3\x08nobody:x\x45"), "amqp:not-implemented"},
 		{"a SASL performative", (&amqp.SASLInit{Mechanism: "ANONYMOUS"}).Append(nil), "amqp:not-implemented"},
-		{"no described value", []byte{0x45}, "amqp:decode-error"},
-		{"described, but no list", []byte{0x00, 0x53, 0x11, 0x40}, "amqp:decode-error"},
+		{"not a described value", []byte{0x45}, "amqp:decode-error"},
+		{"described, but not a list", []byte{0x00, 0x53, 0x11, 0x40}, "amqp:decode-error"},
 		{"unknown constructor", []byte{0x00, 0x53, 0x11, 0xc0, 2, 1, 0x99}, "amqp:decode-error"},
-		{"list cut off", []byte{0x00, 0x53, 0x11, 0xc0, 50, 4, 0x40}, "amqp:decode-error"},
+		{"truncated list", []byte{0x00, 0x53, 0x11, 0xc0, 50, 4, 0x40}, "amqp:decode-error"},
 		{"fields missing", []byte{0x00, 0x53, 0x11, 0x45}, "amqp:decode-error"},
 		{"count of 2^31", []byte{0x00, 0x53, 0x11, 0xd0, 0, 0, 0, 5, 0x80, 0, 0, 0, 0x40}, "amqp:decode-error"},
 		{"only zeros", make([]byte, 100), "amqp:decode-error"},
@@ -441,7 +441,7 @@ func TestR24ContinuationChanges(t *testing.T) {
 
 func TestR25TransferWithoutCredit(t *testing.T) {
 	const text = "amqp:link:transfer-limit-exceeded"
-	t.Run("never had any", func(t *testing.T) {
+	t.Run("link that never had credit", func(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
@@ -456,7 +456,7 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		r.checkHealthy(t, before)
 	})
 	// Frames that the peer sent before it saw the detach cause no further error, and are not routed.
-	t.Run("the rest of what was sent", func(t *testing.T) {
+	t.Run("frames sent before the detach arrived", func(t *testing.T) {
 		r := startRouter(t, withCapacity(2))
 		before := r.counts()
 		consumer := r.session(t)
@@ -511,10 +511,10 @@ func TestR27SmallMaxFrameSize(t *testing.T) {
 	l.Send(payload, true)
 	d := in.Receive()
 	if !bytes.Equal(d.Payload, payload) {
-		t.Errorf("the message of %d octets came as %d others", len(payload), len(d.Payload))
+		t.Errorf("the message of %d bytes arrived changed, with %d bytes", len(payload), len(d.Payload))
 	}
 	if d.Frames != 5 {
-		t.Errorf("%d frames, want 5 of at most 512 octets", d.Frames)
+		t.Errorf("%d frames, want 5 of at most 512 bytes", d.Frames)
 	}
 	p.Close()
 	sender.Close()
@@ -533,12 +533,12 @@ func TestR28OpenFields(t *testing.T) {
 		p.Close()
 	})
 	for name, fields := range map[string][]byte{
-		"container-id a number":    {0x52, 1},
-		"max-frame-size a string":  {0xa1, 1, 'x', 0x40, 0xa1, 1, 'y'},
-		"channel-max a uint":       {0xa1, 1, 'x', 0x40, 0x40, 0x52, 7},
-		"properties no map":        {0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x45},
-		"more fields than it has":  {0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40},
-		"idle-time-out a negative": {0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x54, 0xff},
+		"container-id a number":   {0x52, 1},
+		"max-frame-size a string": {0xa1, 1, 'x', 0x40, 0xa1, 1, 'y'},
+		"channel-max a uint":      {0xa1, 1, 'x', 0x40, 0x40, 0x52, 7},
+		"properties not a map":    {0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x45},
+		"too many fields":         {0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40, 0x40},
+		"negative idle-time-out":  {0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x54, 0xff},
 	} {
 		t.Run(name, func(t *testing.T) {
 			body := []byte{0x00, 0x53, 0x10, 0xc0, byte(len(fields) + 1), byte(countFields(t, fields))}
@@ -600,7 +600,7 @@ func TestR30BadRouterAnnotations(t *testing.T) {
 	p.Close()
 	r.checkHealthy(t, before)
 
-	t.Run("stripped ones are not looked at", func(t *testing.T) {
+	t.Run("stripped annotations are not validated", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.session(t)
 		in := p.Receiver("q", 100)
@@ -733,7 +733,7 @@ func (r *rawRouter) bystander(t testing.TB) *bystander {
 			id := out.Send(rawpeer.Message(fmt.Sprint(b.passed)), false)
 			d := in.Receive()
 			if d.Body() != fmt.Sprint(b.passed) {
-				b.Fatalf("message %d came as %q", b.passed, d.Body())
+				b.Fatalf("message %d arrived as %q", b.passed, d.Body())
 			}
 			in.Settle(d, amqp.StateAccepted)
 			if got := sender.Outcomes(id)[id]; got != "accepted" {
@@ -840,7 +840,7 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 				// The total allocated meanwhile, including by the bystander, is an upper bound on the memory in use.
 				runtime.ReadMemStats(&m1)
 				if n := m1.TotalAlloc - m0.TotalAlloc; n > 10<<20 {
-					t.Errorf("%d octets allocated", n)
+					t.Errorf("%d bytes allocated, want at most 10 MiB", n)
 				}
 				mark := fmt.Sprintf("[C%d]", number)
 				r.log.wait(t, mark, "failed: "+string(tt.condition))

@@ -128,7 +128,7 @@ func TestF81StripAnnotations(t *testing.T) {
 							t.Errorf("before the annotations %x, want %x", d.Payload[:section.Start], head)
 						}
 						if !bytes.Equal(d.Payload[section.End:], tail) {
-							t.Errorf("behind the annotations %d octets, not the %d as sent", len(d.Payload)-section.End, len(tail))
+							t.Errorf("the %d bytes after the annotations differ from the %d bytes sent", len(d.Payload)-section.End, len(tail))
 						}
 					}
 					t.Run(kind+"/"+tt.name, func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestF17Phase(t *testing.T) {
 	check("anonymous")
 	id := anonymous.Send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.to", "w")}, Body: "x"}).Append(nil), false)
 	if got := p.Outcomes(id)[id]; got != "released" {
-		t.Errorf("outcome %s at phase 0, where nobody is", got)
+		t.Errorf("outcome %s at phase 0, which has no consumer; want released", got)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestF59StreamAnnotation(t *testing.T) {
 			x.p.Write(b[:3]...)
 			x.r.flush(t, x.p, x.c)
 			if n := x.in.PendingTransfers(); n > 0 != streams {
-				t.Errorf("%d transfers came of the half", n)
+				t.Errorf("%d transfers were forwarded for the first half of the message", n)
 			}
 			x.p.Write(b[3:]...)
 			if got := x.in.Receive().Body(); got != strings.Repeat("x", 1000) {

@@ -32,7 +32,7 @@ func TestE2Open(t *testing.T) {
 		{"limits", func(o *router.ConnOptions) {
 			o.MaxFrameSize, o.MaxSessions, o.IdleTimeout = 100, 10, 30*time.Second
 		}, amqp.Open{MaxFrameSize: amqp.Some(uint32(512)), ChannelMax: amqp.Some(uint16(9)), IdleTimeout: amqp.Some(uint32(15000))}, nil},
-		{"a time-out too long to tell", func(o *router.ConnOptions) { o.IdleTimeout = 100 * 24 * time.Hour },
+		{"a time-out too long to announce", func(o *router.ConnOptions) { o.IdleTimeout = 100 * 24 * time.Hour },
 			amqp.Open{MaxFrameSize: amqp.Some(uint32(16384)), ChannelMax: amqp.Some(uint16(32767)), IdleTimeout: amqp.Some(uint32(math.MaxUint32))}, nil},
 		{"no limit of sessions", func(o *router.ConnOptions) { o.MaxSessions = 0 },
 			amqp.Open{MaxFrameSize: amqp.Some(uint32(16384)), ChannelMax: amqp.Some(uint16(32767))}, nil},
@@ -211,7 +211,7 @@ func TestM18SASLOutOfOrder(t *testing.T) {
 			expectOnly(p, append(amqp.HeaderSASL[:], mechanisms...))
 			r.log.wait(t, "SERVER (info) [C1]", "failed: ")
 			if lines, _ := r.log.matching("Connection Opened"); len(lines) != 0 {
-				t.Errorf("the core saw it: %q", lines)
+				t.Errorf("the refused connection reached the router core: %q", lines)
 			}
 			r.awaitCounts(t, r.empty)
 		})

@@ -259,7 +259,7 @@ func (r *rawRouter) awaitCounts(t testing.TB, before rawCounts) {
 	rig.Eventually(t, rawWait, func() bool {
 		now = r.counts()
 		return now == before
-	}, func() string { return fmt.Sprintf("router holds %+v, before the case %+v", now, before) })
+	}, func() string { return fmt.Sprintf("the router has %+v, want %+v as before the case", now, before) })
 }
 
 // link returns the router's information about the named link.

@@ -391,7 +391,7 @@ func TestF66Abort(t *testing.T) {
 			})
 		}
 	}
-	t.Run("decided before", func(t *testing.T) {
+	t.Run("with an outcome before the abort", func(t *testing.T) {
 		x := newPair(t, 2)
 		b, id := x.out.EncodeParts(append(rawpeer.Split(long, 10_000), nil), func(_ int, t *amqp.Transfer) { t.More = true })
 		x.p.Write(b...)
@@ -430,7 +430,7 @@ func TestF67SettledLate(t *testing.T) {
 				x.p.Write(b...)
 				d := x.in.Receive()
 				if !bytes.Equal(d.Payload, payload) {
-					t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
+					t.Errorf("%d bytes arrived, want %d", len(d.Payload), len(payload))
 				}
 				if !d.WasSettled {
 					s := rawpeer.Take[*amqp.Disposition](x.c)
@@ -457,7 +457,7 @@ func TestF67SettledLate(t *testing.T) {
 			x.p.Write(b[last])
 			d := x.in.Receive()
 			if !bytes.Equal(d.Payload, payload) {
-				t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
+				t.Errorf("%d bytes arrived, want %d", len(d.Payload), len(payload))
 			}
 			if !d.WasSettled {
 				s := rawpeer.Take[*amqp.Disposition](x.c)
@@ -765,7 +765,7 @@ func TestF75SettledForReceiver(t *testing.T) {
 				p.Write(b...)
 				d := in.Receive()
 				if !d.WasSettled || !bytes.Equal(d.Payload, payload) {
-					t.Errorf("delivery %d: settled %t, %d octets", i, d.WasSettled, len(d.Payload))
+					t.Errorf("delivery %d: settled %t, %d bytes", i, d.WasSettled, len(d.Payload))
 				}
 				if got := p.Outcomes(id)[id]; got != "accepted" {
 					t.Errorf("outcome %s, want accepted", got)
@@ -812,7 +812,7 @@ func TestF77Subscribers(t *testing.T) {
 				p.Write(b...)
 				q := <-requests
 				if !bytes.Equal(q.Message, payload) {
-					t.Errorf("%d octets came, want %d", len(q.Message), len(payload))
+					t.Errorf("%d bytes arrived, want %d", len(q.Message), len(payload))
 				}
 				r.flush(t, p)
 				p.DiscardFlows()
@@ -879,7 +879,7 @@ func TestF93PresettledOverload(t *testing.T) {
 		c.Sessions[0].Window = 1000
 		in.Flow(100)
 		if d := in.Receive(); !bytes.Equal(d.Payload, payload) {
-			t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
+			t.Errorf("%d bytes arrived, want %d", len(d.Payload), len(payload))
 		}
 		if d := in.Receive(); d.Body() == "" {
 			t.Error("an empty message")
@@ -962,7 +962,7 @@ func TestF72SmallFrames(t *testing.T) {
 	payload := rawpeer.DataMessage(3000)
 	c.Write(big.EncodeTransfer(tr, payload))
 	if d := small.Receive(); !bytes.Equal(d.Payload, payload) {
-		t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
+		t.Errorf("%d bytes arrived, want %d", len(d.Payload), len(payload))
 	}
 	p.Close()
 	c.Pending = nil

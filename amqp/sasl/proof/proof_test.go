@@ -53,10 +53,10 @@ func talk(t *testing.T, offer sasl.Offer, m sasl.ClientMechanism) (user string, 
 			return s.User(), server, err
 		}
 		if toClient, _, server = s.Frame(toServer[8:], nil); toClient == nil {
-			t.Fatalf("the server ended it without a word: %v", server)
+			t.Fatalf("the server ended the exchange without an outcome: %v", server)
 		}
 	}
-	t.Fatal("no end")
+	t.Fatal("the exchange did not finish")
 	return
 }
 
@@ -81,10 +81,10 @@ func TestProof(t *testing.T) {
 			t.Run(m.Name()+"/"+tt.name, func(t *testing.T) {
 				user, server, client := talk(t, knowing(t), m)
 				if ok := tt.want != ""; user != tt.want || (server == nil) != ok || (client == nil) != ok {
-					t.Errorf("in as %q; server: %v, client: %v; want %q", user, server, client, tt.want)
+					t.Errorf("authenticated as %q; server: %v, client: %v; want %q", user, server, client, tt.want)
 				}
 				if tt.want == "" && !strings.HasPrefix(server.(*amqp.Error).Description, errWrong.Error()) {
-					t.Errorf("server: %v, want what Accounts said", server)
+					t.Errorf("server: %v, want the error of Accounts", server)
 				}
 			})
 		}
@@ -103,7 +103,7 @@ func TestServerThatProvesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if frame(&amqp.SASLOutcome{Code: amqp.SASLCodeOK, AdditionalData: []byte("v=AAAA")}) == nil {
-			t.Errorf("%s: in without a proof of the server", m.Name())
+			t.Errorf("%s: the client accepted an outcome without a valid server proof", m.Name())
 		}
 	}
 }
@@ -187,7 +187,7 @@ func FuzzProof(f *testing.F) {
 			if _, done, err := server.Step([]byte(response)); err != nil {
 				break
 			} else if done {
-				t.Fatalf("in as %q", server.User())
+				t.Fatalf("authenticated as %q without the password", server.User())
 			}
 		}
 		clients := []sasl.ClientMechanism{DigestMD5Client(alice, secret, "h"), SCRAMs[0].Client(alice, secret)}

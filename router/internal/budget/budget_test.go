@@ -2,8 +2,8 @@ package budget
 
 import "testing"
 
-// TestBudget: there is room for everybody up to three quarters, and beyond that for those who hold
-// little.
+// TestBudget: any account may allocate until three quarters of the budget are used. Beyond that, only accounts with little memory
+// may.
 func TestBudget(t *testing.T) {
 	tests := []struct {
 		name        string
@@ -18,7 +18,7 @@ func TestBudget(t *testing.T) {
 		{name: "up to three quarters", all: 9000, own: 9000, n: 600, takes: true, tight: true, much: true},
 		{name: "above three quarters", all: 9000, own: 9000, n: 601, tight: true, much: true},
 		{name: "above three quarters, a fair share", all: 9600, own: 300, n: 100, takes: true, tight: true},
-		{name: "above three quarters, more than that", all: 9600, own: 300, n: 101, tight: true},
+		{name: "above three quarters, more than a fair share", all: 9600, own: 300, n: 101, tight: true},
 		{name: "full", all: 12800, own: 0, n: 1, tight: true},
 	}
 	for _, tt := range tests {
@@ -29,10 +29,10 @@ func TestBudget(t *testing.T) {
 			own.Charge(tt.own)
 			others.Charge(tt.all - tt.own)
 			if got := own.Fits(tt.n); got != tt.takes {
-				t.Errorf("with %d of %d kept, %d of them its own, takes(%d) = %v", tt.all, b.Limit.Load(), tt.own, tt.n, got)
+				t.Errorf("with %d of %d bytes used, %d of them by this account, Fits(%d) = %v", tt.all, b.Limit.Load(), tt.own, tt.n, got)
 			}
 			if b.Tight() != tt.tight || own.OverShare() != tt.much {
-				t.Errorf("tight %v, holds much %v", b.Tight(), own.OverShare())
+				t.Errorf("Tight() = %v, OverShare() = %v", b.Tight(), own.OverShare())
 			}
 		})
 	}

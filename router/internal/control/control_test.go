@@ -44,7 +44,7 @@ func golden(t *testing.T, s string) []byte {
 	return b
 }
 
-// TestControlMessagesAsRecorded holds encoder and decoder to the octets of 1.19 (IR 2.16).
+// TestControlMessagesAsRecorded compares the encoder and decoder with bytes recorded from 1.19 (IR 2.16).
 func TestControlMessagesAsRecorded(t *testing.T) {
 	tests := []struct {
 		name, wire, to, node string
@@ -70,18 +70,18 @@ func TestControlMessagesAsRecorded(t *testing.T) {
 	}
 }
 
-// TestControlMessageFields holds every message to the field tables: keys, their order and whether
-// they are strings or symbols, and the types of the values (IR 2.1, 2.3).
+// TestControlMessageFields checks every message against the field tables: keys, their order and whether they are strings or symbols,
+// and the types of the values (IR 2.1, 2.3).
 func TestControlMessageFields(t *testing.T) {
 	type symbols = amqp.Symbol
 	const id, area = "A", "0"
 	tests := []struct {
-		msg     linkstate.Message
-		opcode  any // key of the application property
-		to      int // fields of the properties, the last that count being to and three nulls
-		body    amqp.Map
-		octets  string // of one value, as its width counts
-		comment string
+		msg      linkstate.Message
+		opcode   any // key of the application property
+		to       int // fields of the properties, the last that count being to and three nulls
+		body     amqp.Map
+		encoding string // of one value, as its width counts
+		comment  string
 	}{
 		{&linkstate.Hello{ID: id, Version: 1, Area: area, Instance: 1 << 40, Seen: []string{"B"}}, "opcode", 6,
 			amqp.Map{{Key: "id", Value: id}, {Key: "pv", Value: int32(1)}, {Key: "area", Value: area},
@@ -90,7 +90,7 @@ func TestControlMessageFields(t *testing.T) {
 		{&linkstate.Hello{ID: id, Version: 1, Area: area, Instance: 100, Seen: []string{}}, "opcode", 6,
 			amqp.Map{{Key: "id", Value: id}, {Key: "pv", Value: int32(1)}, {Key: "area", Value: area},
 				{Key: "instance", Value: int32(100)}, {Key: "seen", Value: amqp.List{}}},
-			"a1047365656e45", "list0 for nobody seen"},
+			"a1047365656e45", "list0 when no neighbour is seen"},
 		{&linkstate.RA{ID: id, Version: 1, Area: area, Instance: 1790000000, LSSeq: 7, MobileSeq: 200}, "opcode", 6,
 			amqp.Map{{Key: "id", Value: id}, {Key: "pv", Value: int32(1)}, {Key: "area", Value: area},
 				{Key: "instance", Value: int32(1790000000)}, {Key: "ls_seq", Value: int32(7)}, {Key: "mobile_seq", Value: int32(200)}},
@@ -136,10 +136,11 @@ func TestControlMessageFields(t *testing.T) {
 			if want := (amqp.Map{{Key: tt.opcode, Value: tt.msg.Opcode()}}); !reflect.DeepEqual(m.ApplicationProperties, want) {
 				t.Errorf("application properties %#v, want %#v", m.ApplicationProperties, want)
 			}
-			if want := golden(t, tt.octets); !bytes.Contains(b, want) {
+			if want := golden(t, tt.encoding); !bytes.Contains(b, want) {
 				t.Errorf("%x is not in\n%x", want, b)
 			}
-			// The sections in front: durable = false alone; message-id and user-id null, then to.
+			// The leading sections: a header with only durable = false, then properties with null message-id and user-id, followed
+			// by to.
 			if want := golden(t, "005370d00000000500000001420053 72c1"); !bytes.HasPrefix(b, want) {
 				t.Errorf("begins with %x, want %x", b[:len(want)], want)
 			}
@@ -157,9 +158,9 @@ func TestControlMessageFields(t *testing.T) {
 	}
 }
 
-// TestControlMessagesSurvive encodes every message of the field tables and reads it back (IR 2.3),
-// with the to, header, ingress and trace that other routers go by (IR 2.1, 2.14).
-func TestControlMessagesSurvive(t *testing.T) {
+// TestControlMessagesRoundTrip encodes every message of the field tables and reads it back (IR 2.3), with the to, header, ingress
+// and trace that other routers route by (IR 2.1, 2.14).
+func TestControlMessagesRoundTrip(t *testing.T) {
 	long := strings.Repeat("r", 127)
 	tests := []linkstate.Message{
 		&linkstate.Hello{ID: long, Version: 1, Area: "0", Instance: 1 << 33, Seen: []string{}},
@@ -194,13 +195,13 @@ func TestControlMessagesSurvive(t *testing.T) {
 	}
 }
 
-// controlMessage is a control message with the body a test wants.
+// controlMessage returns a control message with the given body.
 func controlMessage(opcode string, body any) []byte {
 	m := amqp.Message{ApplicationProperties: amqp.Map{{Key: "opcode", Value: opcode}}, Body: body}
 	return m.Append(nil)
 }
 
-// TestControlMessageFaults are refused with a reason (IR 2.4).
+// TestControlMessageFaults: malformed control messages are refused with a reason (IR 2.4).
 func TestControlMessageFaults(t *testing.T) {
 	without := func(m amqp.Map, key string) amqp.Map {
 		return slices.DeleteFunc(slices.Clone(m), func(e amqp.MapEntry) bool { return e.Key == key })
@@ -213,7 +214,7 @@ func TestControlMessageFaults(t *testing.T) {
 	lsu := amqp.Map{{Key: "id", Value: "A"}, {Key: "ls_seq", Value: int32(1)}, {Key: "ls", Value: ls}}
 	for _, whole := range [][]byte{controlMessage("RA", ra), controlMessage("LSU", lsu)} {
 		if _, err := Decode(whole); err != nil {
-			t.Errorf("nothing is missing: %v", err)
+			t.Errorf("the complete message is refused: %v", err)
 		}
 	}
 	tests := []struct {
@@ -247,14 +248,14 @@ func TestControlMessageFaults(t *testing.T) {
 			t.Errorf("%s: %v, want an error with %q", tt.name, err, tt.want)
 		}
 		if want := strings.HasPrefix(tt.name, "MA") || strings.HasPrefix(tt.name, "unknown"); errors.Is(err, ErrIgnored) != want {
-			t.Errorf("%s: dropped without a word is %t, want %t", tt.name, !want, want)
+			t.Errorf("%s: dropped silently: %t, want %t", tt.name, !want, want)
 		}
 	}
-	// Addresses that are no list make an MAU malformed, which the link state logs.
+	// An MAU whose addresses are not a list is malformed, which the link-state engine logs.
 	for _, key := range []string{"add", "del", "exist"} {
 		m, err := Decode(controlMessage("MAU", amqp.Map{{Key: "id", Value: "A"}, {Key: "mobile_seq", Value: int64(1)}, {Key: key, Value: "M0q"}}))
 		if u, ok := m.(*linkstate.MAU); err != nil || !ok || !u.Malformed {
-			t.Errorf("%s that is no list: %v, %v, want a malformed MAU", key, m, err)
+			t.Errorf("%s is not a list: %v, %v, want a malformed MAU", key, m, err)
 		}
 	}
 	// Other integer widths, symbols and unknown keys are accepted.
@@ -271,7 +272,7 @@ func FuzzDecodeControl(f *testing.F) {
 		b, _ := hex.DecodeString(strings.Join(strings.Fields(s), ""))
 		f.Add(b)
 	}
-	// Every combination of lists, as a peer that is not ours may leave out or send them.
+	// Every combination of lists, because other implementations may send or omit any of them.
 	for _, keys := range [][]string{{}, {"add"}, {"del"}, {"exist"}, {"hints"}, {"add", "del", "exist"}, {"add", "exist", "hints"}} {
 		body := amqp.Map{{Key: amqp.Symbol("id"), Value: "A"}, {Key: amqp.Symbol("mobile_seq"), Value: int64(1)}}
 		for _, key := range keys {
@@ -291,8 +292,8 @@ func FuzzDecodeControl(f *testing.F) {
 	})
 }
 
-// asWritten is what is left of a message that is encoded: an MAU always has its lists of changes
-// and hints, or the list of what exists in place of the changes (IR 2.3).
+// asWritten returns a message as it is after encoding. An MAU always has its lists of changes and hints, or the exist list in place
+// of the changes (IR 2.3).
 func asWritten(m linkstate.Message) linkstate.Message {
 	u, ok := m.(*linkstate.MAU)
 	if !ok {

@@ -17,12 +17,12 @@ func TestReconcilerConverges(t *testing.T) {
 			switch s {
 			case Create:
 				if there || making || removing {
-					t.Fatalf("made while there %v, making %v, removing %v", there, making, removing)
+					t.Fatalf("creation requested while exists=%v, creating=%v, removing=%v; want all false", there, making, removing)
 				}
 				making, resting = true, false
 			case Remove:
 				if !there || making || removing {
-					t.Fatalf("removed while there %v, making %v, removing %v", there, making, removing)
+					t.Fatalf("removal requested while exists=%v, creating=%v, removing=%v; want only exists", there, making, removing)
 				}
 				removing = true
 			case Wait:
@@ -68,7 +68,7 @@ func TestReconcilerConverges(t *testing.T) {
 			answer(false)
 		}
 		if there != m.wanted || (!m.wanted && !m.Idle()) {
-			t.Fatalf("there is %v, wanted %v: %+v", there, m.wanted, m)
+			t.Fatalf("exists=%v, want %v and no pending operation: %+v", there, m.wanted, m)
 		}
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestFrameText: frames as they stand in the log of the PROTOCOL module (CFG G12).
+// TestFrameText: the format of frames in the log of the PROTOCOL module (CFG G12).
 func TestFrameText(t *testing.T) {
 	tests := []struct {
 		p    amqp.Performative
@@ -43,7 +43,7 @@ func TestFrameText(t *testing.T) {
 	}
 }
 
-// TestPrintable: octets that do not print, and long texts.
+// TestPrintable: unprintable bytes and long texts.
 func TestPrintable(t *testing.T) {
 	for in, want := range map[string]string{
 		"": `""`, "a b": `"a b"`, "\x00\xff\"\\~": `"\x00\xff\x22\x5c~"`, "12345": `"12345"`, "123456": `"12345"... (truncated)`,
@@ -54,8 +54,8 @@ func TestPrintable(t *testing.T) {
 	}
 }
 
-// TestMessageLogWords: which words messageLoggingComponents knows (CFG G13).
-func TestMessageLogWords(t *testing.T) {
+// TestMessageLogComponents: the values that messageLoggingComponents accepts (CFG G13).
+func TestMessageLogComponents(t *testing.T) {
 	all := MessageFields(1<<len(fieldNames) - 1)
 	for in, want := range map[string]MessageFields{
 		"": 0, "none": 0, "all": all, "to": 1 << 2, "message-id,app-properties": 1 | 1<<13, "nonsense": 0,
