@@ -3,9 +3,10 @@ package amqp
 import (
 	"bytes"
 	"encoding/binary"
-	"runtime"
 	"strings"
 	"testing"
+
+	"qdrouter/internal/alloctest"
 )
 
 // repeated encodes a list, or with a constructor an array, of count times the same item.
@@ -26,19 +27,11 @@ func asBody(value []byte) []byte {
 // emptyItems is an element of an array of arrays: the most items in the fewest bytes.
 var emptyItems = []byte{2, maxEmptyElements, codeList0}
 
-func allocatedBy(f func()) int64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return int64(after.TotalAlloc - before.TotalAlloc)
-}
-
 func TestDecodingRefusesValuesThatExpandTooMuch(t *testing.T) {
 	value := repeated([]byte{codeArray8}, emptyItems, 100_000)
 	message := asBody(value)
 	var valueErr, messageErr error
-	allocated := allocatedBy(func() {
+	allocated := alloctest.Bytes(func() {
 		_, _, valueErr = DecodeValue(value)
 		_, messageErr = DecodeMessage(message)
 	})
@@ -79,7 +72,7 @@ func TestDecodedSizeOfLargeOrdinaryValues(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		allocated := allocatedBy(func() { _, err = DecodeMessage(message) })
+		allocated := alloctest.Bytes(func() { _, err = DecodeMessage(message) })
 		if err != nil || allocated < size/2 || allocated > size*3/2 {
 			t.Errorf("%s: estimated %d bytes, allocated %d, error %v", name, size, allocated, err)
 		}

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"testing"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/alloctest"
 )
 
 func largeMessage(size int) queue.Message {
@@ -34,14 +34,6 @@ func applyOps(s *Store, ops []queue.Op) error {
 
 var waysToCommit = map[string]func(*Store, []queue.Op) error{"applied": applyOps, "replicated": replicateChunks}
 
-func allocatedBy(f func()) int64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return int64(after.TotalAlloc - before.TotalAlloc)
-}
-
 func TestALargeCommitIsStreamed(t *testing.T) {
 	const size = 20 * mib
 	large := largeMessage(size)
@@ -58,7 +50,7 @@ func TestALargeCommitIsStreamed(t *testing.T) {
 			defer s.Close()
 			defer close(flushAllowed)
 			var err error
-			if n := allocatedBy(func() { err = commit(s, ops) }); err != nil || n > size/2 {
+			if n := alloctest.Bytes(func() { err = commit(s, ops) }); err != nil || n > size/2 {
 				t.Errorf("the commit allocated %d bytes, %v", n, err)
 			}
 			crashed := open(t, copyDir(t, dir), Options{})
@@ -100,7 +92,7 @@ func BenchmarkLargeMessage(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				total += allocatedBy(func() { err = errors.Join(commit(s, []queue.Op{declare(1, "q", true), enqueue(1, 1, m)}), s.Close()) })
+				total += alloctest.Bytes(func() { err = errors.Join(commit(s, []queue.Op{declare(1, "q", true), enqueue(1, 1, m)}), s.Close()) })
 				if err != nil {
 					b.Fatal(err)
 				}

@@ -45,6 +45,7 @@ var rules = []rule{
 	{folder: "internal/safefile", shared: true},
 	{folder: "internal/textfile", pure: true, shared: true},
 	{folder: "internal/smalldisk"},
+	{folder: "internal/alloctest"},
 	{folder: "internal/diskio", modules: []string{"golang.org/x/sys"}, shared: true},
 	{folder: "internal/backupfile", shared: true},
 	{folder: "internal/boltpage", pure: true},
