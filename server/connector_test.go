@@ -117,17 +117,17 @@ func TestConnectorTimes(t *testing.T) {
 // is logged at once.
 func TestFailureStreak(t *testing.T) {
 	var s failureStreak
-	var told []int
+	var reported []int
 	for i := range 17280 {
 		if tell, n := s.add([]string{"refused by a", "refused by b"}[i%2]); tell {
-			told = append(told, n)
+			reported = append(reported, n)
 		}
 	}
-	if want := []int{0, 0, 4, 16, 64, 256, 1024, 4096, 16384}; !slices.Equal(told, want) {
-		t.Errorf("told after %d failures, want %d", told, want)
+	if want := []int{0, 0, 4, 16, 64, 256, 1024, 4096, 16384}; !slices.Equal(reported, want) {
+		t.Errorf("reported after %d failures, want %d", reported, want)
 	}
 	if tell, n := s.add("wrong password"); !tell || n != 0 {
-		t.Errorf("another reason: told %v, after %d", tell, n)
+		t.Errorf("another reason: reported %v, after %d", tell, n)
 	}
 }
 

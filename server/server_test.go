@@ -114,7 +114,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(testTimeout); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("never %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -416,7 +416,7 @@ func TestRefusingListener(t *testing.T) {
 	for name, why := range map[string]string{"tls": "encryption is required", "auth": "authentication is required"} {
 		r.awaitLog("Listener " + name + " refuses every connection: " + why)
 		if st := r.ListenerStatus("listener/127.0.0.1:0:" + name); !strings.HasPrefix(st.LastError, why) {
-			t.Errorf("listener %s: last error %q before anybody came, want %q", name, st.LastError, why)
+			t.Errorf("listener %s: last error %q before the first connection, want %q", name, st.LastError, why)
 		}
 		nc := r.dialTo(name)
 		if _, err := nc.Write(amqp.HeaderAMQP[:]); err != nil {

@@ -85,9 +85,9 @@ func TestAuthenticationService(t *testing.T) {
 	}{
 		{"right", "secret", scriptedService(t, alice), "PLAIN", "user=alice"},
 		{"wrong password", "guess", scriptedService(t, alice), "PLAIN", ""},
-		{"who names nobody", "secret", scriptedService(t, amqp.Map{}), "PLAIN", "user=(null)"},
-		{"who leaves before its open", "secret", scriptedService(t, nil), "PLAIN", ""},
-		{"who is not there", "secret", gone, "", ""},
+		{"the service names no user", "secret", scriptedService(t, amqp.Map{}), "PLAIN", "user=(null)"},
+		{"the service disconnects before its open", "secret", scriptedService(t, nil), "PLAIN", ""},
+		{"the service is unreachable", "secret", gone, "", ""},
 		{"saslMechanisms", "secret", only, "", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -126,7 +126,7 @@ func TestAuthenticationService(t *testing.T) {
 			}
 			theirs.Close()
 			if f := <-served; tt.user == "" && f == nil && err == nil {
-				t.Error("a refusal that nobody hears of")
+				t.Error("the refusal was reported neither to the client nor as a failure")
 			}
 		})
 	}
@@ -146,7 +146,7 @@ func TestParseIdentity(t *testing.T) {
 		{"a name that is no map", amqp.Map{{Key: amqp.Symbol("authenticated-identity"), Value: "guest"}}, "", nil},
 		{"keys that are strings", amqp.Map{{Key: "authenticated-identity", Value: amqp.Map{{Key: "sub", Value: "a"}}}}, "a", nil},
 		{"nothing permitted", authz(amqp.Map{}), "", &router.Grants{}},
-		{"what is not understood permits nothing", authz("all"), "", &router.Grants{}},
+		{"an invalid grant permits nothing", authz("all"), "", &router.Grants{}},
 		{"permissions", authz(amqp.Map{
 			{Key: "foo", Value: permit("send", "recv")}, {Key: "bar", Value: permit("recv", "sending")}, {Key: "baz", Value: "send"}}),
 			"", &router.Grants{Send: []string{"foo"}, Receive: []string{"foo", "bar"}}},

@@ -375,7 +375,7 @@ func TestOutgoingStops(t *testing.T) {
 				select {
 				case <-ended:
 				case <-time.After(testTimeout / 2):
-					t.Error("Serve goes on")
+					t.Error("Serve has not returned")
 				}
 			})
 		}

@@ -28,14 +28,14 @@ func TestPipeEnds(t *testing.T) {
 	}
 	b.SetReadDeadline(time.Now().Add(-time.Second))
 	if _, err := b.Read(p[:1]); err != nil {
-		t.Errorf("read of what is there, beyond its deadline: %v", err)
+		t.Errorf("reading buffered data after the deadline: got %v, want no error", err)
 	}
 	a.Close()
 	if got, err := io.ReadAll(b); len(got) != pipeCapacity-1 || err != nil {
 		t.Errorf("read %d bytes of a closed pipe, %v; want %d", len(got), err, pipeCapacity-1)
 	}
 	if _, err := b.Write(p); err != syscall.EPIPE {
-		t.Errorf("write to nobody: %v", err)
+		t.Errorf("writing to a closed pipe: got %v, want EPIPE", err)
 	}
 	if _, err := a.Read(p); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("read from a closed end: %v", err)

@@ -51,7 +51,7 @@ func TestWebsocketFaults(t *testing.T) {
 			}
 			p := make([]byte, 100)
 			if n, err := w.Read(p); string(p[:n]) != "before" || err != nil {
-				t.Errorf("read %q, %v, want what came before", p[:n], err)
+				t.Errorf("read %q, %v, want the data that arrived earlier", p[:n], err)
 			}
 			if n, err := w.Read(p); n != 0 || err == nil {
 				t.Errorf("read %q, %v, want an error", p[:n], err)
