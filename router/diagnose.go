@@ -49,14 +49,22 @@ type diagnosis struct {
 	mu        sync.Mutex // guards the fields below; taken by the two Blocked methods
 	senders   map[*addressEntry]*inLink
 	byAddress map[*addressEntry]*Blocked // results of diagnoseConsumers
+	nouns     map[string]string          // results of noun
 
-	refusals    map[string]*Blocked // by address
+	refusals    map[addressEnd]*Blocked
+	inUse       map[addressEnd]bool // a client of this router is attached there
 	outages     map[string]*Blocked
 	haveOutages bool // Options.Outages has been called
 }
 
+// An addressEnd stands for the senders or the receivers of an address, in any phase.
+type addressEnd struct {
+	address string
+	sender  bool
+}
+
 func (r *Router) newDiagnosis(now int64) *diagnosis {
-	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}}
+	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, nouns: map[string]string{}}
 }
 
 // Blocked returns why messages wait on the link, or nil if none do.
@@ -149,9 +157,10 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return q.queueUnavailable(a)
 	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The queue %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", a.key.Text(), formatDuration(q.now-zeroAt))}
+			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), formatDuration(q.now-zeroAt))}
 	case direct && stuck:
-		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", countMessages(unsettled, "was", "were"), a.key.Text())}
+		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
+			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
 	case direct:
 		return nil
 	}
@@ -181,10 +190,25 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	return blockedRemotely(a, unsettled)
 }
 
-// queueUnavailable explains a queue to which a client has no broker link.
+// queueUnavailable explains a queue or topic to which a client has no broker link.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
 	return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
-		"The queue %s is unavailable: its broker is stopped or unreachable, or the queue is draining or a replica", a.key.Text())})
+		"The %[1]s %[2]s is unavailable: its broker is stopped or unreachable, or the %[1]s is draining or a replica", q.noun(a), a.key.Text())})
+}
+
+// noun returns "topic" or "queue" for an address that an embedded broker serves.
+func (q *diagnosis) noun(a *addressEntry) string {
+	name := a.key.Text()
+	if q.nouns[name] == "" {
+		noun := "queue"
+		q.r.callCore(func(r *core) {
+			if info := r.queues.lookup(name); isTemporaryTopic(name) || (info != nil && info.isTopic()) {
+				noun = "topic"
+			}
+		})
+		q.nouns[name] = noun
+	}
+	return q.nouns[name]
 }
 
 // blockedNoConsumer explains an address that has no consumer, or none that is reachable.
@@ -283,24 +307,58 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", formatDuration(q.now-zeroAt), countMessages(queued, "waits", "wait")), queued
 }
 
-// recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil.
+// recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil. A refusal blocks the address
+// only if no other link does the work of the refused one.
 func (q *diagnosis) recentRefusal(a *addressEntry) *Blocked {
 	if q.refusals == nil {
-		q.refusals = map[string]*Blocked{}
+		q.refusals = map[addressEnd]*Blocked{}
 		for _, f := range q.r.Failures().Recent {
 			if f.What == LinkRefused && time.Since(f.Time) < refusalWindow {
 				who := "receiver"
 				if f.Direction == "in" {
 					who = "sender"
 				}
-				q.refusals[f.Address] = &Blocked{
+				q.refusals[addressEnd{f.Address, f.Direction == "in"}] = &Blocked{
 					Code: BlockedRefused, Connection: f.ConnectionID, Router: q.r.opts.ID,
 					Text: fmt.Sprintf("The %s %s was refused: %s", who, describePeer(f.Container, f.Host), f.Reason),
 				}
 			}
 		}
 	}
-	return q.refusals[a.key.Text()]
+	receivers, senders := addressEnd{a.key.Text(), false}, addressEnd{a.key.Text(), true}
+	if b := q.refusals[receivers]; b != nil && !a.deliverable() && !q.hasClient(receivers) {
+		return b
+	}
+	if b := q.refusals[senders]; b != nil && !q.hasClient(senders) {
+		return b
+	}
+	return nil
+}
+
+// hasClient reports whether a client of this router has a link to that end of an address. It scans the links, because the address
+// table has neither senders nor the receivers of embedded queues.
+func (q *diagnosis) hasClient(end addressEnd) bool {
+	if q.inUse == nil {
+		q.inUse = map[addressEnd]bool{}
+		links, _ := q.r.links.all()
+		for _, l := range links {
+			if l.conn.o.Role != RoleNormal {
+				continue
+			}
+			var a *addressEntry
+			l.conn.lock()
+			if l.up && l.in != nil {
+				a = l.in.addr.Load()
+			} else if l.up {
+				a = l.out.addr
+			}
+			l.conn.unlock()
+			if a != nil {
+				q.inUse[addressEnd{a.key.Text(), l.in != nil}] = true
+			}
+		}
+	}
+	return q.inUse[end]
 }
 
 // blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.

@@ -39,12 +39,43 @@ var topicFaults = []faultCase{
 		why: "The subscription audit of client worker is full…paused…no consumer", doctor: "FAIL…The subscription audit of client worker is full"},
 	{name: "absent subscriber misses messages", atB: topicSection("maxCount: 5", "slowSubscriberPolicy: drop"), provoke: publishToAbsentSubscriber,
 		why: "The subscription audit of client worker is full…has missed 15 messages"},
+	{name: "topic is not routed", atB: topicSection("waypoint: no"), provoke: func(s faultScene) { s.send("q", 1, nil) },
+		why: "The topic q has waypoint: no", doctor: "FAIL…The topic q has waypoint: no"},
+	{name: "topic's router is lost", atB: topicSection(), provoke: func(s faultScene) {
+		sendOnly(nil)(s)
+		s.stop("B")
+	}, why: "The topic q is unavailable", doctor: "FAIL…Router B is unreachable"},
 	{name: "selector at a multicast address",
 		atA: confSection("address", "prefix: q", "distribution: multicast"), atB: confSection("address", "prefix: q", "distribution: multicast"),
 		provoke: sendAndConsume(redOnly, acceptMessage),
 		why:     "Consumer worker…(selector) that has no effect", doctor: "FAIL…Consumer worker…(selector) that has no effect"},
 	{name: "durable subscription at a plain address", provoke: func(s faultScene) { s.consume("B", "q", durableAudit, nil) },
 		why: "Consumer worker…(durable subscription) that has no effect", doctor: "FAIL…Consumer worker…(durable subscription)"},
+}
+
+// A second consumer of an exclusive subscription is refused. The topic works all the same.
+func TestRefusedConsumerDoesNotBlockATopic(t *testing.T) {
+	t.Parallel()
+	s := faultScene{newNetwork(t, "A-B", netOptions{perRouter: map[string]string{"B": topicSection()}})}
+	s.waitQueueKnown()
+	s.consume("B", "q", durableAudit, nil)
+	for _, id := range []string{"A", "B"} {
+		session, ctx := s.session(id, "worker")
+		if _, err := session.NewReceiver(ctx, "q", &durableAudit); err == nil {
+			t.Fatalf("router %s accepted a second consumer", id)
+		}
+		for _, a := range s.query(id, "router.address", "name", "blockedReason") {
+			if a["blockedReason"] != nil {
+				t.Errorf("router %s reports %v", id, a)
+			}
+		}
+	}
+	if out := s.waitHealthy("A"); strings.Contains(out, "is blocked:") || !hasAll(out, []string{"warn", "resource-locked"}) {
+		t.Errorf("--doctor prints\n%s\nwant only a warning about the refusal", out)
+	}
+	if out := s.waitFirstLine("A", "delivery is not blocked", "--why", "q"); !hasAll(out, []string{"Also: Link of worker", "resource-locked"}) {
+		t.Errorf("--why does not mention the refusal:\n%s", out)
+	}
 }
 
 func TestQdstatShowsTopicsAndSubscriptions(t *testing.T) {

@@ -30,14 +30,19 @@ func (d *diagnosis) explainClusters() {
 	for _, s := range d.net.routers {
 		for c := range s.clusters.all() {
 			broker := c.text("broker")
-			if d.waypoint[s] != broker && !hasTemplate(s.templates, d.address, broker) && !hasTemplate(s.topicTemplates, d.address, broker) {
+			noun := d.noun()
+			switch {
+			case d.waypoint[s] == broker, s.templates.match(d.address, broker):
+			case s.topicTemplates.match(d.address, broker):
+				noun = "topic"
+			default:
 				continue
 			}
 			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
 			switch {
-			case !d.net.hasLeader(c.text("name")):
-				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the queue; the member at router %s is %s: %s",
-					c.text("name"), s.router, c.text("status"), c.text("reason"))
+			case !d.net.hasLeader(c):
+				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
+					c.text("name"), noun, s.router, c.text("status"), c.text("reason"))
 			case c.text("status") == "ACTIVE" && c.text("reason") != "":
 				r.code, r.text = "not-stored", fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
 			default:
@@ -48,11 +53,16 @@ func (d *diagnosis) explainClusters() {
 	}
 }
 
-// hasLeader reports whether any router knows a member of the cluster that is its leader or follows one.
-func (n *snapshot) hasLeader(cluster string) bool {
+// hasLeader reports whether any router knows a member of the cluster that is its leader or follows one. Two sites may give their
+// clusters the same name, so it also compares the ids, which a cluster has once it has bootstrapped.
+func (n *snapshot) hasLeader(cluster row) bool {
+	name, id := cluster.text("name"), cluster.text("clusterID")
 	for _, s := range n.routers {
+		if other := s.clusters.find("name", name).text("clusterID"); id != "" && other != "" && other != id {
+			continue
+		}
 		for m := range s.members.all() {
-			if m.text("cluster") == cluster && isLeaderOrFollower(m.text("status")) {
+			if m.text("cluster") == name && isLeaderOrFollower(m.text("status")) {
 				return true
 			}
 		}
@@ -65,7 +75,7 @@ func (n *snapshot) hasLeader(cluster string) bool {
 func (n *snapshot) isIdleMember(router string, a *addressState) bool {
 	for s, broker := range a.waypoint {
 		if s.router == router && s.clusters.find("broker", broker).text("name") != "" {
-			return slices.ContainsFunc(a.queues, func(q *queueState) bool { return q.at != s && q.live() && q.text("broker") == broker })
+			return slices.ContainsFunc(a.hosted(), func(q hostedRow) bool { return q.at != s && q.live() && q.text("broker") == broker })
 		}
 	}
 	return false
@@ -81,7 +91,7 @@ func isLeaderOrFollower(status string) bool {
 func (x *healthCheck) checkClusters(s *routerState) error {
 	next := "qdstat " + s.targetOption() + " --cluster"
 	for c := range s.clusters.all() {
-		if name := c.text("name"); !x.net.hasLeader(name) {
+		if name := c.text("name"); !x.net.hasLeader(c) {
 			// Listed first, because it says what the unreachable routers and members that follow it amount to.
 			x.addFirst(finding{"fail", s.router, fmt.Sprintf("The cluster %s has no leader, so its queues are unavailable: %s", name, c.text("reason")), next})
 		}

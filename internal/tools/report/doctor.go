@@ -245,14 +245,11 @@ func (x *healthCheck) checkListeners(p *routerState) error {
 	if err != nil {
 		return err
 	}
-	failures, err := p.recentFailures()
-	if err != nil {
-		return err
-	}
+	failures := p.allFailures()
 	for l := range all.all() {
 		x.applies = true
 		why := l.text("lastError")
-		if why == "" || slices.ContainsFunc(failures, func(f any) bool { m, _ := f.(client.Map); return m.Text("reason") == why }) {
+		if why == "" || slices.ContainsFunc(failures, func(f client.Map) bool { return f.Text("reason") == why }) {
 			continue
 		}
 		x.fail(p.router, fmt.Sprintf("Listener %s of router %s (%s:%s): %s", l.text("name"), p.router, l.text("host"), l.text("port"), why), "qdstat "+p.targetOption()+" --failures")
@@ -287,7 +284,7 @@ func (x *healthCheck) checkAutoLinks(p *routerState) error {
 		return err
 	}
 	for al := range all.all() {
-		x.applies = x.applies || !strings.HasPrefix(al.text("name"), "queue/") // those belong to embedded queues
+		x.applies = x.applies || !isForQueue(al)
 		if al.text("operStatus") != "failed" {
 			continue
 		}
@@ -301,17 +298,13 @@ func (x *healthCheck) checkAutoLinks(p *routerState) error {
 // checkUplinks reports edge connections that are open but unusable, because the interior router refuses the edge links (EDGE 5.6).
 // The connector's status does not show this. The refusal counts for as long as the connection lasts, regardless of recentWindow.
 func (x *healthCheck) checkUplinks(p *routerState) error {
-	failures, err := p.recentFailures()
-	if err != nil {
-		return err
-	}
 	open, err := p.queryIfAllowed("connection", "identity", "role", "dir")
 	if err != nil {
 		return err
 	}
 	refused := map[string]client.Map{} // by the connection's identity
-	for _, f := range failures {
-		if f, _ := f.(client.Map); f.Text("what") == "connector failed" {
+	for _, f := range p.allFailures() {
+		if f.Text("what") == "connector failed" {
 			refused[f.Text("connectionId")] = f
 		}
 	}
@@ -324,7 +317,7 @@ func (x *healthCheck) checkUplinks(p *routerState) error {
 }
 
 // checkFailures reports recent refusals and failures of peers. Connector failures and duplicate ids have their own checks. A refusal
-// fails the check, because it recurs until the client or the configuration changes. An event that is over is a warning.
+// fails the check, because it usually recurs until the client or the configuration changes. An event that is over is a warning.
 func (x *healthCheck) checkFailures(p *routerState) error {
 	x.applies = true
 	restricted := slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.forbidden })
@@ -339,7 +332,7 @@ func (x *healthCheck) checkFailures(p *routerState) error {
 			continue // caused by this command
 		case f.Text("host") == embeddedHost: // a replication bridge, whose present state has its own check
 			report = x.warn
-		case toAgent, what == "connection failed", routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
+		case toAgent, what == "connection failed", x.net.isIncidental(f), routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
 			report = x.warn
 		}
 		report(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), "qdstat "+p.targetOption()+" --failures")

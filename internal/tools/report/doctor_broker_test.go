@@ -20,10 +20,10 @@ func TestDoctorReportsFullAndFailedBrokers(t *testing.T) {
 	}
 	f := &fakeRouter{tables: v.(client.Map)}
 	var out strings.Builder
-	well, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out)
+	healthy, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out)
 	got := out.String()
-	if err != nil || well || strings.Count(got, "FAIL") != 2 ||
+	if err != nil || healthy || strings.Count(got, "FAIL") != 2 ||
 		!strings.Contains(got, "Broker b1 of router A is full") || !strings.Contains(got, "Broker b2 of router A has failed: input/output error") {
-		t.Errorf("well: %v, %v\n%s", well, err, got)
+		t.Errorf("healthy: %v, %v\n%s", healthy, err, got)
 	}
 }

@@ -25,13 +25,13 @@ func TestDoctorReportsRefusedEdges(t *testing.T) {
 	}
 	f := &fakeRouter{tables: v.(client.Map)}
 	var out strings.Builder
-	well, err := Doctor(t.Context(), f.open, "$management", Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}, &out)
+	healthy, err := Doctor(t.Context(), f.open, "$management", Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}, &out)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const want = "FAIL    Router E is cut off from the network by B at b:5671: link refused\n"
-	if well || !strings.HasPrefix(out.String(), want) || strings.Contains(out.String(), "gone") {
-		t.Errorf("well: %v, want %q first:\n%s", well, want, &out)
+	if healthy || !strings.HasPrefix(out.String(), want) || strings.Contains(out.String(), "gone") {
+		t.Errorf("healthy: %v, want %q first:\n%s", healthy, want, &out)
 	}
 }
 

@@ -289,7 +289,7 @@ func printHanging(s Screen, head, text string) {
 }
 
 func (c *eventFeed) writeCSV(out io.Writer) {
-	t := table{title: "Events", heads: []string{"time", "router", "what", "who and why"}}
+	t := table{title: "Events", heads: []string{"time", "router", "what", "details"}}
 	for _, h := range c.events {
 		t.add(h.time.UTC().Format(time.RFC3339), h.router, h.what, h.text)
 	}

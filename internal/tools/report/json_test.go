@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/config"
 	"qdrouter/management/client"
 )
 
@@ -43,6 +44,12 @@ func TestJSONDocument(t *testing.T) {
 func withFailures(t *testing.T, file string) *fakeRouter {
 	t.Helper()
 	f := newFakeRouter(t, file)
+	schema := f.tables.Map("operations").Map("GET-SCHEMA") // the files have that of 1.19
+	for _, entityType := range config.Types() {
+		if entityType.New {
+			schema.With("entityTypes", schema.Map("entityTypes").With(entityType.ShortName(), client.Map{}))
+		}
+	}
 	f.tables = f.tables.With("connector", client.Map{
 		{Key: "attributeNames", Value: []any{"name", "identity", "host", "port", "role", "saslUsername", "saslPassword", "connectionStatus", "connectionMsg"}},
 		{Key: "results", Value: []any{
@@ -130,7 +137,7 @@ func TestFailuresHaveAReportOfTheirOwn(t *testing.T) {
 		for _, opts := range []Options{{}, {Verbose: true}} {
 			with := run(t, withFailures(t, "full.json"), report, opts)
 			if without := run(t, newFakeRouter(t, "full.json"), report, opts); with != without {
-				t.Errorf("%s %+v prints\n%s\nwant, as of an old router,\n%s", report, opts, with, without)
+				t.Errorf("%s %+v prints\n%s\nwant the output for an older router:\n%s", report, opts, with, without)
 			}
 		}
 	}

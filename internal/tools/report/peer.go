@@ -35,18 +35,24 @@ type peer struct {
 	peerIdentity
 	router bool // an interior or edge router
 	broker bool
+	uplink bool // the active interior router of this edge router
 }
 
 // peers returns the peers of a router's connections, by connection identity.
 func (p *routerView) peers() (map[string]peer, error) {
-	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role")
+	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role", "dir", "active")
 	if err != nil {
 		return nil, err
 	}
 	all := map[string]peer{}
 	for c := range conns.all() {
 		role := c.text("role")
-		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container" || c.text("host") == embeddedHost}
+		all[c.text("identity")] = peer{
+			peerIdentity: peerIdentity{c.text("host"), c.text("container"), c.text("user")},
+			router:       role == "edge" || role == "inter-router",
+			broker:       role == "route-container" || c.text("host") == embeddedHost,
+			uplink:       role == "edge" && c.text("dir") == "out" && c.isTrue("active"),
+		}
 	}
 	return all, nil
 }

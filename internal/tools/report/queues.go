@@ -110,23 +110,3 @@ func (p *routerView) printBrokerTable(frame bool, title string, found *rows, sho
 	}
 	return nil
 }
-
-// printLeader says where a follower's queues are, with the command that shows the named report there.
-func (p *routerView) printLeader(broker row, report string) error {
-	clusters, err := p.queryIfAllowed("brokerCluster")
-	if err != nil {
-		return err
-	}
-	members, err := p.queryIfAllowed("brokerMember")
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(p.out, "Not the leader: %s\n", p.safeLine(broker.text("lastError")))
-	cluster := clusters.find("broker", broker.text("name")).text("name")
-	for m := range members.all() {
-		if m.text("cluster") == cluster && m.text("status") == "ACTIVE" && m.text("router") != "" {
-			fmt.Fprintf(p.out, "Next: %s\n", p.safeLine(p.opts.withBus("qdstat -r "+shellQuote(m.text("router"))+" --"+report)))
-		}
-	}
-	return nil
-}

@@ -32,7 +32,7 @@ const (
 
 // reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var reasonOrder = []string{
-	"no-leader", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "other-site", "mismatch", "not-routed", "queue-full",
+	"no-leader", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "other-site", "older-router", "mismatch", "not-routed", "queue-full",
 	"unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "ignored",
 	"undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched", "no-subscription", "no-consumer", "no-sender",
 }
@@ -47,8 +47,11 @@ func (r reason) rank() int {
 
 // blocks reports whether messages wait, as opposed to being lost or misdirected.
 func (r reason) blocks() bool {
-	return !slices.Contains([]string{"mismatch", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered"}, r.code)
+	return !slices.Contains([]string{"older-router", "mismatch", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered"}, r.code)
 }
+
+// isClientRefusal distinguishes a router's refusal of a client's link from a broker's refusal of an autolink.
+func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connection != "" }
 
 // sentence returns the reason with the place where it was found, and its hint.
 func (r reason) sentence() string {
@@ -80,7 +83,8 @@ func (r reason) nextStep() string {
 			return show("--clients", "")
 		}
 		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   "+
-			"# if the client is stuck: closes all its links, and returns its unsettled messages to their queue or sender", r.option, shellQuote(r.connection))
+			"# if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, "+
+			"and deletes its temporary queues and non-durable subscriptions", r.option, shellQuote(r.connection))
 	case "broker-down", "refused":
 		return show("--failures", "")
 	case "other-site", "copy":
@@ -107,6 +111,8 @@ func (r reason) nextStep() string {
 		return show("--clients", "the consumer's log should have the cause")
 	case "ignored":
 		return show("--clients", "selectors and durable subscriptions need a queue or a topic")
+	case "older-router":
+		return show("--clients", "connect the subscribers to an upgraded router, or upgrade the older one")
 	case "no-subscription":
 		return show("--topics", "")
 	case "mismatch":

@@ -66,24 +66,34 @@ func (p *routerView) replicatedQueues() (table, error) {
 	return t, nil
 }
 
-// explainReplication adds a reason if site replication makes the address's queue unavailable or blocks its senders. served says
-// whether the network has a live queue, besides which replicas are no problem.
+// explainReplication adds a reason if site replication makes the address's queue or topic unavailable or blocks its senders. served says
+// whether the network has a live one, besides which replicas are no problem.
 func (d *diagnosis) explainReplication(served bool) {
 	level := severityNormal
 	if d.has("broker-down") { // a client is waiting for the queue
 		level = severityFault
 	}
-	for _, q := range d.queues {
+	for _, q := range d.hosted() {
 		switch site := q.text("site"); {
-		case site == "live" && q.number("generateQueueEvents") != 0 && q.at.sources.find("state", "blocked").text("state") != "":
-			d.add(q.reason("other-site", severityNormal, "Senders are blocked because another site is not fetching the replication events of the queue at router %s", q.at.router))
+		case site == "live" && q.number("generateQueueEvents") != 0 && q.at.hasBlockedSource(q.text("broker")):
+			d.add(q.reason("other-site", severityNormal, "Senders are blocked because another site is not fetching the replication events of the %s at router %s", d.noun(), q.at.router))
 		case served:
 		case site == "copy" || site == "incomplete":
-			d.add(q.reason("copy", level, "The queue at router %s is a replica: clients can use it only after it is promoted", q.at.router))
+			d.add(q.reason("copy", level, "The %s at router %s is a replica: clients can use it only after it is promoted", d.noun(), q.at.router))
 		case site == "former":
-			d.add(q.reason("copy", level, "The queue at router %s has moved to another site, where its replica was promoted", q.at.router))
+			d.add(q.reason("copy", level, "The %s at router %s has moved to another site, where its replica was promoted", d.noun(), q.at.router))
 		}
 	}
+}
+
+// hasBlockedSource reports whether a replication source of the broker has paused the senders to its queues.
+func (s *routerState) hasBlockedSource(broker string) bool {
+	for source := range s.sources.all() {
+		if source.text("state") == "blocked" && source.text("broker") == broker {
+			return true
+		}
+	}
+	return false
 }
 
 // checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events

@@ -32,7 +32,7 @@ func TestOtherSitesAreReasons(t *testing.T) {
 			t.Fatal(err)
 		}
 		if first, _, _ := strings.Cut(out.String(), "\n"); !strings.Contains(first, want) {
-			t.Errorf("--why %s says\n%s", address, &out)
+			t.Errorf("--why %s prints\n%s", address, &out)
 		}
 	}
 	var out strings.Builder
@@ -41,7 +41,7 @@ func TestOtherSitesAreReasons(t *testing.T) {
 	}
 	for _, want := range []string{"because the other site is not fetching the events of events-of-a", "bridge from-b is gap: 3 events are missing"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("--doctor does not say %q:\n%s", want, &out)
+			t.Errorf("--doctor does not print %q:\n%s", want, &out)
 		}
 	}
 }

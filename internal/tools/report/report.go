@@ -168,8 +168,9 @@ func nodeID(node string) string {
 type routerView struct {
 	ctx    context.Context // the context of the run that created this view
 	agent  *client.Agent
-	router string // the router's id; may be empty if only one router is queried
-	edge   bool   // whether the router is an edge router
+	router string          // the router's id; may be empty if only one router is queried
+	edge   bool            // whether the router is an edge router
+	lacks  map[string]bool // entity types that the router is known not to have
 	opts   Options
 	rates  *rates // nil without --watch
 	out    io.Writer

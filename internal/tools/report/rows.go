@@ -94,12 +94,15 @@ func (r row) isTrue(name string) bool {
 }
 
 // queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
-// the router refuses the query, because it does not know the type or the user may not see it.
+// the router does not have the type, or the user may not see it.
 func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*rows, error) {
+	none := &rows{Table: &client.Table{}, router: p.router, entityType: entityType}
+	if p.lacks[entityType] {
+		return none, nil
+	}
 	found, err := p.query(entityType, attributes, 0)
-	var refused *client.StatusError
-	if errors.As(err, &refused) {
-		return &rows{Table: &client.Table{}, router: p.router, entityType: entityType}, nil
+	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status != client.StatusInternalServerError {
+		return none, nil
 	}
 	return found, err
 }

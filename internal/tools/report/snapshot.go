@@ -15,6 +15,7 @@ type snapshot struct {
 	routers   []*routerState
 	missing   []unreachableRouter // routers that were not queried, or that did not answer
 	addresses map[string]*addressState
+	schemas   schemaCache
 }
 
 // A routerState holds the tables of one router that do not belong to one address. A table that the router lacks is empty.
@@ -22,10 +23,12 @@ type routerState struct {
 	*routerView
 	older    bool // it has no blockedReason, like Qpid Dispatch 1.19
 	peers    map[string]peer
+	uplink   string       // of an edge router
 	failures []client.Map // newer than recentWindow
 	routing  routingConfig
 
-	self, connectors, brokers, clusters, members, sources, templates, topicTemplates *rows
+	self, connectors, brokers, clusters, members, sources *rows
+	templates, topicTemplates                             templateSet
 }
 
 // An addressState collects what the routers know about one address.
@@ -33,15 +36,43 @@ type addressState struct {
 	links    []clientLink
 	entries  []addressEntry
 	queues   []*queueState // its shards and replicas, or the subscriptions of a topic
-	topics   []topicState
+	topics   []hostedRow
 	waypoint map[*routerState]string // the container id of an autolink for the address, by router
 	reasons  []reason                // reported by the routers
+	refusals []refusal
+
+	toBroker, fromBroker bool // the directions of the autolinks that routers created for an embedded queue or topic
 }
 
-// A topicState is a topic on one broker.
-type topicState struct {
+// A hostedRow is a queue or topic on one broker.
+type hostedRow struct {
 	row
 	at *routerState
+}
+
+// live reports whether the queue or topic serves clients, unlike a replica or an event log.
+func (h hostedRow) live() bool { return h.text("site") == "live" }
+
+// sharesBroker reports whether both are on the same broker of the same router.
+func (h hostedRow) sharesBroker(other hostedRow) bool {
+	return h.at == other.at && h.text("broker") == other.text("broker")
+}
+
+// hosted returns the address's topics or, if it has none, its queues.
+func (a *addressState) hosted() []hostedRow {
+	if len(a.topics) > 0 {
+		return a.topics
+	}
+	var list []hostedRow
+	for _, q := range a.queues {
+		list = append(list, q.hostedRow)
+	}
+	return list
+}
+
+// reason returns a reason that lies in the queue or topic.
+func (h hostedRow) reason(code string, level severity, format string, args ...any) reason {
+	return reason{code: code, text: fmt.Sprintf(format, args...), severity: level, router: h.at.router, option: h.at.targetOption()}
 }
 
 // An addressEntry is one phase of a mobile address in one router's address table.
@@ -70,7 +101,7 @@ func (e clientLink) isClient() bool { return !e.peer.router && !e.peer.broker }
 
 // takeSnapshot queries every router of the survey.
 func takeSnapshot(s *survey) *snapshot {
-	n := &snapshot{opts: s.opts, missing: slices.Clone(s.unreachable), addresses: map[string]*addressState{}}
+	n := &snapshot{opts: s.opts, missing: slices.Clone(s.unreachable), addresses: map[string]*addressState{}, schemas: schemaCache{}}
 	surveyed := map[string]bool{}
 	for _, p := range s.routers {
 		surveyed[p.router] = true
@@ -103,24 +134,26 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 	if s.peers, err = s.routerView.peers(); err != nil {
 		return err
 	}
+	for _, p := range s.peers {
+		if p.uplink {
+			s.uplink = p.container
+		}
+	}
 	query := func(entityType string, attributes ...string) (found *rows) {
 		if err == nil {
 			found, err = s.queryIfAllowed(entityType, attributes...)
 		}
 		return found
 	}
-	s.self, s.connectors = query("router"), query("connector")
-	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
-	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "address", "containerId")
-	queues := query("queue")
-	queryBrokerType := func(entityType string) *rows {
-		if err == nil && !queues.has("name") {
-			return queues // empty: Qpid Dispatch 1.19 has none of these types, and logs an error for each query
-		}
-		return query(entityType)
+	if s.self = query("router"); err == nil {
+		s.lacks, err = n.schemas.missingTypes(s.routerView, s.self)
 	}
-	s.sources, s.templates, s.topicTemplates = queryBrokerType("replicationSource"), queryBrokerType("queueTemplate"), queryBrokerType("topicTemplate")
-	topics, subscriptions := queryBrokerType("topic"), queryBrokerType("subscription")
+	s.connectors = query("connector")
+	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
+	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "name", "address", "direction", "containerId")
+	s.sources = query("replicationSource")
+	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
+	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
 	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason")
 	links := query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
 		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests")
@@ -130,13 +163,14 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 	n.routers = append(n.routers, s)
 	s.older = !addresses.has("blockedReason")
 	s.routing = newRoutingConfig(s.self.first(), sections, addresses)
+	s.templates, s.topicTemplates = newTemplateSet(templates), newTemplateSet(topicTemplates)
+	n.addRefusals(s)
 	n.addEntries(s, addresses)
 	n.addLinks(s, links, surveyed)
 	n.addQueues(s, queues, subscriptions)
-	n.addRefusals(s)
 	for t := range topics.all() {
 		a := n.address(t.text("name"))
-		a.topics = append(a.topics, topicState{t.keep(), s})
+		a.topics = append(a.topics, hostedRow{t.keep(), s})
 	}
 	for l := range autoLinks.all() {
 		if a := n.address(l.text("address")); l.text("containerId") != "" {
@@ -144,10 +178,16 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 				a.waypoint = map[*routerState]string{}
 			}
 			a.waypoint[s] = l.text("containerId")
+			if isForQueue(l) {
+				a.toBroker, a.fromBroker = a.toBroker || l.text("direction") == "out", a.fromBroker || l.text("direction") == "in"
+			}
 		}
 	}
 	return nil
 }
+
+// isForQueue reports whether a router created an address section or autolink for an embedded queue or topic.
+func isForQueue(entity row) bool { return strings.HasPrefix(entity.text("name"), "queue/") }
 
 func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 	for r := range addresses.all() {
@@ -157,7 +197,8 @@ func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 		}
 		a := n.address(at.text)
 		a.entries = append(a.entries, addressEntry{s, at.phase, r.text("distribution"), r.number("subscriberCount"), r.number("remoteCount")})
-		if why, ok := s.blockedReason(r); ok {
+		// recentFailures has the refusals of clients in more detail, but tenants do not see it.
+		if why, ok := s.blockedReason(r); ok && !(why.isClientRefusal() && s.reportsFailures()) {
 			a.addReported(why, at)
 		}
 	}
@@ -165,7 +206,7 @@ func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 
 // addReported records a router's blockedReason for one phase of the address.
 func (a *addressState) addReported(why reason, at address) {
-	if at.class != "mobile" || (why.code == "no-consumer" && at.phase != "0") { // messages may wait in a broker for a consumer
+	if at.class != "mobile" || why.isClientRefusal() || (why.code == "no-consumer" && at.phase != "0") { // messages may wait in a broker for a consumer
 		why.severity = severityNormal
 	}
 	a.reasons = append(a.reasons, why)
@@ -207,18 +248,26 @@ func joinItems(v any) string {
 	return strings.Join(items, " and ")
 }
 
-// addRefusals records the recent failures of a router, and the refused links among them as reasons of their addresses.
+// allFailures returns the router's recentFailures, of any age.
+func (s *routerState) allFailures() (failures []client.Map) {
+	list, _ := s.self.first().get("recentFailures").([]any)
+	for _, item := range list {
+		f, _ := item.(client.Map)
+		failures = append(failures, f)
+	}
+	return failures
+}
+
+// addRefusals records the recent failures of a router, and files the refused links among them under their addresses.
 func (n *snapshot) addRefusals(s *routerState) {
-	all, _ := s.self.first().get("recentFailures").([]any)
-	for _, f := range all {
-		f, _ := f.(client.Map)
+	for _, f := range s.allFailures() {
 		if !isRecent(f.Text("time"), n.opts.Now()) {
 			continue
 		}
 		s.failures = append(s.failures, f)
 		if f.Text("what") == "link refused" {
-			a := n.address(f.Text("address"))
-			a.reasons = append(a.reasons, reason{code: "refused", text: failureText(f), router: s.router, option: s.targetOption(), severity: severityNormal})
+			a := n.address(refusedAddress(f))
+			a.refusals = append(a.refusals, refusal{f, s})
 		}
 	}
 }

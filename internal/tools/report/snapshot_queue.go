@@ -2,14 +2,12 @@ package report
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 )
 
 // A queueState is a queue, or the queue of a subscription, on one broker.
 type queueState struct {
-	row
-	at           *routerState
+	hostedRow
 	subscription row // empty for an ordinary queue
 	total        queueCounts
 	sample       *queueCounts // the growth of the counters during sampleTime; nil if the queue was not sampled
@@ -46,7 +44,7 @@ func (n *snapshot) addQueues(s *routerState, queues, subscriptions *rows) {
 		byQueue[sub.text("queue")] = sub.keep()
 	}
 	for r := range queues.all() {
-		q := &queueState{row: r.keep(), at: s, total: countsOf(r), subscription: row{rows: &rows{}}}
+		q := &queueState{hostedRow: hostedRow{r.keep(), s}, total: countsOf(r), subscription: row{rows: &rows{}}}
 		if sub, ok := byQueue[r.text("name")]; ok {
 			q.subscription = sub
 		}
@@ -54,9 +52,6 @@ func (n *snapshot) addQueues(s *routerState, queues, subscriptions *rows) {
 		a.queues = append(a.queues, q)
 	}
 }
-
-// live reports whether the queue serves clients, unlike a replica or an event log.
-func (q *queueState) live() bool { return q.text("site") == "live" }
 
 // isSubscription reports whether the queue holds the messages of a subscription to a topic.
 func (q *queueState) isSubscription() bool { return q.text("topic") != "" }
@@ -88,11 +83,6 @@ func (q *queueState) label() string {
 		return "subscription of client " + id
 	}
 	return "subscription " + name + " of client " + id
-}
-
-// reason returns a reason that lies in the queue.
-func (q *queueState) reason(code string, level severity, format string, args ...any) reason {
-	return reason{code: code, text: fmt.Sprintf(format, args...), severity: level, router: q.at.router, option: q.at.targetOption()}
 }
 
 // sampleTime is the interval between the two readings of a queue's counters.

@@ -90,7 +90,7 @@ func TestWatchShowsRates(t *testing.T) {
 	// Another block each time, with a line between them.
 	for i, draw := range draws {
 		if strings.Contains(draw, "\x1b") || strings.HasPrefix(draw, "\n") != (i > 0) {
-			t.Errorf("draw %d begins with %q", i+1, draw[:10])
+			t.Errorf("draw %d starts with %q", i+1, draw[:10])
 		}
 	}
 	// The links to the agent are those of the first draw.
@@ -103,7 +103,7 @@ func TestWatchRedrawsATerminal(t *testing.T) {
 	draws, _ := watch(t, newFakeRouter(t, "full.json"), "general", Options{}, true, func() {})
 	for i, draw := range draws {
 		if !strings.HasPrefix(draw, "\x1b[H\x1b[J2") {
-			t.Errorf("draw %d begins with %q", i+1, draw[:10])
+			t.Errorf("draw %d starts with %q", i+1, draw[:10])
 		}
 	}
 }

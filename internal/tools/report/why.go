@@ -17,7 +17,7 @@ type diagnosis struct {
 	net     *snapshot
 	address string
 	reasons []reason // root cause first
-	notes   []string // losses that do not explain a general failure
+	notes   []string // losses and refusals that do not explain a general failure
 }
 
 // Why explains why messages for an address are not delivered. It queries all routers of the network. The first line of output names
@@ -45,7 +45,9 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 func (n *snapshot) diagnose(address string) *diagnosis {
 	a := n.address(address)
 	d := &diagnosis{addressState: a, net: n, address: address, reasons: slices.Clone(a.reasons)}
+	d.explainRefusals()
 	d.explainQueues()
+	d.explainTopic()
 	d.explainMismatch()
 	d.explainReceivers()
 	d.rankReasons()

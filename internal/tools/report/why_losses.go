@@ -3,6 +3,8 @@ package report
 import (
 	"fmt"
 	"slices"
+
+	routing "qdrouter/address"
 )
 
 // minLosses is the number of lost messages below which --doctor does not conclude that all are lost.
@@ -41,8 +43,8 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	}
 
 	rejected := "were rejected"
-	if i := slices.IndexFunc(d.links, func(e clientLink) bool { return e.dir == "out" && e.isClient() && e.rejectsMost() }); i >= 0 && !q.isSubscription() {
-		rejected += " by consumer " + d.links[i].peer.String()
+	if consumer, ok := d.rejectingConsumer(q); ok {
+		rejected += " by consumer " + consumer.String()
 	} else if attempts := q.number("maxDeliveryAttempts"); attempts > 0 {
 		rejected += fmt.Sprintf(" or failed too often (maxDeliveryAttempts %d)", attempts)
 	}
@@ -66,6 +68,19 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	if s := q.sample; s != nil && s.dequeued == 0 && min(s.released, s.acquired) >= minRedeliveries {
 		d.add(q.reason("redelivered", severityFault, "Consumers of the %s release its messages and accept none: it redelivered them %d times in the last second", q.label(), s.released))
 	}
+}
+
+// rejectingConsumer returns a consumer of the queue that rejects nearly all its messages.
+func (d *diagnosis) rejectingConsumer(q *queueState) (peer, bool) {
+	if q.total.rejected == 0 {
+		return peer{}, false
+	}
+	for _, e := range d.links {
+		if e.dir == "out" && e.isClient() && e.rejectsMost() && e.mayConsume(q) {
+			return e.peer, true
+		}
+	}
+	return peer{}, false
 }
 
 // fate says what became of the messages for which the attribute names a queue.
@@ -99,14 +114,12 @@ func (d *diagnosis) explainLostInMove(q *queueState, continuing bool) {
 
 // lacksTarget reports whether the attribute names a queue that the broker of q does not have and cannot create.
 func (n *snapshot) lacksTarget(q *queueState, attribute string) bool {
-	name := q.text(attribute)
-	if name == "" || hasTemplate(q.at.templates, name, q.text("broker")) {
+	name := routing.Plain(q.text(attribute))
+	if name == "" || q.at.templates.match(name, q.text("broker")) {
 		return false
 	}
 	a := n.addresses[name]
-	return a == nil || !slices.ContainsFunc(a.queues, func(t *queueState) bool {
-		return t.at == q.at && t.text("broker") == q.text("broker") && !t.isSubscription()
-	})
+	return a == nil || !slices.ContainsFunc(a.queues, func(t *queueState) bool { return t.sharesBroker(q.hostedRow) && !t.isSubscription() })
 }
 
 // rejectsMost reports whether nearly all outcomes on the link are rejections.

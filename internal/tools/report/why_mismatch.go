@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	routing "qdrouter/address"
 )
@@ -33,7 +32,7 @@ func newRoutingConfig(self row, sections, addresses *rows) routingConfig {
 		}
 		phase := func(name string) string { return strconv.FormatInt(max(s.number(name), 0), 10) }
 		c.sections.Set(pattern, addressSettings{cmp.Or(s.text("distribution"), "balanced"), phase("ingressPhase"), phase("egressPhase")})
-		if !strings.HasPrefix(s.text("name"), "queue/") {
+		if !isForQueue(s) {
 			c.written = append(c.written, cmp.Or(s.text("prefix"), s.text("pattern")))
 		}
 	}
@@ -51,16 +50,6 @@ func (c *routingConfig) settings(address string) addressSettings {
 		return s
 	}
 	return c.fallback
-}
-
-// hasTemplate reports whether a broker has a template that may apply to name.
-func hasTemplate(templates *rows, name, broker string) bool {
-	for t := range templates.all() {
-		if strings.HasPrefix(name, routing.Trim(t.text("prefix"))) && cmp.Or(t.text("broker"), broker) == broker {
-			return true
-		}
-	}
-	return false
 }
 
 // explainMismatch adds a reason for each way in which the routers that use the address disagree about it.
@@ -107,6 +96,7 @@ func (d *diagnosis) explainPhases() {
 			}
 			// A receiver that is attached directly to an embedded queue is not in the address table, and needs no section.
 			receives := l.dir == "out" && e.local > 0 && l.phase == own.egress && own.egress != want.egress && d.countsAsSubscriber(e)
+			receives = receives && !d.has("older-router") // no section would help it
 			sends := l.dir == "in" && l.phase == own.ingress && own.ingress != want.ingress && len(d.queues) == 0
 			if receives || sends {
 				d.add(reason{code: "mismatch", router: l.router, option: l.option, text: fmt.Sprintf(

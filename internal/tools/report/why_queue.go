@@ -13,7 +13,7 @@ const minWaitSeconds = 2
 // explainQueues adds the reasons that lie in the address's queues or subscriptions. Their messages wait in a broker, so no
 // blockedReason reports them.
 func (d *diagnosis) explainQueues() {
-	served := false
+	served := slices.ContainsFunc(d.topics, hostedRow.live)
 	for _, q := range d.queues {
 		if !q.live() {
 			continue
@@ -22,17 +22,14 @@ func (d *diagnosis) explainQueues() {
 		d.explainDisk(q)
 		d.explainLimit(q)
 		d.explainLosses(q)
-		if !q.isSubscription() && q.rows.has("waypoint") && !q.isTrue("waypoint") {
-			d.explainUnrouted(q)
+	}
+	for _, h := range d.hosted() {
+		if h.live() && h.rows.has("waypoint") && !h.isTrue("waypoint") {
+			d.explainUnrouted(h)
 		}
 	}
 	d.explainReplication(served)
 	d.explainClusters()
-	if len(d.topics) > 0 && len(d.queues) == 0 {
-		at := d.topics[0].at
-		d.add(reason{code: "no-subscription", severity: severityNormal, router: at.router, option: at.targetOption(),
-			text: fmt.Sprintf("The topic %s has no subscription, so messages sent to it are discarded", d.address)})
-	}
 	if served {
 		d.dropQueueSymptoms()
 		d.explainBacklog()
@@ -98,7 +95,7 @@ func (d *diagnosis) explainLimit(q *queueState) {
 	default:
 		return
 	}
-	if q.isSubscription() && slices.ContainsFunc(d.topics, func(t topicState) bool { return t.at == q.at && t.text("slowSubscriberPolicy") == "drop" }) {
+	if q.isSubscription() && slices.ContainsFunc(d.topics, func(t hostedRow) bool { return t.sharesBroker(q.hostedRow) && t.text("slowSubscriberPolicy") == "drop" }) {
 		state, level = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", messages(q.total.refused)), severityWarning
 	} else if q.total.refused > 0 {
 		state += "; it has refused " + messages(q.total.refused)
@@ -125,11 +122,11 @@ func limitText(limitName string, limit int64, thresholdName string, threshold in
 	return fmt.Sprintf("%s %d, %s %d", limitName, limit, thresholdName, threshold)
 }
 
-// explainUnrouted adds a reason if clients use the name of a queue that the network does not route to.
-func (d *diagnosis) explainUnrouted(q *queueState) {
+// explainUnrouted adds a reason if clients use the name of a queue or topic that the network does not route to.
+func (d *diagnosis) explainUnrouted(q hostedRow) {
 	routed := q.number("producerCount")+q.number("consumerCount") > 0 || len(d.waypoint) > 0
 	if !routed && d.has("no-consumer") {
-		d.add(q.reason("not-routed", severityFault, "The %s has waypoint: no and no autoLink, so messages sent to its name do not reach it", q.label()))
+		d.add(q.reason("not-routed", severityFault, "The %s %s has waypoint: no and no autoLink, so messages sent to its name do not reach it", d.noun(), d.address))
 	}
 }
 
@@ -146,7 +143,7 @@ func (a *addressState) lacksConsumer(q *queueState) bool {
 // explainBacklog adds the reasons why messages that are ready in a queue are not delivered.
 func (d *diagnosis) explainBacklog() {
 	consumers := d.receivers()
-	var backlog int64
+	var backlogs []*queueState
 	var unconsumed []reason
 	for _, q := range d.queues {
 		if !q.live() || q.ready() == 0 {
@@ -161,17 +158,21 @@ func (d *diagnosis) explainBacklog() {
 			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
 				q.label(), messages(q.ready()), q.withholding()))
 		}
-		backlog += q.ready()
+		backlogs = append(backlogs, q)
 	}
 	if len(unconsumed) > 0 { // they replace the vaguer reason that a router gives for the waypoint
 		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
 		d.reasons = append(d.reasons, unconsumed...)
 	}
-	if backlog == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {
+	if len(backlogs) == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {
 		return
 	}
 	for _, e := range consumers {
 		if !e.starved() {
+			continue
+		}
+		backlog := e.backlog(backlogs)
+		if backlog == 0 {
 			continue
 		}
 		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, formatAge(e.zeroCreditSeconds), messages(backlog)))
@@ -182,6 +183,16 @@ func (d *diagnosis) explainBacklog() {
 		}
 		d.add(r)
 	}
+}
+
+// backlog returns the number of ready messages in those of the queues that the link's client may receive from.
+func (e clientLink) backlog(queues []*queueState) (n int64) {
+	for _, q := range queues {
+		if e.mayConsume(q) {
+			n += q.ready()
+		}
+	}
+	return n
 }
 
 // starved reports whether a receiver has gone without credit for at least a second.
@@ -202,6 +213,9 @@ func (q *queueState) withholding() string {
 // queueTable returns the table of the address's queues or subscriptions.
 func (d *diagnosis) queueTable() table {
 	t := table{title: "\nQueues", heads: []string{"router", "broker", "depth", "unsettled", "consumers", "oldest", "name"}}
+	if len(d.topics) > 0 {
+		t.title = "\nSubscriptions"
+	}
 	for _, q := range d.queues {
 		name := q.label()
 		if !q.live() {

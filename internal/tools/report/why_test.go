@@ -17,12 +17,12 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 		ends    []clientLink
 		want    string // code and connection of the first
 	}{
-		{"who has it before who passed it on", []reason{passedOn, here}, nil, "unsettled 7"},
-		{"broker down before nobody receives", []reason{{code: "no-consumer"}, {code: "broker-down"}}, nil, "broker-down "},
-		{"refused receiver before nobody receives", []reason{{code: "no-consumer"}, {code: "refused"}}, nil, "refused "},
+		{"the consumer before the router that forwarded", []reason{passedOn, here}, nil, "unsettled 7"},
+		{"broker down before no receiver", []reason{{code: "no-consumer"}, {code: "broker-down"}}, nil, "broker-down "},
+		{"refused receiver before no receiver", []reason{{code: "no-consumer"}, {code: "refused"}}, nil, "refused "},
 		{"receivers only", nil, []clientLink{{dir: "out"}}, "no-sender "},
 		{"senders only, to an older router", nil, []clientLink{{dir: "in"}}, "no-consumer "},
-		{"nobody", nil, nil, "no-sender "},
+		{"no clients", nil, nil, "no-sender "},
 	}
 	for _, tt := range tests {
 		q := diagnosis{address: "a", reasons: tt.reasons, addressState: &addressState{links: tt.ends}}
@@ -41,13 +41,13 @@ func TestOlderRoutersAreFlagged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.HasPrefix(why.String(), "elsewhere: No sender or receiver is attached to elsewhere.\n") || !strings.Contains(why.String(), "is an older version") {
-		t.Errorf("--why says\n%s", &why)
+		t.Errorf("--why prints\n%s", &why)
 	}
 	if _, err := Doctor(t.Context(), newFakeRouter(t, "old.json").open, "$management", opts, &doctor); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(doctor.String(), "is an older version") || strings.Contains(doctor.String(), "no refusals or failed connections") {
-		t.Errorf("--doctor says\n%s", &doctor)
+		t.Errorf("--doctor prints\n%s", &doctor)
 	}
 }
 

@@ -1,0 +1,51 @@
+package report
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	routing "qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/management/client"
+)
+
+// A refusal is a link that a router refused recently.
+type refusal struct {
+	failure client.Map // an entry of recentFailures
+	at      *routerState
+}
+
+// refusedAddress returns the address of a refused link as routers read it.
+func refusedAddress(f client.Map) string {
+	return cmp.Or(routing.Plain(f.Text("address")), f.Text("address"))
+}
+
+// explainRefusals adds a reason for each refused link. If other clients use the address in the same direction, the refusal does not
+// explain a failure of the address, and is only a note. --doctor reports refusals with its own check.
+func (d *diagnosis) explainRefusals() {
+	for _, r := range d.refusals {
+		why := reason{code: "refused", text: failureText(r.failure), router: r.at.router, option: r.at.targetOption(), severity: severityNormal}
+		if d.hasClient(r.failure.Text("linkDir")) {
+			d.notes = append(d.notes, strings.TrimSuffix(why.sentence(), "."))
+		} else {
+			d.add(why)
+		}
+	}
+}
+
+// hasClient reports whether a client has a link to the address in the direction "in" or "out".
+func (a *addressState) hasClient(dir string) bool {
+	return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir && e.isClient() })
+}
+
+// isIncidental reports whether an entry of recentFailures is a refused link that shows no lasting fault: the subscription or queue
+// was in use by another consumer, or the refusal happened once at an address that serves other clients.
+func (n *snapshot) isIncidental(f client.Map) bool {
+	if f.Text("what") != "link refused" {
+		return false
+	}
+	count, _ := f.Get("count")
+	times, _ := number(count)
+	return strings.HasPrefix(f.Text("reason"), string(amqp.ErrCondResourceLocked)) || (times == 1 && n.address(refusedAddress(f)).hasClient(f.Text("linkDir")))
+}

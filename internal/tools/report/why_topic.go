@@ -1,0 +1,68 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// noun returns "topic" or "queue", whichever the address is on its broker. While a cluster has no leader, only the waypoint tells
+// them apart: that of a topic has no autolink from the broker.
+func (d *diagnosis) noun() string {
+	if len(d.topics) > 0 || (d.toBroker && !d.fromBroker) {
+		return "topic"
+	}
+	return "queue"
+}
+
+// explainTopic adds the reasons that only a topic can have.
+func (d *diagnosis) explainTopic() {
+	i := slices.IndexFunc(d.topics, hostedRow.live)
+	if i < 0 {
+		return
+	}
+	d.explainOlderRouters()
+	if !slices.ContainsFunc(d.queues, (*queueState).live) {
+		d.add(d.topics[i].reason("no-subscription", severityNormal, "The topic %s has no subscription, so messages sent to it are discarded", d.address))
+	}
+}
+
+// explainOlderRouters adds a reason for each router whose receivers are attached to the topic's name as to an ordinary address,
+// because it never learns of topics. Receivers that reach a template's topic through its link route are not in the address table.
+func (d *diagnosis) explainOlderRouters() {
+	for _, e := range d.entries {
+		cause := d.net.topicObstacle(e.at)
+		if cause == "" || !d.countsAsSubscriber(e) {
+			continue
+		}
+		i := slices.IndexFunc(d.links, func(l clientLink) bool {
+			return l.router == e.at.router && l.phase == e.phase && l.dir == "out" && l.isClient()
+		})
+		if i >= 0 {
+			d.add(reason{code: "older-router", router: e.at.router, option: e.at.targetOption(), text: fmt.Sprintf(
+				"Consumer %s has no subscription to the topic %s and misses its messages, because %s", d.links[i].peer, d.address, cause)})
+		}
+	}
+}
+
+// topicObstacle returns a clause that names the router which keeps the clients of s from subscribing to topics, or "".
+func (n *snapshot) topicObstacle(s *routerState) string {
+	const older = "an older version that has no topics"
+	if s.lacks["topic"] {
+		return "its router " + s.router + " is " + older
+	}
+	for _, o := range n.routers {
+		if s.edge && o.router == s.uplink && o.lacks["topic"] {
+			return "its edge router " + s.router + " is connected to router " + o.router + ", " + older
+		}
+	}
+	return ""
+}
+
+// mayConsume reports whether the link's client may be a consumer of a queue or subscription of its address. Links do not name
+// their subscription, so this goes by the client id, which ordinary queues and global subscriptions lack.
+func (e clientLink) mayConsume(q *queueState) bool {
+	id := q.subscription.text("clientId")
+	return id == "" || id == queuelink.Identifier(e.peer.container)
+}
