@@ -294,6 +294,24 @@ func TestFirstLineNamesTheCause(t *testing.T) {
 	cases.Wait()
 }
 
+// An operation on a queue, topic or subscription at a cluster follower names the leader's router.
+func TestQdmanageAtAFollower(t *testing.T) {
+	t.Parallel()
+	s := faultScene{newNetwork(t, "A-B B-C C-A", netOptions{perRouter: clusterSections(t)})}
+	for _, args := range []string{
+		"replay --name q", "browse --name q", "purge --identity b1/q", "move --name q to=once", "resume-flow --name q", "read --type queue --name q",
+		"create --type queue --name new", "update --type queue --name q maxCount=5", "query --type queue", "delete --type topic --name t",
+		"delete --type subscription --name s",
+	} {
+		var out []byte
+		rig.Eventually(t, patience, func() bool { // the leader may change meanwhile
+			follower, leader := s.otherThanA(), s.waitLeader("A", "B", "C")
+			out, _ = exec.Command(rig.Program("qdmanage"), append([]string{"-b", s.nodes[follower].addrOf("clients")}, strings.Fields(args)...)...).CombinedOutput()
+			return hasAll(string(out), []string{"are at router " + leader, "qdmanage -r " + leader})
+		}, func() string { return fmt.Sprintf("qdmanage %s does not name the leader's router:\n%s", args, out) })
+	}
+}
+
 func TestFirstLineNamesAFullDisk(t *testing.T) {
 	t.Parallel()
 	if !smalldisk.Enter(t) {

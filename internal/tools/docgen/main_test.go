@@ -48,7 +48,7 @@ func TestEveryAttributeHasARow(t *testing.T) {
 		for line := range strings.Lines(page) {
 			if strings.HasPrefix(line, "|") && strings.Count(line, "|")-strings.Count(line, `\|`) != 8 &&
 				strings.Count(line, "|")-strings.Count(line, `\|`) != 4 {
-				t.Errorf("%s: a row of other width: %s", pageName(typ), line)
+				t.Errorf("%s: a row has a different width: %s", pageName(typ), line)
 			}
 		}
 	}

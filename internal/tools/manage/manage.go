@@ -107,12 +107,19 @@ func (t *Task) hasSchemaArguments() bool {
 	return ok
 }
 
-// runWithSchemaArguments validates the arguments against the schema and runs the operation.
+// runWithSchemaArguments validates the arguments and --properties against the schema and runs the operation.
 func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	given := map[string]any{}
 	for _, arg := range t.args {
 		name, text, _ := strings.Cut(arg, "=")
 		given[name] = text
+	}
+	extra, err := t.extraProperties()
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range extra {
+		given[e.Key] = e.Value
 	}
 	operation := strings.ToUpper(t.operation)
 	args, err := config.TypeByName(t.opts.Type).ParseArguments(operation, given)
@@ -130,9 +137,15 @@ func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent) 
 }
 
 // Run executes the task. It prints the complete result to out, or nothing on failure. If one request of a list fails, it reports on
-// notes how many had succeeded.
+// notes how many had succeeded. At a cluster follower, it also says where the queues are.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
 	result, err := t.execute(ctx, agent, in, notes)
+	if t.needsLeader() {
+		err = WithRedirect(ctx, agent, err)
+		if string(result) == "[]" && strings.EqualFold(t.operation, "QUERY") {
+			noteRedirects(ctx, agent, notes)
+		}
+	}
 	if err != nil || result == nil {
 		return err
 	}
@@ -280,20 +293,30 @@ func (t *Task) runCustom(ctx context.Context, agent *client.Agent) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if t.opts.Properties != "" {
-		extra, err := jsonOrText(t.opts.Properties)
-		if err != nil {
-			return nil, err
-		}
-		m, ok := extra.(client.Map)
-		if !ok {
-			return nil, client.Failf("ValueError", "--properties is not a JSON map")
-		}
-		for _, e := range m {
-			properties = properties.With(e.Key, e.Value)
-		}
+	extra, err := t.extraProperties()
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range extra {
+		properties = properties.With(e.Key, e.Value)
 	}
 	return t.invoke(ctx, agent, properties)
+}
+
+// extraProperties returns the value of --properties.
+func (t *Task) extraProperties() (client.Map, error) {
+	if t.opts.Properties == "" {
+		return nil, nil
+	}
+	extra, err := jsonOrText(t.opts.Properties)
+	if err != nil {
+		return nil, err
+	}
+	m, ok := extra.(client.Map)
+	if !ok {
+		return nil, client.Failf("ValueError", "--properties is not a JSON map")
+	}
+	return m, nil
 }
 
 // invoke runs an operation on the entity that the options select, and formats its reply.

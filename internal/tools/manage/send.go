@@ -24,7 +24,7 @@ var MessageOperations = []string{"send", "receive"}
 type MessageOptions struct {
 	Count      int
 	Durable    bool
-	TTL        cli.Seconds // 0 for none
+	TTL        *cli.Seconds // nil if --ttl was not given
 	Stdin      bool
 	Body       *string // nil if --body was not given
 	Properties string  // a JSON map, or ""
@@ -87,10 +87,10 @@ func ParseSend(args []string, o MessageOptions) (MessageTask, error) {
 // messageTemplate returns a message with everything but the body.
 func messageTemplate(o MessageOptions) (amqp.Message, error) {
 	m := amqp.Message{Header: &amqp.Header{Durable: o.Durable}}
-	if o.TTL != 0 {
+	if o.TTL != nil {
 		ttl := o.TTL.Duration().Round(time.Millisecond).Milliseconds()
 		if ttl < 1 || ttl > math.MaxUint32 {
-			return m, cli.UsageError("--ttl must be between 1ms and 49 days")
+			return m, cli.UsageError("--ttl must be between 1ms and 49 days; omit it for messages that do not expire")
 		}
 		m.Header.TTL = amqp.Some(uint32(ttl))
 	}

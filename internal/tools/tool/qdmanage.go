@@ -32,10 +32,11 @@ func Qdmanage(version string) *cli.Command {
 		"send `PROPERTIES`, a JSON map, as the application properties of a non-standard operation")
 
 	var messages manage.MessageOptions
+	var ttl cli.Seconds
 	messageFlags := cli.NewFlags()
 	messageFlags.IntVar(&messages.Count, "count", 1, "send each body `N` times, or receive N messages; 0 receives until interrupted (default 1)")
 	messageFlags.BoolVar(&messages.Durable, "durable", false, "send durable messages, which a queue with a dataDir keeps across restarts")
-	messageFlags.Var(&messages.TTL, "ttl", "let sent messages expire after `DURATION`, such as 30s or 5m")
+	messageFlags.Var(&ttl, "ttl", "let sent messages expire after `DURATION`, such as 30s or 5m")
 	messageFlags.BoolVar(&messages.JSON, "json", false, "print each received message with its properties, as one line of JSON")
 	cli.MarkAdded(messageFlags, "count", "durable", "ttl", "json")
 
@@ -66,6 +67,9 @@ func Qdmanage(version string) *cli.Command {
 				messages.Stdin, messages.Properties = options.Stdin, options.Properties
 				if flags.Changed("body") {
 					messages.Body = &options.Body
+				}
+				if messageFlags.Changed("ttl") {
+					messages.TTL = &ttl
 				}
 				return runMessageOperation(ctx, args, messages, &connection, s, flags, messageFlags)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/manage"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 )
@@ -51,9 +52,9 @@ func Qdreplicate(version string) *cli.Command {
 			}
 			site := &replicaSite{agent, s, wait.Duration()}
 			if *resume != "" {
-				return site.resume(ctx, *resume)
+				return manage.WithRedirect(ctx, agent, site.resume(ctx, *resume))
 			}
-			return site.promote(ctx, *promote, *force)
+			return manage.WithRedirect(ctx, agent, site.promote(ctx, *promote, *force))
 		},
 	}
 }
