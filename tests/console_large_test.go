@@ -52,7 +52,7 @@ func TestPageOfALargeNetwork(t *testing.T) {
 		fmt.Sscan(got, &all, &late, &latest, &tasks, &longest)
 		t.Logf("%s: %d frames in 10 s, 99 %% within %d ms, the longest %d ms; %d tasks over 50 ms, the longest %d ms", page, all, late, latest, tasks, longest)
 		if longest > 100 {
-			t.Errorf("%s stutters: a task takes %d ms", page, longest)
+			t.Errorf("%s is not responsive: a task takes %d ms", page, longest)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (c *console) checkFits() {
 			c.t.Fatal(err)
 		}
 		c.waitFor(fmt.Sprint("a page that fits ", width, " pixels"),
-			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll")].every(e => e.scrollWidth <= e.clientWidth)`, width))
+			fmt.Sprintf(`innerWidth == %d && [document.documentElement, ...document.querySelectorAll(".scroll, thead tr")].every(e => e.scrollWidth <= e.clientWidth)`, width))
 	}
 }
 
@@ -102,6 +102,11 @@ func TestConsoleQueuePage(t *testing.T) {
 	n.waitDepths("B", map[string]int64{"b1/orders": 0, "b2/orders": 23, "b2/new": 15, "b2/jobs": 0})
 	c.click("Publish")
 	c.waitText("The queue is sharded")
+	c.click("Delete…")
+	c.waitFor("the condition", `document.querySelector("[name=ifEmpty]") && (document.querySelector("[name=ifEmpty]").checked = true)`)
+	c.click("Delete the queue")
+	c.waitIn("dialog [role=alert]", "23")
+	c.confirm("Cancel")
 	c.click("Delete…")
 	c.confirm("Delete the queue", "queue orders of broker b2 on router B")
 	n.waitDepths("B", map[string]int64{"b1/orders": 0, "b2/new": 15, "b2/jobs": 0})

@@ -35,7 +35,7 @@ func openConsole(t *testing.T, at string) *console {
 func browse(t *testing.T, url string) *console {
 	chromium := rig.Chromium(t)
 	if !rig.HasConsole() {
-		t.Fatal("web/console/dist is not there: make console")
+		t.Fatal("web/console/dist does not exist; run make console")
 	}
 	// Keep the browser off the internet.
 	opts := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(chromium), chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
@@ -58,7 +58,7 @@ func (c *console) waitFor(what, expression string) {
 	c.t.Helper()
 	if _, err := chromedp.Run(c.ctx, chromedp.Poll[bool]("!!("+expression+")", chromedp.WithPollingTimeout(patience))); err != nil {
 		text, _ := chromedp.Run(c.ctx, chromedp.Evaluate[string]("document.body.innerText"))
-		c.t.Fatalf("%s: %v; the page says: %.2000s", what, err, text)
+		c.t.Fatalf("%s: %v; the page shows: %.2000s", what, err, text)
 	}
 }
 
@@ -116,7 +116,7 @@ func (c *console) tabTo(what, expression string) {
 			return
 		}
 	}
-	c.t.Fatalf("Tab does not lead to %s", what)
+	c.t.Fatalf("Tab does not reach %s", what)
 }
 
 // fill enters text into a field, as typing would.
@@ -219,7 +219,7 @@ func TestConsole(t *testing.T) {
 	}
 
 	c.open("clients")
-	c.waitFor("who does not settle, first", `document.querySelector("tbody td")?.innerText == "hoarder"`)
+	c.waitFor("the client that does not settle in the first row", `document.querySelector("tbody td")?.innerText == "hoarder"`)
 	c.open("links")
 	c.waitRow("to-nobody", "No receiver is attached to nobody")
 	c.waitRow("to-dry", "miser", "has given no credit")
@@ -238,28 +238,28 @@ func TestConsole(t *testing.T) {
 	c.waitRow("held", "receives", "has not settled")
 	c.click("Close connection")
 	c.confirm("Disconnect the client", "hoarder", "router E")
-	c.waitFor("that he has gone", "!"+said+`.includes("hoarder")`)
+	c.waitFor("the client to disappear", "!"+said+`.includes("hoarder")`)
 	c.open("log?router=C")
 	c.waitRow("SERVER", "notice", n.nodes["C"].addrOf("clients"))
-	c.waitFor("a log that never comes", `(f => window.fetch = (url, o) => o.body?.includes("GET-LOG") ? new Promise(() => {}) : f(url, o))(fetch)`)
+	c.waitFor("a log request that never completes", `(f => window.fetch = (url, o) => o.body?.includes("GET-LOG") ? new Promise(() => {}) : f(url, o))(fetch)`)
 	c.open("log?router=B")
 	c.waitFor("no lines of C under the name of B", `!document.querySelector("tbody tr")`)
 
 	c.press("1")
-	c.waitFor("the picture", `document.querySelector("[data-node]")`)
-	c.tabTo("a node of the picture", `document.activeElement.dataset.node`)
-	c.waitFor("where it is", `(addEventListener("focusin", e => window.moved = e.target.dataset.node), true)`)
+	c.waitFor("the diagram", `document.querySelector("[data-node]")`)
+	c.tabTo("a node of the diagram", `document.activeElement.dataset.node`)
+	c.waitFor("a focus listener", `(addEventListener("focusin", e => window.moved = e.target.dataset.node), true)`)
 	c.press(kb.ArrowRight, kb.ArrowLeft)
-	c.waitFor("that arrows lead to other nodes", `window.moved`)
+	c.waitFor("arrow keys to move the focus", `window.moved`)
 	c.waitFor("a router", `(document.querySelector("[data-router]").focus(), true)`)
 	c.press(kb.Enter)
-	c.waitFor("what was chosen, where one goes on", `document.activeElement.tagName == "ASIDE" && location.hash.includes("router=")`)
+	c.waitFor("the focus on the details panel", `document.activeElement.tagName == "ASIDE" && location.hash.includes("router=")`)
 	c.press(kb.Escape)
-	c.waitFor("the focus back in the picture", `document.activeElement.dataset.node && location.hash == "#network"`)
+	c.waitFor("the focus back in the diagram", `document.activeElement.dataset.node && location.hash == "#network"`)
 	c.press("?")
-	c.waitFor("the keys", `document.querySelector("dialog[open]")`)
+	c.waitFor("the list of shortcuts", `document.querySelector("dialog[open]")`)
 	c.press(kb.Escape)
-	c.waitFor("no keys", `!document.querySelector("dialog")`)
+	c.waitFor("the list of shortcuts to close", `!document.querySelector("dialog")`)
 
 	c.open("addresses?address=orders")
 	c.waitText("Messages are being delivered")
@@ -268,7 +268,7 @@ func TestConsole(t *testing.T) {
 	c.waitDrawn(".lit", "A, A B, B, B E, E")
 
 	const loaded = `performance.getEntries().filter(e => e instanceof PerformanceResourceTiming)`
-	c.waitFor("that no other host was asked for anything", loaded+`.every(r => new URL(r.name).host == location.host)`)
+	c.waitFor("no requests to other hosts", loaded+`.every(r => new URL(r.name).host == location.host)`)
 	c.waitFor("page and scripts under 300 kB", `(n => n > 0 && n < 300e3)(`+loaded+`.filter(r => !r.name.includes("/api/")).reduce((n, r) => n + r.decodedBodySize, 0))`)
 
 	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E"))); err != nil {
@@ -293,7 +293,7 @@ func (c *console) killAndWait(n *network, id, left string) {
 	c.waitDrawn("", left)
 	took := time.Since(killed)
 	if c.t.Logf("router %s vanished after %v", id, took); took > time.Duration(rig.Scale(10, 2))*time.Second { // 2 s on an idle machine
-		c.t.Error("that is too late")
+		c.t.Error("the console took too long to notice")
 	}
 }
 
@@ -333,7 +333,7 @@ queue {
 	c.click("5 more settings")
 	c.fill("priority", "high")
 	c.click("Create")
-	c.waitFor("the router's words at the field", `document.querySelector(".field.refused [name=priority]") && /priority.*high|high.*priority/.test(document.querySelector(".field.refused [role=alert]").innerText)`)
+	c.waitFor("the router's error at the field", `document.querySelector(".field.refused [name=priority]") && /priority.*high|high.*priority/.test(document.querySelector(".field.refused [role=alert]").innerText)`)
 	c.fill("priority", "7")
 	c.click("Create")
 	c.waitRow("headlines", "news", "7")
@@ -371,11 +371,11 @@ queue {
 	}
 	c.open("configure?type=address")
 	c.click("headlines")
-	c.waitFor("nothing to change it with", `document.querySelector("aside dl") && !document.querySelector("main :is(input, .primary, .danger)")`)
+	c.waitFor("no editing controls", `document.querySelector("aside dl") && !document.querySelector("main :is(input, .primary, .danger)")`)
 	for _, operation := range []string{"CREATE", "UPDATE", "DELETE", "PURGE"} {
 		request := `fetch("api/manage", {method: "POST", body: '{"operation": "` + operation + `", "type": "queue", "name": "jobs"}'}).then(r => r.status)`
 		if status, err := chromedp.Run(c.ctx, chromedp.Evaluate[int](request, chromedp.EvalAwaitPromise)); status != 403 {
-			t.Errorf("%s by who may only look: %d, %v", operation, status, err)
+			t.Errorf("%s by a read-only user: %d, %v", operation, status, err)
 		}
 	}
 
@@ -383,5 +383,5 @@ queue {
 	c.logIn("boss", "secret")
 	c.click("Delete")
 	c.confirm("Delete the address", "headlines", "router R")
-	c.waitFor("that it has gone", "!"+said+`.includes("headlines")`)
+	c.waitFor("the address to disappear", "!"+said+`.includes("headlines")`)
 }

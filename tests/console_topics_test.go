@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/Azure/go-amqp"
+	"github.com/chromedp/chromedp"
 
 	"qdrouter/tests/internal/rig"
 )
@@ -54,7 +55,13 @@ func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.open("subscriptions")
-	c.clickRow("cheap prices B offline 1")
+	c.waitIn("tbody tr", "cheap prices B offline 1")
+	if err := chromedp.Do(c.ctx, chromedp.EmulateViewport(390, 300)); err != nil {
+		t.Fatal(err)
+	}
+	c.waitFor("the end of a long page", `(document.querySelector("main").style.paddingBottom = "2000px", scrollTo(0, 2000), scrollY > 1000)`)
+	c.clickRow("cheap")
+	c.waitFor("the panel within the phone's screen", `(r => r?.bottom > 0 && r.top < innerHeight)(document.querySelector("aside")?.getBoundingClientRect())`)
 	c.click("Delete…")
 	c.confirm("Delete the subscription", "cheap", "broker broker on router B", "1 message")
 	c.waitText("No topic has a subscription")

@@ -465,8 +465,7 @@ func queryTables(ctx context.Context, agent *client.Agent, lacks map[string]bool
 			columns = nil
 		}
 		table, err := queryInTime(ctx, agent, q.name, columns, usedColumns[q.name]...)
-		var status *client.StatusError
-		if errors.As(err, &status) && !lacks[q.name] {
+		if isLasting(err) && !lacks[q.name] {
 			lacks[q.name] = true
 			if !q.need {
 				continue

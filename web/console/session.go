@@ -2,16 +2,13 @@ package console
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
@@ -84,111 +81,6 @@ func (l *exclusiveConn) agent(ctx context.Context, address string) (*client.Agen
 	}
 	l.agents[address] = a
 	return a, nil
-}
-
-// manage runs one management operation as the user.
-func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
-	var q struct {
-		Router, Operation, Type, Name, Identity string
-		Attributes                              json.RawMessage
-	}
-	q.Attributes = []byte("{}")
-	if !readJSON(w, r, &q) {
-		return
-	}
-	value, err := client.ParseJSON(q.Attributes)
-	attributes, ok := value.(client.Map)
-	if err != nil || (!ok && value != nil) {
-		writeError(w, http.StatusBadRequest, "attributes must be a JSON object")
-		return
-	}
-	q.Operation = strings.ToUpper(q.Operation)
-	ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
-	defer cancel()
-	l, address := &one.manage, one.agentOf(q.Router)
-	if !one.may.Change && !config.Looks(q.Operation) {
-		writeError(w, http.StatusForbidden, readOnlyRefusal)
-		return
-	}
-	if !one.may.Change && one.may.Scope == access.Network && address != localAgent(one.may) {
-		// Another router would not know that the user is read-only, so the user's own connection may not reach it.
-		l = &one.observer.readOnlyConn
-		if err := one.observer.connect(ctx, l); err != nil {
-			writeRouterError(w, err)
-			return
-		}
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	agent, err := l.agent(ctx, address)
-	if err != nil {
-		writeRouterError(w, err)
-		return
-	}
-	body, err := runOperation(ctx, agent, q.Operation, client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}, attributes)
-	if err != nil {
-		writeRouterError(w, err)
-		return
-	}
-	if q.Operation == "BROWSE" {
-		body = exactInJavaScript(body)
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Write(client.AppendJSON(nil, body, client.OneLine))
-}
-
-func runOperation(ctx context.Context, a *client.Agent, operation string, s client.Selector, attributes client.Map) (any, error) {
-	switch operation {
-	case "QUERY":
-		table, err := a.Query(ctx, s.Type, nil, maxRows)
-		if err != nil {
-			return nil, err
-		}
-		return entities(table), nil
-	case "CREATE":
-		return a.Create(ctx, s.Type, s.Name, attributes)
-	case "UPDATE":
-		return a.Update(ctx, s, attributes)
-	case "DELETE":
-		return nil, a.Delete(ctx, s)
-	case "READ":
-		return a.Read(ctx, s)
-	}
-	if strings.HasPrefix(operation, "GET-") {
-		return a.Get(ctx, operation, s.Type)
-	}
-	selected := client.Map{}
-	for _, e := range []client.Entry{{Key: "type", Value: s.Type}, {Key: "name", Value: s.Name}, {Key: "identity", Value: s.Identity}} {
-		if e.Value != "" {
-			selected = append(selected, e)
-		}
-	}
-	// The agent reads an operation's arguments from the application properties.
-	for _, e := range attributes {
-		if slices.Contains([]string{"operation", "type", "name", "identity"}, e.Key) {
-			return nil, &client.StatusError{Status: client.StatusBadRequest, Description: e.Key + " is not an argument of " + operation}
-		}
-		selected = append(selected, e)
-	}
-	return a.Invoke(ctx, operation, selected, attributes)
-}
-
-// maxRows limits the entities that one query returns to the page.
-const maxRows = 2000
-
-// entities converts the rows of a table to objects, omitting null attributes.
-func entities(table *client.Table) []any {
-	list := []any{}
-	for row := range table.All() {
-		m := client.Map{}
-		for i, value := range row {
-			if value != nil {
-				m = append(m, client.Entry{Key: table.Names[i], Value: value})
-			}
-		}
-		list = append(list, m)
-	}
-	return list
 }
 
 // send publishes a message as the user and reports its outcome.

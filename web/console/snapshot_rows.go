@@ -118,6 +118,7 @@ type (
 		RateIn    float64 `json:"rateIn"`
 		RateOut   float64 `json:"rateOut"`
 		Full      bool    `json:"full,omitempty"` // it has reached maxCount
+		Disk      string  `json:"disk,omitempty"` // full or failed, if the queue is durable and its broker's disk is in that state
 		Lost      bool    `json:"lost,omitempty"` // its router is lost or unresponsive, and the row is its last known state
 	}
 	subscriptionRow struct {
@@ -143,7 +144,8 @@ type (
 		Error       string `json:"error,omitempty"`
 		Queues      int64  `json:"queues"`
 		Durable     bool   `json:"durable"`
-		Disk        int64  `json:"disk"` // bytes
+		Disk        int64  `json:"disk"`               // bytes
+		DiskFree    *int64 `json:"diskFree,omitempty"` // bytes; nil if the router does not report it
 		Memory      int64  `json:"memory"`
 		MemoryLimit int64  `json:"memoryLimit"`
 		CommitP99   int64  `json:"commitP99"` // microseconds

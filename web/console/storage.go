@@ -42,8 +42,8 @@ func (t storageTables) query(ctx context.Context, agent *client.Agent, name stri
 		return false, nil
 	}
 	table, err := queryInTime(ctx, agent, name, nil)
-	if status, refused := errors.AsType[*client.StatusError](err); refused {
-		lacks[name] = status.Status != client.StatusInternalServerError // which may be temporary
+	if _, refused := errors.AsType[*client.StatusError](err); refused {
+		lacks[name] = isLasting(err)
 		return false, nil
 	}
 	if err != nil {
@@ -51,6 +51,12 @@ func (t storageTables) query(ctx context.Context, agent *client.Agent, name stri
 	}
 	t[name] = table
 	return table.Len() > 0, nil
+}
+
+// isLasting reports whether err is a refusal that a repeated query would get too. An internal error may be temporary.
+func isLasting(err error) bool {
+	status, refused := errors.AsType[*client.StatusError](err)
+	return refused && status.Status != client.StatusInternalServerError
 }
 
 // queryStorage queries the types that can have rows, given the router's queues. It leaves out the brokers unless withBrokers is set.
@@ -89,15 +95,19 @@ type storage struct {
 
 func (s *polledRouter) updateStorage(queues *client.Table, t storageTables) {
 	s.storage = storage{clusters: clusterReports(s.id, t)}
-	s.updateQueues(queues)
-	t.forEach("subscription", s.addSubscription)
 	t.forEach("broker", func(r record) {
-		s.brokers = append(s.brokers, brokerRow{
+		b := brokerRow{
 			Name: r.text("name"), Router: s.id, State: r.text("state"), Error: r.text("lastError"), Queues: r.number("queueCount"),
 			Durable: r.text("dataDir") != "", Disk: r.number("storeSize"), Memory: r.number("memoryUsed"), MemoryLimit: r.number("memoryLimit"),
 			CommitP99: r.number("commitLatencyP99"),
-		})
+		}
+		if r.value("diskFree") != nil {
+			b.DiskFree = new(r.number("diskFree"))
+		}
+		s.brokers = append(s.brokers, b)
 	})
+	s.updateQueues(queues)
+	t.forEach("subscription", s.addSubscription)
 	t.forEach("replicationSource", func(r record) {
 		s.replication = append(s.replication, replicationRow{
 			Kind: "source", Name: r.text("name"), Router: s.id, Broker: r.text("broker"), State: r.text("state"),
@@ -123,6 +133,11 @@ func (s *polledRouter) updateQueues(t *client.Table) {
 		}
 		if limit := r.number("maxCount"); limit > 0 {
 			q.Full = q.Messages >= limit
+		}
+		for _, b := range s.brokers {
+			if b.Name == q.Broker && (b.State == "full" || b.State == "failed") && r.value("durable") == true {
+				q.Disk = b.State
+			}
 		}
 		if site := r.text("site"); site != "live" {
 			q.Site = site

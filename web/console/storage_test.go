@@ -65,6 +65,40 @@ func TestClustersAreMerged(t *testing.T) {
 	}
 }
 
+// A durable queue shows the state of its broker's disk. The free space is left out for a router that does not report it.
+func TestDiskOfBrokers(t *testing.T) {
+	table := func(names []any, rows ...any) *client.Table {
+		body := client.Encode(client.Map{{Key: "attributeNames", Value: names}, {Key: "results", Value: rows}})
+		found, err := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {
+			return client.Reply{Status: client.StatusOK, Body: body}, nil
+		}).Query(t.Context(), "", nil, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return found
+	}
+	r := &polledRouter{rates: rates{now: map[string]float64{}}}
+	r.updateStorage(table([]any{"broker", "durable"}, []any{"b1", true}, []any{"b1", false}, []any{"b2", true}),
+		storageTables{"broker": table([]any{"name", "state", "diskFree"}, []any{"b1", "full", int64(0)}, []any{"b2", "running", nil})})
+	if got, want := []string{r.queues[0].Disk, r.queues[1].Disk, r.queues[2].Disk}, []string{"full", "", ""}; !reflect.DeepEqual(got, want) {
+		t.Errorf("the queues have the disk states %q, want %q", got, want)
+	}
+	if r.brokers[0].DiskFree == nil || r.brokers[1].DiskFree != nil {
+		t.Errorf("free space %v and %v, want 0 and none", r.brokers[0].DiskFree, r.brokers[1].DiskFree)
+	}
+}
+
+// After an internal error, the next poll asks for the queues again.
+func TestTemporaryErrorHidesNoQueues(t *testing.T) {
+	agent := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {
+		return client.Reply{Status: client.StatusInternalServerError}, nil
+	})
+	lacks := map[string]bool{}
+	if _, err := queryTables(t.Context(), agent, lacks); err == nil || len(lacks) > 0 {
+		t.Errorf("error %v and unsupported types %v, want an error and none", err, lacks)
+	}
+}
+
 func TestLostRoutersAreLimited(t *testing.T) {
 	start, memory, present := time.Now(), routerMemory{}, map[string]*polledRouter{}
 	for i := range maxLost + 1 {

@@ -41,7 +41,8 @@ const BROKER_COLUMNS = [
   textColumn("Router", (b) => b.router),
   stateColumn(stateHealth),
   numberColumn("Queues", (b) => (b.state === "following" ? undefined : b.queues)),
-  { ...numberColumn("Disk used", (b) => b.disk), show: (b) => (b.durable ? octets(b.disk) : "in memory") },
+  { ...numberColumn("Disk used", (b) => b.disk), show: (b) => (b.durable ? octets(b.disk) : "none (in memory)") },
+  numberColumn("Disk free", (b) => b.diskFree, octets),
   { ...numberColumn("Memory", (b) => b.memory), show: (b) => (b.memoryLimit ? `${octets(b.memory)} of ${octets(b.memoryLimit)}` : "–") },
   numberColumn("Commit p99", (b) => b.commitP99, (us) => (us ? `${(us / 1000).toFixed(1)} ms` : "–")),
   textColumn("Details", (b) => (b.state === "following" ? undefined : b.error)),
@@ -77,6 +78,7 @@ function ClusterView({ cluster, network, mayChange, filter }) {
     stateColumn(memberHealth),
     numberColumn("Lag in log entries", (m) => (m.status === "SILENT" ? undefined : m.behind)),
     numberColumn("Disk used", (m) => brokerOf(m)?.disk, octets),
+    numberColumn("Disk free", (m) => brokerOf(m)?.diskFree, octets),
     textColumn("Address", (m) => m.address),
     textColumn("Details", (m) => m.reason),
   ];

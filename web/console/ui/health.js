@@ -16,6 +16,8 @@ export const readyOf = (queue) => Math.max(0, queue.messages - queue.unsettled -
  */
 export function queueHealth(queue) {
   if (queue.lost) return { state: "bad", label: "lost", text: `Router ${queue.router} is unreachable. These are the last known figures.` };
+  if (queue.disk === "failed") return { state: "bad", label: "disk failed", text: `The disk of broker ${queue.broker} has failed, so the queue is unavailable.` };
+  if (queue.disk) return { state: "bad", label: "disk full", text: `The disk of broker ${queue.broker} is full, so the queue refuses durable messages.` };
   if (queue.site === "log") return { state: "good", label: "event log", text: "This queue is the event log of a replication source." };
   if (queue.site === "former") return { state: "busy", label: "demoted", text: "Another site was promoted, so this queue refuses clients." };
   if (queue.site) {
@@ -37,10 +39,20 @@ const MEMBER_STATUSES = {
   SILENT: ["bad", "lost"],
 };
 
-/** @param {Member} member */
-export function memberHealth({ status }) {
+/**
+ * A leader or follower has a reason only if something is wrong with it, such as a full disk.
+ * @param {Member} member
+ * @returns {{state: Health, label: string}}
+ */
+export function memberHealth({ status, reason }) {
   const [state, label] = MEMBER_STATUSES[status] ?? ["bad", status.toLowerCase()];
-  return { state, label };
+  return state === "good" && reason ? { state: "busy", label: `impaired ${label}` } : { state, label };
+}
+
+/** @param {Member} member */
+function describeMember(member) {
+  const impaired = member.reason && MEMBER_STATUSES[member.status]?.[0] === "good";
+  return impaired ? `${member.id} reports a problem (${member.reason})` : `${member.id} is ${memberHealth(member).label}`;
 }
 
 /**
@@ -54,7 +66,7 @@ export function clusterHealth({ name, broker, leader, members, reason, lost }) {
   const spare = Math.max(0, members.length - unwell.length - (Math.floor(members.length / 2) + 1));
   const tolerance = spare ? `It can lose ${plural(spare, "member")}.` : "Losing a member would stop it.";
   if (!unwell.length) return { state: "good", text: `All members are in sync. ${tolerance}` };
-  return { state: "busy", text: `Cluster ${name} is degraded: ${unwell.map((m) => `${m.id} is ${memberHealth(m).label}`).join(", ")}. ${tolerance}` };
+  return { state: "busy", text: `Cluster ${name} is degraded: ${unwell.map(describeMember).join(", ")}. ${tolerance}` };
 }
 
 /**

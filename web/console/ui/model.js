@@ -23,14 +23,15 @@
  * @property {number} rateOut
  * @property {boolean} flowStopped
  * @property {boolean} [full]
+ * @property {string} [disk] "full" or "failed", if the queue is durable and its broker's disk is in that state
  * @property {boolean} [lost]
  */
 
 /**
  * @typedef {{identity: string, router: string, broker: string, topic: string, queue: string, clientId: string, name: string, selector: string,
  *   durable: boolean, shared: boolean, consumers: number, messages: number, idle: number, lost?: boolean}} Subscription
- * @typedef {{name: string, router: string, state: string, error?: string, queues: number, durable: boolean, disk: number, memory: number,
- *   memoryLimit: number, commitP99: number, lost?: boolean}} Broker
+ * @typedef {{name: string, router: string, state: string, error?: string, queues: number, durable: boolean, disk: number, diskFree?: number,
+ *   memory: number, memoryLimit: number, commitP99: number, lost?: boolean}} Broker
  * @typedef {{id: string, router: string, address: string, status: string, reason?: string, behind: number}} Member
  * @typedef {{key: string, name: string, broker: string, leader: string, term: number, reason?: string, members: Member[], lost?: boolean}} Cluster
  * @typedef {{kind: "source" | "bridge", name: string, router: string, broker: string, state: string, reason?: string, lag: number,

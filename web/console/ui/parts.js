@@ -31,9 +31,9 @@ export function Table({ rows, columns, filter = "", sort, choose, chosen, rowKey
     <thead><tr>${columns.map((c) => html`<th class=${c.number ? "number" : ""} title=${c.help} aria-sort=${c.name === by.name ? (by.down ? "descending" : "ascending") : "none"}>
       <button onclick=${() => setBy({ name: c.name, down: c.name === by.name ? !by.down : !!c.number })}>${c.title}</button></th>`)}</tr></thead>
     <tbody onkeydown=${walk}>${found.slice(0, most).map((row) => html`<tr key=${rowKey(row)} class=${`${choose ? "choice" : ""} ${chosen === rowKey(row) ? "chosen" : ""}`} onclick=${choose && (() => choose(row))}>
-      ${columns.map((c, i) => html`<td data-title=${c.title} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
-        ? html`<button class="plain" onclick=${(e) => (e.stopPropagation(), choose(row))}>${c.show ? c.show(row) : c.value(row)}</button>`
-        : c.show ? c.show(row) : c.value(row)}</td>`)}
+      ${columns.map((c) => [c, c.show ? c.show(row) : c.value(row)]).map(([c, shown], i) => html`<td data-title=${c.title} data-absent=${i > 0 && shown === "–" ? "" : undefined} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
+        ? html`<button class="plain" onclick=${(e) => (e.stopPropagation(), choose(row))}>${shown}</button>`
+        : shown}</td>`)}
     </tr>`)}</tbody>
   </table></div>
   ${found.length > most && html`<p class="quiet"><button onclick=${() => setMost(most * 4)}>Show more</button> ${count(most)} of ${count(found.length)}</p>`}`;
@@ -53,6 +53,7 @@ function walk(e) {
 export function Panel({ of, children }) {
   const panel = useRef(null);
   useEffect(() => {
+    if (of) panel.current.scrollIntoView({ block: "nearest" }); // on a phone, the panel is far from the row that was tapped
     const from = document.activeElement;
     if (!of || !from || from === document.body || panel.current.contains(from)) return;
     panel.current.focus();

@@ -43,8 +43,9 @@ export function QueueActions({ queue, network, go }) {
     const { replayed, skipped, reason } = await manageQueue(queue, "REPLAY", { origin: form.get("origin") || undefined, ...countOf(form) });
     return `Replayed ${plural(replayed, "message")}.${skipped ? ` Skipped ${plural(skipped, "message")}: ${reason}` : ""}`;
   }
-  async function remove() {
-    await manageQueue(queue, "DELETE");
+  /** @param {FormData} form */
+  async function remove(form) {
+    await manageQueue(queue, "DELETE", { ifEmpty: form.has("ifEmpty"), ifUnused: form.has("ifUnused") });
     go({ page: "queues" });
   }
 
@@ -52,7 +53,7 @@ export function QueueActions({ queue, network, go }) {
     ${!queue.site && html`
       <${Action} label="Move" confirm="Move messages" work=${move} disabled=${!others.length}>
         <p>Move messages from ${target} to another queue of that broker.</p>
-        <label>Destination <select name="to" required><option value="">Choose a queue</option>${others.map((q) => html`<option key=${q.name}>${q.name}</option>`)}</select></label>
+        <label>Destination <select name="to" required><option value="">Choose a queue</option>${others.map((q) => html`<option key=${q.name} value=${q.name}>${q.name}</option>`)}</select></label>
         <${CountField} />
       <//>
       <${Action} label="Replay" confirm="Replay dead letters" work=${replay}>
@@ -67,6 +68,8 @@ export function QueueActions({ queue, network, go }) {
     ${!queue.topic && queue.site !== "log" && html`
       <${Action} label="Delete" confirm="Delete the queue" danger work=${remove}>
         <p>Permanently delete ${target}, with its ${plural(queue.messages, "message")}. It has ${plural(queue.consumers, "consumer")}.</p>
+        <label><input type="checkbox" name="ifEmpty" /> Only if it is empty</label>
+        <label><input type="checkbox" name="ifUnused" /> Only if it has no consumers</label>
       <//>
       <button onclick=${() => go({ page: "configure", router: queue.router, type: "queue", entity: identityOf(queue) })}>Edit settings</button>`}
   </div>`;

@@ -145,7 +145,7 @@ function Clients({ queue, network, go }) {
   if (!answer) return error && html`<${Verdict} state="bad">${error}<//>`;
   // A client of a broker listener reaches only that router's broker.
   const links = answer.filter((l) => !l.embedded && (l.role !== "broker" || l.router === queue.router));
-  const shared = queue.topic || network.queues.some((q) => q !== queue && q.name === queue.name);
+  const shared = queue.topic || network.queues.some((q) => q !== queue && q.name === queue.name && !q.site);
   /** @type {import("./widgets.js").Column<Link>[]} */
   const columns = [
     textColumn("Client", (l) => l.client),

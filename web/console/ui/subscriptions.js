@@ -13,7 +13,7 @@ import { Action, numberColumn, Status, textColumn } from "./widgets.js";
 const keyOf = (s) => JSON.stringify([s.router, s.identity]);
 
 /** @param {Subscription} s */
-const nameOf = (s) => s.name || s.queue;
+const nameOf = (s) => s.name || "(unnamed)";
 
 /** @param {Subscription} s */
 const kindOf = (s) => (s.durable ? "durable" : "non-durable") + (s.shared ? ", shared" : "");
@@ -58,9 +58,10 @@ export function Subscriptions({ store: { network, session }, at, go }) {
 
 /** @param {{subscription: Subscription, mayChange: boolean, go: Go}} props */
 function Details({ subscription: s, mayChange, go }) {
+  const close = () => go({ page: "subscriptions" });
   async function remove() {
     await api.manage({ router: s.router, operation: "DELETE", type: "subscription", identity: s.identity });
-    go({ page: "subscriptions" });
+    close();
   }
   return html`<h2>${nameOf(s)}</h2>
     ${s.lost && html`<${Verdict} state="bad">Router ${s.router} is unreachable. These are the last known figures.<//>`}
@@ -70,6 +71,7 @@ function Details({ subscription: s, mayChange, go }) {
     ]} />
     <div class="actions"><button onclick=${() => go(queueRoute({ ...s, name: s.queue }))}>Show its queue</button>
       ${mayChange && !s.lost && html`<${Action} label="Delete" confirm="Delete the subscription" danger work=${remove}>
-        <p>Permanently delete subscription <b>${nameOf(s)}</b> to topic <b>${s.topic}</b> from <b>${placeOf(s)}</b>, with its ${plural(s.messages, "message")}.</p>
-      <//>`}</div>`;
+        <p>Permanently delete subscription <b>${nameOf(s)}</b>${s.clientId && html` of client <b>${s.clientId}</b>`} to topic <b>${s.topic}</b> from <b>${placeOf(s)}</b>, with its ${plural(s.messages, "message")}.</p>
+      <//>`}
+      <button onclick=${close}>Close</button></div>`;
 }

@@ -56,7 +56,9 @@ function Confirmation({ label, confirm, work, danger, children, finish }) {
       setBusy(false);
     }
   }
-  return html`<dialog ref=${dialog} class="confirm" aria-label=${label} onclose=${() => finish()}><form onsubmit=${submit}>
+  /** Closing the dialog would not stop the action, and would hide its error. @param {Event} event */
+  const keepWhileBusy = (event) => busy && event.preventDefault();
+  return html`<dialog ref=${dialog} class="confirm" aria-label=${label} oncancel=${keepWhileBusy} onclose=${() => finish()}><form onsubmit=${submit}>
     <h2>${label}</h2>
     ${children}
     ${error && html`<${Verdict} state="bad"><span role="alert">${error}</span><//>`}
