@@ -97,7 +97,7 @@ func TestLargeRequestsAndReplies(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m, _ := got.(client.Map); m.Text("prefix") != strings.TrimSuffix(prefix, "/") && m.Text("prefix") != prefix {
-			t.Errorf("a prefix of %d bytes has come back with %d", len(prefix), len(m.Text("prefix")))
+			t.Errorf("a prefix of %d bytes was returned with %d", len(prefix), len(m.Text("prefix")))
 		}
 	}
 }

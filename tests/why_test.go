@@ -78,7 +78,7 @@ vhost {
 			first, _, _ := strings.Cut(out, "\n")
 			return hasAll(first, words)
 		}, func() string {
-			return fmt.Sprintf("--why %s begins\n%s\nwant %q in the first line", address, out, words)
+			return fmt.Sprintf("--why %s prints\n%s\nwant %q in the first line", address, out, words)
 		})
 		t.Logf("--why %s\n%s", address, out)
 	}
@@ -94,7 +94,7 @@ vhost {
 				}
 			}
 			return false
-		}, func() string { return fmt.Sprintf("--doctor says\n%s\nwant a line with %q", out, words) })
+		}, func() string { return fmt.Sprintf("--doctor prints\n%s\nwant a line with %q", out, words) })
 		return out
 	}
 
@@ -157,10 +157,10 @@ vhost {
 	}()
 	n.waitRemoteEverywhere("road", "B")
 	if out := qdstat("--trace", "road", "--send"); !hasAll(out, []string{"To router E", "1  A ", "2  B ", "3  E ", "was accepted after", "by driver at", "(router E)"}) {
-		t.Errorf("--trace road --send says\n%s", out)
+		t.Errorf("--trace road --send prints\n%s", out)
 	}
 	if out := qdstat("--top", "--all-routers"); !hasAll(out, []string{"\nheld ", "C: hoarder at", "E: farmer at"}) {
-		t.Errorf("--top --all-routers says\n%s", out)
+		t.Errorf("--top --all-routers prints\n%s", out)
 	}
 
 	frozen := newRelay(t, func() string { return n.nodes["C"].addrOf("clients") })
@@ -170,7 +170,7 @@ vhost {
 	why("ice", "frozen", "has not settled", "router C")
 
 	if _, err := connect(n.url("C"), "intruder").NewSender(ctx, "secret", nil); err == nil {
-		t.Error("the policy lets everybody send to secret")
+		t.Error("the policy allowed a sender to secret")
 	}
 	why("secret", "intruder", "unauthorized-access")
 
@@ -184,7 +184,7 @@ vhost {
 
 	guarded := n.nodes["A"].addr("guarded").String()
 	if _, err := amqp.Dial(ctx, "amqp://"+guarded, &amqp.ConnOptions{ContainerID: "guesser", SASLType: amqp.SASLTypePlain("alice", "wrong")}); err == nil {
-		t.Error("a wrong password will do")
+		t.Error("a wrong password was accepted")
 	}
 	doctor("alice", "wrong password")
 	doctor("certificate", "old.pem", "router A", "expired")
@@ -251,7 +251,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 		{"wrong password", func(n *network) {
 			url := fmt.Sprint("amqp://127.0.0.1:", n.nodes["C"].proc.Port(n.t, "guarded"))
 			if _, err := amqp.Dial(n.t.Context(), url, &amqp.ConnOptions{SASLType: amqp.SASLTypePlain("alice", "wrong")}); err == nil {
-				n.t.Error("a wrong password will do")
+				n.t.Error("a wrong password was accepted")
 			}
 		}, []string{"alice", "wrong password", "router C"}},
 		{"expired certificate", func(n *network) {
@@ -282,7 +282,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 					first, _, _ := strings.Cut(string(out), "\n")
 					return hasAll(first, words) && cmd.ProcessState.ExitCode() == status
 				}, func() string {
-					return fmt.Sprintf("--doctor says\n%s\nwant %q in the first line, and status %d", out, words, status)
+					return fmt.Sprintf("--doctor prints\n%s\nwant %q in the first line, and status %d", out, words, status)
 				})
 			}
 			begins(0, "ok")

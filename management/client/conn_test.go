@@ -109,7 +109,7 @@ func TestRequestFailures(t *testing.T) {
 }
 
 func TestDialFailures(t *testing.T) {
-	t.Run("nobody listens", func(t *testing.T) {
+	t.Run("no listener", func(t *testing.T) {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -120,7 +120,7 @@ func TestDialFailures(t *testing.T) {
 		_, err = Dial(context.Background(), Options{URL: u, Timeout: long})
 		wantError(t, err, "ConnectionException", "Connection "+u.String()+" disconnected: ", "connection refused")
 	})
-	t.Run("nobody answers", func(t *testing.T) {
+	t.Run("no response", func(t *testing.T) {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)

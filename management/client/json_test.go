@@ -18,7 +18,7 @@ func TestAppendJSON(t *testing.T) {
 		{"null", nil, 2, "null"},
 		{"booleans", []any{true, false}, OneLine, "[true, false]"},
 		{"integers", []any{int64(-1), uint64(math.MaxUint64)}, OneLine, "[-1, 18446744073709551615]"},
-		{"floats are told from integers", []any{1.0, 0.5, 1e15, 1e16, 1e-5, math.Inf(1), math.Inf(-1), math.NaN()}, OneLine,
+		{"floats differ from integers", []any{1.0, 0.5, 1e15, 1e16, 1e-5, math.Inf(1), math.Inf(-1), math.NaN()}, OneLine,
 			"[1.0, 0.5, 1000000000000000.0, 1e+16, 1e-05, Infinity, -Infinity, NaN]"},
 		{"text is ASCII", "\"\\/\n\r\t\b\f\x01\x7fé€😀", OneLine, `"\"\\/\n\r\t\b\f\u0001\u007f\u00e9\u20ac\ud83d\ude00"`},
 		{"one line", nested, OneLine, `{"z": [1, {"k": null}], "a": {}, "e": []}`},

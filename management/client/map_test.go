@@ -66,6 +66,6 @@ func TestMap(t *testing.T) {
 		t.Errorf("nested: %v, %v", v, ok)
 	}
 	if m.Map("b").Map("y") != nil {
-		t.Error("Map of what is no map: not nil")
+		t.Error("Map of a value that is not a map: not nil")
 	}
 }

@@ -29,7 +29,7 @@ func TestRouterInitiatedLinks(t *testing.T) {
 				t.Errorf("refused with %+v, error %v", d, d.Error)
 			}
 		case <-time.After(long):
-			t.Fatal("a link is neither refused nor taken")
+			t.Fatal("a link is neither refused nor accepted")
 		}
 	}
 	select {

@@ -46,7 +46,7 @@ func send(ctx context.Context, url, address string, count int) error {
 		return err
 	}
 	waiting := time.AfterFunc(2*time.Second, func() {
-		log.Printf("nobody receives from %q yet; waiting", address)
+		log.Printf("waiting for credit: %q has no receiver, or its queue is full", address)
 	})
 	defer waiting.Stop()
 	for i := range count {
