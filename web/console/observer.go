@@ -457,6 +457,9 @@ func queryTables(ctx context.Context, agent *client.Agent, lacks map[string]bool
 		need bool
 	}{{"router", &t.router, true}, {"connection", &t.connections, true}, {"router.link", &t.links, true}, {"router.address", &t.addresses, true}, {"queue", &t.queues, false}} {
 		*q.into = &client.Table{}
+		if !q.need && t.router.Column("recentFailures") < 0 {
+			lacks[q.name] = true // Qpid Dispatch 1.19 has no queues, and would log an error for the query
+		}
 		if !q.need && lacks[q.name] {
 			continue
 		}

@@ -88,6 +88,19 @@ func TestDiskOfBrokers(t *testing.T) {
 	}
 }
 
+// Qpid Dispatch 1.19 logs an error for each query of a type that it lacks.
+func TestNoQueueQueryToQpidDispatch(t *testing.T) {
+	agent := client.NewAgent(func(_ context.Context, r client.Request) (client.Reply, error) {
+		if name := r.Properties.Text("entityType"); strings.HasSuffix(name, ".queue") {
+			t.Errorf("the console queried %s", name)
+		}
+		return client.Reply{Status: client.StatusOK, Body: client.Encode(client.Map{{Key: "attributeNames", Value: []any{"id"}}})}, nil
+	})
+	if _, err := queryTables(t.Context(), agent, map[string]bool{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // After an internal error, the next poll asks for the queues again.
 func TestTemporaryErrorHidesNoQueues(t *testing.T) {
 	agent := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {

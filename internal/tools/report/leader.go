@@ -18,8 +18,11 @@ type Redirect struct {
 func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err error) {
 	p := &routerView{ctx: ctx, agent: agent}
 	self, err := p.query("router", nil, 0)
-	if err != nil || !self.has("recentFailures") { // Qpid Dispatch 1.19 has no brokers, and a tenant may not see them
+	if err != nil {
 		return nil, err
+	}
+	if isTenant := self.first().get("uptimeSeconds") == nil; isTenant || !self.has("recentFailures") {
+		return nil, nil // a tenant may not see brokers, and Qpid Dispatch 1.19 has none; either router would log the query
 	}
 	brokers, err := p.queryIfAllowed("broker", "name", "state", "lastError")
 	if err != nil {

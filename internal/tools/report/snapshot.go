@@ -198,7 +198,7 @@ func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 		a := n.address(at.text)
 		a.entries = append(a.entries, addressEntry{s, at.phase, r.text("distribution"), r.number("subscriberCount"), r.number("remoteCount")})
 		// recentFailures has the refusals of clients in more detail, but tenants do not see it.
-		if why, ok := s.blockedReason(r); ok && !(why.isClientRefusal() && s.reportsFailures()) {
+		if why, ok := s.blockedReason(r); ok && !(why.isClientRefusal() && len(s.failures) > 0) {
 			a.addReported(why, at)
 		}
 	}
