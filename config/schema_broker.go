@@ -52,6 +52,8 @@ var brokerTypes = []EntityType{
 				Description: "disk space used by all files in dataDir, in bytes, including journals, preallocated space and the Raft log"},
 			{Name: "storeLive", Type: Integer, Graph: true, Head: "live", Format: Octets,
 				Description: "space in use within queues.db, in bytes"},
+			{Name: "diskFree", Type: Integer, Graph: true, Format: Octets,
+				Description: "free space on the file system of dataDir, in bytes. The broker is full before this reaches 0, because it keeps a reserve. Absent without a dataDir"},
 			{Name: "commits", Type: Integer, Graph: true, Counter: true,
 				Description: "number of commits to disk"},
 			{Name: "commitOps", Type: Integer, Graph: true, Counter: true,

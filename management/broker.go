@@ -63,7 +63,10 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	}
 	attrs["queueCount"], attrs["connectionCount"], attrs["transactionsOpen"] = int64(i.Queues), int64(i.Connections), int64(i.Transactions)
 	attrs["storeSize"], attrs["commits"], attrs["commitOps"] = i.Store.Size, int64(i.Store.Commits), int64(i.Store.Ops)
-	attrs["storeLive"] = i.Store.Live
+	attrs["storeLive"], attrs["diskFree"] = i.Store.Live, nil
+	if i.Store.Reserve > 0 { // the store is on a disk, and has measured it
+		attrs["diskFree"] = i.Store.Free
+	}
 	attrs["commitLatencyP50"], attrs["commitLatencyP99"] = i.Store.LatencyP50.Microseconds(), i.Store.LatencyP99.Microseconds()
 	attrs["corruptMessages"] = int64(i.Store.Damaged)
 }

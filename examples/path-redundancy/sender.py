@@ -61,7 +61,7 @@ class Sender(MessagingHandler):
 
     def on_timer_task(self, event):
         if self.waiting and not self.sender.credit and not self.told:
-            print("nobody receives from '%s' at present; waiting" % self.url, file=sys.stderr)
+            print("waiting for credit: '%s' has no receiver, or its queue is full" % self.url, file=sys.stderr)
             self.told = True
         self.send()
 

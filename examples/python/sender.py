@@ -27,7 +27,7 @@ class Sender(MessagingHandler):
         self.waiting = event.container.schedule(2, self)
 
     def on_timer_task(self, event):
-        print("nobody receives from '%s' yet; waiting" % self.url.path, file=sys.stderr)
+        print("waiting for credit: '%s' has no receiver, or its queue is full" % self.url.path, file=sys.stderr)
 
     def on_sendable(self, event):
         # The router grants credit once somebody receives from the address.

@@ -177,7 +177,7 @@ func TestExampleSendersReportAMissingReceiver(t *testing.T) {
 			limit := time.AfterFunc(time.Minute, func() { cmd.Process.Kill() })
 			defer limit.Stop()
 			line, err := bufio.NewReader(said).ReadString('\n')
-			if !strings.Contains(line, "nobody receives from") || !strings.Contains(line, "helo") {
+			if !strings.Contains(line, "waiting for credit") || !strings.Contains(line, "helo") {
 				t.Errorf("the sender printed %q, %v; want a hint that the address has no receiver", line, err)
 			}
 			cmd.Process.Signal(os.Interrupt)
