@@ -173,11 +173,9 @@ func writeRouterError(w http.ResponseWriter, err error) {
 // maxBody limits the size of a request body, in bytes.
 const maxBody = 1 << 20
 
-// readJSON decodes a request's body, which must have no unknown field: a misplaced condition must not be ignored. On failure it
-// writes the error response and returns false.
+// readJSON decodes a request's body. On failure it writes the error response and returns false.
 func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
-	in.DisallowUnknownFields()
 	if err := in.Decode(into); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Sprintf("invalid JSON in the request body: %v", err))
 		return false

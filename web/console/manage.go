@@ -19,6 +19,8 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct {
 		Router, Operation, Type, Name, Identity string
 		Attributes                              json.RawMessage
+
+		IfEmpty, IfUnused, Count json.RawMessage // arguments that belong in Attributes
 	}
 	q.Attributes = []byte("{}")
 	if !readJSON(w, r, &q) {
@@ -39,7 +41,11 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 		return
 	}
 	selector := client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}
-	if err := checkRequest(q.Operation, selector, attributes); err != nil {
+	if q.IfEmpty != nil || q.IfUnused != nil || (q.Count != nil && !config.Looks(q.Operation)) {
+		writeError(w, http.StatusBadRequest, "ifEmpty, ifUnused and count belong in attributes")
+		return
+	}
+	if attributes, err = argumentsOf(q.Operation, selector, attributes); err != nil {
 		writeError(w, http.StatusBadRequest, err.Error())
 		return
 	}
@@ -74,29 +80,26 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	w.Write(client.AppendJSON(nil, body, client.OneLine))
 }
 
-// checkRequest refuses the parts of a request that the operation would not apply. An ignored condition or name could make it do more
-// than intended.
-func checkRequest(operation string, s client.Selector, attributes client.Map) error {
-	ofAgent := strings.HasPrefix(operation, "GET-")
-	switch {
-	case operation == "QUERY" && s.Name+s.Identity != "":
-		return errors.New("QUERY takes no name or identity; use READ for one entity")
-	case ofAgent && (s.Identity != "" || (s.Name != "" && s.Name != "self")):
-		return fmt.Errorf("%s takes no name or identity", operation)
-	case operation == "CREATE" && s.Identity != "":
-		return errors.New("CREATE takes no identity; the router assigns it")
-	case operation == "CREATE" || operation == "UPDATE":
-		return nil
+// argumentsOf returns the attributes that go with an operation. It refuses a condition that would be ignored, and a second selector,
+// because the operation could then remove more than intended. Other surplus attributes are allowed, since a caller may send back an
+// entity as it has read it.
+func argumentsOf(operation string, s client.Selector, attributes client.Map) (arguments client.Map, err error) {
+	if operation == "CREATE" || operation == "UPDATE" || config.Looks(operation) {
+		return attributes, nil
 	}
+	selected := map[string]string{"operation": operation, "type": s.Type, "name": s.Name, "identity": s.Identity}
 	for _, e := range attributes {
+		value, isSelector := selected[e.Key]
 		switch {
-		case config.Looks(operation), slices.Contains([]string{"operation", "type", "name", "identity"}, e.Key):
-			return fmt.Errorf("%s is not an argument of %s", e.Key, operation)
-		case operation == "DELETE" && !isDeleteCondition(s.Type, e.Key): // the agent checks only the types that have conditions
-			return fmt.Errorf("%s is not an argument of DELETE for the type '%s'", e.Key, s.Type)
+		case operation != "DELETE" && !isSelector, operation == "DELETE" && isDeleteCondition(s.Type, e.Key):
+			arguments = append(arguments, e)
+		case operation == "DELETE" && strings.HasPrefix(e.Key, "if"): // the agent checks only the types that have conditions
+			return nil, fmt.Errorf("%s is not an argument of DELETE for the type '%s'", e.Key, s.Type)
+		case operation != "DELETE" && e.Value != value:
+			return nil, fmt.Errorf("%s is not an argument of %s", e.Key, operation)
 		}
 	}
-	return nil
+	return arguments, nil
 }
 
 func isDeleteCondition(entityType, name string) bool {
@@ -104,7 +107,7 @@ func isDeleteCondition(entityType, name string) bool {
 	return t != nil && slices.ContainsFunc(t.Arguments["DELETE"], func(a config.Attribute) bool { return a.Name == name })
 }
 
-// runOperation sends a request that checkRequest has passed.
+// runOperation sends a request with the attributes that argumentsOf has returned.
 func runOperation(ctx context.Context, a *client.Agent, operation string, s client.Selector, attributes client.Map) (any, error) {
 	switch operation {
 	case "QUERY":
