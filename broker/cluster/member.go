@@ -90,6 +90,7 @@ type Member struct {
 	damagedApplied       atomic.Uint64 // index of a damaged log entry that is already applied; 0 = none
 	logDamaged           atomic.Bool   // a log entry that is not applied yet is damaged
 	logOutOfSpace        atomic.Bool   // the last append to the Raft log failed for lack of disk space
+	hasLogReserve        atomic.Bool   // logReserveFile exists, or is being created
 
 	ctx           context.Context // ends when the member must stop its background work
 	stop          context.CancelFunc

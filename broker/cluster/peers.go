@@ -90,7 +90,7 @@ func (m *Member) monitorPeers() {
 		answers := m.pollPeers()
 		m.learnVersions(answers)
 		m.updateQuorumSpace(answers)
-		if self := m.Status(); !self.NoRoom || !self.inService() {
+		if !m.cannotWrite() || !new(m.Status()).inService() {
 			lastWritable = time.Now()
 		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.fsm.store.Load().Stats(), answers, len(m.peers())) {
 			m.fail(errNoSpaceForSnapshot)

@@ -133,21 +133,29 @@ const maxLogReserve = 16 << 20
 func (m *Member) logReservePath() string { return filepath.Join(m.opt.Dir, logReserveFile) }
 
 // releaseLogReserve deletes the reserve, and reports whether there was one.
-func (m *Member) releaseLogReserve() bool { return os.Remove(m.logReservePath()) == nil }
+func (m *Member) releaseLogReserve() bool {
+	defer m.hasLogReserve.Store(false)
+	return os.Remove(m.logReservePath()) == nil
+}
 
 // restoreLogReserve creates the reserve if it is missing and the disk has space to spare.
 func (m *Member) restoreLogReserve(disk store.Stats) {
-	if disk.Free < disk.Reserve/2 {
+	if disk.Free < disk.Reserve/2 || m.hasLogReserve.Swap(true) {
 		return
 	}
-	f, err := os.OpenFile(m.logReservePath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(m.logReservePath(), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err == nil {
+		err = errors.Join(diskio.Allocate(f, min(disk.Reserve/8, maxLogReserve)), f.Close())
+	}
 	if err != nil {
-		return // it exists, or the next pass tries again
+		m.releaseLogReserve() // the next pass tries again
 	}
-	defer f.Close()
-	if outOfSpace(diskio.Allocate(f, min(disk.Reserve/8, maxLogReserve))) { // without fallocate, the file stays empty
-		m.releaseLogReserve()
-	}
+}
+
+// cannotWrite reports whether the disk is so full that the Raft log or the store could not take the last entries.
+func (m *Member) cannotWrite() bool {
+	opened := m.fsm.store.Load()
+	return m.logOutOfSpace.Load() || (opened != nil && opened.WaitsForSpace())
 }
 
 // followerWaitsForSpace reports whether this member is a follower whose store lacks disk space. Unlike a member with a hanging

@@ -69,9 +69,8 @@ func (m *Member) Status() Status {
 	s.Cluster = m.clusterID()
 	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
 	opened := m.fsm.store.Load()
-	s.NoRoom = m.logOutOfSpace.Load()
+	s.NoRoom = m.cannotWrite()
 	if opened != nil {
-		s.NoRoom = s.NoRoom || opened.WaitsForSpace()
 		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
 	}
 	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -285,7 +286,7 @@ func (f *dbFile) reserve(pending, margin int64) error {
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
 	want += -want & (growthStep - 1)
-	err := preallocate(f.path, max(end, f.reserved.Load()), want)
+	err := diskio.Preallocate(f.path, max(end, f.reserved.Load()), want)
 	if err == nil {
 		f.reserved.Store(want)
 	}
@@ -298,7 +299,7 @@ func (f *dbFile) trim(margin int64) error {
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
 	keep := f.end.Load() + margin
-	if allocatedAt(f.path) <= keep+2*growthStep && margin > 0 {
+	if diskio.AllocatedAt(f.path) <= keep+2*growthStep && margin > 0 {
 		return nil
 	}
 	f.reserved.Store(min(f.reserved.Load(), keep))

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // flushJournal writes the net changes of a journal to the file, and resets the journal for reuse. last is the number of its last
@@ -21,7 +22,7 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 	}
 	s.cancelHarmfulBackups(j.fileGrowth.Load())
 	err := s.flushAtomically(j, last)
-	if isNoSpace(err) {
+	if diskio.IsNoSpace(err) {
 		s.backups.refuse(errBackupSpace) // the file is about to have only a part of some commits
 		if err = s.flushRemovals(j); err == nil {
 			err = s.flushAtomically(j, last)
@@ -98,7 +99,7 @@ func (s *Store) flushRemovals(j *journal) error {
 			switch {
 			case err == nil:
 				qc.removed = qc.removed[len(some):]
-			case isNoSpace(err) && step > 1:
+			case diskio.IsNoSpace(err) && step > 1:
 				step /= 4
 			default:
 				return err

@@ -94,7 +94,7 @@ func (j *journal) advance(length int64) error {
 	}
 	n, err := j.file.WriteAt(zeros[:min(growthStep, max(0, j.reserved-end))], end)
 	j.size = end + int64(n)
-	if isNoSpace(err) {
+	if diskio.IsNoSpace(err) {
 		return nil // the zeros only make later syncs faster
 	}
 	return err
@@ -106,7 +106,7 @@ func (j *journal) reserve(end int64) error {
 		return nil
 	}
 	end += -end & (growthStep - 1)
-	err := preallocate(j.file.Name(), j.reserved, end)
+	err := diskio.Preallocate(j.file.Name(), j.reserved, end)
 	if err == nil {
 		j.reserved = end
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"qdrouter/internal/diskio"
 )
 
 // lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.
@@ -31,7 +33,7 @@ func lockDir(dir string) (*os.File, error) {
 		err = fmt.Errorf("%s is in use by %s", dir, readLockHolder(f))
 	}
 	if err == nil {
-		if err = writeLockHolder(f); isNoSpace(err) {
+		if err = writeLockHolder(f); diskio.IsNoSpace(err) {
 			err = nil // the text only improves an error message
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"syscall"
 	"time"
 
 	"qdrouter/broker/queue"
@@ -27,52 +25,6 @@ const (
 	retryEvery = 100 * time.Millisecond // how often a write that lacks space is tried again, at most
 	trimAfter  = 5 * time.Second        // how long the store is idle before it returns surplus space
 )
-
-// isNoSpace reports whether err means that the disk or a quota is full. bbolt passes on only the text of some errors.
-func isNoSpace(err error) bool {
-	return err != nil && (strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()))
-}
-
-// freeBytes returns the space that an unprivileged user can still use on the file system of dir.
-func freeBytes(dir string) (int64, error) {
-	var fs syscall.Statfs_t
-	err := syscall.Statfs(dir, &fs)
-	return int64(fs.Bavail) * int64(fs.Bsize), err
-}
-
-// allocated returns the disk space that a file occupies, which differs from its length.
-func allocated(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
-
-// allocatedAt returns the bytes of disk space that the file at path occupies, or 0 if it cannot be examined.
-func allocatedAt(path string) int64 {
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0
-	}
-	return allocated(info)
-}
-
-// preallocate gives the file at path disk space for the byte range from start to end, without changing its length. It fails only if
-// space is lacking or the file cannot be opened. It does nothing on file systems that cannot preallocate.
-func preallocate(path string, start, end int64) error {
-	missing := end - max(start, allocatedAt(path))
-	if missing <= 0 {
-		return nil
-	}
-	if available, err := freeBytes(path); err == nil && available < missing {
-		// A failed fallocate may keep the blocks that it got, and so leave none for other files.
-		return &os.PathError{Op: "allocate", Path: path, Err: syscall.ENOSPC}
-	}
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := diskio.Reserve(f, start, end); isNoSpace(err) {
-		return &os.PathError{Op: "allocate", Path: path, Err: err}
-	}
-	return nil // any other fault of the disk shows in the write
-}
 
 // shrink sets a file's length and frees the disk space beyond it. It truncates twice, because a truncation that extends the file
 // keeps preallocated space.
@@ -169,7 +121,7 @@ func (s *Store) checkSpace() {
 		return // the next write reports the fault
 	}
 	_, live := s.file.usage()
-	owned := allocatedAt(s.file.path) + allocatedAt(s.current.file.Name()) + allocatedAt(s.other.file.Name())
+	owned := diskio.AllocatedAt(s.file.path) + diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
 	usable := available + max(0, owned-live-s.fileReserve()-2*s.journalReserve())
 	reserve := s.opt.Reserve
 	s.available.Store(available)
@@ -188,7 +140,7 @@ func (s *Store) checkSpace() {
 }
 
 // reserve preallocates the space for a commit of batches in the current journal and in the file. If the disk lacks it, the error
-// satisfies isNoSpace. Batches that add nothing to the file need only journal space.
+// satisfies diskio.IsNoSpace. Batches that add nothing to the file need only journal space.
 func (c *committer) reserve(batches []batch) error {
 	s := c.store
 	var d spaceDemand
@@ -210,9 +162,9 @@ func (c *committer) reserve(batches []batch) error {
 	if err != nil || s.current.reserved+s.file.reserved.Load() != before {
 		s.checkSpace()
 	}
-	if isNoSpace(err) && d.file == 0 {
+	if diskio.IsNoSpace(err) && d.file == 0 {
 		return nil
-	} else if isNoSpace(err) {
+	} else if diskio.IsNoSpace(err) {
 		err = s.file.reserve(pending, s.fileReserve()/4)
 	}
 	if err == nil {
@@ -242,7 +194,7 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 		}
 		err := c.reserve(batches)
 		switch {
-		case !isNoSpace(err):
+		case !diskio.IsNoSpace(err):
 			return batches, err
 		case s.current.end.Load() > 0: // an empty journal has its reserve, and the estimate for the file gets exact
 			c.fail(c.rotateJournals(true))
@@ -297,11 +249,11 @@ func (c *committer) commitAcknowledgements() {
 // store reports Full while it waits.
 func (s *Store) retryUntilSpace(write func() error) error {
 	err := write()
-	if !isNoSpace(err) {
+	if !diskio.IsNoSpace(err) {
 		return err
 	}
 	defer s.beginSpaceWait(err)()
-	for wait := retryEvery; isNoSpace(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
+	for wait := retryEvery; diskio.IsNoSpace(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
 		err = write()
 	}
 	return err

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"qdrouter/internal/diskio"
 )
 
 // Stats are the statistics of a store. Counters start at Open.
@@ -39,7 +41,7 @@ func dirSize(dir string, levels int) (size int64) {
 		if e.IsDir() && levels > 0 {
 			size += dirSize(filepath.Join(dir, e.Name()), levels-1)
 		} else if info, err := e.Info(); err == nil {
-			size += allocated(info)
+			size += diskio.Allocated(info)
 		}
 	}
 	return size

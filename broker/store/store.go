@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.
@@ -45,7 +46,7 @@ func (o Options) withDefaults() Options {
 		o.Fault = func(Step) error { return nil }
 	}
 	if o.Free == nil {
-		o.Free = freeBytes
+		o.Free = diskio.FreeBytes
 	}
 	if o.Reserve == 0 {
 		o.Reserve = defaultReserve

@@ -16,9 +16,9 @@ func Reserve(f *os.File, start, end int64) error {
 	return retryInterrupted(func() error { return reserve(f, start, end) })
 }
 
-// Allocate extends an empty file to size bytes that occupy disk space. If it fails, the file may keep part of the space.
+// Allocate is [Preallocate] for the first size bytes of a file, and also gives the file that length.
 func Allocate(f *os.File, size int64) error {
-	if err := Reserve(f, 0, size); err != nil {
+	if err := Preallocate(f.Name(), 0, size); err != nil {
 		return err
 	}
 	return f.Truncate(size)
