@@ -24,14 +24,17 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	return n.enqueue(k, &a)
 }
 
-// enqueue proposes a message to the queue, or returns why it is refused. Unless the delivery was pre-settled, the sender gets the
-// outcome accepted when the batch is applied. A duplicate is accepted too, but not enqueued.
+// enqueue proposes a message to the queue, or publishes it to the topic, or returns why it is refused. Unless the delivery was
+// pre-settled, the sender gets the outcome accepted when the batch is applied. A duplicate is accepted too, but not enqueued.
 func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	if e := n.prepareMessage(k, &in.m); e != nil {
 		return e
 	}
 	if e := k.errStorage(n, &in.m); e != nil {
 		return e
+	}
+	if n.topic != nil {
+		return n.publish(k, in)
 	}
 	if e := n.admitMessage(k, &in.m); e != nil {
 		return e
@@ -45,12 +48,17 @@ func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	if v != queue.OK && v != queue.Duplicate {
 		return errFull(n, v)
 	}
+	b.addAccept(in.accept(n))
+	return nil
+}
+
+// accept returns the outcome that the sender is due once n has the message.
+func (in *incomingMessage) accept(n *node) pendingAccept {
 	a := pendingAccept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
 	if in.settled {
 		a.state = nil
 	}
-	b.addAccept(a)
-	return nil
+	return a
 }
 
 // prepareMessage applies the queue's settings to a new message, or returns why the queue cannot take it. It changes only the

@@ -46,7 +46,8 @@ func TestFlowStopRevokesCredit(t *testing.T) {
 
 // An anonymous sender's credit does not depend on one queue, so it is paused by delaying its outcomes until flow resumes.
 func TestAnonymousSenderWaitsForItsAccept(t *testing.T) {
-	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", FlowStopCount: 1, FlowResumeCount: 1, MaxCount: 3}, queue.Definition{Name: "other"})
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", FlowStopCount: 1, FlowResumeCount: 1, MaxCount: 3},
+		queue.Definition{Name: "other"}, queue.Definition{Name: "small", MaxSize: 1})
 	p := open(t, addr)
 	p.sender(0, "")
 	to := func(name string) []byte {
@@ -55,21 +56,26 @@ func TestAnonymousSenderWaitsForItsAccept(t *testing.T) {
 	p.put(0, 0, nil, to("q"))
 	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}}, to("q"))
 	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](2), DeliveryTag: []byte{2}}, to("q"))
-	if d := p.put(0, 3, nil, to("q")); d.First != 3 {
+	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](3), DeliveryTag: []byte{3}}, to("q")) // it finds the queue at maxCount
+	if d := p.put(0, 4, nil, to("small")); d.First != 4 {
 		t.Errorf("delivery %d answered first", d.First)
 	} else if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != amqp.ErrCondResourceLimitExceeded || e.Info == nil {
 		t.Errorf("outcome %v, %v", e, err)
 	}
-	if d := p.put(0, 4, nil, to("other")); d.First != 4 {
+	if d := p.put(0, 5, nil, to("other")); d.First != 5 {
 		t.Errorf("delivery %d answered first", d.First)
 	}
-	d := p.put(0, 5, nil, to("nowhere"))
+	d := p.put(0, 6, nil, to("nowhere"))
 	if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != amqp.ErrCondNotFound {
 		t.Errorf("outcome %v, %v", e, err)
 	}
 	b.Purge("q", 0)
-	if d := want[*amqp.Disposition](p); d.First != 1 || d.Last.V != 2 || !d.Settled {
-		t.Errorf("then %+v", d)
+	for next := uint32(1); next <= 3; {
+		d := want[*amqp.Disposition](p)
+		if d.First != next || !d.Settled || string(d.State) != string(amqp.StateAccepted) {
+			t.Fatalf("%+v, want delivery %d accepted", d, next)
+		}
+		next = d.Last.Or(d.First) + 1
 	}
 }
 
@@ -101,9 +107,9 @@ func TestOutcomeOfFullQueue(t *testing.T) {
 		b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxSize: 10, Refusal: refusal})
 		p := open(t, addr)
 		p.sender(0, "q")
-		d := p.put(0, 0, nil, message("longer than ten octets"))
+		d := p.put(0, 0, nil, message("longer than ten bytes"))
 		if code, _ := amqp.StateCode(d.State); uint64(code) != want {
-			t.Errorf("refusal %d is told as %x", refusal, code)
+			t.Errorf("limit policy %d gave the outcome %x", refusal, code)
 		}
 		if q, _ := b.Queue("q"); q.Refused != 1 || q.Count != 0 {
 			t.Errorf("queue %+v", q.Stats)
@@ -221,7 +227,7 @@ func TestTransactionErrors(t *testing.T) {
 			return
 		}
 	}
-	t.Error("nobody minds")
+	t.Error("the number of open transactions is not limited")
 }
 
 // A transaction whose queue was filled by other senders is rolled back as a whole, and its client gets the reason.
@@ -250,7 +256,7 @@ func TestCommitToQueueThatFilledUp(t *testing.T) {
 	p.put(1, 6, txnState(txn, nil), to("a"))
 	p.put(1, 7, txnState(txn, nil), to("b"))
 	if d := p.put(0, 8, nil, discharge(txn, false)); string(d.State) != string(amqp.StateAccepted) {
-		t.Errorf("with room the commit is answered with %x", d.State)
+		t.Errorf("with free space the commit has the outcome %x", d.State)
 	}
 	for _, name := range []string{"a", "b"} {
 		if q, _ := b.Queue(name); q.Count != 1 {

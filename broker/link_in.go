@@ -38,7 +38,7 @@ type inLink struct {
 
 	// The first frame of the latest delivery decides these.
 	format   uint32
-	inCredit bool // the delivery is covered by credit from its queue's budget
+	inCredit bool // the delivery is covered by the link's credit
 }
 
 // payer returns the account for the link's incomplete messages and transactions.
@@ -95,7 +95,7 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 		return nil
 	}
 	if l.partial == nil {
-		l.format, l.inCredit = t.MessageFormat.V, l.n != nil && l.sender.InCredit()
+		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit()
 	}
 	if t.State != nil {
 		l.state = t.State.Clone()
@@ -195,8 +195,6 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 			refusal = unknown
 		} else if tx != nil {
 			refusal = l.sendInTxn(k, n, id, t.Settled.V, tx, payload, own)
-		} else if n.topic != nil {
-			refusal = l.publishOrPark(k, n, id, t.Settled.V, payload, own)
 		} else {
 			refusal = l.enqueueOrPark(k, n, id, t.Settled.V, payload, own)
 		}

@@ -7,7 +7,8 @@ import (
 
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
 // message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
-// an outcome, until there is space. No credit is issued meanwhile.
+// an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
+// queue, but its parked messages are unsettled and so use it up.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
@@ -65,9 +66,7 @@ func (n *node) unpark(k *core) {
 		}
 		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
 		k.work++
-		if refusal == nil && n.topic != nil {
-			refusal = n.publish(k, &a)
-		} else if refusal == nil {
+		if refusal == nil {
 			refusal = n.enqueue(k, &a)
 		}
 		if refusal != nil && !a.l.detached {

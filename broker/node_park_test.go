@@ -122,3 +122,20 @@ func TestLongMessageKeepsItsCreditWhileTheQueueFills(t *testing.T) {
 		t.Errorf("the outcome is %x", d.State)
 	}
 }
+
+func TestAnonymousSenderWaitsForSpace(t *testing.T) {
+	b, addr := start(t, broker.Options{PeerMemory: 100_000}, queue.Definition{Name: "q", MaxCount: 1})
+	large := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: strings.Repeat("x", 50_000)}).Append(nil)
+	p, other := open(t, addr), open(t, addr)
+	p.sender(0, "")
+	other.sender(0, "")
+	other.put(0, 0, nil, large)
+	p.sendUnanswered(false, large)
+	if e, err := amqp.DecodeRejected(other.put(0, 1, nil, large).State); err != nil || !strings.Contains(e.Description, "maxMemory") {
+		t.Errorf("a message beyond the memory limit has the outcome %v, %v, want a rejection that names maxMemory", e, err)
+	}
+	b.Purge("q", 1)
+	if d := want[*amqp.Disposition](p); string(d.State) != string(amqp.StateAccepted) || depth(b, "q") != 1 {
+		t.Errorf("the waiting message has the outcome %x at depth %d, want accepted at depth 1", d.State, depth(b, "q"))
+	}
+}

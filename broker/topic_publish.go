@@ -9,29 +9,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// publishOrPark is enqueueOrPark for a topic.
-func (l *inLink) publishOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	in := incomingMessage{l: l, id: id, settled: settled}
-	if err := parseMessage(&in.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
-		return asRefusal(err)
-	}
-	in.m.Format = l.format
-	if e := n.prepareMessage(k, &in.m); e != nil {
-		return e
-	}
-	n.unpark(k)
-	if (l.inCredit || l.n == nil) && n.mustPark() { // the credit of an anonymous link does not follow the topic
-		return n.park(k, &in)
-	}
-	return n.publish(k, &in)
-}
-
 // publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
 // refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped.
 func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
-	if e := k.errStorage(n, &in.m); e != nil {
-		return e
-	}
 	matched := n.match(k, &in.m, in.l.container)
 	defer clear(matched)
 	takers, stored := matched[:0], 0
@@ -39,6 +19,7 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 		e := s.errNoSpace(k, &in.m, 1, int64(in.m.Size))
 		if e == nil {
 			takers = append(takers, s)
+			s.precharge(k, &in.m)
 			if in.m.Durable && s.q.Definition.Durable {
 				stored++
 			}
@@ -46,11 +27,13 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 		}
 		s.q.CountRefusal()
 		if !n.q.Definition.Topic.Drop {
+			k.updateCharges(takers)
 			return e
 		}
 	}
 	if stored > 1 {
 		if e := k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)); e != nil {
+			k.updateCharges(takers)
 			return e
 		}
 	}
@@ -64,12 +47,23 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	}
 	n.topic.published++
 	n.schedule(k)
-	a := pendingAccept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
-	if in.settled {
-		a.state = nil
-	}
-	b.addAccept(a)
+	b.addAccept(in.accept(n))
 	return nil
+}
+
+// precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
+// include this one. The next updateCharge replaces that amount by the real one.
+func (n *node) precharge(k *core, m *queue.Message) {
+	if n.onDemand != nil {
+		n.onDemand.charge(k, n.q.Footprint(m))
+	}
+}
+
+// updateCharges undoes precharge for a message that is refused after all.
+func (k *core) updateCharges(subscriptions []*node) {
+	for _, s := range subscriptions {
+		s.updateCharge(k)
+	}
 }
 
 // match returns the subscriptions that want a message from the given container. The result is valid until the next call.
@@ -150,7 +144,13 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 	}
 	sent, charged := t.messages, int64(0)
 	t.messages = make([]*txnMessage, 0, len(sent))
-	defer func() { t.payer.charge(k, -charged) }()
+	precharged := map[string]int64{} // bytes by user; a yield would undo precharge
+	defer func() {
+		t.payer.charge(k, -charged)
+		for user, size := range precharged {
+			k.quotas.add(user, -size, 0)
+		}
+	}()
 	for _, p := range sent {
 		if p.n.topic == nil {
 			t.messages = append(t.messages, p)
@@ -158,7 +158,7 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 		}
 		k.maybeYield()
 		before := len(t.messages)
-		e := t.addCopies(k, p)
+		e := t.addCopies(k, p, precharged)
 		size := int64(len(t.messages)-before) * copyOverhead
 		if e == nil {
 			e = k.checkMemory(t.payer, size)
@@ -174,8 +174,9 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 }
 
 // addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
-// deleted, or if a subscription has no space and Topic.Drop is not set.
-func (t *txn) addCopies(k *core, p *txnMessage) *amqp.Error {
+// deleted, or if a subscription has no space and Topic.Drop is not set. It charges each copy to the subscription's user, and adds
+// that amount to precharged.
+func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *amqp.Error {
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
@@ -193,6 +194,11 @@ func (t *txn) addCopies(k *core, p *txnMessage) *amqp.Error {
 				continue
 			}
 			return e
+		}
+		if d := n.onDemand; d != nil {
+			footprint := n.q.Footprint(&p.m)
+			k.quotas.add(d.user, footprint, 0)
+			precharged[d.user] += footprint
 		}
 		s := t.useQueue(n, p.m.Durable)
 		s.count, s.size, s.longest = count, size, max(s.longest, p.m.Size)

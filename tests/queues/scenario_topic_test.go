@@ -133,6 +133,31 @@ func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
 	}
 }
 
+// One message for many subscriptions must not take the broker beyond its memory limit, which would shut out all other users.
+func TestMemoryLimitCountsAllCopiesOfAMessage(t *testing.T) {
+	t.Parallel()
+	const maxMemory = 8 << 20
+	r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": maxMemory}), topicSection("news"))
+	start(r)
+	awaitTopic(t, r.clients, "news")
+	s := r.connect(t)
+	for range 20 {
+		s.receiver("news", subscriber).expectAttached()
+	}
+	publisher, manager := s.sender(named, "news"), r.agent(t)
+	if got := publisher.send(text(largeBody(1 << 20))).outcome(); !got.rejectedWith(amqp.ErrCondResourceLimitExceeded) {
+		t.Errorf("the outcome is %v, want %s", got, amqp.ErrCondResourceLimitExceeded)
+	}
+	x := s.controller().declare()
+	for range 10 {
+		x.post(publisher, text(largeBody(100<<10)))
+	}
+	x.expectFailedCommit()
+	manager.await("broker", "broker", attributes{"memoryUsed": atMost(200 << 10)})
+	publisher.put(text(largeBody(100 << 10)))
+	manager.awaitSubscriptions("news", attributes{"count": 20, "msgDepth": 20})
+}
+
 func TestQueueQuotaLimitsSubscriptions(t *testing.T) {
 	t.Parallel()
 	const quota = 3
