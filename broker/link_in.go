@@ -191,7 +191,7 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 	if refusal == nil {
 		if n.log != nil {
 			refusal = l.handleBridgeRequest(k, n, id, t.Settled.V, tx != nil || unknown != nil, payload)
-		} else if unknown != nil {
+		} else if unknown != nil && !l.bypassesTransaction(n, state) {
 			refusal = unknown
 		} else if tx != nil {
 			refusal = l.sendInTxn(k, n, id, t.Settled.V, tx, payload, own)

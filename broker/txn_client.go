@@ -29,10 +29,11 @@ type txnClients struct {
 	aborted, abortedBefore map[string]struct{}
 }
 
-// A commitRequest is a commit that waits for work which is still in flight.
+// A commitRequest is a commit or a prepare that waits for work which is still in flight.
 type commitRequest struct {
 	link    *inLink
 	id      amqp.Serial
+	prepare bool
 	work    uint64 // how many transfers and acknowledgements the transaction has in all
 	expires int64  // core.elapsed at which the commit fails unless more work arrives
 }
@@ -134,8 +135,8 @@ func (c *txnClient) loseControlLink(k *core) {
 	k.clients.dropIfIdle(c)
 }
 
-// handleClientCommand runs the commit, abort or resolve command in a message on a control link, and answers through the outcome of
-// delivery id. A commit first waits for its work. A command for a transaction that is already ending is released.
+// handleClientCommand runs the command in a message on a control link, and answers through the outcome of delivery id. A commit or
+// prepare first waits for its work. A command for a transaction that is already ending is released.
 func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 	command, err := queuelink.ParseCommand(payload)
 	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {
@@ -149,12 +150,12 @@ func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 	switch {
 	case t != nil && (t.discharging || t.pendingCommit != nil):
 		l.settleUnaccepted(k, id, false, amqp.StateReleased)
-	case command.Op == queuelink.Commit:
+	case command.Op == queuelink.Commit || command.Op == queuelink.Prepare:
 		if t = k.clientTransaction(command.ID); t == nil {
 			l.reject(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
 			return
 		}
-		t.pendingCommit = &commitRequest{link: l, id: id, work: command.Work}
+		t.pendingCommit = &commitRequest{link: l, id: id, prepare: command.Op == queuelink.Prepare, work: command.Work}
 		t.tryCommit(k)
 	default:
 		if t != nil {
@@ -169,7 +170,7 @@ func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 	}
 }
 
-// tryCommit carries out a pending commit once all its work has arrived, or the transaction has failed.
+// tryCommit carries out a pending commit, or answers a pending prepare, once all its work has arrived, or the transaction has failed.
 func (t *txn) tryCommit(k *core) {
 	p := t.pendingCommit
 	if p == nil || t.discharging {
@@ -178,6 +179,11 @@ func (t *txn) tryCommit(k *core) {
 	if t.work < p.work && t.failure == nil {
 		p.expires = k.elapsed + workTimeout
 		k.clients.watch(t.client)
+		return
+	}
+	if p.prepare && t.failure == nil {
+		t.pendingCommit = nil
+		k.memoryBatch.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: amqp.StateAccepted})
 		return
 	}
 	b, err := t.discharge(k, false)

@@ -25,6 +25,15 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 	return t, nil
 }
 
+// bypassesTransaction reports whether a message for n, whose transaction is unknown here, is enqueued outside that transaction. That
+// is so for a reply to a temporary node in the transaction of an external coordinator (QUEUE 8.5).
+func (l *inLink) bypassesTransaction(n *node, state amqp.Raw) bool {
+	id, _ := queuelink.ParseState(state)
+	_, ofRouter := queuelink.ClientOf(id)
+	_, _, temporary := queuelink.ParseTemporaryName(n.q.Definition.Name)
+	return temporary && !ofRouter && l.s.c.uplink
+}
+
 func unknownTxn(id string) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.UnknownID, Description: fmt.Sprintf("there is no transaction with the id 0x%x on this connection", id)}
 }

@@ -84,7 +84,7 @@ func (b *queueBinding) reconcileCreator() {
 }
 
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of
-// its address, like the autolink of a waypoint. It serves routers without a directory, and messages that a transaction has deferred.
+// its address, like the autolink of a waypoint. It serves routers without a directory.
 type temporaryInlet struct {
 	r      *core
 	record queuelink.Record // advertised if the node is not at the host that its name states

@@ -91,22 +91,28 @@ func (c *controlLink) Detached(_ bool, err *amqp.Error) { c.fail(cmp.Or(err, err
 // Lost implements LinkOwner.
 func (c *controlLink) Lost(bool) { c.fail(errLinkLost) }
 
-// fail closes the lost link. It fails the client's open transactions at that broker, finishes their waiting discharges as rolled
-// back, and gives the commands in flight a nil answer. The broker rolls back every transaction that it has not been asked to
-// commit.
+// fail closes the lost link. It fails the client's open transactions at that broker, rolls back their discharges that have not
+// sent a commit, and gives the commands in flight a nil answer. The broker rolls back every transaction that it has not been asked
+// to commit.
 func (c *controlLink) fail(err *amqp.Error) {
 	c.close()
 	const lost = "the link to %v was lost during the transaction: %s"
 	c.conn.lock()
 	for _, t := range c.transactions.open {
-		if t.host == c.host {
+		if t.branchAt(c.host) != nil {
 			t.fail(lost, c.host, err.Description)
 		}
 	}
 	c.conn.unlock()
 	for _, d := range slices.Collect(maps.Keys(c.transactions.discharges)) {
-		if d.state == dischargeWaiting && d.t.host == c.host {
-			d.finish(d.markRolledBack(lost, c.host, err.Description))
+		if d.state > dischargePreparing || d.t.branchAt(c.host) == nil {
+			continue
+		}
+		failure := d.markRolledBack(lost, c.host, err.Description)
+		if d.state == dischargeWaiting && d.primary.host == c.host {
+			d.finish(failure)
+		} else {
+			d.advance()
 		}
 	}
 	for id, d := range c.pending {

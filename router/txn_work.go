@@ -12,7 +12,8 @@ import (
 )
 
 // The router declares the transactions of its own clients (QUEUE 5). All their work passes through it, so it binds each
-// transaction to the first broker that it touches, counts the work, and fails the transaction when a piece is refused.
+// transaction to the first broker that it touches, counts the work, and fails the transaction when a piece is refused. A client
+// cannot choose the broker of a temporary node, so work on such a node binds nothing (QUEUE 8.4).
 
 // connTransactions holds the transactions of one connection. The connection's lock guards open and foreign.
 type connTransactions struct {
@@ -37,13 +38,30 @@ type transaction struct {
 	discharging bool
 	failure     *amqp.Error // why it can only roll back
 
-	host  queuelink.Host // empty until it touches a broker
-	queue string         // the first queue that it touched; used to find the broker's successor
-	work  uint64         // transfers and acknowledgements that went to the broker
-	links []*brokerLink  // the links that carried the work
+	host     queuelink.Host         // the broker that it is bound to; empty until it touches a node that is not temporary
+	branches []*txnBranch           // one for each broker that has work of it
+	streamed map[*inLink]*txnBranch // the branch of the latest streamed message of each link
 
 	deferred []*deferredMessage
 	charged  int // bytes charged to the connection for the deferred messages
+}
+
+// A txnBranch is the work of a transaction at one broker.
+type txnBranch struct {
+	host  queuelink.Host
+	queue string        // the first queue that it touched, if possible not a temporary one; used to find the broker's successor
+	work  uint64        // transfers and acknowledgements that went to the broker
+	links []*brokerLink // the links that carried the work
+}
+
+// branchAt returns the transaction's branch at a broker, or nil.
+func (t *transaction) branchAt(host queuelink.Host) *txnBranch {
+	for _, branch := range t.branches {
+		if branch.host == host {
+			return branch
+		}
+	}
+	return nil
 }
 
 // fail marks the transaction as rollback-only, unless it has already failed or is being discharged.
@@ -86,7 +104,8 @@ const foreignToQueue = "the transaction belongs to the coordinator of another br
 
 // transactionOf returns the open transaction of a client's message, or nil. It sets m.refusal if the id is a router's but the
 // transaction is unknown or discharging. It also refuses a message of an external coordinator's transaction if toQueue is set,
-// which means that the message is for an embedded queue; that transaction must then roll back.
+// which means that the message is for an embedded queue; that transaction must then roll back. A temporary node takes such a
+// message outside the transaction, as a dynamic address does (QUEUE 8.5).
 func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	if !isTransactional(m.state) {
 		return nil
@@ -98,7 +117,7 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 		return t
 	case ofRouter:
 		m.refusal = rejection(queuelink.UnknownID, "there is no such transaction on this connection")
-	case toQueue:
+	case toQueue && !isTemporaryNode(address.Plain(m.address())):
 		c.failForeign(id)
 		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)
 	}
@@ -110,6 +129,7 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 // unavailable. If the message must not be forwarded now, m.refusal holds the sender's answer, which may be "accepted". toQueue
 // means that the address is an embedded queue.
 func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b *batch) {
+	var branch *txnBranch
 	switch {
 	case m.refusal != nil:
 		reason := "it was released"
@@ -119,17 +139,12 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 		t.fail("a message of the transaction was refused: %s", reason)
 		return
 	case t.failure != nil:
-	case m.via != nil && t.host != "" && t.host != m.via.host && isTemporaryNode(m.via.queue) && !m.delayed:
-		// A client cannot choose the broker of a temporary node, so its reply must not fail the transaction (QUEUE 8.4).
-		m.via, m.fwd = nil, m.to.fwd.Load()
-		c.deferMessage(t, m)
-		m.fwd = noForwarding
 	case m.via != nil:
-		c.addWork(t, m.via.host, m.via, b)
+		branch = c.addWork(t, m.via.host, m.via, b)
 	case toQueue:
 		t.fail("the queue %q is unavailable", m.address())
 	case m.in.host != "":
-		c.addWork(t, m.in.host, nil, b)
+		branch = c.addWork(t, m.in.host, nil, b)
 	case m.in.pair == nil && m.isVolatile():
 		c.deferMessage(t, m)
 	default:
@@ -137,34 +152,47 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 		m.refusal = rejection(amqp.ErrCondNotAllowed, t.failure.Description)
 		return
 	}
-	if t.failure != nil || (m.via == nil && m.in.host == "") {
+	if branch == nil {
 		// The message is not forwarded now. An accepted state in a transaction promises nothing until the commit, which reports a
 		// failure once instead of for every message.
 		m.via, m.refusal = nil, queuelink.State(t.id, amqp.StateAccepted)
 		return
 	}
 	m.enlisted = t
+	if m.incomplete {
+		if t.streamed == nil {
+			t.streamed = map[*inLink]*txnBranch{}
+		}
+		t.streamed[m.in] = branch
+	}
 }
 
-// addWork counts one transfer or acknowledgement for the broker at host. The first call binds t to that broker; work for a second
-// broker fails t. via is the broker link that carries the work, or nil.
-func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) {
-	switch t.host {
-	case host:
-	case "":
-		t.host = host
-		b.post(event{kind: eventCall, call: func(r *core) { r.prepareCommit(c.Conn, t) }})
-	default:
+// addWork counts one transfer or acknowledgement for the broker at host, and returns its branch. The first work on a node that is
+// not temporary binds t to that broker. Such work for a second broker fails t, and the result is then nil. via is the broker link
+// that carries the work, or nil.
+func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) *txnBranch {
+	binds := t.host != host && (via == nil || !isTemporaryNode(via.queue))
+	if binds && t.host != "" {
 		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
-		return
+		return nil
 	}
-	t.work++
-	if n := len(t.links); via != nil && (n == 0 || (t.links[n-1] != via && !slices.Contains(t.links, via))) {
-		t.links = append(t.links, via)
-		if t.queue == "" {
-			t.queue = via.queue
+	branch := t.branchAt(host)
+	if branch == nil {
+		branch = &txnBranch{host: host}
+		t.branches = append(t.branches, branch)
+		b.post(event{kind: eventCall, call: func(r *core) { r.attachControlLink(c.Conn, t, host) }})
+	}
+	if binds {
+		t.host, branch.queue = host, ""
+	}
+	branch.work++
+	if n := len(branch.links); via != nil && (n == 0 || (branch.links[n-1] != via && !slices.Contains(branch.links, via))) {
+		branch.links = append(branch.links, via)
+		if branch.queue == "" {
+			branch.queue = via.queue
 		}
 	}
+	return branch
 }
 
 // withdrawTransfer removes a message that its sender has aborted from its transaction.
@@ -172,7 +200,7 @@ func (c *connReader) withdrawTransfer(p *partialDelivery) {
 	if t := p.enlisted; t != nil {
 		c.lock()
 		if !t.discharging {
-			t.work--
+			t.streamed[p.in].work--
 		}
 		c.unlock()
 	}
@@ -214,6 +242,8 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	switch {
 	case !a.ofRouter && via == nil:
 		return a.state // of an external coordinator
+	case !a.ofRouter && isTemporaryNode(via.queue):
+		return a.outcome // it takes effect at once, as at a dynamic address (QUEUE 8.5)
 	case !a.ofRouter:
 		c.failForeign(a.id)
 	case t == nil:
@@ -223,8 +253,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	case host != "" && st.isOrphan():
 		t.fail(lostDelivery)
 	case host != "":
-		c.addWork(t, host, via, b)
-		if t.failure == nil {
+		if c.addWork(t, host, via, b) != nil {
 			return a.state
 		}
 	case st.out.pair == nil && st.out.addr != nil && st.out.addr.isVolatile():

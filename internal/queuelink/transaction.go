@@ -159,8 +159,9 @@ func bodyOf(message []byte) (any, *amqp.Error) {
 type Op string
 
 // The operations. A broker answers a committed transaction with the outcome declared, which carries its [Position], and
-// any other with rejected. It releases a Resolve that it cannot answer yet.
+// any other with rejected. It accepts a Prepare if the transaction can still commit, and releases a Resolve that it cannot answer yet.
 const (
+	Prepare Op = "prepare" // waits for the work as Commit does, and leaves the transaction open
 	Commit  Op = "commit"
 	Abort   Op = "abort"
 	Resolve Op = "resolve" // asks whether a commit whose answer was lost has taken effect
@@ -196,8 +197,8 @@ func ParseCommand(message []byte) (c Command, refusal *amqp.Error) {
 		c.Work, _ = fields[2].(uint64)
 		c.Since, _ = fields[3].([]byte)
 	}
-	if c.Op != Commit && c.Op != Abort && c.Op != Resolve {
-		return c, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a control link takes commit, abort and resolve"}
+	if c.Op != Prepare && c.Op != Commit && c.Op != Abort && c.Op != Resolve {
+		return c, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a control link takes prepare, commit, abort and resolve"}
 	}
 	return c, nil
 }

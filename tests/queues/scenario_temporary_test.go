@@ -1,0 +1,124 @@
+package queues
+
+import (
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+// twoBrokers starts two routers with a broker each. The queue "work" is at far, and clients of near get their temporary queues at
+// near.
+func twoBrokers(t *testing.T) (near, far *router) {
+	far = interior(t, "A", section("queue", attributes{"name": "work", "maxSize": smallQueueSize}))
+	near = interior(t, "B", queueSection("local"), section("broker", attributes{"name": "broker", "defaultQueueLimit": 1 << 20})).join(far)
+	start(far, near)
+	awaitQueue(t, near.clients, "work")
+	awaitQueue(t, near.clients, "local")
+	return near, far
+}
+
+func TestTransactionIncludesTemporaryQueueOfAnotherBroker(t *testing.T) {
+	t.Parallel()
+	near, far := twoBrokers(t)
+	for place, at := range map[string]*router{"near": near, "far": far} {
+		forEachSenderKind(t, place+"/", func(t *testing.T, kind senderKind) {
+			address := near.connect(t).temporary("temporary-queue")
+			s := at.connect(t)
+			control, toWork, toTemporary := s.controller(), s.sender(kind, "work"), s.sender(kind, address)
+			fromWork, fromTemporary := s.receiver("work"), s.receiver(address)
+
+			// A service may reply before or after it acknowledges the request.
+			for _, replyFirst := range []bool{true, false} {
+				toWork.put(text("request"))
+				x := control.declare()
+				if replyFirst {
+					x.post(toTemporary, text("reply"))
+				}
+				x.acknowledge(fromWork.fetch("request"))
+				if !replyFirst {
+					x.post(toTemporary, text("reply"))
+				}
+				x.commit()
+				fromWork.expectOnly()
+				accept(fromTemporary.expectOnly("reply")...)
+			}
+
+			// A requester acknowledges a reply and sends the next request. Both follow a rollback, and a failure at either broker.
+			toTemporary.put(text("reply"))
+			for _, end := range []func(*txn){
+				(*txn).rollback,
+				func(x *txn) { toWork.send(text(largeBody(2*smallQueueSize)), x.enlist); x.expectFailedCommit() },
+				func(x *txn) { toTemporary.send(text(largeBody(2<<20)), x.enlist); x.expectFailedCommit() },
+			} {
+				x := control.declare()
+				x.acknowledge(fromTemporary.fetch("reply"))
+				x.post(toWork, text("rolled back"))
+				end(x)
+				expectNothingStored(toWork, fromWork)
+			}
+			x := control.declare()
+			x.acknowledge(fromTemporary.fetch("reply"))
+			x.post(toWork, text("next request"))
+			aborted := toTemporary.prepare(text(largeBody(500<<10)), x.enlist)
+			aborted.sendUpTo(400 << 10)
+			aborted.abort()
+			x.commit()
+			fromTemporary.expectOnly()
+			accept(fromWork.expectOnly("next request")...)
+			s.conn.close()
+			far.agent(t).await("queue", "work", attributes{"msgDepth": 0})
+		})
+	}
+	for _, r := range []*router{near, far} {
+		r.agent(t).await("broker", "broker", attributes{"transactionsOpen": 0})
+	}
+}
+
+func TestLossOfTemporaryQueueFailsCommit(t *testing.T) {
+	t.Parallel()
+	near, far := twoBrokers(t)
+	address := near.connect(t).temporary("temporary-queue")
+	s := far.connect(t)
+	toWork, x := s.sender(named, "work"), s.controller().declare()
+	x.post(s.sender(named, address), text("reply"))
+	x.post(toWork, text("result"))
+	near.process.Kill()
+	x.expectFailedCommit()
+	expectNothingStored(toWork, s.receiver("work"))
+}
+
+// The coordinator of an external broker cannot include a temporary queue, which then works outside the transaction.
+func TestExternalTransactionMayUseTemporaryQueue(t *testing.T) {
+	t.Parallel()
+	external := standalone(t, queueSection("requests"))
+	externalPort := external.listen(attributes{"role": "broker"})
+	route := func(prefix, direction string) string {
+		return section("linkRoute", attributes{"prefix": prefix, "direction": direction, "connection": "external"})
+	}
+	r := standalone(t, queueSection("q"), route("$coordinator", "in"), route("requests", "in"), route("requests", "out"),
+		section("connector", attributes{"name": "external", "host": "127.0.0.1", "port": externalPort, "role": "route-container"}))
+	start(external, r)
+	awaitQueue(t, r.clients, "q")
+	r.awaitLinkRoutes(t)
+	forEachSenderKind(t, "", func(t *testing.T, kind senderKind) {
+		s := r.connect(t)
+		address := s.temporary("temporary-queue")
+		replies, requests := s.receiver(address), s.receiver("requests")
+		x := s.controller().declare()
+		s.sender(kind, address).send(text("reply"), x.enlist).expectOutcome(amqp.CodeAccepted)
+		x.acknowledge(replies.fetch("reply"))
+		x.post(s.sender(named, "requests"), text("request"))
+		x.commit()
+		accept(requests.expectOnly("request")...)
+		replies.expectOnly()
+		s.conn.close()
+	})
+}
+
+// awaitLinkRoutes waits until all link routes of the router are active.
+func (r *router) awaitLinkRoutes(t *testing.T) {
+	manager := r.agent(t)
+	for _, row := range manager.rows("router.config.linkRoute", "name") {
+		manager.await("router.config.linkRoute", row["name"].(string), attributes{"operStatus": "active"})
+	}
+}
