@@ -96,6 +96,30 @@ func TestDeadLetterQueueAppliesItsOwnTTL(t *testing.T) {
 	}
 }
 
+func TestExpiryLoopEnds(t *testing.T) {
+	b, addr := start(t, broker.Options{})
+	b.SetTemplates([]broker.Template{
+		{Prefix: "a", Definition: queue.Definition{ExpiryAddress: "b", DefaultTTL: 1, Lifetime: queue.WithoutLinksOrMessages}},
+		{Prefix: "b", Definition: queue.Definition{ExpiryAddress: "a", MaxTTL: 1, Lifetime: queue.WithoutLinksOrMessages}},
+	})
+	enqueueAll(t, addr, "a", message("m"))
+	until(t, "the message to stay in b without a TTL", func() bool {
+		list, _ := b.Browse("b", 0, 1)
+		return len(list) == 1 && list[0].Expires == 0
+	})
+}
+
+func TestDeadLettersDoNotEnterAReplicationLog(t *testing.T) {
+	log := logQueue(false)
+	b, addr := start(t, broker.Options{}, log, queue.Definition{Name: "q", ExpiryAddress: log.Name, DefaultTTL: 1})
+	before := depth(b, log.Name)
+	enqueueAll(t, addr, "q", message("m"))
+	until(t, "the expiry", func() bool { return depth(b, "q") == 0 })
+	if q, _ := b.Queue("q"); q.Undeliverable != 1 || depth(b, log.Name) != before {
+		t.Errorf("%d messages are undeliverable and the log has %d new events, want 1 and 0", q.Undeliverable, depth(b, log.Name)-before)
+	}
+}
+
 // storeWithOldMember is the store of a cluster that has a member of an older release until upgraded is set.
 type storeWithOldMember struct {
 	*store.Store

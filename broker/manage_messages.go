@@ -72,7 +72,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		if delay, rest := queue.SplitDelay(m.Annotations); delay.Group != 0 { // in the target, its group has no reason to wait for it
 			m.Annotations = queue.Delay{Due: delay.Due}.Annotate(rest)
 		}
-		if d := target.q.Definition; m.Expires == 0 && m.Lacks&queue.ExpiryFields == 0 && (d.DefaultTTL > 0 || d.MaxTTL > 0) {
+		if m.Expires == 0 && m.Lacks&queue.ExpiryFields == 0 && target.q.Definition.SetsTTL() {
 			rewritePayload(m, nil) // an expiry time that no longer applies would be delivered with the new TTL
 		}
 		if e := n.moveMessage(k, target, seq, m, queue.Moved); e != nil {
@@ -176,6 +176,9 @@ func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Messag
 	moved.Arrived, moved.Duplicate = k.now, 0
 	if e := target.prepareMessage(k, &moved); e != nil {
 		return e
+	}
+	if r == queue.Expired && k.expiresEndlessly(target.q.Definition) {
+		moved.Expires = 0 // it stays in target
 	}
 	b := k.batchForMove(n, target, moved.Durable)
 	proposed := b.newMessage()

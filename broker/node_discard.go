@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
@@ -150,6 +151,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	target, err := k.findOrCreate(to, nil)
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
+	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
+		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
 		err = target.checkRole(amqp.RoleSender, false)
 	}
@@ -162,6 +165,26 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		n.countUndeliverable(k, to, err)
 		n.removeMessage(k, seq, m.Durable, c.reason)
 	}
+}
+
+// expiresEndlessly reports whether a message in the queue d would expire from one queue to the next without end, because each gives
+// it a new TTL. Templates can form such a loop, which no check of a single definition finds.
+func (k *core) expiresEndlessly(d *queue.Definition) bool {
+	name := d.Name
+	for range queue.MaxDiscardHops {
+		if d.Topic.Enabled || !d.SetsTTL() || d.ExpiryAddress == "" || sameAddress(d.ExpiryAddress, name) {
+			return false
+		}
+		name = d.ExpiryAddress
+		if n := k.lookup(name); n != nil {
+			d = n.q.Definition
+		} else if t, ok := k.templates.Match(address.Plain(name)); ok {
+			d = &t.Definition
+		} else {
+			return false
+		}
+	}
+	return true
 }
 
 // countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such

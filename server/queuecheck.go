@@ -45,6 +45,7 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 			}
 		}
 	}
+	remarks = append(remarks, cfg.DiscardLoops()...)
 	for _, e := range cfg.Of("replicationSource") {
 		if d, err := config.SourceDefinition(e, brokers[e.Str("broker")]); err == nil && config.OpenSourceWarning(d) != "" {
 			warn(e, "name", "%s", config.OpenSourceWarning(d))
