@@ -51,7 +51,29 @@ func TestFullDisk(t *testing.T) {
 	free.Store(1 << 40)
 	p.flow(func(f *amqp.Flow) bool { return f.Handle == amqp.Some[uint32](1) && f.LinkCredit.V > 0 })
 	if d := p.put(1, 2, nil, durableMessage("m")); string(d.State) != string(amqp.StateAccepted) {
-		t.Errorf("with room there is the outcome %x", d.State)
+		t.Errorf("with free disk space the outcome is %x", d.State)
+	}
+}
+
+func TestRequestThatFailsTheStoreIsTakenBack(t *testing.T) {
+	was := queue.Definition{Name: "q", Durable: true}
+	for name, request := range map[string]func(*broker.Broker) error{
+		"create": func(b *broker.Broker) error { return b.Create(queue.Definition{Name: "new", Durable: true}) },
+		"update": func(b *broker.Broker) error { return b.Update(queue.Definition{Name: "q", Durable: true, MaxCount: 5}) },
+	} {
+		var fails atomic.Bool
+		b, _ := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {
+			if fails.Load() {
+				return syscall.EIO
+			}
+			return nil
+		}}, was)
+		fails.Store(true)
+		err := request(b)
+		if queues := b.Queues(); err == nil || len(queues) != 1 || queues[0].Definition != was {
+			t.Errorf("%s: error %v and queues %+v, want an error and only the unchanged q", name, err, queues)
+		}
+		b.Close() // it returns the store's error, which start would report
 	}
 }
 
@@ -117,7 +139,7 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 	for _, want := range []string{"one", "two", "three"} {
 		tr, payload := wantPayload[*amqp.Transfer](p)
 		if got, _ := text(t, payload); got != want {
-			t.Errorf("%v came, want %s", got, want)
+			t.Errorf("received %v, want %s", got, want)
 		}
 		if want == "two" { // there is no queue to keep it
 			p.settle(tr, amqp.AppendRejected(nil, nil))
@@ -168,7 +190,7 @@ func TestStalledDiskDelaysOnlyDurableMessages(t *testing.T) {
 		t.Errorf("delivery %d was accepted first", d.First)
 	}
 	if err := b.Declare(queue.Definition{Name: "new", Durable: true}); err == nil || !strings.Contains(err.Error(), "has not answered") {
-		t.Errorf("an operator is told %v", err)
+		t.Errorf("the management request returned %v", err)
 	}
 	if n, err := b.Purge("memory", 0); n != 1 || err != nil {
 		t.Errorf("purged %d, %v", n, err)
@@ -200,7 +222,7 @@ func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 		for i := range int32(2) {
 			tr, payload := wantPayload[*amqp.Transfer](c)
 			if got, _ := text(t, payload); got != 2*round+i {
-				t.Fatalf("%v came in place of %d", got, 2*round+i)
+				t.Fatalf("received %v, want %d", got, 2*round+i)
 			}
 			c.settle(tr, amqp.StateAccepted)
 		}
@@ -259,7 +281,7 @@ func TestLongMessagesWaitOnDisk(t *testing.T) {
 			t.Fatalf("message %d: %v", i, err)
 		}
 		if got := len(m.GetData()); got != n {
-			t.Fatalf("message %d has %d octets, want %d", i, got, n)
+			t.Fatalf("message %d has %d bytes, want %d", i, got, n)
 		}
 		if err := rcv.AcceptMessage(ctx, m); err != nil {
 			t.Fatal(err)
@@ -303,7 +325,7 @@ func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
 	}
 	_, payload := wantPayload[*amqp.Transfer](p)
 	if m, err := amqp.DecodeMessage(payload); err != nil || len(m.MessageAnnotations) != 3 {
-		t.Errorf("it comes as %+v, %v, want three annotations", m, err)
+		t.Errorf("received %+v, %v, want three annotations", m, err)
 	}
 }
 
@@ -327,7 +349,7 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 		mustSucceed(t, b.Declare(queues[:500]...))
 	}
 	each := int64(0)
-	defer func() { t.Logf("each takes %d octets", each) }()
+	defer func() { t.Logf("each queue takes %d bytes", each) }()
 	until(t, "2 KB a queue", func() bool { each = (heap() - before) / n; return each <= 2000 }) // the store needs more while it writes its file
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -48,12 +49,28 @@ func (b *Broker) execute(f func(*core) error) error {
 		}
 		return err
 	case <-time.After(diskTimeout):
-		return fmt.Errorf("the disk of the broker has not answered for %v; the request will take effect when it does", diskTimeout)
+		return errDiskTimeout
 	}
 }
 
 // diskTimeout is how long a management request waits for the store.
 const diskTimeout = 5 * time.Second
+
+var (
+	errDiskTimeout = fmt.Errorf("the disk of the broker has not answered for %v; the request will take effect when it does", diskTimeout)
+	errCancelled   = fmt.Errorf("the disk of the broker is full or has not answered for %v, so the request was cancelled", diskTimeout)
+)
+
+// cancel calls revert to take back a request that has failed with err after it had proposed operations, and returns the error to
+// report. revert reports whether it could do that without losing messages. Its operations are stored after those of the request.
+func (b *Broker) cancel(err error, revert func(*core) bool) error {
+	k := b.lock()
+	defer k.unlock()
+	if !k.closed && revert(k) && err == errDiskTimeout {
+		return errCancelled
+	}
+	return err
+}
 
 // executeOnQueue is execute for one queue, which must exist and be usable.
 func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
@@ -66,6 +83,31 @@ func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 			return k.errStoreFailed()
 		}
 		return f(k, n)
+	})
+}
+
+// Create creates one queue. If the store fails or does not answer, the queue is deleted again, unless clients have already used it.
+func (b *Broker) Create(d queue.Definition) error {
+	var n *node
+	err := b.execute(func(k *core) error {
+		var e *amqp.Error
+		if n, e = k.declare(&d); e != nil {
+			return errors.New(e.Description)
+		}
+		return nil
+	})
+	if err == nil || n == nil {
+		return err
+	}
+	return b.cancel(err, func(k *core) bool {
+		if n.q.Gone() {
+			return true
+		}
+		used := (n.role == queue.Live && n.q.Stats().Count > 0) || (n.topic != nil && len(n.topic.subscriptions) > 0)
+		if !used {
+			n.delete(k)
+		}
+		return !used
 	})
 }
 
@@ -95,9 +137,12 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 }
 
 // Update changes the definition of a queue, or of a topic and its subscriptions. The queue keeps its messages, except that a ring
-// queue drops the oldest to fit lower limits. Its durability cannot change.
+// queue drops the oldest to fit lower limits. Its durability cannot change. If the store fails or does not answer, the previous
+// definition is restored, unless messages were dropped.
 func (b *Broker) Update(d queue.Definition) error {
-	return b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
+	var revert func(*core) bool
+	dropped := false
+	err := b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
 		was := n.q.Definition
 		switch {
 		case n.subscription != nil:
@@ -108,12 +153,54 @@ func (b *Broker) Update(d queue.Definition) error {
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}
-		n.stopMetering(k)
-		if done, err = n.update(k, d); !done || err != nil || n.topic == nil {
-			return done, err
+		if revert == nil {
+			revert = n.definitionRestorer()
 		}
-		return n.updateSubscriptions(k, &d)
+		n.stopMetering(k)
+		before := n.depth()
+		done, err = n.redefine(k, d)
+		dropped = dropped || n.depth() < before
+		return done, err
 	})
+	if err == nil || revert == nil || dropped {
+		return err
+	}
+	return b.cancel(err, revert)
+}
+
+// redefine is update for a queue, or for a topic and its subscriptions.
+func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
+	if done, err = n.update(k, d); !done || err != nil || n.topic == nil {
+		return done, err
+	}
+	return n.updateSubscriptions(k, &d)
+}
+
+// definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
+// could.
+func (n *node) definitionRestorer() func(*core) bool {
+	was, metered := *n.q.Definition, n.onDemand
+	return func(k *core) bool {
+		var err error
+		for done := false; !done && err == nil; {
+			done, err = n.redefine(k, was)
+		}
+		if metered != nil && !n.q.Gone() {
+			n.startMetering(k, metered.user, metered.template)
+		}
+		return err == nil
+	}
+}
+
+// depth returns the number of messages in the queue or, for a topic, in its subscriptions.
+func (n *node) depth() int64 {
+	count := n.q.Stats().Count
+	if n.topic != nil {
+		for _, s := range n.topic.subscriptions {
+			count += s.q.Stats().Count
+		}
+	}
+	return count
 }
 
 // update proposes a new definition, and adjusts the queue's bridge, log consumers and replication to it. A ring queue is first
@@ -177,6 +264,25 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 		}
 		if links := n.producers + len(n.receivers); ifUnused && links > 0 {
 			return fmt.Errorf("the queue %q has %d links", name, links)
+		}
+		n.delete(k)
+		return nil
+	})
+}
+
+// RetireTopic deletes a topic, unless it has a durable subscription or one with messages.
+func (b *Broker) RetireTopic(name string) error {
+	return b.executeOnQueue(name, func(k *core, n *node) error {
+		if n.topic == nil {
+			return fmt.Errorf("%q is not a topic", name)
+		}
+		for _, s := range n.topic.subscriptions {
+			if s.q.Definition.Subscription.Durable {
+				return fmt.Errorf("the topic %q has the durable subscription %q", name, s.q.Definition.Name)
+			}
+			if count := s.q.Stats().Count; count > 0 {
+				return fmt.Errorf("the topic %q has the subscription %q, with %d messages", name, s.q.Definition.Name, count)
+			}
 		}
 		n.delete(k)
 		return nil

@@ -79,11 +79,12 @@ type Agent struct {
 	entities        store
 	indexes         map[*entityKind]*objectIndex // indexes of core objects, built on first use
 	fromFile        fileObjects
-	waypoints       map[string]*waypoint   // by queue name
-	ownedRoutes     map[string][]string    // identities of link routes, by the identity of their template, source or bridge
-	drainingBrokers map[string]bool        // brokers to delete once their queues have drained
-	listedAsConfig  map[string]*entityKind // by identity: core objects created by request that 1.19 would also list as configuration
-	memberOps       map[string]memberOps   // by cluster name
+	waypoints       map[string]*waypoint     // by queue name
+	ownedRoutes     map[string][]string      // identities of link routes, by the identity of their template, source or bridge
+	drainingBrokers map[string]bool          // brokers to delete once their queues have drained
+	awaitedDrains   map[<-chan struct{}]bool // the results of Broker.Gone that cleanUpAfterDrain waits for
+	listedAsConfig  map[string]*entityKind   // by identity: core objects created by request that 1.19 would also list as configuration
+	memberOps       map[string]memberOps     // by cluster name
 	router          *entity
 	nextNumber      map[string]int64 // next identity number, by type name
 	cursors         cursorSet
@@ -120,6 +121,7 @@ func New(o Options) (*Agent, error) {
 		cursors:        cursorSet{},
 
 		waypoints: map[string]*waypoint{}, ownedRoutes: map[string][]string{}, drainingBrokers: map[string]bool{},
+		awaitedDrains: map[<-chan struct{}]bool{},
 	}
 	a.directory = noDirectory{}
 	if d, ok := o.Core.(queueDirectory); ok {

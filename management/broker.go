@@ -17,7 +17,8 @@ func createBroker(a *Agent, e *entity) error {
 func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
 
 // deleteBroker closes a broker and deletes its waypoints and link routes. Its data stays on disk and is loaded if the broker is
-// created again. It refuses if the broker is part of a cluster, or has messages in a queue that is not stored on disk.
+// created again. It refuses if the broker is part of a cluster, or has messages or a durable subscription that are not stored on
+// disk.
 func deleteBroker(a *Agent, e *entity) error {
 	name := e.config.Str("name")
 	if a.server.Cluster(name) != nil {
@@ -25,8 +26,12 @@ func deleteBroker(a *Agent, e *entity) error {
 	}
 	queues := a.server.Broker(name).Queues()
 	for _, q := range queues {
-		if q.Count > 0 && !(q.Definition.Durable && e.config.Has("dataDir")) {
+		switch {
+		case q.Definition.Durable && e.config.Has("dataDir"):
+		case q.Count > 0:
 			return badRequest("The queue %s/%s has %d messages, which would be lost: purge or move them first", name, q.Definition.Name, q.Count)
+		case q.Definition.Subscription.Durable:
+			return badRequest("The durable subscription %s/%s would be lost: delete it first", name, q.Definition.Name)
 		}
 	}
 	for _, q := range queues {
@@ -87,6 +92,15 @@ func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error)
 	}
 	a.addEntity(made)
 	return config.AssignBroker(e, []*config.Entity{made.config})
+}
+
+// removeDefaultBroker deletes the broker that assignBroker has created for a request which then failed, if there is one.
+func (a *Agent) removeDefaultBroker() {
+	if e := a.entity("broker/" + config.BrokerName); e != nil {
+		if err := a.removeEntity(e); err != nil {
+			a.errorf("Cannot delete the broker %s: %s", config.BrokerName, oneLine(err))
+		}
+	}
 }
 
 // brokerSection returns the section of the broker with the given name.

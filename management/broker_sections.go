@@ -12,6 +12,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 )
 
 // Queues, replication sources and bridges are defined both in the file and in their broker's store. This file decides
@@ -198,8 +199,8 @@ func (a *Agent) applyFile(name string) {
 			digests[missing] = digest
 		}
 		if t := sectionType(&stored[missing].Definition); wasInFile || !isQueueOrTopic(t) {
-			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[3]s",
-				t, name, missing)
+			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[4]s",
+				t, name, missing, safetext.ShellWord(missing))
 		}
 		if d := &stored[missing].Definition; d.Role == queue.Log {
 			a.warnIfOpen(d)

@@ -33,11 +33,12 @@ func (a *Agent) advertiseTemplate(e *config.Entity, has bool) {
 }
 
 // addRoutes creates a link route in each direction with the attributes in route, owned by the entity with the given identity. After
-// an error, a route that was already created remains.
+// an error, neither exists.
 func (a *Agent) addRoutes(identity string, route amqp.Map) error {
 	for _, direction := range []string{"in", "out"} {
 		made, err := a.createInternal("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
 		if err != nil {
+			a.deleteRoutes(identity)
 			return err
 		}
 		a.ownedRoutes[identity] = append(a.ownedRoutes[identity], made)
@@ -53,7 +54,8 @@ func (a *Agent) deleteRoutes(identity string) {
 	delete(a.ownedRoutes, identity)
 }
 
-// createTemplate validates a queue or topic template, adds it to its broker, and calls addTemplateRoutes.
+// createTemplate validates a queue or topic template, calls addTemplateRoutes, and adds the template to its broker. After an error,
+// nothing has changed.
 func createTemplate(a *Agent, e *entity) error {
 	name := e.config.Str("broker")
 	owner, err := a.brokerSection(name)
@@ -72,14 +74,31 @@ func createTemplate(a *Agent, e *entity) error {
 	if err := a.server.Broker(name).CheckSettings(&t.Definition); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
+	if err := a.addTemplateRoutes(e); err != nil {
+		a.withdrawTemplate(e)
+		return err
+	}
 	a.server.Broker(name).AddTemplate(t)
-	return a.addTemplateRoutes(e)
+	return nil
+}
+
+// withdrawTemplate withdraws a template from the directory, unless another template of its broker has the same record.
+func (a *Agent) withdrawTemplate(e *entity) {
+	prefix := queuelink.TemplatePrefix(e.config.Str("prefix"))
+	for other := range a.entities.list.All() {
+		c := other.config
+		if other != e && c.Type == e.config.Type && c.Bool("linkRoute") && c.Str("broker") == e.config.Str("broker") &&
+			queuelink.TemplatePrefix(c.Str("prefix")) == prefix {
+			return
+		}
+	}
+	a.advertiseTemplate(e.config, false)
 }
 
 // deleteTemplate deletes a template's link routes, withdraws it from the directory, and reconfigures its broker without it.
 func deleteTemplate(a *Agent, e *entity) error {
 	a.deleteRoutes(e.identity)
-	a.advertiseTemplate(e.config, false)
+	a.withdrawTemplate(e)
 	return a.reconfigureBroker(e.config.Str("broker"), e)
 }
 

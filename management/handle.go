@@ -36,6 +36,7 @@ func (a *Agent) Handle(req Request) Response {
 		req.requester = a.requesterOf(req.From.Connection)
 	}
 	var resp Response
+	hadBroker := a.entities.count["broker"] > 0
 	switch e := authorize(req.requester, op); {
 	case e != nil:
 		resp = a.refuse(op, &req, e)
@@ -48,6 +49,8 @@ func (a *Agent) Handle(req Request) Response {
 	}
 	if resp.Status < 300 {
 		a.audit(op, &req)
+	} else if !hadBroker {
+		a.removeDefaultBroker()
 	}
 	a.logResponse(&req, &resp)
 	return resp

@@ -210,6 +210,9 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, there := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); there {
 		return nil, badRequest("The queue '%s' already exists", q.Definition.Name)
 	}
+	if err := a.checkDiscardLoops(e); err != nil {
+		return nil, err
+	}
 	if err := a.declareQueue(e); err != nil {
 		return nil, err
 	}
@@ -240,6 +243,27 @@ func (a *Agent) requestedEntity(k *entityKind, req *Request) (*config.Entity, er
 	return a.normalize(k.EntityType, attrs)
 }
 
+// checkDiscardLoops applies config.CheckDiscardLoops to the queue or topic that a request describes, and logs the warnings.
+func (a *Agent) checkDiscardLoops(e *config.Entity) error {
+	d, err := a.definitionOf(e)
+	if err != nil {
+		return badRequest("%s", oneLine(err))
+	}
+	warnings, refusal := config.CheckDiscardLoops(e.Type, d, func(to string) *queue.Definition {
+		if q, ok := a.server.Broker(e.Str("broker")).QueueAt(to); ok {
+			return &q.Definition
+		}
+		return nil
+	})
+	if refusal != nil {
+		return badRequest("%s", oneLine(refusal))
+	}
+	for _, w := range warnings {
+		a.warningf("The queue %s/%s: %s: %s", e.Str("broker"), d.Name, w.Attr, w.Plain)
+	}
+	return nil
+}
+
 // declareQueue creates the queue that an entity describes, with its waypoint, and the default broker if the router has none. If the
 // waypoint cannot be added, it deletes the queue again.
 func (a *Agent) declareQueue(e *config.Entity) error {
@@ -258,7 +282,8 @@ func (a *Agent) declareQueue(e *config.Entity) error {
 	if err := b.CheckSettings(d); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	if err := b.Declare(*d); err != nil {
+	if err := b.Create(*d); err != nil {
+		a.followBroker(e.Str("broker"), d.Name)
 		return internalError("%s", oneLine(err))
 	}
 	if d.Waypoint {
@@ -298,6 +323,9 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := a.checkDiscardLoops(e); err != nil {
+		return nil, err
+	}
 	if err := a.changeQueue(b, q, e, owner); err != nil {
 		return nil, err
 	}
@@ -305,7 +333,7 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 }
 
 // changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the
-// broker's section.
+// broker's section. After an error, the waypoint is as before.
 func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity) error {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
@@ -317,10 +345,12 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 	}
 	if d.Waypoint && q.Definition.Role == queue.Live { // addWaypoint is idempotent
 		if err := a.addWaypoint(q.broker, d); err != nil {
+			a.followBroker(q.broker, d.Name)
 			return err
 		}
 	}
 	if err := b.Update(*d); err != nil {
+		a.followBroker(q.broker, d.Name)
 		return badRequest("%s", oneLine(err))
 	}
 	if !d.Waypoint && q.Definition.Waypoint {
@@ -342,6 +372,7 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 		return nil, a.drainQueue(q)
 	}
 	if err := b.Delete(q.Definition.Name, args["ifEmpty"] == true, false); err != nil {
+		a.followBroker(q.broker, q.Definition.Name)
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteWaypoint(q.broker, q.Definition.Name)

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 )
 
 // withNeededBrokers adds the brokers of the file that a request has deleted, if changed sections need them again.
@@ -143,7 +144,8 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	}
 }
 
-// removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained.
+// removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained. A broker stays if the
+// reload has kept one of its topics.
 func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	for _, c := range changes {
 		e := a.entity(c.key)
@@ -151,7 +153,10 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 			continue
 		}
 		name := c.before.Str("name")
-		if a.hasDrainingQueues(name) {
+		if topic := a.keptTopic(name); topic != "" {
+			a.reportFailure(r, c, fmt.Errorf("it is kept for its topic '%s': to remove it, delete the topic and run qdmanage delete --type broker --identity %s",
+				topic, safetext.ShellWord(c.key)))
+		} else if a.hasDrainingQueues(name) {
 			a.drainingBrokers[name] = true
 			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")
 		} else if err := a.removeEntity(e); err != nil {
@@ -160,6 +165,16 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 			r.addDone(c)
 		}
 	}
+}
+
+// keptTopic returns the name of a broker's topic whose section the current reload has failed to remove, or "".
+func (a *Agent) keptTopic(broker string) string {
+	for _, t := range a.server.Broker(broker).Topics() {
+		if a.entities.unapplied[sectionID{a.kindOf("topic"), broker + "/" + t.Definition.Name}] {
+			return t.Definition.Name
+		}
+	}
+	return ""
 }
 
 // reloadQueues applies the changes to queues, sources and bridges. Removals come first in changes.
@@ -212,7 +227,7 @@ func differsExceptDurable(before, after *config.Entity) bool {
 }
 
 // removeQueueSection deletes the source, bridge, queue or topic of a section that the file no longer has. A queue with messages
-// drains first. A topic whose subscriptions have messages is kept, which is an error.
+// drains first. A topic with a durable subscription, or one that has messages, is kept, which is an error.
 func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
 	name := c.before.Str("name")
 	if !isQueueOrTopic(c.kind.Name) {
@@ -220,6 +235,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 			return nil
 		}
 		if err := b.Delete(name, false, false); err != nil {
+			a.restoreRoutes(c.before.Str("broker"), name)
 			return err
 		}
 		a.deleteRoutes(c.key)
@@ -232,11 +248,14 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 	}
 	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}
 	if q.Definition.Topic.Enabled { // a subscription cannot drain, because its consumer needs the topic to attach
-		if _, err := deleteTopic(a, b, &topicRow{queueRow: *q}, map[string]any{"ifEmpty": true}); err != nil {
-			return fmt.Errorf("%w, so the topic is kept: to remove it, run qdmanage delete --type topic --identity %s", err, c.key)
+		err := b.RetireTopic(name)
+		if kept := a.followBroker(q.broker, name); err != nil && kept {
+			return fmt.Errorf("%w, so the topic is kept: to remove it, run qdmanage delete --type topic --identity %s", err, safetext.ShellWord(c.key))
 		}
-		r.addDone(c)
-		return nil
+		if err == nil {
+			r.addDone(c)
+		}
+		return err
 	}
 	if q.Count > 0 {
 		if err := a.drainQueue(q); err != nil {

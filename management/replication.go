@@ -1,6 +1,7 @@
 package management
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -136,7 +137,8 @@ func (a *Agent) hasReplication(e *config.Entity) bool {
 }
 
 // applyReplication creates or updates a source or bridge, and its link routes, to match its entity. It may raise the cluster's
-// required protocol version. It does nothing if the broker runs at another member.
+// required protocol version. It does nothing if the broker runs at another member. After an error, the source or bridge and its
+// routes are as before.
 func (a *Agent) applyReplication(e *config.Entity) error {
 	b := a.server.Broker(e.Str("broker"))
 	if b.Where() != nil {
@@ -146,37 +148,67 @@ func (a *Agent) applyReplication(e *config.Entity) error {
 	if err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	if m := a.server.Cluster(e.Str("broker")); m != nil {
+	name, put := e.Str("broker"), b.Create
+	if a.hasReplication(e) {
+		put = b.Update
+	} else if _, taken := b.Queue(d.Name); taken {
+		return badRequest("The queue '%s' already exists", d.Name)
+	}
+	a.deleteRoutes(name + "/" + d.Name) // attached links stay
+	err = a.routeDefinition(name, d)    // first, because this step can be undone without the disk
+	if err == nil {
+		err = a.storeReplication(name, d, put)
+	}
+	if err != nil {
+		a.restoreRoutes(name, d.Name)
+	}
+	return err
+}
+
+// storeReplication calls put with the definition of a source or bridge, once the broker's cluster, if it has one, supports it.
+func (a *Agent) storeReplication(broker string, d *queue.Definition, put func(queue.Definition) error) error {
+	if m := a.server.Cluster(broker); m != nil {
 		if err := m.RequireVersion(d.Version(), "a replicationSource with bridgeUser or bridgeRouter"); err != nil {
 			return badRequest("%s", oneLine(err))
 		}
 	}
-	put := b.Declare
-	if a.hasReplication(e) {
-		put = func(d ...queue.Definition) error { return b.Update(d[0]) }
-		a.deleteRoutes(e.Str("broker") + "/" + d.Name) // attached links stay
-	}
 	if err := put(*d); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	return a.routeReplication(e.Str("broker"))
+	return nil
+}
+
+// restoreRoutes makes the link routes of a source or bridge match what its broker has, after a request has failed.
+func (a *Agent) restoreRoutes(broker, name string) {
+	a.deleteRoutes(broker + "/" + name)
+	if q := storedQueues(a.server.Broker(broker))[name]; q != nil {
+		if err := a.routeDefinition(broker, &q.Definition); err != nil {
+			a.errorf("Cannot restore the link routes of %s/%s: %s", broker, name, oneLine(err))
+		}
+	}
 }
 
 // routeReplication creates the link routes that a broker's replication needs: to its sources, and from its bridges to their
 // connectors.
 func (a *Agent) routeReplication(name string) error {
 	b := a.server.Broker(name)
+	var errs []error
 	for _, q := range b.Queues() {
-		if d, identity := q.Definition, name+"/"+q.Definition.Name; d.Role == queue.Log && d.Waypoint && a.ownedRoutes[identity] == nil {
-			if err := a.addRoutes(identity, amqp.Map{{Key: "pattern", Value: d.Name}, {Key: "containerId", Value: name}}); err != nil {
-				return err
-			}
-		}
+		errs = append(errs, a.routeDefinition(name, &q.Definition))
 	}
 	for _, i := range b.Bridges() {
-		if err := a.routeBridge(name, &i.Definition); err != nil {
-			return err
-		}
+		errs = append(errs, a.routeDefinition(name, &i.Definition))
+	}
+	return errors.Join(errs...)
+}
+
+// routeDefinition creates the link routes of a source or bridge, unless they exist. It does nothing for a queue.
+func (a *Agent) routeDefinition(broker string, d *queue.Definition) error {
+	switch identity := broker + "/" + d.Name; {
+	case d.Role == queue.Bridging:
+		return a.routeBridge(broker, d)
+	case d.Role == queue.Log && d.Waypoint && a.ownedRoutes[identity] == nil:
+		return a.addRoutes(identity, amqp.Map{{Key: "pattern", Value: d.Name}, {Key: "containerId", Value: broker}})
 	}
 	return nil
 }
@@ -194,6 +226,7 @@ func (a *Agent) routeBridge(broker string, d *queue.Definition) error {
 			Broker: broker, Bridge: d.Name,
 		})
 		if err != nil {
+			a.deleteRoutes(identity)
 			return badRequest("%s", oneLine(err))
 		}
 		id := strconv.FormatUint(route.ID, 10)
@@ -210,6 +243,7 @@ func deleteReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	if err := a.server.Broker(owner).Delete(name, false, false); err != nil {
+		a.restoreRoutes(owner, name)
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteRoutes(owner + "/" + name)

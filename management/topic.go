@@ -149,6 +149,9 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
 		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
 	}
+	if err := a.checkDiscardLoops(e); err != nil {
+		return nil, err
+	}
 	a.mu.unwatch()
 	if err := a.declareQueue(e); err != nil {
 		return nil, err
@@ -182,6 +185,9 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := a.checkDiscardLoops(e); err != nil {
+		return nil, err
+	}
 	a.mu.unwatch()
 	if err := a.changeQueue(b, &t.queueRow, e, owner); err != nil {
 		return nil, err
@@ -208,6 +214,7 @@ func topicOp(op string, do func(a *Agent, b *broker.Broker, t *topicRow, args ma
 // deleteTopic deletes a topic with its subscriptions.
 func deleteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (any, error) {
 	if err := b.Delete(t.Definition.Name, args["ifEmpty"] == true, args["ifUnused"] == true); err != nil {
+		a.followBroker(t.broker, t.Definition.Name)
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteWaypoint(t.broker, t.Definition.Name)

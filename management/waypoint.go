@@ -130,6 +130,22 @@ func (a *Agent) syncWaypoint(broker string, d *queue.Definition) {
 	}
 }
 
+// followBroker makes the waypoint and directory record of a queue match what its broker has now, and reports whether the queue
+// exists. It is for use after a request to the broker that may have failed, with or without taking effect.
+func (a *Agent) followBroker(broker, name string) (exists bool) {
+	b := a.server.Broker(broker)
+	if b.Where() != nil { // the leadership was lost meanwhile, and BrokerFollows takes over
+		return true
+	}
+	q, exists := b.Queue(name)
+	if exists {
+		a.syncWaypoint(broker, &q.Definition)
+	} else {
+		a.deleteWaypoint(broker, name)
+	}
+	return exists
+}
+
 // deleteAutoLinks deletes a broker's autoLinks for the named queue. If no other broker shares the waypoint, it also deletes the
 // waypoint and the address object created for it.
 func (a *Agent) deleteAutoLinks(broker, name string) {
@@ -154,7 +170,8 @@ func (a *Agent) deleteAutoLinks(broker, name string) {
 // once it is empty.
 func isDraining(d *queue.Definition) bool { return d.Waypoint && d.Lifetime == queue.WithoutMessages }
 
-// drainQueue stops routing messages to a queue, marks it for deletion once it is empty, and starts cleanUpAfterDrain.
+// drainQueue stops routing messages to a queue, marks it for deletion once it is empty, and starts cleanUpAfterDrain. After an
+// error, messages are routed to the queue again.
 func (a *Agent) drainQueue(q *queueRow) error {
 	d := q.Definition
 	d.Lifetime = queue.WithoutMessages
@@ -164,6 +181,7 @@ func (a *Agent) drainQueue(q *queueRow) error {
 		delete(w.autoLinks[q.broker], "out")
 	}
 	if err := a.server.Broker(q.broker).Update(d); err != nil {
+		a.followBroker(q.broker, d.Name)
 		return internalError("%s", oneLine(err))
 	}
 	a.cleanUpAfterDrain(q.broker, d.Name)
@@ -171,9 +189,13 @@ func (a *Agent) drainQueue(q *queueRow) error {
 }
 
 // cleanUpAfterDrain starts a goroutine that waits until a draining queue is deleted. It then deletes the waypoint, and also the
-// broker if that was waiting for its queues to drain.
+// broker if that was waiting for its queues to drain. It does nothing if such a goroutine is already running.
 func (a *Agent) cleanUpAfterDrain(broker, name string) {
 	gone := a.server.Broker(broker).Gone(name)
+	if a.awaitedDrains[gone] {
+		return
+	}
+	a.awaitedDrains[gone] = true
 	a.goroutines.Go(func() {
 		select {
 		case <-a.stop:
@@ -182,6 +204,7 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 		}
 		a.mu.Lock()
 		defer a.mu.Unlock()
+		delete(a.awaitedDrains, gone)
 		b := a.server.Broker(broker)
 		if b == nil {
 			return

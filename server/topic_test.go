@@ -372,6 +372,46 @@ func TestReloadKeepsTopicWithMessages(t *testing.T) {
 	}
 }
 
+func TestReloadKeepsTopicWithDurableSubscription(t *testing.T) {
+	for name, rest := range map[string]string{
+		"stored":         section("broker", "dataDir: "+t.TempDir()),
+		"default broker": "",
+	} {
+		t.Run(name, func(t *testing.T) {
+			with := listenerL + rest + section("topic", "name: $news")
+			r := start(t, with)
+			c := newTopicClient(t, r, "l", "app")
+			c.publish("$news", 0) // the broker is online
+			c.subscribe("$news", durableSubscription("s"))
+			c.conn.Close()
+			r.awaitSubscriptions("$news s 0 0")
+
+			r.mustReload(listenerL + rest)
+			r.awaitLog("so the topic is kept: to remove it, run qdmanage delete --type topic --identity 'broker/$news'")
+			c = newTopicClient(t, r, "l", "app")
+			c.publish("$news", 1)
+			r.mustReload(with)
+			c.publish("$news", 2)
+			c.expect(c.subscribe("$news", durableSubscription("s")), 1, 2)
+
+			r.mustReload(listenerL + rest)
+			r.manage("delete --type topic --identity broker/$news")
+			r.awaitSubscriptions()
+		})
+	}
+}
+
+func TestBrokerWithUnstoredDurableSubscriptionIsNotDeleted(t *testing.T) {
+	r := start(t, listenerL)
+	r.manage("create --type topic --name news")
+	c := newTopicClient(t, r, "l", "app")
+	c.publish("news", 0) // the broker is online
+	c.subscribe("news", durableSubscription("s"))
+	if got := r.manage("delete --type broker --identity broker/broker"); !strings.Contains(got, "durable subscription broker/news/$sub/app/s would be lost") {
+		t.Errorf("deleting the broker: %q, want a refusal that names the subscription", got)
+	}
+}
+
 func TestPromotionDoesNotRestoreEndedSubscription(t *testing.T) {
 	a := start(t, section("router", "id: A")+listenerL+section("replicationSource", "name: events")+section("topic", "name: news", "generateQueueEvents: 2"))
 	b := start(t, bridgeOverConnector(a, "l"))
