@@ -106,7 +106,7 @@ func TestSendAndReceive(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := len(m.GetData()); got != n {
-					t.Errorf("%d octets came, want %d", got, n)
+					t.Errorf("received %d bytes, want %d", got, n)
 				}
 				if err := rcv.AcceptMessage(ctx, m); err != nil {
 					t.Fatal(err)

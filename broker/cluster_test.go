@@ -963,7 +963,7 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 		t.Helper()
 		tr, payload := wantPayload[*amqp.Transfer](p)
 		if got, n := text(t, payload); got != body || n != count {
-			t.Fatalf("%v came with the count %d, want %s with %d", got, n, body, count)
+			t.Fatalf("received %v with the count %d, want %s with %d", got, n, body, count)
 		}
 		return tr
 	}

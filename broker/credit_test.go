@@ -84,7 +84,7 @@ func stopAndGo(t *testing.T, cycles int) {
 			}
 			id := binary.BigEndian.Uint64(m.GetData())
 			if seen[id] {
-				t.Fatalf("message %d came twice", id)
+				t.Fatalf("message %d was delivered twice", id)
 			}
 			seen[id] = true
 			if err := rcv.AcceptMessage(t.Context(), m); err != nil {
@@ -106,7 +106,7 @@ func stopAndGo(t *testing.T, cycles int) {
 	q, _ := b.Queue("q")
 	take(q.Count)
 	if len(seen) < sum || len(seen) > sum+50+15 || q.Refused != 0 { // the messages in flight at the end may have arrived
-		t.Fatalf("%d came, %d were accepted, %d refused", len(seen), sum, q.Refused)
+		t.Fatalf("%d were received, %d accepted, %d refused", len(seen), sum, q.Refused)
 	}
 }
 

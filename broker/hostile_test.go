@@ -35,7 +35,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 		p.put(0, i, nil, body)
 	}
 	if q, _ := b.Queue("q"); q.Count != 1000 || q.Acquired > 500 {
-		t.Errorf("of %d messages %d are under way to a peer that does not read", q.Count, q.Acquired)
+		t.Errorf("of %d messages %d are in flight to a peer that does not read", q.Count, q.Acquired)
 	}
 	p.sender(1, "other")
 	p.put(1, 1000, nil, message("m"))
@@ -59,7 +59,7 @@ func TestConsumerChurnLeaksNothing(t *testing.T) {
 		for i := range int32(count) {
 			if _, payload := wantPayload[*amqp.Transfer](c); i%1000 == 0 {
 				if got, _ := text(t, payload); got != i {
-					t.Fatalf("message %v came in place of %d", got, i)
+					t.Fatalf("received message %v, want %d", got, i)
 				}
 			}
 		}
@@ -73,7 +73,7 @@ func TestConsumerChurnLeaksNothing(t *testing.T) {
 		want[*amqp.Detach](p)
 	}
 	if grown := int64(heap()) - int64(before); grown > 2<<20 {
-		t.Errorf("%d octets are left of 3,000 links", grown)
+		t.Errorf("%d bytes remain allocated after 3,000 links", grown)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestSettledTwice(t *testing.T) {
 	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: 0, Last: amqp.Some[uint32](1<<31 - 1), Settled: true, State: amqp.StateAccepted})
 	p.send(credit(1, 1, 1))
 	if _, payload := wantPayload[*amqp.Transfer](p); payload == nil {
-		t.Error("nothing came")
+		t.Error("no message was received")
 	}
 	if q, _ := b.Queue("q"); q.Count != 1 {
 		t.Errorf("%d messages are left, want 1", q.Count)

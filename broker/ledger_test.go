@@ -76,7 +76,7 @@ func (l *ledger) receive(id uint64, count uint32) {
 	defer l.mu.Unlock()
 	if l.counts != nil {
 		if before, came := l.counts[id]; came && before == count {
-			l.wrong = append(l.wrong, fmt.Sprintf("message %d came twice with the delivery-count %d", id, count))
+			l.wrong = append(l.wrong, fmt.Sprintf("message %d was delivered twice with the delivery-count %d", id, count))
 		}
 		l.counts[id] = count
 	}

@@ -46,7 +46,7 @@ func TestOutcomes(t *testing.T) {
 			p.send(credit(1, 0, 1))
 			tr, payload := wantPayload[*amqp.Transfer](p)
 			if got, count := text(t, payload); got != "a" || count != 0 {
-				t.Fatalf("first came %v, delivery-count %d", got, count)
+				t.Fatalf("first received %v, delivery-count %d", got, count)
 			}
 			if tt.end != nil {
 				tt.end(p)
@@ -59,7 +59,7 @@ func TestOutcomes(t *testing.T) {
 			p.send(credit(0, 0, 1))
 			_, payload = wantPayload[*amqp.Transfer](p)
 			if got, count := text(t, payload); got != tt.next || count != tt.count {
-				t.Errorf("then came %v with delivery-count %d, want %s with %d", got, count, tt.next, tt.count)
+				t.Errorf("then received %v with delivery-count %d, want %s with %d", got, count, tt.next, tt.count)
 			}
 			if q, _ := b.Queue("dead"); q.Count != tt.dead {
 				t.Errorf("%d messages at the dead-letter address, want %d", q.Count, tt.dead)
@@ -92,13 +92,13 @@ func TestUndeliverableHere(t *testing.T) {
 		}
 	}
 	if got != "b" {
-		t.Errorf("%v came again", got)
+		t.Errorf("%v was delivered again", got)
 	}
 	other := open(t, addr)
 	other.receiver(0, from("q"))
 	other.send(credit(0, 0, 5))
 	if _, payload := wantPayload[*amqp.Transfer](other); payload == nil {
-		t.Error("nothing came to the other")
+		t.Error("the other consumer received nothing")
 	}
 }
 
@@ -301,7 +301,7 @@ func TestSelector(t *testing.T) {
 	p.send(f)
 	if _, payload := wantPayload[*amqp.Transfer](p); len(payload) > 0 {
 		if got, _ := text(t, payload); got != int32(1) {
-			t.Errorf("message %v came", got)
+			t.Errorf("received the unexpected message %v", got)
 		}
 	}
 	p.flow(func(f *amqp.Flow) bool { return f.Handle.Set && f.DeliveryCount.V == 9 })

@@ -88,7 +88,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		if d, ok := f.(*amqp.Disposition); ok {
-			t.Fatalf("%+v comes before anything is on the disk", d)
+			t.Fatalf("%+v arrived before anything was stored", d)
 		}
 		if f, ok := f.(*amqp.Flow); ok && f.Handle.V == 1 {
 			break
@@ -259,14 +259,14 @@ func TestBacklogs(t *testing.T) {
 				for i := range uint64(scale(100, 36_000)) { // one hour at ten messages a second
 					until(t, "events to go", func() bool { return log().Dequeued[queue.Displaced] > i })
 					if n := log().Size; n > most {
-						t.Fatalf("%d octets of events wait, and %d may", n, most)
+						t.Fatalf("the event backlog is %d bytes, want at most %d", n, most)
 					}
 				}
 			} else {
 				idle.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V == 0 && log().FlowStopped })
 			}
 			if n := log().Size; n > most {
-				t.Errorf("%d octets of events wait, and %d may", n, most)
+				t.Errorf("the event backlog is %d bytes, want at most %d", n, most)
 			}
 			before := accepted.Load()
 			l.hold(false)

@@ -38,12 +38,17 @@ func caughtUp(t *testing.T, source, backup *broker.Broker) {
 	})
 }
 
+func awaitGap(t *testing.T, backup *broker.Broker) {
+	t.Helper()
+	until(t, "the bridge to stop at a gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+}
+
 // disconnectBridge takes the path down and waits until the source has noticed. Until then it sends events to the bridge, and those
 // cannot be purged.
 func disconnectBridge(t *testing.T, source *broker.Broker, l *bridgePath) {
 	t.Helper()
 	l.hold(true)
-	until(t, "the bridge to be gone", func() bool { return unused(source, "replication-queue") })
+	until(t, "the bridge to detach", func() bool { return unused(source, "replication-queue") })
 }
 
 func unused(b *broker.Broker, name string) bool {
@@ -55,6 +60,23 @@ var (
 	queueA = queue.Definition{Name: "queue-a", Events: queue.AllEvents}
 	queueB = queue.Definition{Name: "queue-b", Events: queue.Enqueues}
 )
+
+// otherLog returns a replication log whose origin differs from that of logQueue.
+func otherLog() queue.Definition {
+	d := logQueue(false)
+	d.Feed.Origin = "other"
+	return d
+}
+
+// mutualSites starts two sites that replicate to each other. Site a hosts queue-a, and site c hosts queue-c.
+func mutualSites(t *testing.T) (a, c *broker.Broker, addrA, addrC string, toA, toC *bridgePath) {
+	t.Helper()
+	queueC := queueA
+	queueC.Name = "queue-c"
+	a, addrA = start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
+	c, addrC = start(t, broker.Options{Dir: t.TempDir()}, otherLog(), bridgeQueue(false), queueC)
+	return a, c, addrA, addrC, bridgePathTo(t, c, addrA), bridgePathTo(t, a, addrC)
+}
 
 func TestReplicaFollowsARecreatedQueue(t *testing.T) {
 	t.Parallel()
@@ -114,10 +136,8 @@ func promote(t *testing.T, b *broker.Broker, name string, force bool) {
 // Each site fails in turn, with messages that the other has not received, and then recovers.
 func TestSitesAreLostInTurn(t *testing.T) {
 	t.Parallel()
-	other := logQueue(false)
-	other.Feed.Origin = "other"
 	live, liveAddr := start(t, broker.Options{}, logQueue(false), bridgeQueue(false), queueA)
-	spare, spareAddr := start(t, broker.Options{}, other, bridgeQueue(false))
+	spare, spareAddr := start(t, broker.Options{}, otherLog(), bridgeQueue(false))
 	lines := []*bridgePath{bridgePathTo(t, spare, liveAddr), bridgePathTo(t, live, spareAddr)}
 	caughtUp(t, live, spare)
 	promote(t, spare, "bridge", false)
@@ -222,7 +242,7 @@ func TestSilentConsumerDoesNotBlockAHandover(t *testing.T) {
 	p.send(credit(0, 0, 1))
 	want[*amqp.Transfer](p)
 	promote(t, backup, "bridge", false)
-	until(t, "the queue to lose its patience", func() bool {
+	until(t, "the handover to time out", func() bool {
 		source.ExpireHandover("queue-a")
 		q, _ := backup.Queue("queue-a")
 		return q.Definition.Role == queue.Live
@@ -272,7 +292,7 @@ func TestSyncCausesNoDuplicates(t *testing.T) {
 	want[*amqp.Disposition](p)
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-b"); n != 6 {
-		t.Errorf("%d messages behind one that came with the request, want 6", n)
+		t.Errorf("%d messages behind one that arrived with the request, want 6", n)
 	}
 }
 
@@ -392,7 +412,7 @@ func TestRestoredSourceIsDetected(t *testing.T) {
 	source, addr = start(t, broker.Options{}, logQueue(false), queueA)
 	fillEach(t, addr, "queue-a", 11, 12)
 	bridgePathTo(t, backup, addr)
-	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	awaitGap(t, backup)
 	mustSucceed(t, backup.ResumeBridge("bridge"))
 	equal(t, source, backup, "queue-a")
 }
@@ -403,14 +423,12 @@ func TestSiteWithARestartedLogHandsItsQueuesOver(t *testing.T) {
 	fillEach(t, addr, "queue-a", 1, 5)
 	caughtUp(t, source, backup)
 	l.hold(true)
-	other := logQueue(false)
-	other.Feed.Origin = "other"
-	source, addr = start(t, broker.Options{}, other, queueA)
+	source, addr = start(t, broker.Options{}, otherLog(), queueA)
 	fillEach(t, addr, "queue-a", 6, 7)
 	_, err := source.Purge("queue-a", 0)
 	mustSucceed(t, err)
 	bridgePathTo(t, backup, addr)
-	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	awaitGap(t, backup)
 	promote(t, backup, "bridge", false)
 	awaitRole(t, source, "queue-a", queue.Former)
 	mustSucceed(t, backup.ResumeBridge("bridge"))
@@ -434,7 +452,7 @@ func TestThreeSites(t *testing.T) {
 	}
 	promote(t, second, "bridge", false)
 	awaitRole(t, second, "queue-a", queue.Live)
-	until(t, "the third site to hear of it", func() bool { return depth(source, "third") == 0 })
+	until(t, "the third site to receive the event", func() bool { return depth(source, "third") == 0 })
 	if q, _ := third.Queue("queue-a"); q.Definition.Role != queue.Copy {
 		t.Fatal("the queue is live at two sites")
 	}
@@ -445,12 +463,7 @@ func TestThreeSites(t *testing.T) {
 // Two sites swap their queues at the same time, while each has events that the other has not received.
 func TestSitesSwapQueues(t *testing.T) {
 	t.Parallel()
-	log, queueC := logQueue(false), queueA
-	log.Feed.Origin, queueC.Name = "other", "queue-c"
-	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
-	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
-	bridgePathTo(t, c, addrA)
-	bridgePathTo(t, a, addrC)
+	a, c, addrA, _, _, _ := mutualSites(t)
 	fillEach(t, addrA, "queue-a", 1, 2)
 	for range 4 {
 		caughtUp(t, a, c)
@@ -521,11 +534,7 @@ func TestBacklogIsALimit(t *testing.T) {
 // Each site assumes that the other has failed, and both continue with both queues.
 func TestSitesPromoteByForceAtOnce(t *testing.T) {
 	t.Parallel()
-	log, queueC := logQueue(false), queueA
-	log.Feed.Origin, queueC.Name = "other", "queue-c"
-	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
-	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
-	toA, toC := bridgePathTo(t, c, addrA), bridgePathTo(t, a, addrC)
+	a, c, addrA, addrC, toA, toC := mutualSites(t)
 	fillEach(t, addrA, "queue-a", 1, 2)
 	fillEach(t, addrC, "queue-c", 1, 2)
 	caughtUp(t, a, c)
@@ -564,7 +573,7 @@ func TestRestoredSourceIsDetectedWhenItIsAhead(t *testing.T) {
 	fillEach(t, addr, "queue-a", 11, 30)
 	fillEach(t, addr, "queue-b", 11, 15)
 	bridgePathTo(t, backup, addr)
-	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	awaitGap(t, backup)
 	if n := depth(backup, "queue-a"); n != 3 {
 		t.Errorf("the copy has %d messages behind a gap, want 3", n)
 	}
@@ -584,12 +593,10 @@ func TestRecreatedLogCausesNoDuplicates(t *testing.T) {
 	disconnectBridge(t, source, l)
 	mustSucceed(t, source.Delete("replication-queue", false, false))
 	fillEach(t, addr, "queue-b", 4, 5)
-	other := logQueue(false)
-	other.Feed.Origin = "other"
-	mustSucceed(t, source.Declare(other))
+	mustSucceed(t, source.Declare(otherLog()))
 	fillEach(t, addr, "queue-b", 6, 7)
 	l.hold(false)
-	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	awaitGap(t, backup)
 	mustSucceed(t, backup.ResumeBridge("bridge"))
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-b"); n != 7 {
@@ -606,7 +613,7 @@ func TestPromotionWaitsForMessagesLostInAGap(t *testing.T) {
 	mustSucceed(t, backup.Update(d))
 	caughtUp(t, source, backup)
 	disconnectBridge(t, source, l)
-	until(t, "the bridge to know", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
+	until(t, "the bridge to notice the disconnection", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
 	fillEach(t, addr, "queue-a", 1, 5)
 	_, err := source.Purge("replication-queue", 0)
 	mustSucceed(t, err)
@@ -629,7 +636,7 @@ func TestIncompleteReplicaDoesNotBlockOtherPromotions(t *testing.T) {
 	b, _ := start(t, broker.Options{}, bridgeQueue(false),
 		queue.Definition{Name: "a", Role: queue.Copy, Feed: feed, Missing: 1, Until: 2}, queue.Definition{Name: "b", Role: queue.Copy, Feed: feed})
 	if _, err := b.Promote("bridge", false); err == nil {
-		t.Error("nothing is said of the incomplete one")
+		t.Error("the incomplete replica was not reported")
 	}
 	awaitRole(t, b, "b", queue.Live)
 }

@@ -317,7 +317,7 @@ func TestCutLines(t *testing.T) {
 		for _, m := range list {
 			text, _ := text(t, m.Payload)
 			if id := binary.BigEndian.Uint64(text.([]byte)); id <= last {
-				t.Fatalf("message %d of queue-b comes behind %d", id, last)
+				t.Fatalf("message %d of queue-b arrived after %d", id, last)
 			} else {
 				last = id
 			}
@@ -331,7 +331,7 @@ func TestCutLines(t *testing.T) {
 	if cuts >= 200 && s.Duplicates == 0 { // with few cuts, none may cause a redelivery
 		t.Error("no cut has hit an event that was stored and not settled")
 	}
-	t.Logf("%d events with %d cuts; %d events came again and were dropped", count(), cuts, s.Duplicates)
+	t.Logf("%d events with %d cuts; %d events were sent again and were dropped", count(), cuts, s.Duplicates)
 }
 
 // The first sync copies a queue's existing short and long messages, most of which are only on disk, while traffic continues.

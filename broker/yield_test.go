@@ -87,7 +87,7 @@ func TestBulkOperationsYieldTheLock(t *testing.T) {
 			seen := false
 			for end := time.Now().Add(time.Minute); !seen; { // on a busy machine, the check may miss the operation
 				if time.Now().After(end) {
-					t.Fatal("nobody saw it under way")
+					t.Fatal("the operation was never observed in progress")
 				}
 				b.Delete("q", false, false)
 				b.Declare(queue.Definition{Name: "q", DeadLetterAddress: "dead", Ring: true, MaxCount: n})
@@ -181,7 +181,7 @@ func TestManyMessagesAreRequeuedInOrder(t *testing.T) {
 	for i := range int32(2 * n) {
 		if _, payload := wantPayload[*amqp.Transfer](second); i%50 == 0 {
 			if got, _ := text(t, payload); got != i {
-				t.Fatalf("message %v came in place of %d", got, i)
+				t.Fatalf("received message %v, want %d", got, i)
 			}
 		}
 	}

@@ -66,7 +66,7 @@ func TestRefusalIsInTheLogFirst(t *testing.T) {
 	b.logs.mu.Lock()
 	defer b.logs.mu.Unlock()
 	if written := strings.Join(b.logs.lines[:b.logs.written], "\n"); !strings.Contains(written, "nosuch") {
-		t.Errorf("when the reply comes the log has only %q", written)
+		t.Errorf("when the reply arrives the log has only %q", written)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestSubscriptions(t *testing.T) {
 	for i, address := range []string{"$management", "_local/$management", "_local/$_management_internal"} {
 		handle := b.core.subscribers[address]
 		if handle == nil {
-			t.Fatalf("nobody subscribed to %s", address)
+			t.Fatalf("there is no subscriber for %s", address)
 		}
 		handle(&router.Request{Message: encodeRequest("r", nil, props("operation=READ"), amqp.Map{})})
 		b.reply(t, i)

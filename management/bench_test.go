@@ -19,13 +19,13 @@ func BenchmarkLinkPages(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		octets := 0
+		size := 0
 		for offset := 0; offset <= 10_000; offset += 500 {
 			req := Request{ReplyTo: "r", Properties: props("operation=QUERY", "entityType=router.link", fmt.Sprint("offset=", offset), "count=500"),
 				Body: amqp.Map{{Key: "attributeNames", Value: amqp.List{}}}}
 			resp := bench.Handle(req)
-			octets += len(resp.Append(nil, &req))
+			size += len(resp.Append(nil, &req))
 		}
-		b.ReportMetric(float64(octets), "octets")
+		b.ReportMetric(float64(size), "reply-bytes")
 	}
 }

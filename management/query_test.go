@@ -236,7 +236,7 @@ func TestPagesNeitherLoseNorRepeatRows(t *testing.T) {
 	}
 	for id, times := range seen {
 		if times != 1 {
-			t.Errorf("row %v came %d times", id, times)
+			t.Errorf("row %v was returned %d times", id, times)
 		}
 	}
 	if b.core.snapshots != 1 {

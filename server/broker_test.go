@@ -156,7 +156,7 @@ func TestQueueDrains(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the queue goes", func() bool { return len(r.Broker("broker").Queues()) == 0 && links() == "" })
+	eventually(t, "the queue to be deleted", func() bool { return len(r.Broker("broker").Queues()) == 0 && links() == "" })
 }
 
 // session opens a client connection and begins a session.
@@ -291,7 +291,7 @@ func TestQueuesOfTemplate(t *testing.T) {
 		t.Fatal(err)
 	}
 	var snd *amqp.Sender
-	eventually(t, "the route is there", func() bool {
+	eventually(t, "the link route", func() bool {
 		s, err := c.NewSession(ctx, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -322,7 +322,7 @@ func TestQueuesOfTemplate(t *testing.T) {
 		t.Fatal(err)
 	}
 	rcv.Close(ctx)
-	eventually(t, "the queue goes", func() bool { return len(r.Broker("b1").Queues()) == 0 })
+	eventually(t, "the queue to be deleted", func() bool { return len(r.Broker("b1").Queues()) == 0 })
 	if err := r.Reload(parse(t, section("router", "defaultDistribution: unavailable")+conf)); err != nil {
 		t.Fatal(err)
 	}
@@ -368,7 +368,7 @@ func TestCheckOfQueues(t *testing.T) {
 	}
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	tests := []struct{ name, conf, want string }{
-		{"made when it is not there", section("broker", "dataDir: "+dir+"/a/b"), "[] <nil>"},
+		{"created if missing", section("broker", "dataDir: "+dir+"/a/b"), "[] <nil>"},
 		{"a file", section("broker", "dataDir: "+file), file + " is not a directory"},
 		{"below a file", section("broker", "dataDir: "+file+"/b"), "Not a directory"},
 		{"twice", section("broker", "name: a", "dataDir: "+dir) + section("broker", "name: b", "dataDir: "+dir+"/"),
@@ -440,7 +440,7 @@ func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 					// If credit is revoked while go-amqp is sending, it treats the credit as unlimited until the next flow. One
 					// sender's link may then hold all of its messages, within the engine's overdraft.
 					if held := l.Undelivered + l.Unsettled; held > max(producers*capacity, each) {
-						t.Errorf("%d messages are under way on link %s", held, l.Name)
+						t.Errorf("%d messages are in flight on link %s", held, l.Name)
 					}
 				}
 			}
@@ -460,7 +460,7 @@ func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 				}
 			}
 			if left := int(depth()); purged+left != producers*each {
-				t.Errorf("%d messages came, want %d", purged+left, producers*each)
+				t.Errorf("%d messages arrived, want %d", purged+left, producers*each)
 			}
 		})
 	}

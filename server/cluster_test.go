@@ -79,7 +79,7 @@ func TestClusterOverTLS(t *testing.T) {
 	tc := tlsClient(t, nc, &stranger)
 	fmt.Fprintln(tc, `{"Name":"c1","Member":"B","Want":"status"}`)
 	if said, err := io.ReadAll(tc); err == nil || len(said) > 0 {
-		t.Errorf("a stranger is told %q", said)
+		t.Errorf("an unknown peer got the answer %q", said)
 	}
 }
 
