@@ -14,15 +14,12 @@ import (
 func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	matched := n.match(k, &in.m, in.l.container)
 	defer clear(matched)
-	takers, stored := matched[:0], 0
+	takers := matched[:0]
 	for _, s := range matched {
 		e := s.errNoSpace(k, &in.m, 1, int64(in.m.Size))
 		if e == nil {
 			takers = append(takers, s)
 			s.precharge(k, &in.m)
-			if in.m.Durable && s.q.Definition.Durable {
-				stored++
-			}
 			continue
 		}
 		s.q.CountRefusal()
@@ -31,11 +28,9 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 			return e
 		}
 	}
-	if stored > 1 {
-		if e := k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)); e != nil {
-			k.updateCharges(takers)
-			return e
-		}
+	if e := n.errFanOut(k, in, takers); e != nil {
+		k.updateCharges(takers)
+		return e
 	}
 	b := k.batchForAll(takers, in.m.Durable)
 	k.markShared(&in.m, len(takers))
@@ -49,6 +44,32 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	n.schedule(k)
 	b.addAccept(in.accept(n))
 	return nil
+}
+
+// errFanOut returns why the disk cannot take the copies of a message for the given subscriptions, or why there is no memory for
+// their replication events, which repeat the payload for each copy. Otherwise it returns nil.
+func (n *node) errFanOut(k *core, in *incomingMessage, subscriptions []*node) *amqp.Error {
+	if len(subscriptions) < 2 {
+		return nil
+	}
+	stored, events := 0, int64(0)
+	for _, s := range subscriptions {
+		if in.m.Durable && s.q.Definition.Durable {
+			stored++
+		}
+		if k.replicates(s.q) {
+			events += int64(in.m.Size)
+		}
+	}
+	if events > 0 {
+		if e := k.checkMemory(&account{user: in.l.ownAccount.user}, events); e != nil {
+			return errLimit(n, "memory", "the message is replicated once for each subscription: "+e.Description)
+		}
+	}
+	if stored == 0 {
+		return nil
+	}
+	return k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)+events)
 }
 
 // precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
@@ -159,7 +180,13 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 		k.maybeYield()
 		before := len(t.messages)
 		e := t.addCopies(k, p, precharged)
-		size := int64(len(t.messages)-before) * copyOverhead
+		var size int64
+		for _, added := range t.messages[before:] {
+			size += copyOverhead
+			if k.replicates(added.n.q) { // its event repeats the payload
+				size += int64(p.m.Size)
+			}
+		}
 		if e == nil {
 			e = k.checkMemory(t.payer, size)
 		}

@@ -158,6 +158,32 @@ func TestMemoryLimitCountsAllCopiesOfAMessage(t *testing.T) {
 	manager.awaitSubscriptions("news", attributes{"count": 20, "msgDepth": 20})
 }
 
+// The store keeps a payload once, but a replication log has it once for each subscription.
+func TestMemoryLimitCountsReplicatedCopies(t *testing.T) {
+	t.Parallel()
+	r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": 8 << 20, "dataDir": t.TempDir()}),
+		section("replicationSource", attributes{"name": "events"}),
+		section("topic", attributes{"name": "replicated", "generateQueueEvents": 2}), topicSection("local"))
+	start(r)
+	awaitTopic(t, r.clients, "replicated")
+	awaitTopic(t, r.clients, "local")
+	s := r.connect(t)
+	for n := range 20 {
+		for _, topic := range []string{"replicated", "local"} {
+			s.receiver(topic, durableSubscriber(fmt.Sprint(topic, n))).expectAttached()
+		}
+	}
+	large, publisher := durable(largeBody(1<<20)), s.sender(named, "replicated")
+	if got := publisher.send(large).outcome(); !got.rejectedWith(amqp.ErrCondResourceLimitExceeded) {
+		t.Errorf("the outcome is %v, want %s", got, amqp.ErrCondResourceLimitExceeded)
+	}
+	x := s.controller().declare()
+	x.post(publisher, large)
+	x.expectFailedCommit()
+	publisher.put(durable("small"))
+	s.sender(named, "local").put(large)
+}
+
 func TestQueueQuotaLimitsSubscriptions(t *testing.T) {
 	t.Parallel()
 	const quota = 3
