@@ -478,19 +478,19 @@ func (s *checkerSite) terminate(m *machine) {
 
 // cutLinks silently drops the packets between the machines that between selects. Each direction is selected separately.
 func (s *checkerSite) cutLinks(between func(from, to int) bool) (heal func()) {
-	script, heal, list := "", "", ""
+	script, undo, list := "", "", ""
 	for i, from := range s.all {
 		for j, to := range s.all {
 			if i != j && between(i, j) {
 				script += fmt.Sprintf("ip -n m%d neighbor replace %s lladdr 02:00:00:00:00:99 nud permanent dev eth0\n", from.n, to.address())
-				heal += fmt.Sprintf("ip -n m%d neighbor delete %s dev eth0 2>&1 || :\n", from.n, to.address())
+				undo += fmt.Sprintf("ip -n m%d neighbor delete %s dev eth0 2>&1 || :\n", from.n, to.address())
 				list += fmt.Sprintf(" %d>%d", from.n, to.n)
 			}
 		}
 	}
 	s.logf("cut:%s", list)
 	s.sh(script)
-	return func() { s.sh(heal) }
+	return func() { s.sh(undo) }
 }
 
 // attach attaches a client to a random machine.
