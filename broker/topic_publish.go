@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -12,7 +13,10 @@ import (
 // publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
 // refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped.
 func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
-	matched := n.match(k, &in.m, in.l.container)
+	matched, e := n.match(k, &in.m, in.l.container)
+	if e != nil {
+		return e
+	}
 	defer clear(matched)
 	takers := matched[:0]
 	for _, s := range matched {
@@ -87,28 +91,49 @@ func (k *core) updateCharges(subscriptions []*node) {
 	}
 }
 
-// match returns the subscriptions that want a message from the given container. The result is valid until the next call.
-func (n *node) match(k *core, m *queue.Message, publisher string) []*node {
-	matched := k.topics.matched[:0]
+// The selectors of a topic's subscriptions all run without a yield, so they share a budget for each message. Once it is spent, a
+// topic with Topic.Drop gives each remaining selector only enough steps for a simple one.
+const (
+	topicSelectorSteps  = 1 << 25
+	simpleSelectorSteps = 1 << 8
+)
+
+// match returns the subscriptions that want a message from the given container. The result is valid until the next call. It refuses
+// the message if the selectors exceed topicSelectorSteps and the topic may not drop messages.
+func (n *node) match(k *core, m *queue.Message, publisher string) ([]*node, *amqp.Error) {
+	matched, left := k.topics.matched[:0], topicSelectorSteps
 	for _, s := range n.topic.subscriptions {
 		k.work++
 		if d := &s.q.Definition.Subscription; s.role != queue.Live || (d.NoLocal && d.Client == publisher) {
 			continue
 		}
-		if s.subscription.selector == nil || s.selects(k, m) {
-			matched = append(matched, s)
+		if s.subscription.selector != nil {
+			if left <= 0 && !n.q.Definition.Topic.Drop {
+				clear(matched)
+				return nil, errLimit(n, "selectors", fmt.Sprintf("the selectors of the topic %q need more than %d steps for this message; "+
+					"simplify them, delete subscriptions, or send fewer and shorter properties", n.q.Definition.Name, topicSelectorSteps))
+			}
+			if !s.selects(k, m, &left) {
+				continue
+			}
 		}
+		matched = append(matched, s)
 	}
 	k.topics.matched = matched
-	return matched
+	return matched, nil
 }
 
-// selects applies a subscription's selector. A message on which the selector exceeds its step budget counts as refused.
-func (n *node) selects(k *core, m *queue.Message) bool {
-	s := n.subscription.selector
-	matches := s.MatchQueued(m.Payload, m.DeliveryCount, m.Expires)
+// selects applies a subscription's selector, and subtracts its steps from left. A message on which the selector exceeds its step
+// budget counts as refused.
+func (n *node) selects(k *core, m *queue.Message, left *int) bool {
+	s, limit := n.subscription.selector, math.MaxInt
+	if *left <= 0 {
+		limit = simpleSelectorSteps
+	}
+	matches := s.MatchQueuedWithin(m.Payload, m.DeliveryCount, m.Expires, limit)
 	steps, budget := s.Cost()
 	k.work += steps / stepsPerMessage
+	*left -= steps
 	if steps > budget {
 		n.q.CountRefusal()
 		return false
@@ -207,7 +232,10 @@ func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *am
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
-	matched := p.n.match(k, &p.m, p.publisher)
+	matched, e := p.n.match(k, &p.m, p.publisher)
+	if e != nil {
+		return e
+	}
 	defer clear(matched)
 	k.markShared(&p.m, len(matched))
 	for _, n := range matched {

@@ -8,6 +8,8 @@
 package selector
 
 import (
+	"math"
+
 	"qdrouter/amqp"
 )
 
@@ -85,19 +87,24 @@ var fields = map[string]identifier{
 // Match reports whether an encoded message with the given delivery count matches the selector. It reads each section that it needs
 // once. A malformed message does not match, nor does one whose evaluation exceeds the step budget.
 func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
-	return s.match(message, deliveryCount, amqp.Opt[int64]{})
+	return s.match(message, deliveryCount, amqp.Opt[int64]{}, math.MaxInt)
 }
 
 // MatchQueued is Match for a queued message that expires at the given time, in Unix milliseconds. With 0 it does not expire, and
 // the selector does not see the ttl or the absolute-expiry-time that it arrived with.
 func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int64) bool {
-	return s.match(message, deliveryCount, amqp.Some(expires))
+	return s.MatchQueuedWithin(message, deliveryCount, expires, math.MaxInt)
+}
+
+// MatchQueuedWithin is MatchQueued with a budget of at most maxSteps.
+func (s *Selector) MatchQueuedWithin(message []byte, deliveryCount uint32, expires int64, maxSteps int) bool {
+	return s.match(message, deliveryCount, amqp.Some(expires), maxSteps)
 }
 
 // match implements Match and, if expires is set, MatchQueued. It overwrites the identifiers' values and the step count.
-func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64]) bool {
+func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64], maxSteps int) bool {
 	sections, err := amqp.WalkMessage(message, s.depth, true)
-	s.steps, s.budget = len(s.identifiers), baseSteps+sections.End
+	s.steps, s.budget = len(s.identifiers), min(baseSteps+sections.End, maxSteps)
 	if err != nil {
 		return false
 	}
@@ -127,7 +134,9 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 		}
 		for k, v, ok := it.Next(); ok; k, v, ok = it.Next() {
 			text, _ := k.Text()
-			s.spend(1 + len(text)/bytesPerStep)
+			if !s.spend(1 + len(text)/bytesPerStep) {
+				return false
+			}
 			if i, wanted := s.properties[string(text)]; wanted {
 				s.identifiers[i].value = decode(v)
 			}
