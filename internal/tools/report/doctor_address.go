@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"qdrouter/internal/safetext"
 )
 
 // maxAddressFindings is how many addresses each check reports individually, for each status.
@@ -61,7 +63,7 @@ func (d *diagnosis) finding(r reason) finding {
 	if hint := d.reasons[0].hint; hint != "" {
 		text += ". " + hint
 	}
-	return finding{router: r.router, text: text, next: "qdstat --why " + shellQuote(d.address)}
+	return finding{router: r.router, text: text, next: "qdstat --why " + safetext.ShellWord(d.address)}
 }
 
 // A findingList adds at most maxAddressFindings findings of each severity, and counts the rest.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -42,7 +43,7 @@ func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err e
 		case leader == "" || leader == self.first().text("id"):
 			r.Advice = fmt.Sprintf("The cluster of broker %s has no leader that serves its queues and topics: see qdstat --cluster", b.text("name"))
 		case routed:
-			r.Advice += "connect to it, or use qdmanage -r " + shellQuote(leader)
+			r.Advice += "connect to it, or use qdmanage -r " + safetext.ShellWord(leader)
 		default:
 			r.Advice += "connect to it"
 		}
@@ -81,7 +82,7 @@ func (p *routerView) printLeader(broker row, report string) error {
 	fmt.Fprintf(p.out, "Not the leader: %s\n", p.safeLine(broker.text("lastError")))
 	switch {
 	case routed:
-		fmt.Fprintf(p.out, "Next: %s\n", p.safeLine(p.opts.withBus("qdstat -r "+shellQuote(leader)+" --"+report)))
+		fmt.Fprintf(p.out, "Next: %s\n", p.safeLine(p.opts.withBus("qdstat -r "+safetext.ShellWord(leader)+" --"+report)))
 	case leader != "":
 		fmt.Fprintf(p.out, "Next: connect to router %s\n", p.safeLine(leader))
 	}

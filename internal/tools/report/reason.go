@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -84,7 +85,7 @@ func (r reason) nextStep() string {
 		}
 		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   "+
 			"# if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, "+
-			"and deletes its temporary queues and non-durable subscriptions", r.option, shellQuote(r.connection))
+			"and deletes its temporary queues and non-durable subscriptions", r.option, safetext.ShellWord(r.connection))
 	case "broker-down", "refused":
 		return show("--failures", "")
 	case "other-site", "copy":
@@ -128,7 +129,7 @@ func (s *routerState) blockedReason(r row) (reason, bool) {
 		return reason{}, false
 	}
 	why := reason{code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
-	why.option = "-r " + shellQuote(why.router)
+	why.option = "-r " + safetext.ShellWord(why.router)
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker

@@ -2,6 +2,8 @@ package report
 
 import (
 	"fmt"
+
+	"qdrouter/internal/safetext"
 )
 
 // printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
@@ -122,7 +124,7 @@ func (x *healthCheck) checkReplication(p *routerState) error {
 		case "promoting":
 			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
 				"Only if that site is lost, run qdreplicate at this site with --promote %s --force; messages that were not replicated yet stay behind",
-				q.text("name"), p.router, shellQuote(q.text("name"))), next)
+				q.text("name"), p.router, safetext.ShellWord(q.text("name"))), next)
 		}
 	}
 	for s := range p.sources.all() {

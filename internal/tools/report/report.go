@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -95,17 +96,9 @@ type Options struct {
 // and a connection of the same name.
 func (o Options) withBus(next string) string {
 	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
-		return tool + " -b " + shellQuote(o.Bus) + " " + args
+		return tool + " -b " + safetext.ShellWord(o.Bus) + " " + args
 	}
 	return next
-}
-
-// shellQuote quotes a name for a command that will be pasted into a shell: any client can make up an address.
-func shellQuote(name string) string {
-	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:@,+") == "" {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
 
 // Open returns the agent at an address.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -163,7 +164,7 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 // targetOption returns the -r or -d option that selects the router in a suggested command.
 func (p *routerView) targetOption() string {
 	if p.edge {
-		return "-d " + shellQuote(p.router)
+		return "-d " + safetext.ShellWord(p.router)
 	}
-	return "-r " + shellQuote(p.router)
+	return "-r " + safetext.ShellWord(p.router)
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"qdrouter/internal/safetext"
 )
 
 // addHint adds a likely explanation to the first reason, if that says that the other end of the address is missing.
@@ -52,7 +54,7 @@ func (d *diagnosis) similarAddress(needsReceiver bool) string {
 	if best == "" {
 		return ""
 	}
-	return fmt.Sprintf("Did you mean %s, which %s?", shellQuote(best), bestRole)
+	return fmt.Sprintf("Did you mean %s, which %s?", safetext.ShellWord(best), bestRole)
 }
 
 // normalizeName returns a name in lower case, with one kind of separator and none at its ends.
