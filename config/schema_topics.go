@@ -78,6 +78,12 @@ var topicTypes = []EntityType{
 		New:         true,
 		Operations:  []string{"DELETE"},
 		Description: "a subscription to a topic. Its messages are in the queue of the same name. DELETE discards them and detaches its consumers",
+		Arguments: map[string][]Attribute{
+			"DELETE": {
+				{Name: "ifEmpty", Type: Boolean, Description: "delete the subscription only if it has no messages"},
+				{Name: "ifUnused", Type: Boolean, Description: "delete the subscription only if it has no consumers"},
+			},
+		},
 		Attributes: []Attribute{
 			{Name: "broker", Type: String, Wire: "string", Head: "broker",
 				Description: "name of the broker that keeps the subscription"},

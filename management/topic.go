@@ -228,6 +228,10 @@ func promoteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) 
 
 // deleteSubscription answers DELETE.
 func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
+	args, err := parseArguments(k, opDelete, req)
+	if err != nil {
+		return nil, err
+	}
 	rows := subscriptionRows(a, req.From).(*snapshot[subscriptionRow])
 	row, err := selectRow(k, rows, req)
 	if err != nil {
@@ -235,7 +239,7 @@ func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	}
 	s := &rows.rows[row]
 	a.mu.unwatch()
-	if err := a.server.Broker(s.broker).Delete(s.Definition.Name, false, false); err != nil {
+	if err := a.server.Broker(s.broker).Delete(s.Definition.Name, args["ifEmpty"] == true, args["ifUnused"] == true); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	return nil, nil

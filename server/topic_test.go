@@ -346,6 +346,8 @@ func TestTopicManagement(t *testing.T) {
 	check("update --type topic --name news maxCount=20", `"flowStopCount": 16`)
 	check("read --type queue --name news/$sub/app/kept", `"maxCount": 20`)
 	check("delete --type topic --name news ifEmpty=true", "has the subscription")
+	check("delete --type subscription --name news/$sub/app/deleted ifEmpty=true", "message")
+	r.awaitSubscriptions("news deleted 0 1", "news kept 0 1")
 	r.manage("delete --type subscription --name news/$sub/app/deleted")
 	r.awaitSubscriptions("news kept 0 1")
 	check("update --type topic --name news slowSubscriberPolicy=drop subscriptionExpirySeconds=1", `"drop"`)
