@@ -1,6 +1,10 @@
 package server
 
 import (
+	"slices"
+	"time"
+
+	"qdrouter/security"
 	"qdrouter/web"
 )
 
@@ -22,11 +26,28 @@ func (s *Server) samples() []web.Sample {
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "sent"}}, Value: float64(t.Spans)},
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "dropped"}}, Value: float64(t.Dropped)})
 	}
+	return slices.Concat(list, s.certificateSamples(), s.brokerSamples())
+}
+
+// certificateSamples returns the expiry of each sslProfile that has a certificate. promtool rejects qdr_certificate_days_left for
+// its unit, but existing alerts use that name.
+func (s *Server) certificateSamples() (samples []web.Sample) {
+	now := time.Now()
 	for _, name := range s.profiles.names() {
-		if days, ok := s.ProfileDaysLeft(name); ok {
-			list = append(list, web.Sample{Name: "qdr_certificate_days_left", Help: "days until the certificate of an sslProfile expires",
-				Labels: [][2]string{{"profile", name}}, Value: float64(days)})
+		p := s.profiles.get(name)
+		if p == nil { // deleted meanwhile
+			continue
 		}
+		expiry, _ := p.Expires(now)
+		if expiry.IsZero() {
+			continue
+		}
+		labels := [][2]string{{"profile", name}}
+		samples = append(samples,
+			web.Sample{Name: "qdr_certificate_expiry_timestamp_seconds", Help: "Unix time at which the certificate chain of an sslProfile expires",
+				Labels: labels, Value: float64(expiry.Unix())},
+			web.Sample{Name: "qdr_certificate_days_left", Help: "days until the certificate of an sslProfile expires; prefer qdr_certificate_expiry_timestamp_seconds",
+				Labels: labels, Value: float64(security.DaysLeft(expiry, now))})
 	}
-	return append(list, s.brokerSamples()...)
+	return samples
 }

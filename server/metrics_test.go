@@ -1,0 +1,121 @@
+package server
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/tests/freeport"
+)
+
+// matchesIn returns the first group of every match of pattern in the files that match the globs, except test files.
+func matchesIn(t *testing.T, pattern string, globs ...string) map[string]bool {
+	t.Helper()
+	found := map[string]bool{}
+	for _, glob := range globs {
+		paths, _ := filepath.Glob(glob)
+		for _, path := range paths {
+			if strings.HasSuffix(path, "_test.go") {
+				continue
+			}
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range regexp.MustCompile(pattern).FindAllSubmatch(text, -1) {
+				found[string(m[1])] = true
+			}
+		}
+	}
+	if len(found) == 0 {
+		t.Fatalf("%v contains no match of %s", globs, pattern)
+	}
+	return found
+}
+
+// Every metric that the source defines is served by a cluster's leader or follower, and passes promlint, which is what "promtool
+// check metrics" runs. The only exceptions are the names that docs/monitoring.md lists.
+func TestEveryMetricPassesPromtool(t *testing.T) {
+	t.Parallel()
+	exceptions := map[string]bool{"qdr_certificate_days_left": true}
+	for _, name := range []string{"connections", "links", "addresses", "routers", "link_routes", "auto_links", "deliveries_stuck", "links_blocked"} {
+		exceptions["qdr_"+name+"_total"] = true // gauges of 1.19
+	}
+	documented := matchesIn(t, "`(qdr_\\w+)`", "../docs/monitoring.md")
+	for name := range exceptions {
+		if !documented[name] {
+			t.Errorf("docs/monitoring.md does not list the exception %s", name)
+		}
+	}
+
+	collector := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(collector.Close)
+	_, _, profile := tlsFiles(t)
+	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
+	var routers []*testServer
+	for _, id := range []string{"A", "B"} {
+		conf := section("router", "id: "+id) + profile + listenerL + httpListener("web") + section("tracing", "endpoint: "+collector.URL) +
+			section("brokerCluster", "name: c", "broker: clustered", members)
+		for _, name := range []string{"clustered", "single"} {
+			conf += section("broker", "name: "+name, "dataDir: "+t.TempDir()) + section("queue", "name: q-"+name, "broker: "+name) +
+				section("replicationBridge", "name: to-"+name, "source: site-"+name, "broker: "+name)
+		}
+		routers = append(routers, start(t, conf))
+	}
+	eventually(t, "a leader with the queue, and a follower", func() bool {
+		for i, r := range routers {
+			if _, ok := r.Broker("clustered").Queue("q-clustered"); ok && routers[1-i].Cluster("clustered").Status().State == cluster.Ready {
+				return true
+			}
+		}
+		return false
+	})
+
+	unseen := matchesIn(t, `"(qdr_\w+)"`, "*.go", "../web/*.go")
+	for _, r := range routers {
+		for _, path := range []string{"/metrics", "/metrics/detailed?family=address&family=connection&family=link"} {
+			status, text, _ := r.get(browser(t, nil), "web", "http", path)
+			problems, err := promlint.New(strings.NewReader(text)).Lint()
+			if status != http.StatusOK || err != nil {
+				t.Fatalf("%s: status %d, %v\n%s", path, status, err, text)
+			}
+			for _, p := range problems {
+				if !exceptions[p.Metric] {
+					t.Errorf("%s: %s: %s", path, p.Metric, p.Text)
+				}
+			}
+			for name := range unseen {
+				if strings.Contains(text, "# TYPE "+name+" ") {
+					delete(unseen, name)
+				}
+			}
+		}
+	}
+	for name := range unseen {
+		t.Errorf("%s was not linted: extend this test's configuration so that it is served", name)
+	}
+}
+
+func TestCertificateExpiryMetric(t *testing.T) {
+	t.Parallel()
+	_, _, profile := tlsFiles(t)
+	r := start(t, profile+httpListener("web"))
+	_, text, _ := r.get(browser(t, nil), "web", "http", "/metrics")
+	m := regexp.MustCompile(`\nqdr_certificate_expiry_timestamp_seconds\{profile="p"\} (\S+)`).FindStringSubmatch(text)
+	if m == nil {
+		t.Fatalf("the metric is missing:\n%s", text)
+	}
+	want := r.profiles.get("p").Certificate().NotAfter.Unix()
+	if got, err := strconv.ParseFloat(m[1], 64); err != nil || int64(got) != want {
+		t.Errorf("the expiry is %s, want %d", m[1], want)
+	}
+}
