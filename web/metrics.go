@@ -3,6 +3,7 @@ package web
 import (
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -105,9 +106,13 @@ type Sample struct {
 	Value      float64
 }
 
-// toFamilies groups samples into Prometheus metric families, in the order in which their names first occur.
+// toFamilies groups samples into Prometheus metric families, in the order in which their names first occur. It replaces invalid
+// UTF-8 in label values, which would fail the whole scrape. Samples whose labels become equal are summed, because a series must be
+// unique. samples is not modified.
 func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
+	const replacement = "\uFFFD"
 	byName := map[string]*dto.MetricFamily{}
+	sums := map[string]*float64{} // of the series whose labels contain the replacement
 	for i := range samples {
 		s := &samples[i]
 		family := byName[s.Name]
@@ -119,15 +124,28 @@ func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
 			family = &dto.MetricFamily{Name: &s.Name, Help: &s.Help, Type: &kind}
 			all, byName[s.Name] = append(all, family), family
 		}
-		m := &dto.Metric{}
+		m, value, ambiguous := &dto.Metric{}, &s.Value, false
 		for j := range s.Labels {
-			text := strings.ToValidUTF8(s.Labels[j][1], "�") // invalid UTF-8 would fail the whole scrape
+			text := strings.ToValidUTF8(s.Labels[j][1], replacement)
+			ambiguous = ambiguous || strings.Contains(text, replacement)
 			m.Label = append(m.Label, &dto.LabelPair{Name: &s.Labels[j][0], Value: &text})
 		}
+		if ambiguous {
+			series := s.Name
+			for _, label := range m.Label {
+				series += strconv.Quote(label.GetValue())
+			}
+			if sum := sums[series]; sum != nil {
+				*sum += s.Value
+				continue
+			}
+			value = new(s.Value)
+			sums[series] = value
+		}
 		if s.Counter {
-			m.Counter = &dto.Counter{Value: &s.Value}
+			m.Counter = &dto.Counter{Value: value}
 		} else {
-			m.Gauge = &dto.Gauge{Value: &s.Value}
+			m.Gauge = &dto.Gauge{Value: value}
 		}
 		family.Metric = append(family.Metric, m)
 	}
