@@ -41,11 +41,14 @@ $(PAGE): $(UI)/$(NPM_STAMP) $(filter-out $(UI)/node_modules,$(wildcard $(UI)/*))
 	npm run build --silent --prefix $(UI)
 
 PROGRAMS := $(notdir $(wildcard cmd/qd*))
-ROOT      = $(DESTDIR)$(PREFIX)
+
+# zsh and dash pass the "~" of PREFIX=~/.local on unexpanded, which would create a directory named "~" in the clone.
+ROOT = $(if $(filter ~%,$(firstword $(PREFIX)) $(firstword $(DESTDIR))),$(error Write $$HOME instead of ~ in PREFIX and DESTDIR))$(DESTDIR)$(PREFIX)
 
 # Under sudo, "make install" installs the result of "make build", because root's PATH usually lacks go and npm.
+# "install -d" is not used, because it resets the mode of an existing directory.
 install: $(if $(and $(SUDO_USER),$(wildcard bin/qdrouterd)),,build) ## install the programs, man pages and completions in DESTDIR/PREFIX
-	install -d "$(ROOT)/bin" "$(ROOT)/share/man/man5" "$(ROOT)/share/man/man8" "$(ROOT)/share/qdrouter" \
+	umask 022; mkdir -p "$(ROOT)/bin" "$(ROOT)/share/man/man5" "$(ROOT)/share/man/man8" "$(ROOT)/share/qdrouter" \
 	  "$(ROOT)/share/bash-completion/completions" "$(ROOT)/share/zsh/site-functions" "$(ROOT)/share/fish/vendor_completions.d"
 	install -m 755 $(PROGRAMS:%=bin/%) "$(ROOT)/bin"
 	install -m 644 docs/man/*.5 "$(ROOT)/share/man/man5"
@@ -168,12 +171,12 @@ test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_
 DEBIAN     := tests/packages/debian.tar
 KUBERNETES := tests/packages/kubernetes
 
-test-packages: dist cross $(DEBIAN) ## install and start the packages, image and chart; needs root
+test-packages: dist cross $(DEBIAN) ## test the packages, image, chart and upgrades; needs root
 	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah ca-certificates curl lintian linux-perf openssl procps systemd-container
 	@[ -d $(KUBERNETES) ] || which helm kubectl kube-apiserver etcd >/dev/null || \
 	  micromamba create -q -y -p $(CURDIR)/$(KUBERNETES) -c conda-forge kubernetes-helm kubernetes-client kubernetes-server etcd || \
 	  { echo "Install helm, kubectl, kube-apiserver and etcd, or micromamba, which can install them."; exit 1; }
-	$(GO) test -tags packages -exec "$(SUDO) env 'PATH=$(CURDIR)/$(KUBERNETES)/bin:$(PATH)'" -count=1 -timeout 30m -v ./tests/packages
+	$(GO) test -tags packages -exec "$(SUDO) env 'PATH=$(CURDIR)/$(KUBERNETES)/bin:$(PATH)'" -count=1 -timeout 60m -v ./tests/packages
 
 # A minimal root file system of this machine's Debian release.
 $(DEBIAN):

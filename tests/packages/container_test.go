@@ -18,8 +18,8 @@ import (
 func start(t *testing.T, script string) {
 	t.Helper()
 	cmd := exec.Command("unshare", "--pid", "--mount-proc", "--kill-child", "bash", "-ec", script) // a PID namespace, so that its children die with it
-	var said strings.Builder
-	cmd.Dir, cmd.Stdout, cmd.Stderr = rig.Root(), &said, &said
+	var output strings.Builder
+	cmd.Dir, cmd.Stdout, cmd.Stderr = rig.Root(), &output, &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func start(t *testing.T, script string) {
 		cmd.Process.Kill()
 		cmd.Wait()
 		if t.Failed() {
-			t.Logf("%s\n%s", script, said.String()[max(0, said.Len()-3000):])
+			t.Logf("%s\n%s", script, output.String()[max(0, output.Len()-3000):])
 		}
 	})
 }

@@ -31,7 +31,7 @@ func (m machine) checkUpgrade(script string) {
 	m.run(script)
 	m.checkServing()
 	if after := m.run(kept); after != before || m.run(mainPID) == pid {
-		m.t.Errorf("process %s with\n%s\nhas become %s with\n%s", pid, before, m.run(mainPID), after)
+		m.t.Errorf("want a new process with the same user and files; before: process %s\n%s\nafter: process %s\n%s", pid, before, m.run(mainPID), after)
 	}
 }
 
@@ -119,5 +119,5 @@ func TestProfileCommand(t *testing.T) {
 	m := localMachine(t)
 	pid := m.run(fmt.Sprintf("pgrep --ns $(pgrep -x systemd -P $(pgrep -x systemd-nspawn -P %d)) --nslist pid -x qdrouterd", os.Getpid()))
 	command := strings.Replace(m.run("grep '^    perf ' docs/performance.md"), "$(pgrep qdrouterd)", pid, 1) // other routers may run on this machine
-	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + " >said; test -s perf.data")
+	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + " >output; test -s perf.data")
 }

@@ -5,6 +5,7 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -26,10 +27,11 @@ type machine struct {
 	t     *testing.T
 	enter []string // the prefix that runs a command on the machine
 	root  string   // the repository's root on the machine
+	limit time.Duration // for one script; patience if 0
 }
 
 // localMachine returns the machine that the test runs on.
-func localMachine(t *testing.T) machine { return machine{t, []string{"env"}, rig.Root()} }
+func localMachine(t *testing.T) machine { return machine{t: t, enter: []string{"env"}, root: rig.Root()} }
 
 // boot starts a copy of the clean Debian, without a network, until the test ends.
 func boot(t *testing.T) machine {
@@ -62,18 +64,28 @@ func boot(t *testing.T) machine {
 		m.enter = []string{"nsenter", "--all", "--target", strings.TrimSpace(string(first)), "env", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root"}
 		_, err := m.try("systemctl is-active multi-user.target")
 		return err == nil
-	}, func() string { return "Debian does not start" })
+	}, func() string { return "Debian did not boot" })
 	up = true
 	m.run(`echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/yes; printf '[main]\nassumeyes=1\n' >/etc/dnf/dnf.conf`)
 	return m
 }
 
+// compiling returns m with a time limit that suits a build with an empty cache on a busy machine.
+func (m machine) compiling() machine {
+	m.limit = 30 * time.Minute
+	return m
+}
+
 func (m machine) try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	limit := cmp.Or(m.limit, patience)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, m.enter[0], m.enter[1:]...)
 	cmd.Args = append(cmd.Args, "bash", "-euo", "pipefail", "-c", `cd "$0"; `+script, m.root)
 	out, err := cmd.CombinedOutput()
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("timed out after %v", limit)
+	}
 	return strings.TrimSpace(string(out)), err
 }
 

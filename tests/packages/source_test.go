@@ -5,6 +5,7 @@ package packages
 import (
 	"fmt"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"qdrouter/tests/freeport"
@@ -16,12 +17,20 @@ func TestInstallFromAClone(t *testing.T) {
 	m, dir := localMachine(t), t.TempDir()
 	const where = " PREFIX=/opt/qd DESTDIR="
 	root := dir + "/staged files"
-	m.run(fmt.Sprintf(`git clone -q "file://$PWD" %s/clone; cd %[1]s/clone; make install%s%q; cp -a %[3]q ../copy
+	m.run(fmt.Sprintf("mkdir -p -m 700 %q", root+"/opt/qd/bin"))
+	m.compiling().run(fmt.Sprintf(`git clone -q "file://$PWD" %s/clone; cd %[1]s/clone; make install%s%q; cp -a %[3]q ../copy
 make uninstall%[2]s%[3]q; test -z "$(find %[3]q -type f)"; cd ..; rm -rf clone`, dir, where, root))
 	prefix := dir + "/copy/opt/qd"
-	m.run("cd " + prefix + `; test $(ls bin | wc -l) = 6
+	m.run("cd " + prefix + `; test $(ls bin | wc -l) = 6; test $(stat -c %a bin) = 700
 for p in $(ls bin); do test -s share/man/man8/$p.8; test -s share/bash-completion/completions/$p; done`)
 	checkFirstJob(t, prefix+"/bin", prefix+"/bin", prefix+"/share/qdrouter/qdrouterd.conf")
+}
+
+func TestInstallRefusesAnUnexpandedTilde(t *testing.T) {
+	out, err := localMachine(t).try("make --dry-run --assume-old=build install 'PREFIX=~/.local'")
+	if err == nil || !strings.Contains(out, "Write $HOME instead of ~") {
+		t.Errorf("make: %v, want an error about the ~\n%s", err, out)
+	}
 }
 
 func TestFirstJobFromTheDeb(t *testing.T) {
@@ -32,7 +41,7 @@ func TestFirstJobFromTheDeb(t *testing.T) {
 
 // checkFirstJob runs installed programs in an empty directory: a message passes through a queue, and the console is served.
 func checkFirstJob(t *testing.T, sbin, bin, conf string) {
-	m := machine{t, []string{"env"}, t.TempDir()}
+	m := machine{t: t, enter: []string{"env"}, root: t.TempDir()}
 	clients, console := freeport.Get(t), freeport.Get(t)
 	m.run(fmt.Sprintf("sed 's/ 5672$/ %d/; s/ 5673$/ %d/' %s >router.conf; %s/qdrouterd --check --strict -c router.conf", clients, console, conf, sbin))
 	cmd := exec.Command(sbin+"/qdrouterd", "-c", "router.conf")
