@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,7 +21,7 @@ import (
 
 // startAPIServer starts a Kubernetes API server without nodes, and points kubectl and helm at it. It applies its strictest pod
 // security rules.
-func startAPIServer(t *testing.T) machine {
+func startAPIServer(t *testing.T) {
 	m, dir := localMachine(t), t.TempDir()
 	t.Setenv("HOME", dir)
 	t.Setenv("KUBECONFIG", dir+"/config")
@@ -36,20 +37,20 @@ kube-apiserver --etcd-servers $store --bind-address 127.0.0.1 --secure-port %d -
 	rig.Eventually(t, patience, func() bool {
 		out, _ := m.try("kubectl get --raw /readyz")
 		return out == "ok"
-	}, func() string { return "the API server does not start" })
+	}, func() string { return "the API server did not become ready" })
 	m.waitOutput("kubectl label namespace default pod-security.kubernetes.io/warn=restricted", "labeled")
-	return m
 }
 
 func TestKubernetes(t *testing.T) {
-	cluster := startAPIServer(t)
+	startAPIServer(t)
 	run := func(name string, test func(*testing.T, machine)) {
-		t.Run(name, func(t *testing.T) { test(t, machine{t, cluster.enter, cluster.root}) })
+		t.Run(name, func(t *testing.T) { test(t, localMachine(t)) })
 	}
 	run("manifests are valid", checkManifests)
 	run("bad values are refused", checkBadValues)
 	run("default release", checkDefaultRelease)
 	run("cluster", checkClusterRelease)
+	run("one replica grows into a cluster", checkGrowth)
 }
 
 func checkManifests(t *testing.T, m machine) {
@@ -104,7 +105,6 @@ func checkClusterRelease(t *testing.T, m machine) {
 	before := m.run(certificate)
 
 	values := rig.FencedBlocks(rig.ReadFile(t, "docs/kubernetes.md"), "yaml")[0]
-	values = strings.Replace(values, "20Gi", "10Gi", 1) // the size of a volume claim template cannot be changed
 	writeFile(t, os.Getenv("HOME")+"/values.yaml", []byte(values))
 	m.run(`echo secret | dist/bin/qdusers -f ~/users add alice; kubectl create secret generic router-users --from-file ~/users
 openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=router -addext subjectAltName=IP:127.0.0.12 -keyout ~/tls.key -out ~/tls.crt
@@ -142,6 +142,28 @@ kubectl get poddisruptionbudget/router networkpolicy/router`)
 	}
 	m.waitOutput(pods[2].tool("qdmanage", 5672, login+"receive orders"), "^kept$")
 	m.waitOutput(pods[0].tool("qdstat", 5673, "--doctor")+" && echo healthy", "healthy$")
+}
+
+// A persistent replica keeps its messages when the release is upgraded to three replicas.
+func checkGrowth(t *testing.T, m machine) {
+	const release = "grown packaging/helm --set queues.persistent=true --set-string 'extraConfig=queue \\{ name: orders \\}'"
+	m.run("helm install " + release)
+	single := newPods(t, m, "grown")[0]
+	single.start(t)
+	single.waitReady(t)
+	m.run(single.tool("qdmanage", 5672, "send orders kept --durable"))
+	single.router.Terminate(t)
+
+	m.run("helm upgrade " + release + " --set replicas=3")
+	pods := newPods(t, m, "grown")
+	m.run(fmt.Sprintf("cp -a %s/var/lib/qdrouterd %s/var/lib", single.root, pods[0].root))
+	for _, p := range slices.Backward(pods) {
+		p.start(t)
+	}
+	for _, p := range pods {
+		p.waitReady(t)
+	}
+	m.waitOutput(pods[2].tool("qdmanage", 5672, "receive orders"), "^kept$")
 }
 
 // A pod runs a container of a StatefulSet as a process, with the specification, ConfigMap and Secrets that the API server has. The
@@ -219,7 +241,9 @@ func newPods(t *testing.T, m machine, release string) (pods []*pod) {
 		for _, mount := range container.VolumeMounts {
 			m.run("install -d -g 65532 -m 2770 " + p.root + mount.MountPath) // as fsGroup does
 			for name, data := range files[mount.Name] {
-				writeFile(t, filepath.Join(p.root, mount.MountPath, name), data)
+				// The kubelet mounts each key as a symbolic link.
+				writeFile(t, filepath.Join(p.root, mount.MountPath, "..data", name), data)
+				m.run("ln -s ..data/" + name + " " + p.root + mount.MountPath)
 			}
 		}
 		m.run("cp dist/bin/qdrouterd " + p.root + "; chmod 755 " + p.root + "; chgrp -R 65532 " + p.root + "/etc")
