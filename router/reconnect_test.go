@@ -15,7 +15,7 @@ func (g *rig) client(user string) *peer {
 // awaitClosed waits until the router has closed the connection, with the given reason or without a close frame.
 func (p *peer) awaitClosed(reason string) {
 	p.g.t.Helper()
-	eventually(p.g.t, "the end", func() bool { p.g.run(); return p.done })
+	eventually(p.g.t, "the connection is closed", func() bool { p.g.run(); return p.done })
 	switch {
 	case reason == "" && p.closed != nil && p.closed.Error.Description != "connection aborted":
 		p.g.t.Errorf("closed with %v", p.closed.Error)
@@ -39,7 +39,7 @@ func TestReconnectOfSender(t *testing.T) {
 	}
 	g.run()
 	if !s.l.Drain {
-		t.Fatal("the sender keeps its credit")
+		t.Fatal("the sender was not asked to drain its credit")
 	}
 	last := s.sendN(1) // a message that was already in flight
 	s.l.Drained()
@@ -48,7 +48,7 @@ func TestReconnectOfSender(t *testing.T) {
 		t.Fatalf("%d messages arrived, closed %v", len(r.got), s.p.closed)
 	}
 	if s.l.Credit() != 0 {
-		t.Errorf("it has credit %d again", s.l.Credit())
+		t.Errorf("the sender has credit %d, want 0", s.l.Credit())
 	}
 	r.sendDisposition(0, 1, amqp.StateAccepted, true)
 	s.p.awaitClosed("new password")
@@ -69,12 +69,12 @@ func TestReconnectOfReceiver(t *testing.T) {
 	if _, err := g.r.AddReconnect(Reconnect{User: "alice", PerSecond: 10}, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the receiver is off its address", func() bool { g.run(); return g.addressInfo("M0q").Subscribers == 1 })
+	eventually(t, "the receiver is removed from its address", func() bool { g.run(); return g.addressInfo("M0q").Subscribers == 1 })
 	s.sendN(5)
 	answer := g.client("bob").sender(answers.answer.Source.Address.V).sendN(1)
 	g.run()
 	if len(r.got) != 1 || len(other.got) != 5 || len(answers.got) != 1 {
-		t.Errorf("%d messages, another receiver got %d, and %d answers", len(r.got), len(other.got), len(answers.got))
+		t.Errorf("got %d messages, %d at the other receiver and %d replies; want 1, 5 and 1", len(r.got), len(other.got), len(answers.got))
 	}
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	answers.sendDisposition(0, 0, amqp.StateAccepted, true)
@@ -94,7 +94,7 @@ func TestReconnectSelection(t *testing.T) {
 		{"a user", Reconnect{User: "alice"}, 2},
 		{"a vhost", Reconnect{Vhost: "acme"}, 3},
 		{"a user of a vhost", Reconnect{Vhost: "acme", User: "bob"}, 1},
-		{"nobody", Reconnect{User: "carol"}, 0},
+		{"no match", Reconnect{User: "carol"}, 0},
 	} {
 		g := newRig(t, nil)
 		peers := []*peer{g.client("alice"), g.client("alice"), g.client("bob"), g.peer(nil)}
@@ -106,9 +106,9 @@ func TestReconnectSelection(t *testing.T) {
 		tt.of.PerSecond = 1000
 		x, err := g.r.AddReconnect(tt.of, stay[0].c.o.ID)
 		if err != nil || int(x.Connections) != tt.want {
-			t.Errorf("%s: for %d connections, want %d; %v", tt.name, x.Connections, tt.want, err)
+			t.Errorf("%s: selected %d connections, want %d; %v", tt.name, x.Connections, tt.want, err)
 		}
-		eventually(t, "all are gone", func() bool { g.run(); return int(g.r.Reconnects()[0].Gone) == tt.want })
+		eventually(t, "all selected connections are closed", func() bool { g.run(); return int(g.r.Reconnects()[0].Gone) == tt.want })
 		gone := 0
 		for _, p := range peers {
 			if p.done {
@@ -116,7 +116,7 @@ func TestReconnectSelection(t *testing.T) {
 			}
 		}
 		if gone != tt.want || slices.ContainsFunc(stay, func(p *peer) bool { return p.done }) {
-			t.Errorf("%s: %d are gone, want %d", tt.name, gone, tt.want)
+			t.Errorf("%s: %d connections were closed, want %d and none of the exempt ones", tt.name, gone, tt.want)
 		}
 	}
 }
@@ -133,23 +133,23 @@ func TestReconnectRateLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := g.r.AddReconnect(Reconnect{Name: "x", PerSecond: 1}, 0); err != ErrNameConflict {
-		t.Errorf("a second one of the name: %v", err)
+		t.Errorf("duplicate name: %v, want ErrNameConflict", err)
 	}
 	if _, err := g.r.AddReconnect(Reconnect{PerSecond: 1001}, 0); err != ErrPerSecond {
-		t.Errorf("too many at a time: %v", err)
+		t.Errorf("perSecond 1001: %v, want ErrPerSecond", err)
 	}
 	peers[0].awaitClosed("")
 	if got := g.r.Reconnects(); len(got) != 1 || got[0].Connections != 25 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one reconnect of 25 connections", got)
 	}
 	if err := g.r.DeleteReconnect(x.ID); err != nil {
 		t.Error(err)
 	}
 	if err := g.r.DeleteReconnect(x.ID); err != ErrNotFound {
-		t.Errorf("deleted twice: %v", err)
+		t.Errorf("second delete: %v, want ErrNotFound", err)
 	}
 	g.run()
 	if peers[24].done {
-		t.Error("the last one had to go at once")
+		t.Error("the last client was closed, although the reconnect was deleted before its turn")
 	}
 }

@@ -21,7 +21,7 @@ func (r *testServer) awaitExit(ctx context.Context) {
 			r.t.Errorf("Run: %v", err)
 		}
 	case <-ctx.Done():
-		r.t.Fatal("the drained server does not stop")
+		r.t.Fatal("the drained server did not stop")
 	}
 }
 

@@ -94,7 +94,7 @@ func TestEveryPanelHasData(t *testing.T) {
 		}
 	}
 	if queries < 20 {
-		t.Errorf("the board has %d queries", queries)
+		t.Errorf("the dashboard has %d queries, want at least 20", queries)
 	}
 }
 

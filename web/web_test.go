@@ -61,7 +61,7 @@ func TestCoreStands(t *testing.T) {
 	m.timeout = time.Minute
 	w := httptest.NewRecorder()
 	if m.healthz(w, nil); w.Code != 200 {
-		t.Errorf("when it goes on: %d %s", w.Code, w.Body)
+		t.Errorf("after the core has resumed: %d %s", w.Code, w.Body)
 	}
 }
 
@@ -143,16 +143,16 @@ func TestHalfHeaderIsNotParsed(t *testing.T) {
 	}
 	select {
 	case text := <-got:
-		t.Fatalf("half a header was given on: %q", text)
+		t.Fatalf("an incomplete header was passed on: %q", text)
 	default:
 	}
 	go theirs.Write([]byte("\n\r\nGET /next"))
 	if text := <-got; text != "GET / HTTP/1.1\r\na: b\r\nc: d\r\n\r\n" {
-		t.Errorf("given on %q, want the header to its end", text)
+		t.Errorf("passed on %q, want the complete header", text)
 	}
 	go theirs.Write([]byte(strings.Repeat("x", maxHeaderTotal+1)))
 	if text := <-got; !strings.HasPrefix(text, "GET /nextxxx") {
-		t.Errorf("a header without end: given on %.20q, want its beginning", text)
+		t.Errorf("unterminated header: passed on %.20q, want its start", text)
 	}
 	theirs.Close()
 	for range got { // until its reader has ended

@@ -49,7 +49,7 @@ func percentBecomes(t *testing.T, want uint64) {
 		if got := s[0].Value.Uint64(); got == want {
 			return
 		} else if time.Now().After(end) {
-			t.Fatalf("the percentage stays %d, want %d", got, want)
+			t.Fatalf("the GC percentage is %d, want %d", got, want)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func runToExit(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		t.Fatalf("%q did not end; stderr:\n%s", args, errOut.String())
+		t.Fatalf("%q did not exit; stderr:\n%s", args, errOut.String())
 	}
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func (p *proc) awaitLog(pattern string) []string {
 		select {
 		case line, ok := <-p.lines:
 			if !ok {
-				p.t.Fatalf("the router ended without a line %q; log:\n%s", pattern, strings.Join(p.seen, "\n"))
+				p.t.Fatalf("the router exited without logging %q; log:\n%s", pattern, strings.Join(p.seen, "\n"))
 			}
 			p.seen = append(p.seen, line)
 			if m := re.FindStringSubmatch(line); m != nil {
@@ -267,7 +267,7 @@ func TestSignals(t *testing.T) {
 			p.signal(tt.signal)
 			p.awaitLog(`SERVER \(notice\) Shut Down`)
 			if got := p.wait().String(); got != tt.status {
-				t.Errorf("ended with %s, want %s", got, tt.status)
+				t.Errorf("exited with %s, want %s", got, tt.status)
 			}
 		})
 	}
@@ -305,7 +305,7 @@ func TestUnreadLog(t *testing.T) {
 			_ = cmd.Process.Signal(signal)
 			_ = cmd.Wait()
 			if got := cmd.ProcessState.String(); got != status {
-				t.Errorf("ended with %s, want %s", got, status)
+				t.Errorf("exited with %s, want %s", got, status)
 			}
 		})
 	}
@@ -330,7 +330,7 @@ func TestHangupDuringTheStart(t *testing.T) {
 	p.awaitLog("Listening on")
 	p.signal(syscall.SIGTERM)
 	if got := p.wait().String(); got != "exit status 0" {
-		t.Errorf("ended with %s", got)
+		t.Errorf("exited with %s", got)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestInterruptIgnoredAtStart(t *testing.T) {
 	p.signal(syscall.SIGINT)
 	p.awaitLog(`SERVER \(notice\) Shut Down`)
 	if got := p.wait().String(); got != "exit status 130" {
-		t.Errorf("ended with %s, want exit status 130", got)
+		t.Errorf("exited with %s, want exit status 130", got)
 	}
 }
 
@@ -420,7 +420,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -485,7 +485,7 @@ func TestDaemon(t *testing.T) {
 	}
 	pid, err := strconv.Atoi(strings.TrimSuffix(string(text), "\n"))
 	if err != nil || !strings.HasSuffix(string(text), "\n") {
-		t.Fatalf("pid file holds %q", text)
+		t.Fatalf("the pid file contains %q", text)
 	}
 	t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGKILL) })
 	if pid == cmd.Process.Pid {
@@ -507,7 +507,7 @@ func TestDaemon(t *testing.T) {
 		}
 	}
 	if sid, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); err != nil || sessionOf(string(sid)) == pid {
-		t.Errorf("the daemon leads its session, or: %v", err)
+		t.Errorf("the daemon is a session leader, or its session is unknown: %v", err)
 	}
 	if info, err := os.Stat(log); err != nil || info.Mode().Perm()&0o022 != 0 { // CFG A23
 		t.Errorf("log file has mode %v, error %v", info.Mode(), err)
@@ -521,7 +521,7 @@ func TestDaemon(t *testing.T) {
 		return err != nil || strings.Contains(string(stat), ") Z ")
 	})
 	if _, err := os.Stat(pidfile); err != nil {
-		t.Errorf("the pid file went: %v (CFG A21)", err)
+		t.Errorf("the pid file was removed: %v (CFG A21)", err)
 	}
 }
 

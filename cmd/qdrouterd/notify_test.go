@@ -29,7 +29,7 @@ func TestSupervisorIsNotified(t *testing.T) {
 		b := make([]byte, 100)
 		n, err := socket.Read(b)
 		if got := string(b[:n]); err != nil || got != want {
-			t.Fatalf("told %q, %v; want %q", got, err, want)
+			t.Fatalf("received the notification %q, %v; want %q", got, err, want)
 		}
 	}
 	cmd := exec.Command(binary, "-c", writeTempFile(t, "c.conf", onFreePort))
@@ -48,6 +48,6 @@ func TestSupervisorIsNotified(t *testing.T) {
 	p.signal(syscall.SIGTERM)
 	expect("STOPPING=1")
 	if got := p.wait().String(); got != "exit status 0" {
-		t.Errorf("ended with %s", got)
+		t.Errorf("exited with %s", got)
 	}
 }
