@@ -25,13 +25,15 @@ const patience = 5 * time.Minute
 // A machine runs scripts, in the root of the repository.
 type machine struct {
 	t     *testing.T
-	enter []string // the prefix that runs a command on the machine
-	root  string   // the repository's root on the machine
+	enter []string      // the prefix that runs a command on the machine
+	root  string        // the repository's root on the machine
 	limit time.Duration // for one script; patience if 0
 }
 
 // localMachine returns the machine that the test runs on.
-func localMachine(t *testing.T) machine { return machine{t: t, enter: []string{"env"}, root: rig.Root()} }
+func localMachine(t *testing.T) machine {
+	return machine{t: t, enter: []string{"env"}, root: rig.Root()}
+}
 
 // boot starts a copy of the clean Debian, without a network, until the test ends.
 func boot(t *testing.T) machine {
