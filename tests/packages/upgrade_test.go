@@ -24,7 +24,7 @@ const previousRelease = "7557758"
 // A drain is invisible to the clients of a queue while a router of the previous release is on their path, as during an upgrade.
 func TestDrainWithAnOlderRouter(t *testing.T) {
 	dir := t.TempDir()
-	localMachine(t).compiling().run(fmt.Sprintf("git archive %s | tar -x -C %s; cd %[2]s; CGO_ENABLED=0 go build -trimpath -o bin/ ./cmd/qdrouterd", previousRelease, dir))
+	localMachine(t).compiling().run(fmt.Sprintf("git archive %s | tar -x -C %s; cd %[2]s; go build -buildvcs=false -o bin/ ./cmd/qdrouterd", previousRelease, dir))
 	const queue = "queue {\n name: orders\n}\n"
 	broker := func(t *testing.T) string { return "broker {\n name: b\n dataDir: " + t.TempDir() + "\n}\n" + queue }
 	older := func(t *testing.T, links ...string) *node { return startNode(t, dir+"/bin/qdrouterd", "older", links) }
