@@ -34,6 +34,33 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	return t
 }
 
+// DetachRelayedConsumers ends the broker links that this router relays for consumers at other routers, which then attach again.
+//
+// An older router nearer to the queue keeps taking messages for a paused consumer, and reports the end of its connection to this
+// router as an error. The queue would count those messages as failed deliveries, and might dead-letter them. An orderly detach
+// releases them instead.
+func (r *Router) DetachRelayedConsumers() {
+	for _, c := range r.allConns() {
+		if !c.o.Role.OfRouters() {
+			continue
+		}
+		r.callCore(func(*core) {
+			var relayed []*brokerLink
+			c.lock().forEachLink(func(l *link) {
+				if l.in != nil && l.brokerLink != nil && l.direct != nil && l.direct.relay {
+					relayed = append(relayed, l.brokerLink)
+				}
+			})
+			c.unlock()
+			for _, x := range relayed {
+				if !x.ended {
+					x.abandon(errLinkLost)
+				}
+			}
+		})
+	}
+}
+
 // pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the credit that the queue has not used
 // yet. A producer is paused through refreshDirect.
 func (c *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
@@ -68,7 +95,9 @@ func (in *inLink) applyProducerPause(offered uint32) uint32 {
 			}
 		}
 	}
-	if in.direct.relay && paused != in.l.Draining {
+	// A relay that has lost its broker link stays paused until it is detached. An older router would pass on the end of the pause,
+	// but not the revoked credit, so the producer would send into the broken path.
+	if in.direct.relay && paused != in.l.Draining && len(in.direct.links) > 0 {
 		in.l.Draining = paused
 		in.l.FlowDue()
 	}

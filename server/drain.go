@@ -32,6 +32,8 @@ const (
 	drainQuietPeriod = 300 * time.Millisecond
 	// handOverWait limits how long a leader's queues are paused while deliveries settle.
 	handOverWait = 2 * time.Second
+	// followerWait limits the wait for a follower that has caught up. Members report their state once a second.
+	followerWait = 3 * time.Second
 	// finalSettleWait limits the wait for traffic that has no other path, and so never ends.
 	finalSettleWait = 5 * time.Second
 )
@@ -96,7 +98,7 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 }
 
 // runDrain diverts transit traffic, closes the client listeners, hands over cluster leadership and closes the clients. It then
-// pauses the remaining queue traffic and waits for it to settle. The end of ctx cuts the waits short.
+// pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
@@ -108,6 +110,7 @@ func (s *Server) runDrain(ctx context.Context) {
 		return s.router.Traffic()
 	})
 	s.closeClients(ctx) // those that were still in their handshake
+	s.router.DetachRelayedConsumers()
 }
 
 // closeClientListeners closes the listeners for clients and edge routers, so that those reconnect elsewhere. Interior routers may
@@ -143,23 +146,43 @@ func (s *Server) handOverClusters(ctx context.Context) {
 	transfers.Wait()
 }
 
-// handOver pauses a broker's clients, so that no send is in flight, and makes the most advanced follower the leader. It fails if no
-// follower has caught up. If the transfer fails, it resumes the clients.
+// handOver pauses a broker's clients, so that no send is in flight, and makes the most advanced follower the leader. The followers'
+// states may be out of date, so it tries the next one after a failure. If none becomes the leader, it resumes the clients.
 func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member) error {
-	followers := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
+	followers := waitReadyFollowers(ctx, m)
 	if len(followers) == 0 {
 		return errors.New("no other member has caught up")
 	}
-	waitIdle(ctx, handOverWait, func() router.Traffic { return s.router.PauseQueues(broker, true) })
-	if ctx.Err() != nil {
-		return ctx.Err()
+	var err error
+	for _, next := range followers {
+		waitIdle(ctx, handOverWait, func() router.Traffic { return s.router.PauseQueues(broker, true) })
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err = m.Transfer(next.Member); err == nil {
+			return nil
+		}
+		if m.Status().State != cluster.Active {
+			break
+		}
 	}
-	next := slices.MaxFunc(followers, func(a, b cluster.Status) int { return cmp.Compare(a.Applied, b.Applied) })
-	err := m.Transfer(next.Member)
-	if err != nil {
-		s.router.PauseQueues(broker, false)
-	}
+	s.router.PauseQueues(broker, false)
 	return err
+}
+
+// waitReadyFollowers returns the followers that have caught up, the most advanced first. If there is none, it waits for one for
+// followerWait, or a third of the time until ctx's deadline if that is less.
+func waitReadyFollowers(ctx context.Context, m *cluster.Member) []cluster.Status {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, min(followerWait, time.Until(deadline)/3))
+	defer cancel()
+	for {
+		ready := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
+		if len(ready) > 0 || !sleep(ctx, drainPollInterval) {
+			slices.SortStableFunc(ready, func(a, b cluster.Status) int { return cmp.Compare(b.Applied, a.Applied) })
+			return ready
+		}
+	}
 }
 
 // closeClients closes the connections of clients one after another, so that the other routers are not flooded with logins, and

@@ -2,14 +2,19 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/tests/freeport"
 )
 
 // awaitExit waits until Run has returned by itself.
@@ -141,6 +146,38 @@ func TestDrainNeedsFullRights(t *testing.T) {
 		t.Errorf("admin: %+v, want 200 and the time limit", reply)
 	}
 	r.awaitExit(testContext(t))
+}
+
+// The leader hands over although its preferred follower has just stopped, and is still reported as ready.
+func TestDrainSkipsAStoppedFollower(t *testing.T) {
+	t.Parallel()
+	ids := []string{"A", "B", "C", "D", "E"} // a majority remains without the leader and one follower
+	var members []string
+	for _, id := range ids {
+		members = append(members, fmt.Sprintf("%s=127.0.0.1:%d", id, freeport.Get(t)))
+	}
+	routers := map[string]*testServer{}
+	for _, id := range ids {
+		routers[id] = start(t, section("router", "id: "+id)+listenerL+section("broker", "name: b", "dataDir: "+t.TempDir())+
+			section("brokerCluster", "name: c", "electionTimeout: 1000", "members: "+strings.Join(members, ",")))
+	}
+	var leader *cluster.Member
+	eventually(t, "a leader whose followers are all ready", func() bool {
+		for _, r := range routers {
+			if leader = r.Cluster("b"); leader.Status().State == cluster.Active {
+				return !slices.ContainsFunc(leader.Others(), func(s cluster.Status) bool { return s.State != cluster.Ready })
+			}
+		}
+		return false
+	})
+	ctx, draining := testContext(t), routers[leader.Status().Member]
+	preferred := waitReadyFollowers(ctx, leader)[0].Member
+	if err := routers[preferred].Cluster("b").Stop(preferred); err != nil {
+		t.Fatal(err)
+	}
+	if err := draining.handOver(ctx, "b", leader); err != nil {
+		t.Errorf("the handover failed: %v", err)
+	}
 }
 
 // Producers whose path to a queue crosses a draining router move to another path, and all their messages are accepted. One is at an
