@@ -170,15 +170,15 @@ func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member)
 	return err
 }
 
-// waitReadyFollowers returns the followers that have caught up, the most advanced first. If there is none, it waits for one for
-// followerWait, or a third of the time until ctx's deadline if that is less.
+// waitReadyFollowers returns the followers that have caught up, the most advanced first. If there is none, it waits for one
+// while m is the leader: for followerWait, or a third of the time until ctx's deadline if that is less.
 func waitReadyFollowers(ctx context.Context, m *cluster.Member) []cluster.Status {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(followerWait, time.Until(deadline)/3))
 	defer cancel()
 	for {
 		ready := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
-		if len(ready) > 0 || !sleep(ctx, drainPollInterval) {
+		if len(ready) > 0 || m.Status().State != cluster.Active || !sleep(ctx, drainPollInterval) {
 			slices.SortStableFunc(ready, func(a, b cluster.Status) int { return cmp.Compare(b.Applied, a.Applied) })
 			return ready
 		}
