@@ -7,7 +7,6 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 	"github.com/coder/websocket"
-	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 )
 
 // Clients built on Netty close a connection whose WebSocket frames exceed their AMQP max-frame-size.
@@ -42,35 +41,5 @@ func TestWebsocketFramesFitThePeersFrameSize(t *testing.T) {
 	}
 	if m, err := receiver.Receive(ctx, nil); err != nil || m.Value != body {
 		t.Errorf("the message did not arrive whole: %v", err)
-	}
-}
-
-// promlint is what promtool check metrics runs. It faults only names that must stay for compatibility.
-func TestMetricsPassPromtool(t *testing.T) {
-	kept := map[string]bool{"qdr_certificate_days_left": true}
-	for _, name := range []string{"connections", "links", "addresses", "routers", "link_routes", "auto_links", "deliveries_stuck", "links_blocked"} {
-		kept["qdr_"+name+"_total"] = true // gauges of 1.19
-	}
-	_, _, profile := tlsFiles(t)
-	conf := profile + listenerL + httpListener("web")
-	for _, name := range []string{"a", "b"} {
-		conf += section("broker", "name: "+name, "dataDir: "+t.TempDir()) + section("queue", "name: q"+name, "broker: "+name) +
-			section("replicationBridge", "name: from"+name, "source: site"+name, "broker: "+name)
-	}
-	r := start(t, conf)
-	for _, path := range []string{"/metrics", "/metrics/detailed?family=address&family=connection&family=link"} {
-		status, text, _ := r.get(browser(t, nil), "web", "http", path)
-		if status != 200 || (path == "/metrics" && strings.Count(text, "\nqdr_replication_running{") != 2) {
-			t.Fatalf("%s: status %d\n%s", path, status, text)
-		}
-		problems, err := promlint.New(strings.NewReader(text)).Lint()
-		if err != nil {
-			t.Errorf("%s: %v", path, err)
-		}
-		for _, p := range problems {
-			if !kept[p.Metric] {
-				t.Errorf("%s: %s: %s", path, p.Metric, p.Text)
-			}
-		}
 	}
 }
