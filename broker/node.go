@@ -19,7 +19,7 @@ type node struct {
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	flowStopped          bool       // flow control has stopped the senders
 	hasDetachedConsumers bool       // readyConsumers may contain detached links
-	hasUnclaimedOffers   bool       // a consumer has detached, so offered messages may have no consumer
+	hasUnclaimedOffers   bool       // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 

@@ -43,7 +43,19 @@ func (b *batch) offerNewMessages() {
 	}
 }
 
-// retractOffers withdraws the offers of messages that were never sent, once only browsers are attached and no batch of the queue is
+// RetractOffers prepares a planned change of leader, after the consumers' credit has been revoked. It stores that the messages which
+// were about to be sent have not been, so that the next leader does not count them as failed deliveries.
+func (b *Broker) RetractOffers() error {
+	return b.execute(func(k *core) error {
+		for _, n := range k.nodes {
+			n.hasUnclaimedOffers = n.q.Offers()
+			n.retractOffers(k)
+		}
+		return nil
+	})
+}
+
+// retractOffers withdraws the offers of messages that were never sent, once no consumer has credit and no batch of the queue is
 // pending. A new leader would count them as failed deliveries.
 func (n *node) retractOffers(k *core) {
 	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
@@ -51,7 +63,7 @@ func (n *node) retractOffers(k *core) {
 	}
 	n.hasUnclaimedOffers = false
 	for l := range n.receivers {
-		if !l.consumer.Browse {
+		if !l.consumer.Browse && l.e.Credit() > 0 {
 			return
 		}
 	}

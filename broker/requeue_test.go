@@ -112,6 +112,33 @@ func TestRollbackCountsDespiteOrderlyClose(t *testing.T) {
 	}
 }
 
+// A message that was offered to a consumer whose credit was then revoked does not count at the next leader of a planned change.
+func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
+	f := newTestCluster(t, 3)
+	f.start()
+	leader := f.awaitHealthy()
+	for _, body := range []string{"sent", "offered"} {
+		f.put(&amqp.Message{Body: body})
+	}
+	addr := f.front.Addr().String()
+	p := open(t, addr)
+	p.receiver(0, from("q"))
+	flow := credit(0, 0, 2)
+	flow.IncomingWindow = 1
+	p.send(flow)
+	want[*amqp.Transfer](p)
+	pause := credit(0, 1, 0)
+	pause.IncomingWindow, pause.Echo = 0, true
+	p.send(pause)
+	want[*amqp.Flow](p)
+	if err := f.leader().RetractOffers(); err != nil {
+		t.Fatal(err)
+	}
+	f.stop(leader)
+	f.depth()
+	expectMessages(t, addr, "q", "sent/1", "offered/0")
+}
+
 // Neither a message that was released at a close nor one that was offered and never sent counts at a new leader.
 func TestOffersAreRetractedAtOrderlyClose(t *testing.T) {
 	f := newTestCluster(t, 3)

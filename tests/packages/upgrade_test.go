@@ -38,7 +38,7 @@ func TestDrainWithAnOlderRouter(t *testing.T) {
 		draining := current(t, "draining", old.connector(1))
 		access := current(t, "access", draining.connector(1), old.connector(10))
 		access.waitCost(t, "host", 3)
-		checkDrain(t, access, draining, 0)
+		checkDrain(t, access, draining)
 	})
 	t.Run("between the clients and the draining router", func(t *testing.T) {
 		host := current(t, "host", broker(t))
@@ -46,7 +46,7 @@ func TestDrainWithAnOlderRouter(t *testing.T) {
 		old := older(t, draining.connector(1), host.connector(10))
 		access := current(t, "access", old.connector(1))
 		access.waitCost(t, "host", 3)
-		checkDrain(t, access, draining, 0)
+		checkDrain(t, access, draining)
 	})
 	t.Run("between the clients and a draining leader", func(t *testing.T) {
 		old := older(t)
@@ -66,8 +66,7 @@ func TestDrainWithAnOlderRouter(t *testing.T) {
 			}
 			return slices.Equal(slices.Sorted(slices.Values(states)), []string{"ACTIVE", "READY", "READY"})
 		}, func() string { return fmt.Sprint("the members are ", states) })
-		// A new leader counts the deliveries that the former one was about to make (docs/clusters.md).
-		checkDrain(t, access, members[slices.Index(states, "ACTIVE")], 1)
+		checkDrain(t, access, members[slices.Index(states, "ACTIVE")])
 	})
 }
 
@@ -105,8 +104,8 @@ func (n *node) waitCost(t *testing.T, id string, cost int64) {
 }
 
 // checkDrain drains a router while clients of access send to the queue and receive from it. Every message must be accepted and
-// received with a delivery count of at most maxDeliveryCount, and the drain must finish within its time limit.
-func checkDrain(t *testing.T, access, draining *node, maxDeliveryCount uint32) {
+// received without a failed delivery, and the drain must finish within its time limit.
+func checkDrain(t *testing.T, access, draining *node) {
 	rig.Eventually(t, time.Minute, func() bool { // a sender has credit without a consumer only when its router knows the queue
 		_, err := localMachine(t).try("dist/bin/qdmanage -t 2 -b " + access.Addr(t) + " send orders probe")
 		return err == nil
@@ -139,8 +138,8 @@ func checkDrain(t *testing.T, access, draining *node, maxDeliveryCount uint32) {
 				report("receive: %v", err)
 				return
 			}
-			if m.Header != nil && m.Header.DeliveryCount > maxDeliveryCount {
-				report("message %v has the delivery count %d, want at most %d", m.Value, m.Header.DeliveryCount, maxDeliveryCount)
+			if m.Header != nil && m.Header.DeliveryCount > 0 {
+				report("message %v has the delivery count %d, want 0", m.Value, m.Header.DeliveryCount)
 			}
 			mu.Lock()
 			received[fmt.Sprint(m.Value)] = true
