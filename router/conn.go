@@ -147,7 +147,7 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 	}
 	if o.Role.OfRouters() {
 		m = append(m, amqp.MapEntry{Key: amqp.Symbol("qd.annotations-version"), Value: int32(1)})
-		if size := r.directorySize(); size > 0 {
+		if size := r.directorySize(); size != 0 {
 			m = append(m, amqp.MapEntry{Key: propDirectorySize, Value: size})
 		}
 	}

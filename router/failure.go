@@ -19,6 +19,7 @@ const (
 	ConnectorFailed   = "connector failed"   // a connection attempt failed, or the connection that it made
 	DuplicateRouter   = "router id twice"    // two routers have the id that is in Container
 	MessagesRefused   = "messages refused"   // message memory ran out; the connection is the one that held the most
+	TopicBypassed     = "topic bypassed"     // messages went straight to consumers before the router knew that the address is a topic
 )
 
 // A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,9 @@ import (
 // propDirectorySize is the property of a router's open that states how many names its directory has.
 const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
 
+// sizeAwaited is the value of propDirectorySize from a router that expects queues and knows none yet.
+const sizeAwaited = -1
+
 const (
 	// joinLimit is the time after the start at which clients stop waiting, unless a longer one is configured. It covers the retry
 	// delay of the neighbours' connectors and the convergence of the routes.
@@ -28,11 +32,12 @@ type joinState struct {
 	active    bool            // from StartJoin until the time limit
 	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
 	hasBroker bool            // the router has an embedded broker
-	required  bool            // the configuration says that the network has queues, and no neighbour has confirmed it yet
+	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
 	expected  int32           // the largest directory size that a neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
-	// pendingSize is expected while that exceeds reached, and otherwise 0. It is announced to neighbours, which may be starting too.
+	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
+	// which may be starting too.
 	pendingSize atomic.Int32
 	// gate is non-nil while clients must wait, and is closed when they may continue.
 	gate atomic.Pointer[chan struct{}]
@@ -85,7 +90,8 @@ func (r *Router) AwaitJoin() {
 
 // directorySize returns the value of propDirectorySize for this router's open.
 func (r *Router) directorySize() int32 {
-	return max(r.core.queues.size.Load(), r.core.join.pendingSize.Load())
+	pending := r.core.join.pendingSize.Load()
+	return cmp.Or(max(r.core.queues.size.Load(), pending), pending)
 }
 
 // joinNeighbour takes the directory size from the open of another router.
@@ -100,6 +106,9 @@ func (r *core) joinNeighbour(c *Conn) {
 	v, _ := c.remote.Load().properties.Get(propDirectorySize)
 	size, _ := v.(int32)
 	j.expected = max(j.expected, size)
+	if size == sizeAwaited && j.reached == 0 && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+		j.required = true
+	}
 	r.updateJoin()
 }
 
@@ -118,9 +127,11 @@ func (r *core) updateJoin() {
 	pending := int32(0)
 	if j.expected > j.reached {
 		pending = j.expected
+	} else if j.required {
+		pending = sizeAwaited
 	}
 	j.pendingSize.Store(pending)
-	j.setGate(len(j.dialling) > 0 || j.required || pending > 0)
+	j.setGate(len(j.dialling) > 0 || pending != 0)
 }
 
 // hasExpectedDirectory reports whether the directory is as complete as that of the neighbours. A neighbour's count may include names

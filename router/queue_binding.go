@@ -130,7 +130,7 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 		}
 	}
 	if q.isTopic() {
-		d.warnOfBypass(name, links)
+		d.reportBypass(name, links)
 	}
 	for _, l := range links {
 		if !l.adoptable || l.binding != nil {

@@ -250,8 +250,8 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.done(found, err)
 }
 
-// warnOfBypass logs the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.7).
-func (d *queueDirectory) warnOfBypass(name string, links []*link) {
+// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.7).
+func (d *queueDirectory) reportBypass(name string, links []*link) {
 	var delivered uint64
 	for _, l := range links {
 		if l.out != nil && l.adoptable && l.binding == nil {
@@ -260,11 +260,13 @@ func (d *queueDirectory) warnOfBypass(name string, links []*link) {
 			l.conn.unlock()
 		}
 	}
-	if delivered > 0 {
-		d.r.logf("ROUTER_CORE", Warning, "The address %q is a topic, but this router delivered messages to it directly before it knew that "+
-			"(count: %d). The topic's subscriptions do not have them. Unless the topic is new, set joinWaitSeconds on this router, or "+
-			"configure the address as a waypoint", name, delivered)
+	if delivered == 0 {
+		return
 	}
+	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
+		"Unless the topic is new, set joinWaitSeconds on this router", delivered)
+	d.r.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
+	d.r.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
 }
 
 // isTopic reports whether the name or prefix is that of topics.

@@ -1,11 +1,14 @@
 package queues
 
 import (
+	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
 	"qdrouter/tests/freeport"
+	"qdrouter/tests/internal/rig"
 )
 
 // publishAtOnce subscribes and publishes at a router that has only just started, and checks that a durable subscription, which has no
@@ -66,16 +69,23 @@ func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: with joinWaitSeconds, a router without connectors waits for the neighbours to connect.
+// QUEUE 2.7: with joinWaitSeconds, a router without connectors waits for the neighbours to connect. So does a router that connects to
+// it meanwhile.
 func TestHubWaitsForItsNeighbours(t *testing.T) {
 	t.Parallel()
-	hub := interior(t, "H")
-	hub.settings = attributes{"joinWaitSeconds": 60}
-	host := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
-	start(host)
-	leaveSubscription(t, host)
-	start(hub) // A connects at its next attempt
-	publishAtOnce(t, host, hub)
+	for _, place := range []string{"hub", "spoke"} {
+		t.Run(place, func(t *testing.T) {
+			t.Parallel()
+			hub := interior(t, "H")
+			hub.settings = attributes{"joinWaitSeconds": 60}
+			host := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
+			spoke := interior(t, "B").join(hub)
+			start(host)
+			leaveSubscription(t, host)
+			start(hub, spoke) // A connects at its next attempt
+			publishAtOnce(t, host, map[string]*router{"hub": hub, "spoke": spoke}[place])
+		})
+	}
 }
 
 // QUEUE 2.7: a router that stays alone admits clients in the end, and says what that means.
@@ -103,7 +113,7 @@ func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
 }
 
 // QUEUE 2.7: a router reports that it has served a topic as an ordinary address.
-func TestBypassedTopicIsLogged(t *testing.T) {
+func TestBypassedTopicIsReported(t *testing.T) {
 	t.Parallel()
 	hub := interior(t, "H")
 	host := interior(t, "A", topicSection("news")).join(hub)
@@ -114,5 +124,15 @@ func TestBypassedTopicIsLogged(t *testing.T) {
 	s.sender(named, "news").send(text("early"))
 	accept(consumer.expect("early")...)
 	start(host)
-	hub.awaitLog(`The address "news" is a topic, but this router delivered messages to it directly before it knew that (count: 1)`)
+	const reason = "bypassed: this router delivered messages directly before it knew the topic (count: 1)"
+	hub.awaitLog(`Topic "news" ` + reason)
+	qdstat := func(option string) string {
+		out, _ := exec.Command(rig.Program("qdstat"), "-b", fmt.Sprint("127.0.0.1:", hub.clients), option).CombinedOutput()
+		return string(out)
+	}
+	for option, want := range map[string]string{"--doctor": "Topic news " + reason, "--failures": "Bypassed Topics"} {
+		var out string
+		rig.Eventually(t, patience, func() bool { out = qdstat(option); return strings.Contains(out, want) },
+			func() string { return fmt.Sprintf("qdstat %s does not print %q:\n%s", option, want, out) })
+	}
 }

@@ -332,7 +332,7 @@ func (x *healthCheck) checkFailures(p *routerState) error {
 			continue // caused by this command
 		case f.Text("host") == embeddedHost: // a replication bridge, whose present state has its own check
 			report = x.warn
-		case toAgent, what == "connection failed", x.net.isIncidental(f), routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
+		case toAgent, what == "connection failed", what == "topic bypassed", x.net.isIncidental(f), routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
 			report = x.warn
 		}
 		report(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), "qdstat "+p.targetOption()+" --failures")
@@ -358,7 +358,9 @@ func failureText(f client.Map) string {
 	if who != (peerIdentity{}) {
 		text += " of " + who.String()
 	}
-	if about := f.Text("address"); about != "" {
+	if about := f.Text("address"); thing == "topic" {
+		text += " " + about
+	} else if about != "" {
 		text += " for " + about
 	}
 	text += " " + happened + ": " + f.Text("reason")

@@ -26,6 +26,7 @@ func (p *routerView) printFailures(frame bool) error {
 	p.printFailureTable("Refused and Failed Connections", "connect", recent)
 	p.printFailureTable("Refused Links", "link", recent)
 	p.printFailureTable("Refused Messages", "messages", recent)
+	p.printFailureTable("Bypassed Topics", "topic", recent)
 	p.printFailureTable("Duplicate Router IDs", "router", recent)
 	return nil
 }
@@ -47,9 +48,12 @@ func (p *routerView) recentFailures() ([]any, error) {
 func (p *routerView) printFailureTable(title, what string, recent []any) {
 	keys := []string{"time", "count", "what", "where", "connectionId", "host", "container", "user"}
 	heads := []string{"time", "count", "what", "where", "conn id", "host", "container", "user"}
-	if what == "link" {
+	switch what {
+	case "link":
 		keys = append(keys, "linkDir", "address", "linkName")
 		heads = append(heads, "dir", "addr", "name")
+	case "topic":
+		keys, heads = []string{"time", "address"}, []string{"time", "addr"}
 	}
 	t := table{title: "\n" + title, heads: append(heads, "reason")}
 	keys = append(keys, "reason")
