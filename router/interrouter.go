@@ -164,7 +164,7 @@ func (r *core) stepLinkState(ev linkstate.Event) {
 	for _, a := range actions {
 		r.performAction(a)
 	}
-	if r.Joining() {
+	if r.joining() {
 		r.updateJoin()
 	}
 	r.scheduleLinkState()

@@ -67,7 +67,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 
 // ConnectorAttemptEnded reports that a connector that was passed to [Router.StartJoin] has failed or lost its connection.
 func (r *Router) ConnectorAttemptEnded(connector string) {
-	if r.Joining() {
+	if r.joining() {
 		r.postCall(func(r *core) {
 			delete(r.join.dialling, connector)
 			r.updateJoin()
@@ -75,8 +75,12 @@ func (r *Router) ConnectorAttemptEnded(connector string) {
 	}
 }
 
-// Joining reports whether new clients must wait for the queue directory.
-func (r *Router) Joining() bool { return r.core.join.gate.Load() != nil }
+// joining reports whether new clients must wait.
+func (r *Router) joining() bool { return r.core.join.gate.Load() != nil }
+
+// AwaitsDirectory reports whether new clients wait because the router expects queues that it does not know yet. The short wait for
+// a connector's first attempt does not count.
+func (r *Router) AwaitsDirectory() bool { return r.core.join.pendingSize.Load() != 0 }
 
 // AwaitJoin blocks while new clients must wait for the queue directory, and at most until the router is closed.
 func (r *Router) AwaitJoin() {

@@ -43,7 +43,7 @@ func (s *Server) notReadyReasons() (missing []string) {
 	default:
 		missing = append(missing, "the router is starting")
 	}
-	if s.router.Joining() {
+	if s.router.AwaitsDirectory() {
 		missing = append(missing, "the router is waiting for other routers to report their queues and topics")
 	}
 	if s.drain.started.Load() {
