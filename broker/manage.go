@@ -253,21 +253,37 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.topic != nil {
 			for _, s := range n.topic.subscriptions {
-				if count := s.q.Stats().Count; ifUnused || (ifEmpty && count > 0) {
-					return fmt.Errorf("the topic %q has the subscription %q, with %d messages", name, s.q.Definition.Name, count)
+				if ifUnused {
+					return fmt.Errorf("the topic %q has the subscription %q, and ifUnused requires that it has none", name, s.q.Definition.Name)
+				}
+				if count := s.q.Stats().Count; ifEmpty && count > 0 {
+					return fmt.Errorf("the topic %q has the subscription %q, with %s, and ifEmpty requires empty subscriptions",
+						name, s.q.Definition.Name, countOf(count, "message"))
 				}
 			}
 			ifUnused = false // publishers do not count
 		}
+		noun, user := "queue", "link"
+		if n.subscription != nil {
+			noun, user = "subscription", "consumer"
+		}
 		if s := n.q.Stats(); ifEmpty && s.Count > 0 {
-			return fmt.Errorf("the queue %q has %d messages", name, s.Count)
+			return fmt.Errorf("the %s %q has %s, and ifEmpty requires that it has none", noun, name, countOf(s.Count, "message"))
 		}
 		if links := n.producers + len(n.receivers); ifUnused && links > 0 {
-			return fmt.Errorf("the queue %q has %d links", name, links)
+			return fmt.Errorf("the %s %q has %s, and ifUnused requires that it has none", noun, name, countOf(links, user))
 		}
 		n.delete(k)
 		return nil
 	})
+}
+
+// countOf returns a number with a noun in the singular or plural.
+func countOf[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // RetireTopic deletes a topic, unless it has a durable subscription or one with messages.
@@ -281,7 +297,7 @@ func (b *Broker) RetireTopic(name string) error {
 				return fmt.Errorf("the topic %q has the durable subscription %q", name, s.q.Definition.Name)
 			}
 			if count := s.q.Stats().Count; count > 0 {
-				return fmt.Errorf("the topic %q has the subscription %q, with %d messages", name, s.q.Definition.Name, count)
+				return fmt.Errorf("the topic %q has the subscription %q, with %s", name, s.q.Definition.Name, countOf(count, "message"))
 			}
 		}
 		n.delete(k)

@@ -115,7 +115,15 @@ func (n *node) checkReplacement(c *conn, a *amqp.Attach, s *queue.Subscription) 
 	case n.role != queue.Live:
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", s.Name)}
 	case len(n.receivers) > 0:
-		return errSubscriptionInUse(s.Name)
+		e := errSubscriptionInUse(s.Name)
+		switch {
+		case !old.Shared || !s.Shared:
+		case old.Topic != s.Topic:
+			e.Description += " on another topic: use another subscription name"
+		case old.Selector != s.Selector:
+			e.Description += " with a different selector: use the same selector, or another subscription name"
+		}
+		return e
 	case !old.Durable:
 	case old.Shared != s.Shared:
 		return errNotAllowed("a shared and an unshared durable subscription cannot both have the name %q: unsubscribe first", s.Name)

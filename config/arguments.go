@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 )
@@ -25,6 +26,9 @@ func (t *EntityType) ParseArguments(operation string, given map[string]any) (map
 		v, msg := coerce(a, value)
 		if n, ok := v.(int64); ok && n < 1 && msg == "" {
 			msg = "Invalid value for '" + a.Name + "': it is below the minimum 1"
+		}
+		if msg != "" && a.Type == Boolean { // coerce has the text of 1.19, which does not name the attribute
+			msg = fmt.Sprintf("Invalid value for '%s': '%v' is not true or false", a.Name, value)
 		}
 		if msg != "" {
 			errs = append(errs, attrErrorf(t, a.Name, "%s", msg))

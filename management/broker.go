@@ -37,6 +37,7 @@ func deleteBroker(a *Agent, e *entity) error {
 	for _, q := range queues {
 		a.deleteWaypoint(name, q.Definition.Name)
 		a.deleteRoutes(name + "/" + q.Definition.Name)
+		a.forgetRemoval(name + "/" + q.Definition.Name)
 	}
 	for _, b := range a.server.Broker(name).Bridges() {
 		a.deleteRoutes(name + "/" + b.Definition.Name)

@@ -363,7 +363,7 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 // queue that has messages starts to drain instead.
 func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	if used := a.countConsumers(q); args["ifUnused"] == true && used > 0 {
-		return nil, badRequest("The queue '%s' is in use: its consumer count is %d", q.Definition.Name, used)
+		return nil, badRequest("The queue '%s' is in use: its consumer count is %d, and ifUnused requires 0", q.Definition.Name, used)
 	}
 	if args["drain"] == true && q.Count > 0 {
 		if !q.Definition.Waypoint {
@@ -376,6 +376,7 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteWaypoint(q.broker, q.Definition.Name)
+	a.forgetRemoval(q.identity())
 	return nil, nil
 }
 

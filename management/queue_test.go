@@ -37,6 +37,7 @@ func TestQueueOperations(t *testing.T) {
 		{404, "There is no queue 'order'", nil, []string{"operation=PURGE", "type=queue", "name=order"}},
 		{400, "There is no queue 'x' to move to", nil, []string{"operation=MOVE", "type=queue", "name=orders", "to=x"}},
 		{400, "org.apache.qpid.dispatch.queue: PURGE has no argument 'cout' (did you mean 'count'?)", nil, []string{"operation=PURGE", "type=queue", "name=orders", "cout=1"}},
+		{400, "org.apache.qpid.dispatch.queue: Invalid value for 'ifEmpty': 'maybe' is not true or false", nil, []string{"operation=DELETE", "type=queue", "name=orders", "ifEmpty=maybe"}},
 		{200, "OK", nil, []string{"operation=PURGE", "type=queue", "name=orders", "count=1"}},
 		{200, "OK", nil, []string{"operation=BROWSE", "type=queue", "identity=broker/orders"}},
 		{200, "OK", nil, []string{"operation=RESUME-FLOW", "type=queue", "name=orders"}},

@@ -29,7 +29,18 @@ func (a *Agent) reportFailure(r *Reload, c change, err error) {
 }
 
 // retryLater makes the next reload treat a section as changed, even if the file stays the same.
-func (a *Agent) retryLater(c change) { a.entities.unapplied[sectionID{c.kind, c.key}] = true }
+func (a *Agent) retryLater(c change) {
+	a.entities.unapplied[sectionID{c.kind, c.key}] = true
+	if c.after == nil {
+		a.entities.unremoved = append(a.entities.unremoved, c)
+	}
+}
+
+// forgetRemoval cancels the retry of a failed removal once the entity has been deleted, so that a reload does not delete a new entity
+// with the same identity.
+func (a *Agent) forgetRemoval(identity string) {
+	a.entities.unremoved = slices.DeleteFunc(a.entities.unremoved, func(c change) bool { return c.key == identity })
+}
 
 // Reload applies the differences between the current configuration and file. It covers every type that management requests can
 // change, and uses the same operations. Changes that requests have made in the meantime are kept unless the file changes the same
@@ -85,6 +96,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	commit() // atomic, so a changed vhost is never missing
 	a.storeVhosts(vhosts)
 	clear(a.entities.unapplied)
+	a.entities.unremoved = nil
 	var r Reload
 	r.addDone(slices.Concat(logs, vhosts)...)
 	a.reloadBrokers(&r, brokers, opened)

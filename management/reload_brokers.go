@@ -36,6 +36,9 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		if b == nil {
 			continue
 		}
+		if c.after == nil && a.entities.unapplied[sectionID{c.kind, c.key}] && b.Info().Store.Failed != nil {
+			continue // no edit of the file cancels a retried removal, so it must not block the other changes
+		}
 		if brokers[owner] == nil {
 			brokers[owner] = storedQueues(b)
 			if err := b.Info().Store.Failed; err != nil {
@@ -154,8 +157,7 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 		}
 		name := c.before.Str("name")
 		if topic := a.keptTopic(name); topic != "" {
-			a.reportFailure(r, c, fmt.Errorf("it is kept for its topic '%s': to remove it, delete the topic and run qdmanage delete --type broker --identity %s",
-				topic, safetext.ShellWord(c.key)))
+			a.reportFailure(r, c, fmt.Errorf("it is kept for its topic '%s': to remove it, delete the topic and reload", topic))
 		} else if a.hasDrainingQueues(name) {
 			a.drainingBrokers[name] = true
 			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")

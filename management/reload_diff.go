@@ -34,8 +34,8 @@ func (c *change) String() string {
 }
 
 // diffSections lists the changes that file makes to the sections of one type: first the removals, then the additions and
-// modifications, each in file order. A section that an earlier reload could not apply counts as modified. It also replaces masked
-// secrets in file with those of the running entities.
+// modifications, each in file order. A section that an earlier reload could not apply counts as modified, and one that it could
+// not remove is removed again. It also replaces masked secrets in file with those of the running entities.
 func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
 	was, is := keyedSections(a.currentConfig, k), keyedSections(file, k)
 	before, after := byKey(was), byKey(is)
@@ -48,6 +48,13 @@ func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
 	}
 	referredWas, referredIs := referenceTargetsOf(a.currentConfig), referenceTargetsOf(file)
 	var changes []change
+	if !k.hasObjects() { // the removal of an object never fails, and objects are compared without a.mu
+		for _, c := range a.entities.unremoved {
+			if c.kind == k && after[c.key] == nil {
+				changes = append(changes, c)
+			}
+		}
+	}
 	for _, s := range was {
 		if after[s.key] == nil {
 			changes = append(changes, change{k, s.key, s.Entity, nil})

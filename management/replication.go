@@ -247,6 +247,7 @@ func deleteReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteRoutes(owner + "/" + name)
+	a.forgetRemoval(owner + "/" + name)
 	return nil, nil
 }
 

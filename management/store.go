@@ -65,6 +65,7 @@ type store struct {
 	names      *config.Names  // detects conflicts with new entities
 
 	unapplied  map[sectionID]bool // sections that could not be applied in full
+	unremoved  []change           // removals that have failed; the next reload repeats them
 	fileReadAt int64              // when the queue and replication sections were read, in milliseconds since 1970
 }
 
@@ -312,6 +313,7 @@ func (a *Agent) removeEntity(e *entity) error {
 		}
 	}
 	a.entities.remove(e)
+	a.forgetRemoval(e.identity)
 	a.debugf("Remove %s entity: %s", e.kind.ShortName(), e.identity)
 	return nil
 }

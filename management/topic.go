@@ -218,6 +218,7 @@ func deleteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteWaypoint(t.broker, t.Definition.Name)
+	a.forgetRemoval(t.identity())
 	return nil, nil
 }
 

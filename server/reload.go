@@ -39,10 +39,10 @@ func (s *Server) Reload(cfg *config.Config) error {
 	if len(r.Done) > 0 {
 		done = joinTruncated(r.Done, ", ")
 	} else if len(r.Left)+len(r.Pending)+len(r.Failed) > 0 {
-		done = "no change is in force yet"
+		done = "no changes applied"
 	}
 	if len(r.Failed) > 0 {
-		done += fmt.Sprintf("; %d not applied", len(r.Failed))
+		done += fmt.Sprintf("; %d failed", len(r.Failed))
 	}
 	s.logf(logging.Server, logging.Notice, "Configuration read again: %s", done)
 	s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: done})

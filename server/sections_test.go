@@ -129,7 +129,7 @@ func TestReloadReportsDrainingAndRefusedSections(t *testing.T) {
 	r.manage("create --type address name=mine pattern=new")
 	conf += section("queue", "name: new")
 	r.mustReload(conf)
-	r.awaitLog("Configuration read again: no change is in force yet; 1 not applied")
+	r.awaitLog("Configuration read again: no changes applied; 1 failed")
 	r.awaitLog("In progress: queue broker/old is draining, and is deleted once consumers have received its 2 messages")
 	r.awaitLog("Not applied: broker/new: ")
 	r.manage("delete --type address --name mine")

@@ -37,6 +37,8 @@ func TestQdmanageSendAndReceive(t *testing.T) {
 		{"receive q --json", "", 0, `{"properties": {"n": 1}, "body": "-x"}` + "\n", ""},
 		{"send small " + strings.Repeat("x", 200), "", 1, "", "a message to small was rejected"},
 		{"receive q -t 1s", "", 1, "", "Timeout"},
+		{"send small " + strings.Repeat("x", 200), "", 1, "", " --why small\n"},
+		{"send no;where x -t 1s", "", 1, "", "run: qdstat -b " + r.Addr("l").String() + " --why 'no;where'\n"},
 		{"send nowhere x -t 1s", "", 1, "", "Timeout"},
 		{"send q", "", 2, "", "No body specified"},
 		{"send q x --durabel", "", 2, "", "unknown option --durabel"},
@@ -47,6 +49,10 @@ func TestQdmanageSendAndReceive(t *testing.T) {
 		{`purge --name q --properties {"count":1} --indent -1`, "", 0, `{"purged": 1}` + "\n", ""},
 		{`send q x --properties {"a":[]}`, "", 2, "", "must not be a map or a list"},
 		{"receive q --durable", "", 2, "", "--durable does not apply to receive"},
+		{"replay --name q --count 2", "", 2, "", "with replay, write count=2"},
+		{"move --name q --count 2", "", 2, "", "with move, write count=2"},
+		{"purge --name q --count 2", "", 2, "", "with purge, write count=2"},
+		{"browse --name q --count 2", "", 2, "", "with browse, write count=2"},
 		{"query --count 1", "", 2, "", "--count is only for send and receive"},
 	} {
 		var out strings.Builder

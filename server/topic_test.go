@@ -345,8 +345,9 @@ func TestTopicManagement(t *testing.T) {
 	check("update --type queue --name news/$sub/app/kept maxCount=1", "update the topic")
 	check("update --type topic --name news maxCount=20", `"flowStopCount": 16`)
 	check("read --type queue --name news/$sub/app/kept", `"maxCount": 20`)
-	check("delete --type topic --name news ifEmpty=true", "has the subscription")
-	check("delete --type subscription --name news/$sub/app/deleted ifEmpty=true", "message")
+	check("delete --type topic --name news ifEmpty=true", "with 1 message, and ifEmpty")
+	check("delete --type subscription --name news/$sub/app/deleted ifEmpty=true", `the subscription "news/$sub/app/deleted" has 1 message, and ifEmpty`)
+	check("delete --type topic --name news ifUnused=true", "and ifUnused requires")
 	r.awaitSubscriptions("news deleted 0 1", "news kept 0 1")
 	r.manage("delete --type subscription --name news/$sub/app/deleted")
 	r.awaitSubscriptions("news kept 0 1")
@@ -400,6 +401,61 @@ func TestReloadKeepsTopicWithDurableSubscription(t *testing.T) {
 			r.manage("delete --type topic --identity broker/$news")
 			r.awaitSubscriptions()
 		})
+	}
+}
+
+func TestReloadRetriesKeptTopic(t *testing.T) {
+	keep := func(t *testing.T) *testServer {
+		r := start(t, listenerL+section("broker")+section("topic", "name: news"))
+		c := newTopicClient(t, r, "l", "app")
+		c.publish("news", 0) // the broker is online
+		c.subscribe("news", durableSubscription("s"))
+		c.conn.Close()
+		r.awaitSubscriptions("news s 0 0")
+		return r
+	}
+	t.Run("with its broker", func(t *testing.T) {
+		r := keep(t)
+		r.mustReload(listenerL)
+		r.mustReload(listenerL)
+		r.awaitSubscriptions("news s 0 0")
+		r.manage("delete --type subscription --name news/$sub/app/s")
+		r.mustReload(listenerL)
+		r.awaitLog("Configuration read again: broker/news deleted, broker/broker deleted")
+		if r.Broker("broker") != nil {
+			t.Error("the broker remains")
+		}
+	})
+	t.Run("not a new topic of that name", func(t *testing.T) {
+		r := keep(t)
+		r.mustReload(listenerL + section("broker"))
+		r.manage("delete --type topic --name news")
+		r.manage("create --type topic --name news")
+		r.mustReload(listenerL + section("broker"))
+		if len(r.Broker("broker").Topics()) != 1 {
+			t.Error("the reload deleted a topic that was created with qdmanage")
+		}
+	})
+}
+
+func TestSharedSubscriptionInUseNamesTheCause(t *testing.T) {
+	r := start(t, listenerL+section("topic", "name: news"))
+	shared := func(selector string) *goamqp.ReceiverOptions {
+		o := durableSubscription("s", goamqp.NewSelectorFilter(selector))
+		o.SourceCapabilities = []string{"topic", "shared", "global"}
+		return o
+	}
+	c := newTopicClient(t, r, "l", "app")
+	c.publish("news", 0) // the broker is online
+	c.subscribe("news", shared("n = 1"))
+	other := newTopicClient(t, r, "l", "other")
+	_, err := other.session.NewReceiver(other.ctx, "news", shared("n = 2"))
+	wantCondition(t, "another selector", err, goamqp.ErrCondResourceLocked)
+	if !strings.Contains(fmt.Sprint(err), "different selector") {
+		t.Errorf("the refusal does not name the selector: %v", err)
+	}
+	if got, want := r.manage("delete --type subscription --name news/$sub//s ifUnused=true"), `the subscription "news/$sub//s" has 1 consumer, and ifUnused`; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

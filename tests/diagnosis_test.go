@@ -164,7 +164,7 @@ var routingFaults = []faultCase{
 		s.send("q", 1, nil)
 		s.waitFirstLine("C", "No sender…router C has a connector to the wrong listener of router B", "--why", "q")
 		s.waitFirstLine("C", "FAIL…Router C has a connector to the wrong listener of router B", "--doctor")
-	}, why: "No receiver…router C has a connector to the wrong listener of router B…role normal", doctor: "FAIL…Router C has a connector to the wrong listener"},
+	}, why: "The network may be split: router C has a connector to the wrong listener of router B…role normal…No receiver", doctor: "FAIL…Router C has a connector to the wrong listener"},
 	{name: "name in another case", provoke: func(s faultScene) {
 		s.consume("B", "Q", withCredit, acceptMessage)
 		s.send("q", 1, nil)
@@ -219,6 +219,10 @@ var queueFaults = []faultCase{
 		why:     "discarded 19 of 20 messages as duplicates", doctor: "FAIL…as duplicates"},
 	{name: "queue is not routed", atB: queueSection("waypoint: no"), provoke: func(s faultScene) { s.send("q", 1, nil) },
 		why: "waypoint: no…do not reach it", doctor: "FAIL…waypoint: no"},
+	{name: "queue's router has stopped", atB: queueSection(), provoke: func(s faultScene) {
+		s.waitFirstLine("A", "delivery is not blocked", "--why", "q")
+		s.stop("B")
+	}, why: "q: Router B is unreachable", doctor: "FAIL…Router B is unreachable"},
 	{name: "only a replica is left",
 		atA: confSection("broker", "name: here") + confSection("replicationBridge", "name: from-b", "source: events"),
 		atB: confSection("broker", "name: there") + confSection("replicationSource", "name: events", "bridgeRouter: A") + queueSection("generateQueueEvents: 2"),
@@ -257,7 +261,8 @@ var clusterFaults = []faultCase{
 		s.otherThanA()
 		s.stop("B")
 		s.stop("C")
-	}, why: "The cluster c1 has no leader…no majority", doctor: "FAIL…The cluster c1 has no leader…no majority"},
+	}, why: "The cluster c1 has no leader…no majority…start the stopped members…--recover, which can lose accepted messages",
+		doctor: "FAIL…The cluster c1 has no leader…no majority…start the stopped members…--recover, which can lose accepted messages"},
 }
 
 // run provokes the fault in a network of its own, so that it is the only one.
@@ -307,7 +312,8 @@ func TestQdmanageAtAFollower(t *testing.T) {
 		rig.Eventually(t, patience, func() bool { // the leader may change meanwhile
 			follower, leader := s.otherThanA(), s.waitLeader("A", "B", "C")
 			out, _ = exec.Command(rig.Program("qdmanage"), append([]string{"-b", s.nodes[follower].addrOf("clients")}, strings.Fields(args)...)...).CombinedOutput()
-			return hasAll(string(out), []string{"are at router " + leader, "qdmanage -r " + leader})
+			return hasAll(string(out), []string{"are at router " + leader, "qdmanage -r " + leader}) &&
+				strings.Count(string(out), " are at ") == 1 && !strings.Contains(string(out), "There is no")
 		}, func() string { return fmt.Sprintf("qdmanage %s does not name the leader's router:\n%s", args, out) })
 	}
 }

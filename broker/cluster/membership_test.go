@@ -20,7 +20,7 @@ func TestWithoutALeader(t *testing.T) {
 		others              []*Status
 		state, why, refusal string
 	}{
-		{"alone", nil, Stalled, "--recover", "<nil>"},
+		{"alone", nil, Stalled, "reached; start the stopped members or reconnect them; only if they are permanently lost, run qdcluster --recover, which can lose accepted messages", "<nil>"},
 		{"two of five", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Votes: true, Applied: 7}}, Stalled, "--recover", "<nil>"},
 		{"next to an empty member", []*Status{{Member: "n2", State: Starting}, {Member: "n3", State: Starting}}, Stalled, "--recover", "<nil>"},
 		{"a peer has more entries", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},

@@ -197,7 +197,8 @@ func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, w
 	if self.Last == 0 {
 		return Stalled, why + "; it has not received any data from the cluster yet"
 	}
-	return Stalled, why + "; if the majority is permanently lost, run qdcluster --recover"
+	return Stalled, why + "; start the stopped members or reconnect them; " +
+		"only if they are permanently lost, run qdcluster --recover, which can lose accepted messages"
 }
 
 // setWhy records what the member is waiting for, and logs each new reason.

@@ -330,7 +330,7 @@ func TestNeighbour(t *testing.T) {
 		s := withB(t)
 		s.want(LinkDown{1}, "route B none", "RA(id=A pv=1 area=0 inst=1700000000 ls_seq=2 mobile_seq=0) > amqp:/_topo/0/all/qdrouter")
 		s.wantLog("ROUTER_LS 1 Link to Neighbor Router Lost - link_tag=1")
-		s.wantLog("ROUTER 3 Router B is lost as a neighbour")
+		s.wantLog("ROUTER 3 Lost the connection to neighbour router B")
 		s.want(LinkDown{1}) // known already
 	})
 	t.Run("a second loss between two ticks waits for the next tick", func(t *testing.T) {

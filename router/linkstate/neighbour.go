@@ -199,7 +199,7 @@ func (e *Engine) chooseLink(n *node) {
 	peers := slices.Clone(e.peers)
 	if best == nil {
 		e.logf(ModuleRouter, Trace, "Node %s link removed", n.id)
-		e.logf(ModuleRouter, Notice, "Router %s is lost as a neighbour", n.id)
+		e.logf(ModuleRouter, Notice, "Lost the connection to neighbour router %s", n.id)
 		e.setOwnPeers(slices.Delete(peers, i, i+1))
 	} else {
 		e.logf(ModuleRouter, Trace, "Node %s link set: link_id=%d (removed next hop)", n.id, best.id)

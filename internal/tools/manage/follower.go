@@ -21,20 +21,37 @@ func (t *Task) needsLeader() bool {
 	return slices.ContainsFunc(leaderTypes, func(name string) bool { return config.LongName(name) == t.opts.Type })
 }
 
-// WithRedirect adds the leader's router to the error of an operation on a queue or the like, if the operation may have failed
-// because the agent's router is a cluster follower. It returns any other error unchanged.
+// WithRedirect rewords the error of an operation on a queue or the like to name the leader's router, if the operation may have failed
+// because the agent's router is a cluster follower. It keeps the status, and returns any other error unchanged.
 func WithRedirect(ctx context.Context, agent *client.Agent, err error) error {
 	refusal, ok := errors.AsType[*client.StatusError](err)
 	if !ok {
 		return err
 	}
 	redirects, _ := report.Redirects(ctx, agent) // the operation's own error matters more
+	text := redirectedText(refusal, redirects)
+	if text == refusal.Description {
+		return err
+	}
+	return &client.StatusError{Status: refusal.Status, Description: strings.Replace(err.Error(), refusal.Description, text, 1)}
+}
+
+// redirectedText returns the description of a refusal at a router with the given redirects.
+func redirectedText(refusal *client.StatusError, redirects []report.Redirect) string {
+	notFound := refusal.Status == client.StatusNotFound
+	text := refusal.Description
+	if notFound && len(redirects) > 0 {
+		text += " at this router" // the request may have been meant for another of its brokers
+	}
 	for _, r := range redirects {
-		if refusal.Status == client.StatusNotFound || strings.Contains(refusal.Description, r.Refusal) {
-			err = fmt.Errorf("%w. %s", err, r.Advice)
+		switch {
+		case notFound && r.Only, r.Refusal != "" && strings.Contains(refusal.Description, r.Refusal):
+			return r.Advice
+		case notFound:
+			text += ". " + r.Advice
 		}
 	}
-	return err
+	return text
 }
 
 // noteRedirects explains an empty result at a cluster follower.

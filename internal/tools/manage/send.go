@@ -2,6 +2,7 @@ package manage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -14,6 +15,7 @@ import (
 	"qdrouter/internal/safefile"
 	"qdrouter/internal/textfile"
 	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 )
 
@@ -29,6 +31,7 @@ type MessageOptions struct {
 	Body       *string // nil if --body was not given
 	Properties string  // a JSON map, or ""
 	JSON       bool
+	Bus        string // the value of -b, if given, for suggested commands
 }
 
 // A MessageTask is a send or receive operation whose arguments have been checked.
@@ -79,6 +82,9 @@ func ParseSend(args []string, o MessageOptions) (MessageTask, error) {
 		sent, err := sendAll(ctx, sender, template, bodiesOf(ctx, bodies, s.In), o.Count)
 		if err == nil || sent > 0 {
 			fmt.Fprintf(s.Out, "sent %s to %s\n", countMessages(sent), address)
+		}
+		if failure, ok := errors.AsType[*client.Failure](err); ok && (failure.Kind == "Timeout" || failure.Kind == "SendException") {
+			return fmt.Errorf("%w\nFor the cause, run: %s", err, report.WhyCommand(o.Bus, address))
 		}
 		return err
 	}, nil

@@ -60,7 +60,7 @@ func (d *diagnosis) finding(r reason) finding {
 	if r.blocks() && r.severity == severityFault {
 		text = fmt.Sprintf("Address %s is blocked: %s", d.address, r.text)
 	}
-	if hint := d.reasons[0].hint; hint != "" {
+	if hint := d.reasons[0].explanation(); hint != "" {
 		text += ". " + hint
 	}
 	return finding{router: r.router, text: text, next: "qdstat --why " + safetext.ShellWord(d.address)}

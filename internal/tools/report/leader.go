@@ -13,6 +13,7 @@ import (
 type Redirect struct {
 	Refusal string // the error with which the broker refuses changes
 	Advice  string // a sentence that names the leader's router, or says that there is no leader
+	Only    bool   // the router has no other broker
 }
 
 // Redirects returns a Redirect for each broker of a router that follows a cluster's leader.
@@ -29,11 +30,15 @@ func Redirects(ctx context.Context, agent *client.Agent) (list []Redirect, err e
 	if err != nil {
 		return nil, err
 	}
+	count := 0
+	for range brokers.all() {
+		count++
+	}
 	for b := range brokers.all() {
 		if b.text("state") != "following" {
 			continue
 		}
-		r := Redirect{Refusal: b.text("lastError")}
+		r := Redirect{Refusal: b.text("lastError"), Only: count == 1}
 		leader, routed, err := p.leaderOf(b.text("name"))
 		if err != nil {
 			return nil, err

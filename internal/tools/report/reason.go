@@ -16,6 +16,7 @@ type reason struct {
 	code, text, router, connection string
 
 	hint     string // a sentence with a likely explanation, such as a similar address
+	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
 	severity severity
 	option   string // the -r or -d option that selects the router
 	relay    bool   // the connection leads to another router, which knows the real cause
@@ -54,7 +55,7 @@ func (r reason) blocks() bool {
 // isClientRefusal distinguishes a router's refusal of a client's link from a broker's refusal of an autolink.
 func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connection != "" }
 
-// sentence returns the reason with the place where it was found, and its hint.
+// sentence returns the reason with its cause, the place where it was found, and its hint.
 func (r reason) sentence() string {
 	text := r.text
 	if r.connection != "" {
@@ -62,8 +63,11 @@ func (r reason) sentence() string {
 	} else if r.router != "" && !strings.Contains(r.text, "router "+r.router) {
 		text += fmt.Sprintf(" (router %s)", r.router)
 	}
-	return strings.TrimSpace(text + ". " + r.hint)
+	return strings.TrimSpace(r.cause + " " + text + ". " + r.hint)
 }
+
+// explanation returns the reason's cause and hint together, or "".
+func (r reason) explanation() string { return strings.TrimSpace(r.cause + " " + r.hint) }
 
 // nextStep returns the command to suggest, or "" if there is none. Advice follows it as a comment, so the whole line can be pasted
 // into a shell. The only command that changes anything closes the connection of a stuck client.

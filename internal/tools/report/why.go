@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	routing "qdrouter/address"
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -39,6 +40,11 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	}
 	d.print(&routerView{opts: opts, out: out})
 	return nil
+}
+
+// WhyCommand returns the shell command that runs Why for an address. bus is the value of -b, or "".
+func WhyCommand(bus, address string) string {
+	return Options{Bus: bus}.withBus("qdstat --why " + safetext.ShellWord(address))
 }
 
 // diagnose applies all rules to an address.
@@ -182,7 +188,7 @@ func (d *diagnosis) writeJSON(opts Options, out io.Writer) error {
 	for _, r := range d.reasons {
 		reasons = append(reasons, client.Map{
 			{Key: "code", Value: r.code}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection},
-			{Key: "next", Value: opts.withBus(r.nextStep())}, {Key: "hint", Value: r.hint},
+			{Key: "next", Value: opts.withBus(r.nextStep())}, {Key: "hint", Value: r.explanation()},
 		})
 	}
 	for _, e := range d.links {

@@ -18,8 +18,16 @@ func (d *diagnosis) addHint() {
 	if !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
 		return
 	}
-	hints := []string{d.similarAddress(r.code != "no-sender"), d.net.splitHint()}
-	r.hint = strings.TrimSpace(strings.Join(hints, " "))
+	r.hint = d.similarAddress(r.code != "no-sender")
+	fault := d.net.networkFault()
+	switch {
+	case fault == "" && len(d.net.missing) > 0:
+		fault = fmt.Sprintf("Clients of router %s are not known: %s.", d.net.missing[0].id, d.net.missing[0].reason)
+	case len(d.queues)+len(d.topics) == 0: // the queue, the topic or the other client may be beyond the fault
+		r.cause = fault
+		return
+	}
+	r.hint = strings.TrimSpace(r.hint + " " + fault)
 }
 
 // similarAddress suggests an address with a similar name that has the missing end, or returns "".
@@ -99,8 +107,13 @@ func isTypo(a, b string) bool {
 	return max(len(x), len(y)) == 1 || (len(x) == 2 && len(y) == 2 && x[0] == y[1] && x[1] == y[0])
 }
 
-// splitHint says why a client that seems to be missing may be attached to a router that was not queried, or returns "".
-func (n *snapshot) splitHint() string {
+// networkFault names an unreachable router or a broken connection between routers, or returns "".
+func (n *snapshot) networkFault() string {
+	for _, r := range n.missing {
+		if !r.forbidden {
+			return fmt.Sprintf("Router %s is unreachable, with any queues and clients that it has: %s.", r.id, r.reason)
+		}
+	}
 	const split = "The network may be split: "
 	for _, s := range n.routers {
 		for _, f := range s.failures {
@@ -113,9 +126,6 @@ func (n *snapshot) splitHint() string {
 				return split + connectorProblem(s.router, c) + "."
 			}
 		}
-	}
-	if len(n.missing) > 0 {
-		return fmt.Sprintf("Clients of router %s are not known: %s.", n.missing[0].id, n.missing[0].reason)
 	}
 	return ""
 }

@@ -102,3 +102,21 @@ func TestLeaderThatCannotStore(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreachableRouterComesFirst(t *testing.T) {
+	for _, tt := range []struct {
+		missing unreachableRouter
+		want    string
+	}{
+		{unreachableRouter{id: "B", reason: "it has stopped"}, "work: Router B is unreachable"},
+		{forbiddenRouter("B"), "work: No sender or receiver is attached to work. Clients of router B are not known"},
+	} {
+		n := &snapshot{missing: []unreachableRouter{tt.missing}, addresses: map[string]*addressState{}}
+		d := n.diagnose("work")
+		d.addHint()
+		var out strings.Builder
+		if d.print(&routerView{out: &out}); !strings.HasPrefix(out.String(), tt.want) {
+			t.Errorf("--why prints\n%s\nwant it to start with %q", &out, tt.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package tool
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -64,7 +65,7 @@ func Qdmanage(version string) *cli.Command {
 		},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
 			if len(args) > 0 && slices.Contains(manage.MessageOperations, strings.ToLower(args[0])) {
-				messages.Stdin, messages.Properties = options.Stdin, options.Properties
+				messages.Stdin, messages.Properties, messages.Bus = options.Stdin, options.Properties, connection.Bus()
 				if flags.Changed("body") {
 					messages.Body = &options.Body
 				}
@@ -72,6 +73,9 @@ func Qdmanage(version string) *cli.Command {
 					messages.TTL = &ttl
 				}
 				return runMessageOperation(ctx, args, messages, &connection, s, flags, messageFlags)
+			}
+			if len(args) > 0 && messageFlags.Changed("count") && takesCount(args[0]) {
+				return cli.UsageError(fmt.Sprintf("--count is only for send and receive; with %s, write count=%d", args[0], messages.Count))
 			}
 			if err := refuseFlags("is only for send and receive", nil, messageFlags); err != nil {
 				return err
@@ -94,4 +98,14 @@ func Qdmanage(version string) *cli.Command {
 			return task.Run(ctx, agent, s.In, s.Out, s.Err)
 		},
 	}
+}
+
+// takesCount reports whether a management operation has the argument count.
+func takesCount(operation string) bool {
+	for _, t := range config.Types() {
+		if slices.ContainsFunc(t.Arguments[strings.ToUpper(operation)], func(a config.Attribute) bool { return a.Name == "count" }) {
+			return true
+		}
+	}
+	return false
 }
