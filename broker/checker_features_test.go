@@ -160,6 +160,12 @@ func (s *checkerSite) startFeatures() {
 			return err == nil
 		})
 	}
+	for _, at := range s.all { // a router that is cut off answers a subscriber before the subscription exists (docs/topics.md)
+		s.await("every router to reach the topic", func() bool {
+			_, err := s.qdmanage(at, "send", "-t", "2", checkedTopic, "probe")
+			return err == nil
+		})
+	}
 	l := &featureLoad{groups: map[string]*series{}}
 	var subscriptions []string
 	for i := range checkedSubscriptions {

@@ -134,8 +134,16 @@ func (r *core) updateJoin() {
 	} else if j.required {
 		pending = sizeAwaited
 	}
-	j.pendingSize.Store(pending)
+	r.setPending(pending)
 	j.setGate(len(j.dialling) > 0 || pending != 0)
+}
+
+// setPending sets joinState.pendingSize, and speeds up the exchange of addresses while that is not 0.
+func (r *core) setPending(size int32) {
+	r.join.pendingSize.Store(size)
+	if r.linkState != nil {
+		r.linkState.SetEager(size != 0)
+	}
 }
 
 // hasExpectedDirectory reports whether the directory is as complete as that of the neighbours. A neighbour's count may include names
@@ -175,7 +183,7 @@ func (r *core) abandonJoin(limit time.Duration) {
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
 	j.active = false
-	j.pendingSize.Store(0)
+	r.setPending(0)
 	j.setGate(false)
 }
 

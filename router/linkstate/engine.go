@@ -63,6 +63,7 @@ type Engine struct {
 
 	owedRA         bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
 	ownChanged     bool // peers differs from the link state that lsSeq announced
+	eager          bool // see SetEager
 	noTransit      bool // the advertised costs include transitPenalty
 	recompute      bool
 	advertisedLoss bool // the loss of a neighbour was advertised since the last tick

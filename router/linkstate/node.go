@@ -35,6 +35,7 @@ type node struct {
 	needLSR, needMAR     bool
 	owedLSU              bool // its LSR arrived before there was a route for the answer
 	lsr, mar             backoff
+	askedEagerly         bool // a MAR was sent before any advertisement called for one
 	marOutstanding       bool // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64

@@ -204,6 +204,9 @@ func (e *Engine) sendRequests() {
 			n.needLSR = false
 			e.sendLSR(n)
 		}
+		if e.eager && !n.askedEagerly && n.lsSeq > 0 && n.mobileSeq == 0 { // its LSU shows that it knows this router
+			n.askedEagerly, n.needMAR = true, true
+		}
 		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now)) {
 			n.needMAR = false
 			e.sendMAR(n)
@@ -223,6 +226,10 @@ func (e *Engine) inFlux() bool {
 	}
 	return false
 }
+
+// SetEager makes the engine request a router's addresses as soon as it has that router's link state. Otherwise it waits for the
+// router's next advertisement, which can take several seconds.
+func (e *Engine) SetEager(eager bool) { e.eager = eager }
 
 // Synchronized reports whether the paths are up to date, and every reachable router has advertised itself and has sent the link
 // state and the addresses that it advertised.
