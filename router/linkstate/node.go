@@ -35,8 +35,9 @@ type node struct {
 	needLSR, needMAR     bool
 	owedLSU              bool // its LSR arrived before there was a route for the answer
 	lsr, mar             backoff
-	askedEagerly         bool // a MAR was sent before any advertisement called for one
-	marOutstanding       bool // a MAR that an out-of-sequence MAU caused is unanswered
+	eagerRequests        int       // requests that requestEagerly has caused
+	eagerAt              time.Time // when it last caused a MAR
+	marOutstanding       bool      // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64
 	mobile        map[string]struct{} // the addresses for which it has consumers

@@ -197,15 +197,15 @@ func (e *Engine) sendRequests() {
 		if few {
 			n.resetBackoff()
 		}
+		if e.eager {
+			e.requestEagerly(n)
+		}
 		if n.owedLSU {
 			e.sendLSU(n)
 		}
 		if n.needLSR || (n.lsSeq < n.raLSSeq && n.lsr.due(n.raLSSeq, e.now)) {
 			n.needLSR = false
 			e.sendLSR(n)
-		}
-		if e.eager && !n.askedEagerly && n.lsSeq > 0 && n.mobileSeq == 0 { // its LSU shows that it knows this router
-			n.askedEagerly, n.needMAR = true, true
 		}
 		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now)) {
 			n.needMAR = false
@@ -230,6 +230,23 @@ func (e *Engine) inFlux() bool {
 // SetEager makes the engine request a router's addresses as soon as it has that router's link state. Otherwise it waits for the
 // router's next advertisement, which can take several seconds.
 func (e *Engine) SetEager(eager bool) { e.eager = eager }
+
+// maxEagerRequests bounds the requests to a router that has no addresses, and therefore never answers a MAR.
+const maxEagerRequests = 4
+
+// requestEagerly marks the state that n has not sent yet as needed, about once a tick. A request or its answer is often lost while
+// the routers between still compute their paths. The addresses are requested only after an LSU has shown that n knows this router.
+func (e *Engine) requestEagerly(n *node) {
+	switch {
+	case n.eagerRequests == maxEagerRequests || n.mobileSeq > 0:
+	case n.lsSeq == 0 && e.now.Sub(n.lsr.at) >= tickInterval/2:
+		n.needLSR = true
+		n.eagerRequests++
+	case n.lsSeq > 0 && e.now.Sub(n.eagerAt) >= tickInterval/2:
+		n.needMAR, n.eagerAt = true, e.now
+		n.eagerRequests++
+	}
+}
 
 // Synchronized reports whether the paths are up to date, and every reachable router has advertised itself and has sent the link
 // state and the addresses that it advertised.
