@@ -112,21 +112,28 @@ func TestRollbackCountsDespiteOrderlyClose(t *testing.T) {
 	}
 }
 
-// A message that was offered to a consumer whose credit was then revoked does not count at the next leader of a planned change.
-func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
-	f := newTestCluster(t, 3)
-	f.start()
-	leader := f.awaitHealthy()
+// receiveOneOfTwoOffered attaches a consumer with credit for two messages and a session window for only one.
+func receiveOneOfTwoOffered(t *testing.T, f *testCluster) (p *peer, addr string) {
+	t.Helper()
 	for _, body := range []string{"sent", "offered"} {
 		f.put(&amqp.Message{Body: body})
 	}
-	addr := f.front.Addr().String()
-	p := open(t, addr)
+	addr = f.front.Addr().String()
+	p = open(t, addr)
 	p.receiver(0, from("q"))
 	flow := credit(0, 0, 2)
 	flow.IncomingWindow = 1
 	p.send(flow)
 	want[*amqp.Transfer](p)
+	return p, addr
+}
+
+// A message that was offered to a consumer whose credit was then revoked does not count at the next leader of a planned change.
+func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
+	f := newTestCluster(t, 3)
+	f.start()
+	leader := f.awaitHealthy()
+	p, addr := receiveOneOfTwoOffered(t, f)
 	pause := credit(0, 1, 0)
 	pause.IncomingWindow, pause.Echo = 0, true
 	p.send(pause)
@@ -144,16 +151,7 @@ func TestOffersAreRetractedAtOrderlyClose(t *testing.T) {
 	f := newTestCluster(t, 3)
 	f.start()
 	leader := f.awaitHealthy()
-	for _, body := range []string{"sent", "offered"} {
-		f.put(&amqp.Message{Body: body})
-	}
-	addr := f.front.Addr().String()
-	p := open(t, addr)
-	p.receiver(0, from("q"))
-	flow := credit(0, 0, 2)
-	flow.IncomingWindow = 1
-	p.send(flow)
-	want[*amqp.Transfer](p)
+	p, addr := receiveOneOfTwoOffered(t, f)
 	p.send(&amqp.Detach{Closed: true})
 	want[*amqp.Detach](p)
 	until(t, "both messages to be released", func() bool { q, _ := f.leader().Queue("q"); return q.Releases == 2 })
