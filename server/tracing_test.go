@@ -14,6 +14,8 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	"google.golang.org/protobuf/proto"
+
+	"qdrouter/tests/freeport"
 )
 
 // newCollector starts an OTLP receiver that reports each span as "instance span-name to hop outcome".
@@ -134,9 +136,7 @@ func TestTracesOfANetwork(t *testing.T) {
 
 // An unreachable collector is logged once, and does not affect messages.
 func TestTracingWithoutItsCollector(t *testing.T) {
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
-	r := start(t, listenerL+section("tracing", "endpoint: "+gone.URL))
+	r := start(t, listenerL+section("tracing", fmt.Sprint("endpoint: http://127.0.0.1:", freeport.Get(t))))
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s := r.session(ctx, t)

@@ -34,17 +34,18 @@ func TestLargeHeapIsCollectedAsUsual(t *testing.T) {
 	tuneGC()
 	percentBecomes(t, 400)
 	used := make([]byte, 2*smallHeap)
-	runtime.GC()
 	percentBecomes(t, 100)
 	runtime.KeepAlive(used)
-	runtime.GC()
 	percentBecomes(t, 400)
 }
 
+// percentBecomes collects until the GC percentage is want. One collection is not enough: the tuning misses one that runs while it
+// handles the previous one.
 func percentBecomes(t *testing.T, want uint64) {
 	t.Helper()
 	s := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
+		runtime.GC()
 		metrics.Read(s)
 		if got := s[0].Value.Uint64(); got == want {
 			return
