@@ -8,8 +8,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// submitBatches sends storeBatch to the store, unless a transaction is still being committed, and applies memoryBatch, which may
-// yield the lock. Each is replaced by a new batch. It reports whether it submitted either.
+// submitBatches sends storeBatch to the store, unless a transaction is still being committed, and applies memoryBatch. Each is
+// replaced by a new batch. It reports whether it submitted either.
 func (k *core) submitBatches() bool {
 	slow := !k.storeBatch.empty() && k.committingTxns == 0
 	if k.memoryBatch.empty() && !slow {
@@ -32,15 +32,15 @@ func (k *core) submitBatches() bool {
 			k.recordEvents(b)
 		}
 		k.memoryBatch = k.newBatch()
-		k.applyBatch(b)
+		k.applyBatch(neverYield, b)
 	}
 	return true
 }
 
 // applyBatch applies a batch's operations, requeues its returned messages, sends its outcomes, runs its callbacks and recycles it.
 // A long batch yields the lock at intervals; dispatch from its queues is suspended meanwhile, so consumers never see part of it.
-func (k *core) applyBatch(b *batch) {
-	long := len(b.ops)+len(b.returns) > maxDispatchWork
+func (k *core) applyBatch(y yielder, b *batch) {
+	long := len(b.ops)+len(b.returns) > k.maxDispatchWork()
 	if long {
 		for _, n := range b.nodes {
 			defer n.suspend(k)()
@@ -48,10 +48,10 @@ func (k *core) applyBatch(b *batch) {
 	}
 	worked := func(n int) {
 		if k.work += n; long {
-			k.maybeYield()
+			y.yieldIfDue()
 		}
 	}
-	for ops := range slices.Chunk(b.ops, workQuantum) {
+	for ops := range slices.Chunk(b.ops, k.workQuantum) {
 		k.state.Apply(ops)
 		worked(len(ops))
 	}
@@ -146,7 +146,7 @@ func (b *Broker) applyCommitted() {
 			return
 		case <-b.commits.wake:
 		}
-		k := b.lock()
+		k, y := b.lockYielding()
 		b.commits.mu.Lock()
 		done := b.commits.done
 		b.commits.done = spare
@@ -159,10 +159,10 @@ func (b *Broker) applyCommitted() {
 				k.abandonBatch(c.b)
 				continue
 			}
-			k.applyBatch(c.b)
-			k.maybeYield()
+			k.applyBatch(y, c.b)
+			y.yieldIfDue()
 		}
-		k.checkDiskSpace()
+		k.checkDiskSpace(y)
 		k.unlock()
 		clear(done)
 		spare = done[:0]

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/tuning"
 )
 
 // A Broker hosts queues and serves AMQP connections.
@@ -60,7 +61,8 @@ func New(o Options) (*Broker, error) {
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
-	k.state.Patience, k.state.Offers = workQuantum, o.Store != nil
+	k.workQuantum = tuning.WorkQuantum
+	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
 	k.state.GroupOf = groupOf
 	k.readClock()
 	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, templates: map[string]int{}}
@@ -91,6 +93,7 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
 	b.core.memoryBatch, b.core.storeBatch = &batch{}, &batch{}
+	b.core.workQuantum = tuning.WorkQuantum
 	return b
 }
 

@@ -71,14 +71,14 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 // supervisor.
 func (c *conn) run() error {
 	err := c.wire.read(c.input)
-	k := c.b.lock()
+	k, y := c.b.lockYielding()
 	var e *amqp.Error
 	if errors.As(err, &e) {
 		c.markDirty(k)
 		c.e.Close(e)
 	}
 	c.ended = true
-	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, false) })
+	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, y, false) })
 	delete(k.conns, c)
 	if k.uplink == c {
 		k.uplink = nil

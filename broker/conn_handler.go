@@ -54,7 +54,7 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	orderly := cl.Error == nil && !e.e.CloseSent()
 	e.markDirty(k)
 	e.e.Close(nil)
-	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, orderly) })
+	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, e.yielder(), orderly) })
 }
 
 // RemoteBegin creates the broker's state for a session that the peer begins. It returns an error if there is no memory for the
@@ -72,7 +72,7 @@ func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	k := e.core()
 	e.markDirty(k)
-	s.Owner.(*session).cleanUp(k, end.Error == nil)
+	s.Owner.(*session).cleanUp(k, e.yielder(), end.Error == nil)
 }
 
 // chargeLinks updates a direct client's memory charge for its sessions and links. If an increase does not fit, it charges nothing

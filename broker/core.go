@@ -42,7 +42,8 @@ type core struct {
 	elapsed        int64   // monotonic milliseconds since startTime, when the lock was taken
 	ticks          int64   // ticker runs so far; does not advance while the process is suspended
 	work           int     // roughly how many messages were processed since the lock was taken
-	noYield        bool    // the current operation must not be interrupted, so maybeYield does nothing
+	workQuantum    int     // see tuning.WorkQuantum
+	interrupted    int     // operations that have released the lock through a yielder, and are not complete
 	memoryBatch    *batch  // collects operations that are applied without waiting for the store
 	storeBatch     *batch  // collects operations that are applied once the store has committed them
 	committingTxns int     // transactions that are still being added to storeBatch, which is not submitted meanwhile
@@ -62,21 +63,6 @@ func (b *Broker) lock() *core {
 	b.core.work = 0
 	b.core.state.Refresh()
 	return &b.core
-}
-
-// workQuantum is roughly how many messages are processed before the lock is yielded. That takes a fraction of a millisecond.
-const workQuantum = 500
-
-// shouldYield reports whether the lock holder has used up its work quantum and may be interrupted.
-func (k *core) shouldYield() bool { return k.work >= workQuantum && !k.noYield }
-
-// maybeYield releases and retakes the lock if the work quantum is used up. After a yield, the batches collected so far have been
-// submitted, and any state may have changed.
-func (k *core) maybeYield() {
-	if k.shouldYield() {
-		k.unlock()
-		k.Broker.lock()
-	}
 }
 
 // deferService has the node serviced again after other goroutines have had a chance to take the lock.
@@ -129,7 +115,6 @@ func (k *core) unlock() {
 
 // unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending writes to outputs.
 func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
-	k.noYield = true
 	for k.submitBatches() || len(k.scheduledNodes) > 0 {
 		busy := k.scheduledNodes
 		k.scheduledNodes = nil
@@ -141,7 +126,6 @@ func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
 			k.scheduledNodes = busy[:0]
 		}
 	}
-	k.noYield = false
 	for i, c := range k.dirty {
 		c.dirty = false
 		if out, ok := c.takeOutput(); ok {

@@ -32,9 +32,8 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 	return k.errDisk(target, size)
 }
 
-// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again. It may yield the
-// lock.
-func (k *core) checkDiskSpace() {
+// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
+func (k *core) checkDiskSpace(y yielder) {
 	if k.store == nil || k.store.Full() == k.diskFull {
 		return
 	}
@@ -44,6 +43,6 @@ func (k *core) checkDiskSpace() {
 			n.schedule(k)
 		}
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 }

@@ -20,7 +20,7 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return
 	}
-	k := e.core()
+	k, y := e.core(), e.yielder()
 	s := es.Owner.(*session)
 	if s.bridge != nil {
 		s.bridge.handleRequestOutcome(k, d.State)
@@ -29,7 +29,7 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	code, terminal := amqp.StateCode(d.State)
 	terminal = terminal && code >= amqp.CodeAccepted && code <= amqp.CodeModified
 	if code == amqp.CodeTransactionalState {
-		s.ackInTxn(k, d)
+		s.ackInTxn(k, y, d)
 		return
 	}
 	if !terminal && !d.Settled {
@@ -57,26 +57,26 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		}
 		sent.l.unsettled--
 		if answer != nil {
-			sent.loadForDeadLetter(k, outcome)
+			sent.loadForDeadLetter(k, y, outcome)
 		}
 		sent.applyOutcome(k, outcome, answer)
 		if id == last {
 			return
 		}
 		if code == amqp.CodeAccepted || code == amqp.CodeRejected {
-			k.maybeYield()
+			y.yieldIfDue()
 		} else {
-			sent.l.n.yieldSuspended(k)
+			sent.l.n.yieldSuspended(k, y)
 		}
 		first = id + 1
 	}
 }
 
 // loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
-// that the consumer's settlement waits for. The lock is released during the read.
-func (d *delivery) loadForDeadLetter(k *core, outcome amqp.Raw) {
+// that the consumer's settlement waits for. It reads only if it may release the lock meanwhile.
+func (d *delivery) loadForDeadLetter(k *core, y yielder, outcome amqp.Raw) {
 	n := d.l.n
-	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.noYield {
+	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || y == neverYield {
 		return
 	}
 	m, ok := n.q.Get(d.seq)
@@ -86,15 +86,20 @@ func (d *delivery) loadForDeadLetter(k *core, outcome amqp.Raw) {
 	if !ok || !deadLetters || m.Payload != nil || m.Size == 0 {
 		return
 	}
-	k.unlock()
-	var payload []byte
-	err := k.store.Read(n.q.ID, []queue.Seq{d.seq}, func(_ queue.Seq, read []byte) { payload = read })
-	k.Broker.lock()
+	payload, err := readPayload(y, k.store, n.q.ID, d.seq)
 	if err != nil {
 		k.failStore(err)
 		return
 	}
 	n.restorePayload(k, d.seq, payload)
+}
+
+// readPayload reads one payload from the store. The payload is nil if it is damaged.
+func readPayload(y yielder, s Store, id queue.ID, seq queue.Seq) (payload []byte, err error) {
+	y.unlocked(func() {
+		err = s.Read(id, []queue.Seq{seq}, func(_ queue.Seq, read []byte) { payload = read })
+	})
+	return payload, err
 }
 
 // applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled

@@ -16,7 +16,9 @@
 // connection's reader takes the lock once for many frames.
 //
 // Code that holds the lock never blocks. Output for a peer that does not read is buffered on its connection, up to a limit, and the
-// store reports its commits through a callback. Long operations release the lock at intervals (core.maybeYield).
+// store reports its commits through a callback. Long operations release the lock at intervals, but only in functions that take a
+// yielder. Such a function first takes the data that it iterates over out of the shared structures, or looks it up again after each
+// yield.
 //
 // # Replication between sites
 //

@@ -23,3 +23,12 @@ func (b *Broker) ExpireGapTimeout(name string) {
 		g.gapRetries, g.lastProgress = maxGapRetries, -gapTimeout
 	}
 }
+
+// ExpireTxnClients makes the clients without a control link lose their transactions at the next tick.
+func (b *Broker) ExpireTxnClients() {
+	k := b.lock()
+	defer k.unlock()
+	for c := range k.clients.waiting {
+		c.expires = 0
+	}
+}

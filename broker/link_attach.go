@@ -316,7 +316,7 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 		consumer.orderly = d.Error == nil
 	}
 	if l, ok := el.Owner.(linkOwner); ok {
-		l.cleanUp(k)
+		l.cleanUp(k, e.yielder())
 	}
 	var failure *amqp.Error
 	if consumed && d.Closed && d.Error == nil {
@@ -331,11 +331,11 @@ func (e frameHandler) LinkFailed(el *amqp.Link, _ *amqp.Error) {
 	k := e.core()
 	e.markDirty(k)
 	if l, ok := el.Owner.(linkOwner); ok {
-		l.cleanUp(k)
+		l.cleanUp(k, e.yielder())
 	}
 }
 
 // A linkOwner is the broker's state for an AMQP link of either direction.
 type linkOwner interface {
-	cleanUp(*core) // the link has ended: unregister it and release what it holds
+	cleanUp(*core, yielder) // the link has ended: unregister it and release what it holds
 }

@@ -75,7 +75,7 @@ func (l *inLink) sendCredit(k *core, echo bool) {
 // Transfer handles one frame of an incoming message, and processes the message after its last frame. A message that exceeds the
 // maximum size detaches the link. The result is always nil.
 func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	k := e.core()
+	k, y := e.core(), e.yielder()
 	if el.Session.WindowLow() {
 		e.markDirty(k)
 		el.Session.FlowDue()
@@ -110,23 +110,23 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	}
 	if l.partial == nil {
 		if !t.More {
-			l.handleMessage(k, t, payload, nil)
+			l.handleMessage(k, y, t, payload, nil)
 			return nil
 		}
 		l.partial = l.newPartial(k, payload)
 	}
 	p := l.partial
-	l.addFrame(k, payload)
+	l.addFrame(k, y, payload)
 	if t.More || l.detached {
 		return nil
 	}
 	payload = nil
 	if p.refusal == nil {
-		payload = p.assemble(k)
+		payload = p.assemble(y)
 	}
 	if !l.detached {
 		l.dropPartial(k)
-		l.handleMessage(k, t, payload, p)
+		l.handleMessage(k, y, t, payload, p)
 	}
 	return nil
 }
@@ -164,7 +164,7 @@ func (l *inLink) returnCredit(k *core, n int64) {
 // handleMessage passes a complete message to the coordinator, a replication log, a transaction, a topic or a queue, or refuses it.
 // A refusal also fails the message's transaction. p is nil if the message had one frame, whose payload still belongs to the
 // connection's reader.
-func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *partialMessage) {
+func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []byte, p *partialMessage) {
 	l.countReceived(k)
 	l.counts.Delivery(t.Settled.V)
 	l.s.c.delivered = k.elapsed + 1
@@ -173,7 +173,7 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 	l.state = nil
 	own, dropped := p != nil, p != nil && p.refusal != nil
 	if l.control && !dropped {
-		l.handleTxnCommand(k, id, t.Settled.V, payload)
+		l.handleTxnCommand(k, y, id, t.Settled.V, payload)
 		return
 	}
 	tx, unknown := l.s.c.transactionOf(k, state)
@@ -205,7 +205,7 @@ func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *par
 	if tx != nil {
 		tx.work++
 		tx.fail(k, refusal)
-		tx.tryCommit(k)
+		tx.tryCommit(k, y)
 	}
 }
 
@@ -240,7 +240,7 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 
 // cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it. It deletes a
 // delete-on-close queue that the link created. A second call does nothing.
-func (l *inLink) cleanUp(k *core) {
+func (l *inLink) cleanUp(k *core, y yielder) {
 	if l.detached {
 		return
 	}
@@ -249,9 +249,6 @@ func (l *inLink) cleanUp(k *core) {
 	l.dropPartial(k)
 	l.linkAccount.close(k)
 	l.budget().Detach(&l.sender)
-	if l.control {
-		l.rollBackAll(k)
-	}
 	if n := l.n; n != nil {
 		delete(n.senders, &l.sender)
 		n.producers--
@@ -263,15 +260,18 @@ func (l *inLink) cleanUp(k *core) {
 	} else {
 		delete(l.s.unboundLinks, &l.sender)
 	}
+	if l.control {
+		l.rollBackAll(k, y)
+	}
 }
 
 // detachWithError cleans the link up and sends a closing detach with e. It fails the transaction of a partly received message.
 func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // the transaction of a partly received message
 		t.fail(k, e)
-		defer t.tryCommit(k)
+		defer t.tryCommit(k, neverYield)
 	}
-	l.cleanUp(k)
+	l.cleanUp(k, neverYield)
 	l.s.c.markDirty(k)
 	l.e.Detach(true, e)
 }

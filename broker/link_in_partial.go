@@ -49,8 +49,8 @@ func expectedSize(first []byte) int {
 }
 
 // addFrame adds a frame's payload to the link's partial message. If the message is too large or memory is short, it sets the
-// message's refusal and frees its parts; lack of memory also detaches a direct client's link. It may release the lock.
-func (l *inLink) addFrame(k *core, payload []byte) {
+// message's refusal and frees its parts; lack of memory also detaches a direct client's link.
+func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
 	if p.refusal != nil {
@@ -58,7 +58,7 @@ func (l *inLink) addFrame(k *core, payload []byte) {
 	}
 	p.refusal = p.checkSize()
 	if p.refusal == nil {
-		p.refusal = l.bufferFrame(k, payload)
+		p.refusal = l.bufferFrame(k, y, payload)
 		if p.refusal != nil && !l.s.c.uplink { // a router's link may carry other clients, and would hide the reason
 			l.detachWithError(k, p.refusal)
 		}
@@ -82,10 +82,10 @@ func (p *partialMessage) checkSize() *amqp.Error {
 	return nil
 }
 
-// bufferFrame copies a frame and charges its memory, or returns the refusal if there is none. It may release the lock. Once an
+// bufferFrame copies a frame and charges its memory, or returns the refusal if there is none. Once an
 // eighth of a long message has arrived, it allocates the expected size, so that the message is not held twice at the end. Waiting
 // until then keeps a peer from allocating memory by a mere announcement.
-func (l *inLink) bufferFrame(k *core, payload []byte) *amqp.Error {
+func (l *inLink) bufferFrame(k *core, y yielder, payload []byte) *amqp.Error {
 	p := l.partial
 	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
 		p.parts[last] = append(p.parts[last], payload...)
@@ -101,32 +101,33 @@ func (l *inLink) bufferFrame(k *core, payload []byte) *amqp.Error {
 	l.payer().charge(k, int64(held-p.held))
 	p.parts, p.held = append(p.parts, bytes.Clone(payload)), held
 	if allocate {
-		p.parts = [][]byte{p.concat(k, held)}
+		p.parts = [][]byte{p.concat(y, held)}
 	}
 	return nil
 }
 
 // concat copies the parts into one buffer of the given capacity. Only the connection's reader uses the parts, so the lock is
 // released while a long message is copied.
-func (p *partialMessage) concat(k *core, capacity int) []byte {
+func (p *partialMessage) concat(y yielder, capacity int) (whole []byte) {
+	if capacity < longMessage {
+		y = neverYield
+	}
 	parts := p.parts
-	if capacity >= longMessage {
-		k.unlock()
-		defer k.Broker.lock()
-	}
-	whole := make([]byte, 0, capacity)
-	for _, part := range parts {
-		whole = append(whole, part...)
-	}
+	y.unlocked(func() {
+		whole = make([]byte, 0, capacity)
+		for _, part := range parts {
+			whole = append(whole, part...)
+		}
+	})
 	return whole
 }
 
-// assemble returns the complete message. It may release the lock.
-func (p *partialMessage) assemble(k *core) []byte {
+// assemble returns the complete message.
+func (p *partialMessage) assemble(y yielder) []byte {
 	if len(p.parts) == 1 && p.size == p.held {
 		return p.parts[0]
 	}
-	return p.concat(k, p.size)
+	return p.concat(y, p.size)
 }
 
 // release drops the buffered parts and refunds their memory to payer.

@@ -63,7 +63,7 @@ const (
 
 // maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been yielded. It is more than one read
 // from a socket can cause, so the messages of one read are normally delivered at once.
-const maxDispatchWork = 8 * workQuantum
+func (k *core) maxDispatchWork() int { return 8 * k.workQuantum }
 
 // deliver sends the consumer's next message, or as much of it as the output has space for. It also returns deliverSent after it has
 // discarded an expired message instead. If no message is available, it starts a prefetch or completes a drain.
@@ -87,7 +87,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.e.Credit() == 0 || l.s.c.quiesced {
 		return deliverBlocked
 	}
-	if k.work >= maxDispatchWork {
+	if k.work >= k.maxDispatchWork() {
 		return deliverDeferred
 	}
 	seq, m, ok := l.consumer.Next()
@@ -112,7 +112,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	k.work++
 	if m.Expires != 0 && m.Expires <= k.now && !l.consumer.Browse {
 		l.n.discard(k, seq, &m, causeExpired)
-		if l.n.discards.backlogged() {
+		if l.n.discards.backlogged(k) {
 			return deliverNoMessage
 		}
 		return deliverSent
@@ -213,10 +213,10 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 }
 
 // cleanUp detaches the consumer of a link that has ended, and gives its unsettled deliveries their default outcome.
-func (l *outLink) cleanUp(k *core) {
+func (l *outLink) cleanUp(k *core, y yielder) {
 	if !l.detached {
 		l.detachConsumer(k)
-		l.requeueUnsettled(k)
+		l.requeueUnsettled(k, y)
 	}
 }
 
@@ -246,18 +246,18 @@ func (l *outLink) detachConsumer(k *core) {
 }
 
 // requeueUnsettled gives the link's unsettled deliveries their default outcome, oldest first. Deliveries of other ended links of
-// the session are handled in the same pass, which keeps them in order. It may yield the lock.
-func (l *outLink) requeueUnsettled(k *core) {
+// the session are handled in the same pass, which keeps them in order.
+func (l *outLink) requeueUnsettled(k *core, y yielder) {
 	for next := l.oldestUnsettled; l.unsettled > 0; {
 		id, d, ok := l.s.unsettled.Next(next, next+1<<31-1)
 		if !ok {
 			break
 		}
 		n := d.l.n
-		if k.shouldYield() {
+		if y.due() {
 			d.l.nextReturn = d.seq
 			n.updateHold()
-			k.maybeYield()
+			y.yieldIfDue()
 			continue
 		}
 		next = id + 1
@@ -280,7 +280,7 @@ func (l *outLink) requeueUnsettled(k *core) {
 
 // detachWithError closes the link from the broker's side.
 func (l *outLink) detachWithError(k *core, e *amqp.Error) {
-	l.cleanUp(k)
+	l.cleanUp(k, neverYield)
 	l.s.c.markDirty(k)
 	l.e.Detach(true, e)
 }

@@ -214,7 +214,7 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 		return true, nil
 	}
 	k.proposeOps(n, d.Durable, func(ops []queue.Op) []queue.Op {
-		if ops, done = n.q.Trim(ops, &d, chunkMessages); done {
+		if ops, done = n.q.Trim(ops, &d, k.chunkMessages()); done {
 			ops, err = n.q.Set(ops, &d)
 		}
 		return ops
@@ -231,7 +231,7 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 
 // chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
 // chunk to be stored before it starts the next.
-const chunkMessages = 4 * workQuantum
+func (k *core) chunkMessages() int { return 4 * k.workQuantum }
 
 // executeInChunks is executeOnQueue for a long operation: it calls f until f is done or fails.
 func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, err error)) error {

@@ -55,13 +55,13 @@ func (b *Broker) Queues() []QueueInfo {
 	nodes := slices.AppendSeq(make([]*node, 0, len(k.nodes)), maps.Values(k.nodes))
 	k.unlock()
 	list := make([]QueueInfo, 0, len(nodes))
-	k = b.lock()
+	k, y := b.lockYielding()
 	for _, n := range nodes {
 		if r := n.q.Definition.Role; r != queue.Bridging && r != queue.Counting && !n.q.Gone() {
 			list = append(list, n.info(k))
 		}
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 	k.unlock()
 	slices.SortFunc(list, func(a, b QueueInfo) int { return strings.Compare(a.Definition.Name, b.Definition.Name) })

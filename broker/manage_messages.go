@@ -25,7 +25,7 @@ func (b *Broker) Purge(name string, most int) (count int, err error) {
 		if last == 0 {
 			last = n.q.Last()
 		}
-		left := chunkMessages
+		left := k.chunkMessages()
 		for seq, m := range n.q.Waiting(0) {
 			if seq > last {
 				return true, nil
@@ -114,7 +114,7 @@ func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.S
 			if last == 0 {
 				last = n.q.Last()
 			}
-			left, size := chunkMessages, 0
+			left, size := k.chunkMessages(), 0
 			for seq, m := range n.q.Waiting(next) {
 				if seq > last {
 					break
@@ -197,7 +197,7 @@ func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Messag
 // most = 0 selects none; a negative value selects all. Payloads that are not in memory are read from the store, and stay nil if
 // they are damaged or were dequeued meanwhile.
 func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, err error) {
-	k := b.lock()
+	k, y := b.lockYielding()
 	n, s := k.nodes[name], k.store
 	if n == nil {
 		k.unlock()
@@ -213,7 +213,7 @@ func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, 
 		}
 		list = append(list, Browsed{seq, m})
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 	k.unlock()
 	if len(missing) == 0 {

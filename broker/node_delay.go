@@ -16,9 +16,9 @@ const maxWakeInterval = 10_000
 func (n *node) wakeDelayed(k *core) bool {
 	next := n.q.NextWake()
 	if next != 0 && next <= k.now {
-		woken := n.q.Wake(k.now, maxDispatchWork)
+		woken := n.q.Wake(k.now, k.maxDispatchWork())
 		k.work += woken / 8
-		if woken == maxDispatchWork {
+		if woken == k.maxDispatchWork() {
 			n.deferService(k)
 			return false
 		}

@@ -38,8 +38,8 @@ const (
 )
 
 // backlogged reports whether expiry has to wait for the store.
-func (d *discardState) backlogged() bool {
-	return d.expiring >= maxExpiring || len(d.unread) >= chunkMessages
+func (d *discardState) backlogged(k *core) bool {
+	return d.expiring >= maxExpiring || len(d.unread) >= k.chunkMessages()
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
@@ -48,12 +48,12 @@ func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
-	for !n.discards.backlogged() {
+	for !n.discards.backlogged(k) {
 		seq, ok := n.q.Expired(k.now)
 		if !ok {
 			return
 		}
-		if k.work >= workQuantum {
+		if k.work >= k.workQuantum {
 			n.expireLater(k)
 			return
 		}
@@ -98,7 +98,7 @@ func (n *node) startDiscardRead(k *core) {
 	}
 	var seqs []queue.Seq
 	causes, size := map[queue.Seq]*cause{}, readOverhead
-	for len(d.unread) > 0 && len(seqs) < chunkMessages && size < readAheadBytes {
+	for len(d.unread) > 0 && len(seqs) < k.chunkMessages() && size < readAheadBytes {
 		u := d.unread[0]
 		m, _ := n.q.Get(u.seq)
 		seqs, causes[u.seq] = append(seqs, u.seq), u.cause

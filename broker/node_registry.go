@@ -162,10 +162,8 @@ func (n *node) signalGone() {
 	}
 }
 
-// detachLinks detaches all links of the node with an error, without yielding the lock.
+// detachLinks detaches all links of the node with an error.
 func (n *node) detachLinks(k *core, reason *amqp.Error) {
-	defer func(before bool) { k.noYield = before }(k.noYield)
-	k.noYield = true
 	for _, l := range n.senders {
 		l.detachWithError(k, reason)
 	}

@@ -206,7 +206,7 @@ func (b *bridge) remoteDetached(k *core, e *amqp.Error) {
 }
 
 // cleanUp resets the bridge when a link has ended with its session or connection. The next poll may attach again without a delay.
-func (b *bridge) cleanUp(k *core) {
+func (b *bridge) cleanUp(k *core, _ yielder) {
 	if b.s != nil {
 		b.retryLater(k, "the connection to the router was lost")
 		b.retryAt = 0

@@ -90,11 +90,11 @@ func (n *node) updateHold() {
 	}
 }
 
-// yieldSuspended is maybeYield for use while a run of messages is requeued. Dispatch is suspended meanwhile, because newer messages
+// yieldSuspended is yieldIfDue for use while a run of messages is requeued. Dispatch is suspended meanwhile, because newer messages
 // would overtake the rest of the run.
-func (n *node) yieldSuspended(k *core) {
-	if k.shouldYield() {
+func (n *node) yieldSuspended(k *core, y yielder) {
+	if y.due() {
 		defer n.suspend(k)()
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 }

@@ -31,9 +31,8 @@ func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state
 }
 
 // cleanUp releases the links of a session that has ended. Incoming links come first, which rolls back their transactions. The
-// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error. It may
-// release the lock.
-func (s *session) cleanUp(k *core, orderly bool) {
+// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error.
+func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
 	orderly = orderly || s.c.uplink
 	var in []*inLink
@@ -45,13 +44,13 @@ func (s *session) cleanUp(k *core, orderly bool) {
 		case *outLink:
 			out = append(out, l)
 		case linkOwner:
-			l.cleanUp(k)
+			l.cleanUp(k, y)
 		}
 	})
 	for _, l := range in {
-		l.cleanUp(k)
+		l.cleanUp(k, y)
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.detached })
 	for _, l := range out {
@@ -59,8 +58,8 @@ func (s *session) cleanUp(k *core, orderly bool) {
 		l.detachConsumer(k)
 	}
 	for _, l := range out {
-		l.requeueUnsettled(k)
+		l.requeueUnsettled(k, y)
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 }

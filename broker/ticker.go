@@ -15,7 +15,7 @@ func (b *Broker) runTicker() {
 			return
 		case <-t.C:
 		}
-		k := b.lock()
+		k, y := b.lockYielding()
 		k.ticks++
 		k.noteProgress()
 		for c := range k.conns {
@@ -23,8 +23,8 @@ func (b *Broker) runTicker() {
 		}
 		k.updateMemoryLimit()
 		k.classifyQueues()
-		k.checkDiskSpace()
-		k.checkTimedNodes()
+		k.checkDiskSpace(y)
+		k.checkTimedNodes(y)
 		k.expireTransactions()
 		for _, b := range k.bridges {
 			b.poll(k)
@@ -34,8 +34,8 @@ func (b *Broker) runTicker() {
 }
 
 // checkTimedNodes schedules the nodes that have an expired message, a handover in progress or credit to rebalance. It drops the
-// nodes that no longer need ticks from the list. It may release the lock.
-func (k *core) checkTimedNodes() {
+// nodes that no longer need ticks from the list.
+func (k *core) checkTimedNodes(y yielder) {
 	for i := 0; i < len(k.timedNodes); {
 		n := k.timedNodes[i]
 		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.handoverDeadline != 0 || n.budget.Waits() {
@@ -50,6 +50,6 @@ func (k *core) checkTimedNodes() {
 			k.timedNodes = k.timedNodes[:last]
 		}
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 }

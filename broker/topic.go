@@ -304,13 +304,13 @@ func (b *Broker) Subscriptions() (list []SubscriptionInfo) {
 
 // eachNode calls f for the nodes in the order of their names. It holds the broker's lock, and yields it at intervals between calls.
 func (b *Broker) eachNode(f func(*core, *node)) {
-	k := b.lock()
+	k, y := b.lockYielding()
 	defer k.unlock()
 	for _, q := range k.state.All() {
 		if n := k.nodes[q.Definition.Name]; n != nil && n.q == q {
 			f(k, n)
 		}
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 	}
 }

@@ -177,8 +177,8 @@ func (k *core) markShared(m *queue.Message, copies int) {
 const copyOverhead = 256
 
 // fanOut replaces each of the transaction's messages to a topic by its copies, so the subscriptions that exist at the commit get
-// them. It may yield the lock. After an error the transaction must roll back.
-func (t *txn) fanOut(k *core) *amqp.Error {
+// them. After an error the transaction must roll back.
+func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	publishes := false
 	for n, s := range t.queues {
 		if n.topic != nil && s.count > 0 {
@@ -202,7 +202,7 @@ func (t *txn) fanOut(k *core) *amqp.Error {
 			t.messages = append(t.messages, p)
 			continue
 		}
-		k.maybeYield()
+		y.yieldIfDue()
 		before := len(t.messages)
 		e := t.addCopies(k, p, precharged)
 		var size int64

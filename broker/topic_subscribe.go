@@ -241,7 +241,7 @@ func (s *session) attachAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *n
 	})
 }
 
-func (w *waitingAttach) cleanUp(*core) {
+func (w *waitingAttach) cleanUp(*core, yielder) {
 	if !w.ended {
 		w.ended = true
 		w.s.c.notifyGuardDetach(amqp.RoleReceiver)

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	"qdrouter/amqp"
@@ -25,8 +24,8 @@ type txn struct {
 	messages  []*txnMessage
 	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
 	queues    map[*node]*txnQueue
-	acks      map[deliveryKey]txnAck
-	size      int64 // bytes charged to payer
+	acks      map[deliveryKey]txnAck // nil once discharge has taken them
+	size      int64                  // bytes charged to payer
 }
 
 // A txnQueue sums up a transaction's work on one queue.
@@ -66,6 +65,7 @@ type deliveryKey struct {
 // A txnAck is the outcome that a delivery gets when the transaction commits.
 type txnAck struct {
 	delivery
+	at      deliveryKey
 	outcome amqp.Raw
 	settled bool // the consumer has already settled the delivery
 }
@@ -110,26 +110,44 @@ func (t *txn) charge(k *core, n int64) {
 	t.payer.charge(k, n)
 }
 
-// isLarge reports whether discharging the transaction takes more than one work quantum.
-func (t *txn) isLarge() bool { return len(t.messages)+len(t.acks) > workQuantum }
+// isLarge reports whether discharging the transaction with that many acknowledgements takes more than one work quantum.
+func (t *txn) isLarge(k *core, acks int) bool { return len(t.messages)+acks > k.workQuantum }
 
-// prepareDischarge returns the acknowledged deliveries in the order of their ids. For the commit of a large transaction it also
-// allocates a buffer for the operations. For a large transaction, the lock is released meanwhile.
-func (t *txn) prepareDischarge(k *core, fail bool) (deliveries []deliveryKey, room []queue.Op) {
-	if t.isLarge() && !k.noYield {
-		k.unlock()
-		defer k.Broker.lock()
-		if !fail {
-			room = make([]queue.Op, 0, len(t.messages)+len(t.acks)+maxDispatchWork)
-		}
+// takeAcks removes the acknowledgements from the transaction, so that nothing else can change them, and returns them in the order of
+// their delivery ids.
+func (t *txn) takeAcks(k *core, y yielder) (acks []txnAck) {
+	taken := t.acks
+	t.acks = nil
+	if len(taken) <= k.workQuantum {
+		y = neverYield
 	}
-	return slices.SortedFunc(maps.Keys(t.acks), func(a, b deliveryKey) int { return int(a.id.Diff(b.id)) }), room
+	y.unlocked(func() {
+		acks = make([]txnAck, 0, len(taken))
+		for _, a := range taken {
+			acks = append(acks, a)
+		}
+		slices.SortFunc(acks, func(a, b txnAck) int { return int(a.at.id.Diff(b.at.id)) })
+	})
+	return acks
+}
+
+// prepareCommit loads the payloads that the commit may dead-letter. For a large transaction, it returns a buffer for the operations.
+func (t *txn) prepareCommit(k *core, y yielder, acks []txnAck) (room []queue.Op) {
+	if t.isLarge(k, len(acks)) {
+		size := len(t.messages) + len(acks) + k.maxDispatchWork()
+		y.unlocked(func() { room = make([]queue.Op, 0, size) })
+	}
+	for i := range acks {
+		k.work++
+		y.yieldIfDue()
+		acks[i].loadForDeadLetter(k, y, acks[i].outcome)
+	}
+	return room
 }
 
 // discharge commits the transaction atomically, or with fail rolls it back, and unregisters it. A commit that is not possible, as
-// when the messages do not all fit, becomes a rollback, and the error says why. The lock may be released meanwhile. The caller adds
-// its response to the returned batch.
-func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
+// when the messages do not all fit, becomes a rollback, and the error says why. The caller adds its response to the returned batch.
+func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
 	defer t.unregister(k)
 	k.openTxns--
@@ -140,20 +158,17 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	if !fail && t.failure != nil {
 		fail, err = true, t.failure
 	}
+	acks := t.takeAcks(k, y)
 	if !fail {
-		err = t.fanOut(k)
+		err = t.fanOut(k, y)
 		fail = err != nil
 	}
 	if !fail && t.client != nil {
 		t.useQueue(k.nodes[journalName], true)
 	}
-	deliveries, room := t.prepareDischarge(k, fail)
+	var room []queue.Op
 	if !fail {
-		for _, d := range t.acks {
-			k.work++
-			k.maybeYield()
-			d.loadForDeadLetter(k, d.outcome)
-		}
+		room = t.prepareCommit(k, y, acks)
 	}
 	for n, s := range t.queues {
 		n.unpark(k) // parked messages arrived first
@@ -172,16 +187,16 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	}
 	switch {
 	case fail:
-	case t.isLarge() && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
-		b = t.commitLarge(k, deliveries, room)
+	case t.isLarge(k, len(acks)) && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
+		b = t.commitLarge(k, y, acks, room)
 		t.addJournalEntry(k, b)
 		t.countPublished()
 		return b, nil
 	default:
 		b = t.selectBatch(k)
 		if err = t.proposeMessages(k, b); err == nil {
-			for _, at := range deliveries {
-				t.finishAck(k, at, false)
+			for i := range acks {
+				t.finishAck(k, &acks[i], false)
 			}
 			t.addJournalEntry(k, b)
 			t.countPublished()
@@ -191,10 +206,10 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	for n := range t.queues {
 		defer n.suspend(k)() // newer messages must not overtake those that are still to be returned
 	}
-	for _, at := range deliveries {
+	for i := range acks {
 		k.work++
-		k.maybeYield()
-		t.finishAck(k, at, true)
+		y.yieldIfDue()
+		t.finishAck(k, &acks[i], true)
 	}
 	return k.memoryBatch, err
 }
@@ -241,10 +256,10 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	return nil
 }
 
-// commitLarge commits a large transaction that fits, yielding the lock at intervals, and returns its batch. deliveries and room
-// come from prepareDischarge. The commit is still atomic: its queues reserve space and suspend dispatch, and the store batch is not
+// commitLarge commits a large transaction that fits, yielding the lock at intervals, and returns its batch. room comes from
+// prepareCommit. The commit is still atomic: its queues reserve space and suspend dispatch, and the store batch is not
 // submitted until the whole transaction is in it.
-func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *batch {
+func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *batch {
 	if b := t.selectBatch(k); b == k.storeBatch {
 		b.ops = append(room, b.ops...)
 		k.committingTxns++
@@ -259,7 +274,7 @@ func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *b
 	}
 	for _, p := range t.messages {
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 		q, b := p.n.q, k.batchFor(p.n, p.m.Durable)
 		if t.queues[p.n].reserved {
 			q.Reserve(-1, -int64(p.m.Size))
@@ -272,34 +287,39 @@ func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *b
 			b.ops = q.Flow(b.ops)
 		}
 	}
-	for _, at := range deliveries {
-		k.maybeYield()
-		t.finishAck(k, at, false)
+	for i := range acks {
+		y.yieldIfDue()
+		t.finishAck(k, &acks[i], false)
 	}
 	return t.selectBatch(k)
 }
 
 // finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back: a delivery that the consumer
 // still holds stays unsettled, and any other counts as a failed delivery.
-func (t *txn) finishAck(k *core, at deliveryKey, fail bool) {
-	d := t.acks[at]
-	if !d.settled {
-		if fail && !d.l.detached { // the consumer still holds the delivery, and will send another outcome
-			d.txn, d.rolledBack = nil, true
-			at.s.unsettled.Put(at.id, d.delivery)
+func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
+	s, id := a.at.s, a.at.id
+	held := !a.settled && !a.l.detached // by the consumer
+	switch {
+	case a.settled:
+	case s.unsettled.Get(id).txn != t:
+		if held { // the consumer has given it another outcome during a yield
 			return
 		}
-		at.s.unsettled.Take(at.id)
-		if !d.l.detached {
-			d.l.unsettled--
-		}
+	case fail && held: // the consumer will send another outcome
+		a.txn, a.rolledBack = nil, true
+		s.unsettled.Put(id, a.delivery)
+		return
+	default:
+		s.unsettled.Take(id)
+		a.l.unsettled--
 	}
-	if fail {
-		d.applyOutcome(k, stateFailed, nil)
-	} else if d.settled || d.l.detached {
-		d.applyOutcome(k, d.outcome, nil)
-	} else {
-		d.applyOutcome(k, d.outcome, &pendingSettle{s: at.s, id: at.id})
+	switch {
+	case fail:
+		a.applyOutcome(k, stateFailed, nil)
+	case held:
+		a.applyOutcome(k, a.outcome, &pendingSettle{s: s, id: id})
+	default:
+		a.applyOutcome(k, a.outcome, nil)
 	}
 }
 

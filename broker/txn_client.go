@@ -124,12 +124,12 @@ func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 }
 
 // loseControlLink rolls back the transactions of a client that has lost its control link, or never attached one.
-func (c *txnClient) loseControlLink(k *core) {
+func (c *txnClient) loseControlLink(k *core, y yielder) {
 	c.control, c.expires = nil, k.elapsed+workTimeout
 	for _, t := range slices.Collect(maps.Values(c.txns)) {
 		if !t.discharging {
 			k.clients.markAborted(t.id)
-			t.discharge(k, true)
+			t.discharge(k, y, true)
 		}
 	}
 	k.clients.dropIfIdle(c)
@@ -137,7 +137,7 @@ func (c *txnClient) loseControlLink(k *core) {
 
 // handleClientCommand runs the command in a message on a control link, and answers through the outcome of delivery id. A commit or
 // prepare first waits for its work. A command for a transaction that is already ending is released.
-func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
+func (l *inLink) handleClientCommand(k *core, y yielder, id amqp.Serial, payload []byte) {
 	command, err := queuelink.ParseCommand(payload)
 	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {
 		err = unknownTxn(command.ID)
@@ -156,10 +156,10 @@ func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 			return
 		}
 		t.pendingCommit = &commitRequest{link: l, id: id, prepare: command.Op == queuelink.Prepare, work: command.Work}
-		t.tryCommit(k)
+		t.tryCommit(k, y)
 	default:
 		if t != nil {
-			t.discharge(k, true)
+			t.discharge(k, y, true)
 		}
 		k.clients.markAborted(command.ID)
 		if command.Op == queuelink.Resolve {
@@ -171,7 +171,7 @@ func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 }
 
 // tryCommit carries out a pending commit, or answers a pending prepare, once all its work has arrived, or the transaction has failed.
-func (t *txn) tryCommit(k *core) {
+func (t *txn) tryCommit(k *core, y yielder) {
 	p := t.pendingCommit
 	if p == nil || t.discharging {
 		return
@@ -186,7 +186,7 @@ func (t *txn) tryCommit(k *core) {
 		k.memoryBatch.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: amqp.StateAccepted})
 		return
 	}
-	b, err := t.discharge(k, false)
+	b, err := t.discharge(k, y, false)
 	if err != nil {
 		k.clients.markAborted(t.id)
 		p.link.reject(k, p.id, false, err)
@@ -195,19 +195,20 @@ func (t *txn) tryCommit(k *core) {
 	b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journalPosition())})
 }
 
-// expireTransactions rolls back the transactions whose work or control link has not arrived in time.
+// expireTransactions rolls back the transactions whose work or control link has not arrived in time. It does not yield, because
+// the reader of their connection would then change their deliveries in the middle of the rollback.
 func (k *core) expireTransactions() {
 	for _, c := range slices.Collect(maps.Keys(k.clients.waiting)) {
 		delete(k.clients.waiting, c)
 		if c.control == nil && k.elapsed >= c.expires {
-			c.loseControlLink(k)
+			c.loseControlLink(k, neverYield)
 		}
 		for _, t := range slices.Collect(maps.Values(c.txns)) {
 			switch p := t.pendingCommit; {
 			case p != nil && k.elapsed >= p.expires:
 				t.fail(k, &amqp.Error{Description: fmt.Sprintf(
 					"%d of the transaction's %d messages and acknowledgements did not reach the broker: a queue is full, or a link was lost", p.work-t.work, p.work)})
-				t.tryCommit(k)
+				t.tryCommit(k, neverYield)
 			case p != nil || c.control == nil:
 				k.clients.watch(c)
 			}

@@ -13,9 +13,9 @@ import (
 // handleTxnCommand executes a declare or discharge sent to the broker's own coordinator, or a command on a router's control link.
 // id and settled describe its delivery. A discharge is accepted when its batch takes effect. An error rejects the delivery or, see
 // failByDetach, ends the link.
-func (l *inLink) handleTxnCommand(k *core, id amqp.Serial, settled bool, payload []byte) {
+func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bool, payload []byte) {
 	if l.client != nil {
-		l.handleClientCommand(k, id, payload)
+		l.handleClientCommand(k, y, id, payload)
 		return
 	}
 	request, err := queuelink.ParseRequest(payload)
@@ -27,7 +27,7 @@ func (l *inLink) handleTxnCommand(k *core, id amqp.Serial, settled bool, payload
 		err = unknownTxn(request.ID)
 	default:
 		var b *batch
-		if b, err = t.discharge(k, request.Fail); err == nil {
+		if b, err = t.discharge(k, y, request.Fail); err == nil {
 			b.addAccept(pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted})
 		} else if l.failByDetach(k, err) {
 			return
@@ -76,14 +76,14 @@ func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 
 // rollBackAll rolls back the transactions of a coordinator link or control link that has ended, except those that are being
 // discharged.
-func (l *inLink) rollBackAll(k *core) {
+func (l *inLink) rollBackAll(k *core, y yielder) {
 	if c := l.client; c != nil {
-		c.loseControlLink(k)
+		c.loseControlLink(k, y)
 		return
 	}
 	for _, t := range slices.Collect(maps.Values(l.s.c.txns)) {
 		if t.l == l && !t.discharging {
-			t.discharge(k, true)
+			t.discharge(k, y, true)
 		}
 	}
 }

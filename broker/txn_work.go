@@ -43,7 +43,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 	k := e.core()
 	if t, _ := e.transactionOf(k, state); t != nil {
 		t.fail(k, &amqp.Error{Description: "a message was sent on a link that the broker had detached"})
-		t.tryCommit(k)
+		t.tryCommit(k, e.yielder())
 	}
 }
 
@@ -123,15 +123,15 @@ func (n *node) addUncommitted(user string, size int64) {
 
 // ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct client names an unknown transaction,
 // its link is detached. If the transaction cannot take an outcome, a settled delivery is requeued as failed and an unsettled one
-// stays with the consumer. It may yield the lock.
-func (s *session) ackInTxn(k *core, p *amqp.Disposition) {
+// stays with the consumer.
+func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
 	last := amqp.Serial(p.Last.Or(p.First))
 	var t *txn
 	for next, more := amqp.Serial(p.First), true; more; {
 		k.work++
-		k.maybeYield()
+		y.yieldIfDue()
 		id, d, ok := s.unsettled.Next(next, last)
 		if !ok {
 			break
@@ -156,7 +156,7 @@ func (s *session) ackInTxn(k *core, p *amqp.Disposition) {
 		}
 	}
 	if t != nil {
-		t.tryCommit(k)
+		t.tryCommit(k, y)
 	}
 }
 
@@ -179,7 +179,7 @@ func (t *txn) addAck(k *core, at deliveryKey, d delivery, outcome amqp.Raw, sett
 	if outcome == nil {
 		outcome = d.l.defaultOutcome
 	}
-	t.acks[at] = txnAck{d, outcome, settled}
+	t.acks[at] = txnAck{d, at, outcome, settled}
 	if settled {
 		at.s.unsettled.Take(at.id)
 		d.l.unsettled--

@@ -2,12 +2,16 @@ package broker_test
 
 import (
 	"fmt"
+	"path"
+	"reflect"
+	"runtime"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/tuning"
 )
 
 // fill sends n messages to a queue and waits until they are enqueued. The broker must issue at least n credits.
@@ -240,5 +244,35 @@ func TestManyIdleConsumers(t *testing.T) {
 	}
 	if q, _ := b.Queue("q"); q.Acquired != 3 {
 		t.Errorf("queue %+v", q.Stats)
+	}
+}
+
+// The broker's rules hold when operations yield the lock at almost every opportunity.
+func TestSmallWorkQuantum(t *testing.T) {
+	usual := tuning.WorkQuantum
+	tuning.WorkQuantum = 2
+	t.Cleanup(func() { tuning.WorkQuantum = usual })
+	for _, test := range []func(*testing.T){
+		TestTransactions,
+		TestTransactionErrors,
+		TestCommitToQueueThatFilledUp,
+		TestTransactionWaitsForAStoppedQueue,
+		TestLongTransaction,
+		TestConsumerSettlesWhileItsTransactionTimesOut,
+		TestOutcomes,
+		TestMaxDeliveryAttempts,
+		TestTimeToLive,
+		TestSelector,
+		TestDynamicNodes,
+		TestOrderlyCloseIsNotAFailedDelivery,
+		TestRollbackCountsDespiteOrderlyClose,
+		TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy,
+		TestDeadLettersSayWhereFromAndWhy,
+		TestReplaySkipsWhatItCannotReturn,
+		TestMessagesWithinCreditWaitForSpaceInOrder,
+		TestGroupWaitsForATransactionOfItsFormerConsumer,
+		TestReplicaFollowsItsQueue,
+	} {
+		t.Run(path.Ext(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name())[1:], test)
 	}
 }

@@ -1,0 +1,48 @@
+package broker
+
+// A yielder is the permission to release the broker's lock in the middle of an operation. Only the function that took the lock has
+// one to pass on, so a function without a yielder among its parameters runs without interruption. Any state may change during a
+// call that is given a yielder, and the batches collected before it may have been submitted.
+type yielder struct {
+	k      *core
+	reader *conn // the connection whose frame is being handled; nil = none
+}
+
+// neverYield makes a function that takes a yielder keep the lock.
+var neverYield yielder
+
+// lockYielding is lock for a long operation.
+func (b *Broker) lockYielding() (*core, yielder) {
+	k := b.lock()
+	return k, yielder{k: k}
+}
+
+// yielder returns the permission of the connection's reader, which took the lock to call the handler.
+func (e frameHandler) yielder() yielder { return yielder{e.core(), e.conn} }
+
+// due reports whether the lock may be released and the work quantum is used up.
+func (y yielder) due() bool { return y.k != nil && y.k.work >= y.k.workQuantum }
+
+// yieldIfDue gives other goroutines a chance to take the lock if the work quantum is used up.
+func (y yielder) yieldIfDue() {
+	if y.due() {
+		y.unlocked(func() {})
+	}
+}
+
+// unlocked calls f, without the lock if y permits that. f must use only data that the caller owns.
+func (y yielder) unlocked(f func()) {
+	if y == neverYield {
+		f()
+		return
+	}
+	answers := y.reader != nil && y.reader.dirty // the handler or the engine may write the answer after the yield
+	y.k.interrupted++
+	y.k.unlock()
+	f()
+	y.k.Broker.lock()
+	y.k.interrupted--
+	if answers {
+		y.reader.markDirty(y.k)
+	}
+}

@@ -1,0 +1,6 @@
+// Package tuning holds parameters that only tests change, to make rare interleavings common.
+package tuning
+
+// WorkQuantum is roughly how many messages a broker processes before it yields its lock. The default takes a fraction of a
+// millisecond. A broker reads the value when it is opened. It must be at least 2.
+var WorkQuantum = 500
