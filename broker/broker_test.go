@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"testing"
 	"time"
@@ -12,7 +13,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// start runs a broker with the given queues on a TCP port until the test ends.
+// start runs a broker with the given queues on a TCP port until the test ends. Its invariants are checked meanwhile and at the end.
 func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.Broker, string) {
 	t.Helper()
 	o.Name = "b1"
@@ -31,10 +32,13 @@ func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	watched := make(chan error)
+	go func() { watched <- watchInvariants(ctx, b) }()
 	t.Cleanup(func() {
 		listener.Close()
+		before := b.CheckInvariants()
 		cancel()
-		if err := b.Close(); err != nil {
+		if err := errors.Join(<-watched, before, b.Close(), b.CheckInvariants()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -48,6 +52,21 @@ func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.
 		}
 	}()
 	return b, listener.Addr().String()
+}
+
+// watchInvariants checks the broker's invariants until one is broken or ctx ends. It pauses longer after a slow check.
+func watchInvariants(ctx context.Context, b *broker.Broker) error {
+	for {
+		began := time.Now()
+		if err := b.CheckInvariants(); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(min(time.Millisecond+50*time.Since(began), time.Second)):
+		}
+	}
 }
 
 func dial(t *testing.T, addr string) (context.Context, *amqp.Session) {

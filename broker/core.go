@@ -8,7 +8,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock.
+// core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock. The invariants
+// beside the fields, here and in the types that it refers to, hold whenever the lock is free and interrupted is 0; see
+// [Broker.CheckInvariants].
 type core struct {
 	*Broker
 	state    queue.State
@@ -17,9 +19,9 @@ type core struct {
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
 
-	nodes           map[string]*node
-	replicationLogs []*node // the queues of replicationSources
-	handovers       []*node // queues that are being handed over to their replicas
+	nodes           map[string]*node // by name; exactly the queues of state that are not deleted
+	replicationLogs []*node          // the queues of replicationSources
+	handovers       []*node          // queues that are being handed over to their replicas
 	recorder        replica.Recorder
 	bridges         []*bridge
 	uplink          *conn // the connection to the hosting router; nil = none
@@ -27,7 +29,7 @@ type core struct {
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	clients         txnClients
 	lastTag         uint64 // the last delivery tag used
-	openTxns        int
+	openTxns        int    // the transactions of conns and clients that are not being discharged
 	startMillis     int64  // Unix milliseconds; makes generated names differ from those of earlier processes
 	runID           uint32 // random; distinguishes this process's replication events from those of earlier ones
 	nameCounter     uint64 // counter for the names of dynamic queues and bridge links

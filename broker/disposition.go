@@ -11,7 +11,7 @@ type delivery struct {
 	seq        queue.Seq
 	durable    bool
 	rolledBack bool // its outcome was part of a transaction that rolled back
-	txn        *txn // the transaction that its outcome belongs to; nil = none
+	txn        *txn // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
 // Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of its request. It may yield the

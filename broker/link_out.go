@@ -14,11 +14,11 @@ type outLink struct {
 	e               *amqp.Link
 	n               *node
 	consumer        queue.Consumer
-	filter          *filter  // nil without a selector
-	linkAccount     account  // see chargeLink
-	defaultOutcome  amqp.Raw // applies if the peer settles without an outcome, or the link ends first
-	presettled      bool     // deliveries are sent settled
-	unsettled       int
+	filter          *filter     // nil without a selector
+	linkAccount     account     // see chargeLink
+	defaultOutcome  amqp.Raw    // applies if the peer settles without an outcome, or the link ends first
+	presettled      bool        // deliveries are sent settled
+	unsettled       int         // its deliveries in s.unsettled; 0 once it is detached
 	oldestUnsettled amqp.Serial // no unsettled delivery of the link has a lower id
 	ready           bool        // in node.readyConsumers
 	outputBlocked   bool        // waits for space in the connection's output or the session's window

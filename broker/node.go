@@ -32,21 +32,21 @@ type node struct {
 	topic        *topic        // nil unless the node is a topic
 	subscription *subscription // nil unless the queue is a subscription
 
-	producers     int
+	producers     int // len(senders)
 	budget        queue.Budget
 	parked        parkedMessages
-	senders       map[*queue.Sender]*inLink
-	flowChangedAt int64           // Unix milliseconds at which flowStopped last changed
-	withheld      []pendingAccept // accepts delayed by flow control, for senders that credit cannot stop
+	senders       map[*queue.Sender]*inLink // exactly the attached links that send to the queue
+	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
+	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 
 	discards              discardState
 	undeliverable         uint64 // messages lost because the dead-letter or expiry queue refused them
 	undeliverableLoggedAt int64  // core.elapsed when such a loss was last logged
 
-	receivers      map[*outLink]struct{}
-	readyConsumers []*outLink // consumers with credit and space in their connection's output
-	nextConsumer   int        // round-robin index into readyConsumers
-	returning      []*outLink // detached consumers whose unsettled messages are still to be requeued
+	receivers      map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
+	readyConsumers []*outLink            // consumers with credit and space in their connection's output
+	nextConsumer   int                   // round-robin index into readyConsumers
+	returning      []*outLink            // detached consumers whose unsettled messages are still to be requeued
 
 	wake *wakeTimer // nil until a message is delayed
 

@@ -54,8 +54,8 @@ func (b *Broker) Usage() Usage {
 // quotas holds the limits and the usage that counts against them.
 type quotas struct {
 	Limits
-	usage     Usage
-	users     map[string]*userUsage // only users with some usage
+	usage     Usage                 // the sums over all accounts, parked messages and on-demand queues
+	users     map[string]*userUsage // the same sums by user; only users with some usage
 	templates map[string]int        // number of queues, by prefix
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
@@ -82,7 +82,7 @@ func (k *core) updateMemoryLimit() {
 // carries many clients, so each of its links and each client with transactions has its own.
 type account struct {
 	user    string // see queuelink.User; "" has no quota
-	charged int64
+	charged int64  // never negative
 }
 
 // charge adds n bytes to the account, and to the usage of its user and the broker. n may be negative. It checks no limit; see

@@ -1,0 +1,252 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
+// be called at any time. It holds the broker's lock for a time that is proportional to the queues, links and unsettled deliveries.
+//
+// While a long operation is in progress, it omits the checks of totals, which include state that only the operation can reach.
+func (b *Broker) CheckInvariants() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	a := audit{
+		k: &b.core, users: map[string]userUsage{}, templates: map[string]int{},
+		transactions: map[*node]int32{}, uncommitted: map[*node]map[string]int64{}, links: map[*node]int{},
+	}
+	for c := range a.k.conns {
+		a.checkConn(c)
+	}
+	for key, c := range a.k.clients.byKey {
+		a.checkClient(key, c)
+	}
+	for name, n := range a.k.nodes {
+		a.checkNode(name, n)
+	}
+	for name, t := range a.k.topics.byName {
+		a.checkTopic(name, t)
+	}
+	a.checkIndexes()
+	if a.k.interrupted == 0 {
+		a.checkTotals()
+	}
+	return errors.Join(a.broken...)
+}
+
+// An audit counts again what the broker counts incrementally, and collects the broken invariants.
+type audit struct {
+	k      *core
+	broken []error
+
+	users        map[string]userUsage
+	templates    map[string]int
+	openTxns     int
+	transactions map[*node]int32
+	uncommitted  map[*node]map[string]int64
+	links        map[*node]int
+}
+
+func (a *audit) require(holds bool, format string, args ...any) {
+	if !holds {
+		a.broken = append(a.broken, fmt.Errorf(format, args...))
+	}
+}
+
+func (a *audit) addUsage(user string, memory int64, queues int) {
+	a.require(memory >= 0, "an account of the user %q has %d bytes", user, memory)
+	u := a.users[user]
+	u.memory += memory
+	u.queues += queues
+	a.users[user] = u
+}
+
+func (a *audit) addAccount(c *account) { a.addUsage(c.user, c.charged, 0) }
+
+func (a *audit) checkConn(c *conn) {
+	a.addAccount(&c.account)
+	declared := map[*inLink]int{}
+	for _, t := range c.txns {
+		declared[t.l]++
+		a.require(!t.l.detached || a.k.interrupted > 0, "the transaction %q has outlived its coordinator link", t.id)
+		a.checkTxn(t)
+	}
+	unsettled := map[*outLink]int{}
+	c.e.Sessions(func(e *amqp.Session) {
+		s := e.Owner.(*session)
+		s.unsettled.All(func(id amqp.Serial, d delivery) bool {
+			unsettled[d.l]++
+			a.checkDelivery(deliveryKey{s, id}, d)
+			return true
+		})
+	})
+	c.eachLink(func(l *inLink) {
+		a.require(l.declared == declared[l], "the link %q counts %d transactions and has %d", l.e.Name, l.declared, declared[l])
+		a.checkSender(l)
+	}, func(l *outLink) {
+		a.addAccount(&l.linkAccount)
+		a.links[l.n]++
+		_, registered := l.n.receivers[l]
+		a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
+		a.require(l.unsettled == unsettled[l], "the link %q counts %d unsettled deliveries and has %d", l.e.Name, l.unsettled, unsettled[l])
+	})
+}
+
+func (a *audit) checkSender(l *inLink) {
+	a.addAccount(&l.linkAccount)
+	a.addAccount(&l.ownAccount)
+	senders := l.s.unboundLinks
+	if l.n != nil {
+		a.links[l.n]++
+		senders = l.n.senders
+	}
+	a.require(senders[&l.sender] == l, "the link %q is not a sender of its queue or session", l.e.Name)
+	a.require(l.sender.Unsettled() >= 0, "the link %q has %d unsettled messages", l.e.Name, l.sender.Unsettled())
+}
+
+func (a *audit) checkDelivery(at deliveryKey, d delivery) {
+	if a.k.interrupted > 0 {
+		return
+	}
+	a.require(!d.l.detached, "the delivery %d has outlived the link %q", at.id, d.l.e.Name)
+	if d.txn != nil {
+		_, enlisted := d.txn.acks[at]
+		a.require(enlisted, "the delivery %d of the link %q is not in its transaction", at.id, d.l.e.Name)
+	}
+}
+
+func (a *audit) checkClient(key string, c *txnClient) {
+	a.addAccount(&c.account)
+	_, watched := a.k.clients.waiting[c]
+	for _, t := range c.txns {
+		a.checkTxn(t)
+		waits := c.control == nil || t.pendingCommit != nil
+		a.require(watched || !waits || a.k.interrupted > 0, "a transaction of the client %s waits without a timeout", key)
+	}
+	a.require(c.control != nil || len(c.txns) > 0, "the client %s has neither a control link nor a transaction", key)
+}
+
+func (a *audit) checkTxn(t *txn) {
+	for n := range t.queues {
+		a.transactions[n]++
+	}
+	if t.discharging {
+		a.require(a.k.interrupted > 0, "the transaction %q is discharged but still registered", t.id)
+		return
+	}
+	a.openTxns++
+	a.require(t.size <= t.payer.charged, "the transaction %q has %d bytes, and its payer %d", t.id, t.size, t.payer.charged)
+	for _, p := range t.messages {
+		if a.uncommitted[p.n] == nil {
+			a.uncommitted[p.n] = map[string]int64{}
+		}
+		if p.m.Size > 0 {
+			a.uncommitted[p.n][t.payer.user] += int64(p.m.Size)
+		}
+	}
+}
+
+func (a *audit) checkNode(name string, n *node) {
+	stats := n.q.Stats()
+	a.require(a.k.state.Queue(name) == n.q, "the node %q has a deleted queue", name)
+	a.require(stats.Count >= 0 && stats.Size >= 0 && stats.Acquired >= 0, "the queue %q has the statistics %+v", name, stats)
+	a.require(n.pendingBatches >= 0, "the queue %q has %d pending batches", name, n.pendingBatches)
+	a.require(n.producers == len(n.senders), "the queue %q counts %d producers and has %d", name, n.producers, len(n.senders))
+	a.require(stats.Consumers == len(n.receivers), "the queue %q counts %d consumers and has %d", name, stats.Consumers, len(n.receivers))
+	waypoints := n.waypoints
+	for _, l := range n.senders {
+		if l.waypoint {
+			waypoints.producers--
+		}
+	}
+	for l := range n.receivers {
+		if l.waypoint {
+			waypoints.consumers--
+		}
+	}
+	a.require(waypoints.producers == 0 && waypoints.consumers == 0, "the queue %q miscounts its waypoint links by %+v", name, waypoints)
+	var parked int64
+	for i := range n.parked.messages {
+		p := &n.parked.messages[i]
+		size := int64(p.m.Size) + parkOverhead
+		parked += size
+		a.addUsage(p.l.ownAccount.user, size, 0)
+	}
+	a.require(n.parked.size == parked, "the queue %q counts %d parked bytes and has %d", name, n.parked.size, parked)
+	if d := n.onDemand; d != nil {
+		a.addUsage(d.user, d.charged, 1)
+		if d.template != nil {
+			a.templates[d.template.Prefix]++
+		}
+	}
+	if a.k.interrupted == 0 {
+		a.checkNodeTotals(name, n)
+	}
+}
+
+func (a *audit) checkNodeTotals(name string, n *node) {
+	links := len(n.senders) + len(n.receivers)
+	a.require(links == a.links[n], "the queue %q has %d links, of which %d are attached", name, links, a.links[n])
+	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
+	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
+	a.require(n.suspended == 0 && len(n.returning) == 0, "the queue %q is suspended without an operation in progress", name)
+	a.require(n.firstReturning == 0 || len(n.pendingReturns) > 0, "the queue %q holds messages back although none is being requeued", name)
+	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading
+	running := n.role == queue.Live && a.k.storeErr == nil && !a.k.closed
+	if acquired := n.q.Stats().Acquired; running && !inUse {
+		a.require(acquired == 0, "the queue %q has %d acquired messages and no consumer", name, acquired)
+	}
+}
+
+func (a *audit) checkTopic(name string, t *topic) {
+	a.require(t.node != nil || len(t.subscriptions) > 0, "the topic %q has neither a node nor a subscription", name)
+	a.require(t.node == nil || a.k.nodes[name] == t.node, "the topic %q has a deleted node", name)
+	stopped := 0
+	for i, n := range t.subscriptions {
+		d := n.q.Definition
+		a.require(a.k.nodes[d.Name] == n && n.subscription.index == i, "the topic %q has the deleted or misplaced subscription %q", name, d.Name)
+		if n.subscription.stopped {
+			stopped++
+		}
+	}
+	a.require(t.stopped == stopped, "the topic %q counts %d stopped subscriptions and has %d", name, t.stopped, stopped)
+}
+
+func (a *audit) checkIndexes() {
+	k := a.k
+	for _, q := range k.state.All() {
+		a.require(k.nodes[q.Definition.Name] != nil, "the queue %q has no node", q.Definition.Name)
+	}
+	for alias, n := range k.aliases {
+		a.require(!n.q.Gone(), "the alias %q names a deleted queue", alias)
+	}
+	for key, n := range k.topics.named {
+		a.require(!n.q.Gone(), "the subscription name %q names a deleted queue", key.name)
+	}
+	a.require(k.openTxns == a.openTxns, "the broker counts %d open transactions and has %d", k.openTxns, a.openTxns)
+}
+
+func (a *audit) checkTotals() {
+	q := &a.k.quotas
+	a.require(a.k.committingTxns == 0, "the store batch is held back without a commit in progress")
+	var total userUsage
+	for user, u := range a.users {
+		total.memory += u.memory
+		total.queues += u.queues
+		a.require(user == "" || q.usageOf(user) == u, "the user %q is charged %+v and has %+v", user, q.usageOf(user), u)
+	}
+	for user, u := range q.users {
+		_, found := a.users[user]
+		a.require(found, "the user %q is charged %+v and has nothing", user, *u)
+	}
+	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
+	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)
+	counted := maps.Clone(q.templates)
+	maps.DeleteFunc(counted, func(_ string, count int) bool { return count == 0 })
+	a.require(maps.Equal(counted, a.templates), "the templates count the queues %v and have %v", counted, a.templates)
+}

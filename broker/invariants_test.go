@@ -1,0 +1,34 @@
+package broker
+
+import (
+	"strings"
+	"testing"
+
+	"qdrouter/broker/queue"
+)
+
+func TestCheckInvariantsReportsEveryViolation(t *testing.T) {
+	b, err := New(Options{Name: "b"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	if err := b.Declare(queue.Definition{Name: "q"}); err != nil {
+		t.Fatal(err)
+	}
+	k := b.lock()
+	n := k.nodes["q"]
+	n.producers++
+	n.transactions++
+	n.suspended++
+	n.addUncommitted("u", 7)
+	k.openTxns++
+	k.quotas.add("u", 9, 1)
+	k.unlock()
+	err = b.CheckInvariants()
+	for _, want := range []string{"1 producers", "1 transactions", "suspended", "uncommitted", "1 open transactions", `user "u"`, "9 bytes", "1 on-demand queues"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the result lacks %q: %v", want, err)
+		}
+	}
+}
