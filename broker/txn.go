@@ -17,7 +17,7 @@ type txn struct {
 	payer  *account
 
 	failure       *amqp.Error // why it is rollback-only; nil = it can commit
-	work          uint64      // transfers and acknowledgements that have arrived for it
+	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
 	pendingCommit *commitRequest
 	discharging   bool
 
@@ -66,6 +66,7 @@ type deliveryKey struct {
 type txnAck struct {
 	delivery
 	at      deliveryKey
+	state   amqp.Raw // the transactional state that has the outcome
 	outcome amqp.Raw
 	settled bool // the consumer has already settled the delivery
 }

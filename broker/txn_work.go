@@ -15,14 +15,22 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 		return nil, nil
 	}
 	id, _ := queuelink.ParseState(state)
+	if t := c.openTransaction(k, id); t != nil {
+		return t, nil
+	}
+	return nil, unknownTxn(id)
+}
+
+// openTransaction is transactionOf for an id. It returns nil if the transaction is unknown or is being discharged.
+func (c *conn) openTransaction(k *core, id string) *txn {
 	t := c.txns[id]
 	if t == nil && c.uplink {
 		t = k.clientTransaction(id)
 	}
 	if t == nil || t.discharging {
-		return nil, unknownTxn(id)
+		return nil
 	}
-	return t, nil
+	return t
 }
 
 // bypassesTransaction reports whether a message for n, whose transaction is unknown here, is enqueued outside that transaction. That
@@ -128,6 +136,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
 	last := amqp.Serial(p.Last.Or(p.First))
+	state := p.State.Clone()
 	var t *txn
 	for next, more := amqp.Serial(p.First), true; more; {
 		k.work++
@@ -138,10 +147,10 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 		next, more = id+1, id != last
 		if t == nil || t.discharging {
-			t, _ = s.c.transactionOf(k, p.State)
+			t = s.c.openTransaction(k, name)
 		}
 		switch {
-		case t != nil && t.addAck(k, deliveryKey{s, id}, d, outcome, p.Settled):
+		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}):
 		case t == nil && !(ofRouter && s.c.uplink): // only a detach can tell the peer (part 4 §4.4.4.2)
 			d.l.detachWithError(k, unknownTxn(name))
 			return
@@ -160,31 +169,33 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	}
 }
 
-// addAck records the outcome of one delivery, and counts it as work unless the delivery is already in t. A nil outcome means the
-// link's default. If settled is set, it also removes the delivery from the session's unsettled deliveries. If there is no memory
-// for the outcome, it fails the transaction and reports false.
-func (t *txn) addAck(k *core, at deliveryKey, d delivery, outcome amqp.Raw, settled bool) bool {
-	if d.txn != t {
+// addAck records the outcome of one delivery, in place of any earlier one, and counts the work. A nil outcome means the link's default.
+// A settled delivery is also removed from the session's unsettled deliveries. If there is no memory for the outcome, it fails the
+// transaction and reports false.
+func (t *txn) addAck(k *core, a txnAck) bool {
+	if a.txn != t || queuelink.IsWork(t.acks[a.at].state, a.state) {
 		t.work++
-		t.payer.assignUser(k, d.l.linkAccount.user)
+	}
+	if a.txn != t {
+		t.payer.assignUser(k, a.l.linkAccount.user)
 		if e := k.checkMemory(t.payer, txnOverhead); e != nil {
 			t.fail(k, e)
 			return false
 		}
 		t.charge(k, txnOverhead)
-		d.leaveTxn(at)
+		a.leaveTxn(a.at)
 	}
-	t.useQueue(d.l.n, d.durable)
-	d.txn = t
-	if outcome == nil {
-		outcome = d.l.defaultOutcome
+	t.useQueue(a.l.n, a.durable)
+	a.txn = t
+	if a.outcome == nil {
+		a.outcome = a.l.defaultOutcome
 	}
-	t.acks[at] = txnAck{d, at, outcome, settled}
-	if settled {
-		at.s.unsettled.Take(at.id)
-		d.l.unsettled--
+	t.acks[a.at] = a
+	if a.settled {
+		a.at.s.unsettled.Take(a.at.id)
+		a.l.unsettled--
 	} else {
-		at.s.unsettled.Put(at.id, d)
+		a.at.s.unsettled.Put(a.at.id, a.delivery)
 	}
 	return true
 }

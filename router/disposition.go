@@ -114,6 +114,8 @@ func (e frameHandler) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw
 			}
 		case isTerminal(code):
 			st.terminal, st.state = true, state
+		case !settled && code != amqp.CodeTransactionalState && st.fromQueue():
+			return // a queue ignores such a state, so the delivery keeps any transactional one
 		default:
 			if !settled && string(state) == string(st.state) {
 				return

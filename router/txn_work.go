@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -240,6 +239,8 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		host, via = in.brokerLink.host, in.brokerLink
 	}
 	switch {
+	case st.terminal && !st.isOrphan():
+		return a.state // it has no effect: the earlier outcome is final
 	case !a.ofRouter && via == nil:
 		return a.state // of an external coordinator
 	case !a.ofRouter && isTemporaryNode(via.queue):
@@ -247,7 +248,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	case !a.ofRouter:
 		c.failForeign(a.id)
 	case t == nil:
-	case host != "" && bytes.Equal(st.state, a.state) && !st.isOrphan():
+	case host != "" && !queuelink.IsWork(st.state, a.state) && !st.isOrphan():
 		return a.state // counted already
 	case t.discharging || t.failure != nil:
 	case host != "" && st.isOrphan():

@@ -1,6 +1,7 @@
 package queuelink
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
@@ -69,6 +70,11 @@ func ParseState(state amqp.Raw) (id string, outcome amqp.Raw) {
 func State(id string, outcome amqp.Raw) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{[]byte(id), outcome}})
 }
+
+// IsWork reports whether giving a delivery a transactional state is a piece of work, which the router and the broker both count for
+// [Command.Work]. previous is the delivery's last transactional state, or nil. Every change counts, so that a commit cannot overtake
+// the delivery's last outcome. The only other kind of work is a message, which counts once it is complete.
+func IsWork(previous, state amqp.Raw) bool { return !bytes.Equal(previous, state) }
 
 // Declared returns the outcome declared.
 func Declared(id []byte) amqp.Raw {
@@ -171,7 +177,7 @@ const (
 type Command struct {
 	Op Op
 	ID string
-	// Work is how many transfers and acknowledgements the router has forwarded in the transaction. They travel on other
+	// Work is how many pieces of work the router has forwarded in the transaction; see [IsWork]. They travel on other
 	// links, so a broker commits only when it has that many.
 	Work uint64
 	// Since is, for Resolve, a position of the broker's journal from before the commit.
