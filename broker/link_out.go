@@ -266,6 +266,7 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 			continue
 		}
 		l.s.unsettled.Take(id)
+		l.s.abandoned.Add(id)
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.storeFailed(k) {
 			d.applyOutcome(k, d.abandonedOutcome(), nil)

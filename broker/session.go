@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // session is the broker's half of a session.
@@ -12,6 +13,7 @@ type session struct {
 	c             *conn
 	e             *amqp.Session
 	unsettled     amqp.Unsettled[delivery] // deliveries that the peer has not settled
+	abandoned     queuelink.Abandoned      // deliveries that have left unsettled because their link has ended
 	windowBlocked []*outLink               // links that wait for the peer's incoming window to open
 	bridge        *bridge                  // the bridge that began the session; nil if the peer did
 

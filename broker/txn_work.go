@@ -138,6 +138,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	last := amqp.Serial(p.Last.Or(p.First))
 	state := p.State.Clone()
 	var t *txn
+	found := 0
 	for next, more := amqp.Serial(p.First), true; more; {
 		k.work++
 		y.yieldIfDue()
@@ -146,6 +147,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 			break
 		}
 		next, more = id+1, id != last
+		found++
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}
@@ -163,6 +165,10 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 			d.leaveTxn(deliveryKey{s, id})
 			d.applyOutcome(k, stateFailed, nil)
 		}
+	}
+	// A router's transaction needs no such check: the acknowledgement is missing from its work.
+	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found) {
+		own.fail(k, &amqp.Error{Description: queuelink.AbandonedReason})
 	}
 	if t != nil {
 		t.tryCommit(k, y)

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
@@ -29,6 +30,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 		}
 		apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 			var run settleRun
+			before := touched
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
 				latest, found = id, true
 				touched++
@@ -44,6 +46,9 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				e.handleReceiverDisposition(st, state, code, d.Settled, &run)
 			}
 			e.out.flushSettleRun(&run, e.in.b.second)
+			if ack != nil && ack.t != nil && sess.abandoned.Hit(first, last, touched-before) {
+				ack.t.fail(queuelink.AbandonedReason)
+			}
 			return latest, found
 		}
 		if d.Settled {
@@ -53,9 +58,6 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			if !sess.outDispositionLimit.allow(touched, sess.out.Len(), sess.s.NextOutgoingID()) {
 				e.endSession(s, errTooManyDispositions)
 			}
-		}
-		if ack != nil && ack.t != nil && touched <= int(last.Diff(first)) && sess.forgotten.overlaps(first, last) {
-			ack.t.fail(lostDelivery)
 		}
 		return
 	}

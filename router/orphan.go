@@ -1,7 +1,5 @@
 package router
 
-import "qdrouter/amqp"
-
 // A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it, and its outcome goes nowhere (RT
 // F56).
 //
@@ -34,7 +32,7 @@ func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 }
 
 // markOrphan marks a copy whose in-link has ended as an orphan, and reports whether it is to be settled now. It drops an unsent
-// copy that came from a queue, and adds a sent one that is to be settled to the session's forgotten ids.
+// copy that came from a queue, and adds a sent one that is to be settled to the session's abandoned ids.
 func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 	in, out := st.d.in, st.out
 	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
@@ -56,7 +54,7 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.
 		return false
 	}
-	out.sess.forgotten.add(st.id)
+	out.sess.abandoned.Add(st.id)
 	return true
 }
 
@@ -76,24 +74,4 @@ func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
 	out.counts.Undelivered--
 	out.releaseLoad(st)
 	c.refreshDirect(&out.link, b)
-}
-
-// An idRange is the smallest range that covers the delivery ids added to it. The zero value is empty.
-type idRange struct {
-	first, last amqp.Serial
-	nonEmpty    bool
-}
-
-func (r *idRange) add(id amqp.Serial) {
-	if !r.nonEmpty || id.Before(r.first) {
-		r.first = id
-	}
-	if !r.nonEmpty || r.last.Before(id) {
-		r.last = id
-	}
-	r.nonEmpty = true
-}
-
-func (r *idRange) overlaps(first, last amqp.Serial) bool {
-	return r.nonEmpty && !last.Before(r.first) && !r.last.Before(first)
 }

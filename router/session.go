@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // session is the router's half of an AMQP session. Guarded by the connection's mutex.
@@ -45,7 +46,7 @@ type session struct {
 	// Guarded by the connection's mutex.
 	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
-	forgotten   idRange // deliveries from queues that the router has settled because their broker link was lost
+	abandoned   queuelink.Abandoned // of the deliveries in out
 
 	// For the far halves of routed links: the session of the near halves to which this session is dedicated.
 	serves sessionKey

@@ -252,7 +252,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		return a.state // counted already
 	case t.discharging || t.failure != nil:
 	case host != "" && st.isOrphan():
-		t.fail(lostDelivery)
+		t.fail(queuelink.AbandonedReason)
 	case host != "":
 		if c.addWork(t, host, via, b) != nil {
 			return a.state
@@ -267,8 +267,6 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	}
 	return nil
 }
-
-const lostDelivery = "the link to the queue was lost after an acknowledged message had been delivered; the message is delivered again"
 
 // failForeign notes that a transaction of an external coordinator must roll back.
 func (c *lockedConn) failForeign(id string) {

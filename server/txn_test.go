@@ -115,3 +115,18 @@ func TestLastOutcomeInATransactionCommits(t *testing.T) {
 		})
 	}
 }
+
+func TestAcknowledgementAfterDetachFailsTheCommit(t *testing.T) {
+	for _, settled := range []bool{false, true} {
+		withTxnClient(t, func(t *testing.T, r *testServer, c *txnClient) {
+			id := c.declare()
+			c.send(&amqp.Detach{Handle: consumerHandle, Closed: true})
+			skipUntil(c, func(*amqp.Detach) bool { return true })
+			c.dispose(queuelink.State(id, amqp.StateAccepted), settled)
+			if e := c.discharge(id, false); e == nil || e.Condition != queuelink.Rollback {
+				t.Errorf("settled %v: the commit has the error %v, want %s", settled, e, queuelink.Rollback)
+			}
+			r.awaitAvailable(1)
+		})
+	}
+}
