@@ -61,6 +61,8 @@ type Conn struct {
 
 	anonymous anonymousBindings // owned by the core
 
+	routesCoordinator atomic.Bool // the peer has attached a routed link to a coordinator, whose transactions the router does not know
+
 	timer timerEntry // owned by Router.timers
 
 	// Owned by the timer goroutine.

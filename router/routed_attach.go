@@ -106,6 +106,9 @@ func (x *linkChain) attachFar(d *RoutedLink) *amqp.Error {
 	}
 	x.far.link = far
 	p := &linkPair{in: near.in, out: far.out, toCoordinator: x.attach.Coordinator != nil}
+	if p.toCoordinator {
+		near.conn.routesCoordinator.Store(true)
+	}
 	written := targetAddress(x.attach)
 	near.own = near
 	if near.out != nil {

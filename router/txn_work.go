@@ -115,7 +115,7 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	case t != nil && !t.discharging:
 		return t
 	case ofRouter:
-		m.refusal = rejection(queuelink.UnknownID, "there is no such transaction on this connection")
+		m.refusal = amqp.AppendRejected(nil, errUnknownTransaction)
 	case toQueue && !isTemporaryNode(address.Plain(m.address())):
 		c.failForeign(id)
 		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)
@@ -221,6 +221,7 @@ type acknowledgement struct {
 	state    amqp.Raw
 	outcome  amqp.Raw
 	settled  bool
+	detached *outLink // the last link that it has caused to be detached
 }
 
 func (c *lockedConn) parseAcknowledgement(state amqp.Raw, settled bool) *acknowledgement {
@@ -232,7 +233,7 @@ func (c *lockedConn) parseAcknowledgement(state amqp.Raw, settled bool) *acknowl
 
 // enlistAcknowledgement makes the outcome of one copy part of its transaction, and returns the state to pass on. nil
 // means that the disposition has no effect. It fails the transaction if the message came from an address that does not support
-// transactions, or if its broker link was lost.
+// transactions, or if its broker link was lost. An unknown transaction detaches the link.
 func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy, b *batch) amqp.Raw {
 	t, host, via := a.t, st.out.host, (*brokerLink)(nil)
 	if in := st.d.in; in != nil && in.brokerLink != nil {
@@ -245,12 +246,15 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		return a.state // of an external coordinator
 	case !a.ofRouter && isTemporaryNode(via.queue):
 		return a.outcome // it takes effect at once, as at a dynamic address (QUEUE 8.5)
-	case !a.ofRouter:
+	case !a.ofRouter && c.routesCoordinator.Load():
 		c.failForeign(a.id)
 	case t == nil:
+		a.refuseUnknown(st, b)
 	case host != "" && !queuelink.IsWork(st.state, a.state) && !st.isOrphan():
 		return a.state // counted already
-	case t.discharging || t.failure != nil:
+	case t.discharging:
+		a.refuseUnknown(st, b)
+	case t.failure != nil:
 	case host != "" && st.isOrphan():
 		t.fail(queuelink.AbandonedReason)
 	case host != "":
@@ -266,6 +270,38 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		return stateModifiedFailed // as after a rollback
 	}
 	return nil
+}
+
+var errUnknownTransaction = &amqp.Error{Condition: queuelink.UnknownID, Description: "there is no such transaction on this connection"}
+
+// refuseUnknown detaches the link of a copy that is acknowledged in a transaction which is not open, because only a detach can tell
+// the client (AMQP 1.0 part 4 §4.4.4.2). A client may repeat or settle an acknowledgement after its transaction has ended.
+func (a *acknowledgement) refuseUnknown(st *deliveryCopy, b *batch) {
+	repeats := !queuelink.IsWork(st.state, a.state) || (a.settled && isTransactional(st.state))
+	if out := st.out; !repeats && out != a.detached {
+		a.detached = out
+		b.post(event{kind: eventCall, call: func(r *core) { r.detachReceiver(out, errUnknownTransaction) }})
+	}
+}
+
+// detachReceiver detaches a client's receiver with an error, unless the link has ended.
+func (r *core) detachReceiver(out *outLink, err *amqp.Error) {
+	if out.removed {
+		return
+	}
+	if out.own != nil {
+		if h, routed := out.own.owner.(*chainHalf); routed && !h.detachSent {
+			h.sendDetach(true, err)
+		}
+		return
+	}
+	r.withConnLocked(out.conn, func(s *lockedConn, work *batch) {
+		if !s.dead && !out.l.Session.Ended() {
+			s.closeOut(out, work)
+			out.l.Detach(true, err)
+		}
+	})
+	r.unbindLink(&out.link, "Link detached", nil)
 }
 
 // failForeign notes that a transaction of an external coordinator must roll back.

@@ -25,18 +25,22 @@ func withTxnClient(t *testing.T, test func(t *testing.T, r *testServer, c *txnCl
 			t.Parallel()
 			r := start(t, listenerL+brokerListener()+section("queue", "name: q"))
 			newTopicClient(t, r, "l", "producer").publish("q", 1)
-			c := &txnClient{t: t, nc: dialWithFrames(t, r, listener,
-				&amqp.Open{ContainerID: "c"}, &amqp.Begin{IncomingWindow: 99, OutgoingWindow: 99},
-				&amqp.Attach{Name: "controller", Handle: controllerHandle, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{},
-					InitialDeliveryCount: amqp.Some[uint32](0)})}
-			skipUntil(c, func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
-			c.send(&amqp.Attach{Name: "consumer", Handle: consumerHandle, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("q")}, Target: &amqp.Target{}})
-			c.send(&amqp.Flow{IncomingWindow: 99, OutgoingWindow: 99, Handle: amqp.Some[uint32](consumerHandle),
-				DeliveryCount: amqp.Some[uint32](0), LinkCredit: amqp.Some[uint32](1)})
-			c.delivery = skipUntil(c, func(*amqp.Transfer) bool { return true }).DeliveryID.V
-			test(t, r, c)
+			test(t, r, newTxnClient(t, r, listener))
 		})
 	}
+}
+
+func newTxnClient(t *testing.T, r *testServer, listener string) *txnClient {
+	c := &txnClient{t: t, nc: dialWithFrames(t, r, listener,
+		&amqp.Open{ContainerID: "c"}, &amqp.Begin{IncomingWindow: 99, OutgoingWindow: 99},
+		&amqp.Attach{Name: "controller", Handle: controllerHandle, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{},
+			InitialDeliveryCount: amqp.Some[uint32](0)})}
+	skipUntil(c, func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
+	c.send(&amqp.Attach{Name: "consumer", Handle: consumerHandle, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("q")}, Target: &amqp.Target{}})
+	c.send(&amqp.Flow{IncomingWindow: 99, OutgoingWindow: 99, Handle: amqp.Some[uint32](consumerHandle),
+		DeliveryCount: amqp.Some[uint32](0), LinkCredit: amqp.Some[uint32](1)})
+	c.delivery = skipUntil(c, func(*amqp.Transfer) bool { return true }).DeliveryID.V
+	return c
 }
 
 func (c *txnClient) send(p amqp.Performative) {
@@ -129,4 +133,59 @@ func TestAcknowledgementAfterDetachFailsTheCommit(t *testing.T) {
 			r.awaitAvailable(1)
 		})
 	}
+}
+
+func TestAcknowledgementInUnknownTransactionDetachesTheLink(t *testing.T) {
+	for name, unknown := range map[string]func(*txnClient) string{
+		"never declared": func(*txnClient) string { return "unknown" },
+		"ended": func(c *txnClient) string {
+			id := c.declare()
+			c.discharge(id, false)
+			return id
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTxnClient(t, func(t *testing.T, r *testServer, c *txnClient) {
+				c.dispose(queuelink.State(unknown(c), amqp.StateAccepted), false)
+				if e := skipUntil(c, func(*amqp.Detach) bool { return true }).Error; e == nil || e.Condition != queuelink.UnknownID {
+					t.Errorf("the detach has the error %v, want %s", e, queuelink.UnknownID)
+				}
+				r.awaitAvailable(1)
+			})
+		})
+	}
+}
+
+func TestAcknowledgementInUnknownTransactionDetachesLinksWithoutBrokerLink(t *testing.T) {
+	for name, sections := range map[string]string{
+		"link route": section("queue", "name: q") + section("linkRoute", "prefix: q", "direction: out", "containerId: broker"),
+		"waypoint":   section("queue", "name: q") + section("address", "prefix: q", "waypoint: yes", "distribution: multicast"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := start(t, listenerL+sections)
+			newTopicClient(t, r, "l", "producer").publish("q", 1)
+			c := newTxnClient(t, r, "l")
+			id := c.declare()
+			c.discharge(id, false)
+			c.dispose(queuelink.State(id, amqp.StateAccepted), false)
+			if e := skipUntil(c, func(*amqp.Detach) bool { return true }).Error; e == nil || e.Condition != queuelink.UnknownID {
+				t.Errorf("the detach has the error %v, want %s", e, queuelink.UnknownID)
+			}
+			c.send(&amqp.Detach{Handle: consumerHandle, Closed: true})
+			r.awaitAvailable(1)
+		})
+	}
+}
+
+func TestSettlementAfterRollbackKeepsTheLink(t *testing.T) {
+	withTxnClient(t, func(t *testing.T, r *testServer, c *txnClient) {
+		id := c.declare()
+		c.dispose(queuelink.State(id, amqp.StateAccepted), false)
+		c.discharge(id, true)
+		c.dispose(queuelink.State(id, amqp.StateAccepted), true)
+		r.awaitAvailable(1)
+		if q := r.storedQueue("q"); q.Consumers != 1 {
+			t.Errorf("the queue has %d consumers, want 1", q.Consumers)
+		}
+	})
 }
