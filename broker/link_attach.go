@@ -139,6 +139,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	default:
 		r.Target = queuelink.TargetInForce(a.Target)
 	}
+	l.sender.Anonymous = l.n == nil || (l.forClient && isAnonymousSender(a))
 	el.Owner = l
 	el.Attach(r)
 	l.budget().Attach(&l.sender, a.InitialDeliveryCount.V, k.elapsed)

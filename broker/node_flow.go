@@ -12,6 +12,7 @@ func (n *node) mustStopSenders(k *core) bool {
 func (n *node) balanceCredit(k *core) {
 	d := n.q.Definition
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
+	n.budget.HardLimit = n.hasHardLimit()
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], n.room()-int64(len(n.parked.messages)), stopped, k.elapsed)
 	for _, s := range k.creditChanges {
 		l := n.senders[s]

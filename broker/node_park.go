@@ -8,7 +8,7 @@ import (
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
 // message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
 // an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
-// queue, but its parked messages are unsettled and so use it up.
+// queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks no message of an anonymous sender.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
@@ -31,6 +31,17 @@ const parkOverhead = 256
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
 	k.quotas.add(a.l.ownAccount.user, size, 0)
+}
+
+// hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by count.
+func (n *node) hasHardLimit() bool {
+	d := n.q.Definition
+	return d.MaxCount > 0 && d.FlowStopCount == 0
+}
+
+// mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
+func (l *inLink) mayWait(n *node) bool {
+	return l.inCredit && !(l.sender.Anonymous && n.hasHardLimit())
 }
 
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.

@@ -124,7 +124,7 @@ func TestLongMessageKeepsItsCreditWhileTheQueueFills(t *testing.T) {
 }
 
 func TestAnonymousSenderWaitsForSpace(t *testing.T) {
-	b, addr := start(t, broker.Options{PeerMemory: 100_000}, queue.Definition{Name: "q", MaxCount: 1})
+	b, addr := start(t, broker.Options{PeerMemory: 100_000}, queue.Definition{Name: "q", MaxCount: 1, FlowStopCount: 1})
 	large := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: strings.Repeat("x", 50_000)}).Append(nil)
 	p, other := open(t, addr), open(t, addr)
 	p.sender(0, "")

@@ -86,7 +86,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own boo
 	if e := k.errStorage(n, &m); e != nil {
 		return e
 	}
-	if n.q.Room() == 0 && !from.inCredit { // otherwise there may be space by the commit
+	if n.q.Room() == 0 && !from.mayWait(n) { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
 	if e := n.errUncommitted(t.payer.user, m.Size); e != nil {

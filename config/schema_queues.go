@@ -147,7 +147,7 @@ var queueSettings = []Attribute{
 	{Name: "maxSize", Type: Integer, Wire: "long", Create: true, Update: true, Amount: true,
 		Description: "maximum total size of the messages in the queue, in bytes or with a suffix (512M, 4G). 0 means no limit. Defaults to the broker's defaultQueueLimit"},
 	{Name: "limitPolicy", Type: Enum, Enum: limitPolicies, Wire: "string", Default: "reject", Create: true, Update: true,
-		Description: "overflow behaviour. reject: reject new messages with the reason; release, modify: return that outcome, which makes many clients retry; ring: drop the oldest message. At maxCount, a message sent within the link's credit is not refused: it waits for space"},
+		Description: "overflow behaviour. reject: reject new messages with the reason; release, modify: return that outcome, which makes many clients retry; ring: drop the oldest message. At maxCount, a message sent within the link's credit is not refused: it waits for space, unless its sender is anonymous and flowStopCount is 0"},
 	{Name: "flowMode", Type: Enum, Enum: []string{"credit", "completion"}, Wire: "string", Default: "credit", Create: true, Update: true,
 		Description: "how flow control pauses senders. credit: revoke link credit, and delay outcomes only for anonymous senders; completion: delay outcomes for all senders, which suits clients that cannot handle revoked credit"},
 	{Name: "flowStopCount", Type: Integer, Wire: "long", Create: true, Update: true,

@@ -15,6 +15,8 @@ type Budget struct {
 	// Overcommit gives every sender credit while the queue has space, however much credit the other senders hold. A message within
 	// credit may then find the queue full, and the caller has to keep it until there is space.
 	Overcommit bool
+	// HardLimit, with Overcommit, gives anonymous senders credit even without space. The caller refuses their messages at the limit.
+	HardLimit bool
 
 	full          bool // the last Balance found no space
 	stopped       bool
@@ -31,7 +33,8 @@ type Budget struct {
 // A Sender is the credit state of one link that sends to the queue. Its counts follow the link's delivery-count, which is a serial
 // number.
 type Sender struct {
-	Capacity int64 // bounds the sum of its credit and its unsettled messages
+	Capacity  int64 // bounds the sum of its credit and its unsettled messages
+	Anonymous bool  // it carries the messages of an anonymous sender; see Budget.HardLimit
 
 	deliveryCount uint32
 	limit         uint32 // the delivery-count up to which it has credit
@@ -65,10 +68,11 @@ func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCo
 // creditWanted returns how much more credit the sender could use.
 func (s *Sender) creditWanted() int64 { return min(s.window, s.Capacity-s.unsettled) - s.credit() }
 
-// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity. now is in
-// milliseconds, as in all methods of Budget.
+// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity and Anonymous.
+// now is in milliseconds, as in all methods of Budget.
 func (g *Budget) Attach(s *Sender, deliveryCount uint32, now int64) {
-	*s = Sender{Capacity: s.Capacity, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount, lastChange: now, position: len(g.senders), attached: true}
+	*s = Sender{Capacity: s.Capacity, Anonymous: s.Anonymous, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount,
+		lastChange: now, position: len(g.senders), attached: true}
 	g.senders = append(g.senders, s)
 	g.addToWaitList(s)
 }

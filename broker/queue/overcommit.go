@@ -16,10 +16,16 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 		g.lastIdleCheck = now
 		b = g.trimIdle(b, room, now)
 	}
-	for n := g.waiting.len(); n > 0 && !g.full; n-- {
+	for n := g.waiting.len(); n > 0 && (!g.full || g.HardLimit); n-- {
 		s := g.waiting.pop()
 		share := (room - g.issued()) / int64(n)
-		if s.active {
+		switch {
+		case g.ignoresSpace(s):
+			share = s.Capacity
+		case g.full:
+			g.waiting.push(s)
+			continue
+		case s.active:
 			share = room / int64(g.active)
 		}
 		s.window = min(max(1, share), s.Capacity)
@@ -27,6 +33,9 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	}
 	return b
 }
+
+// ignoresSpace reports whether the credit of s is independent of the queue's free space.
+func (g *Budget) ignoresSpace(s *Sender) bool { return g.HardLimit && s.Anonymous }
 
 // trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit issued exceeds room by more than
 // one per sender. It appends those senders to b. It also marks idle senders inactive, and frees their revoked credit after
@@ -43,6 +52,7 @@ func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
 			g.setLimit(s, s.limit, s.credit())
 		}
 		switch {
+		case g.ignoresSpace(s):
 		case g.full:
 			b = g.revoke(b, s, now)
 		case excess && s.credit() > 1:
