@@ -59,6 +59,7 @@ func New(o Options) (*Broker, error) {
 	k := &b.core
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
+	k.records = map[string]*node{}
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum

@@ -19,7 +19,8 @@ type core struct {
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
 
-	nodes           map[string]*node // by name; exactly the queues of state that are not deleted
+	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
+	records         map[string]*node // by name; see isRecord
 	replicationLogs []*node          // the queues of replicationSources
 	handovers       []*node          // queues that are being handed over to their replicas
 	recorder        replica.Recorder

@@ -220,7 +220,10 @@ func (a *audit) checkTopic(name string, t *topic) {
 func (a *audit) checkIndexes() {
 	k := a.k
 	for _, q := range k.state.All() {
-		a.require(k.nodes[q.Definition.Name] != nil, "the queue %q has no node", q.Definition.Name)
+		a.require(k.registryOf(q)[q.Definition.Name] != nil, "the queue %q has no node", q.Definition.Name)
+	}
+	for name, n := range k.records {
+		a.require(!n.q.Gone(), "the record %q is deleted", name)
 	}
 	for alias, n := range k.aliases {
 		a.require(!n.q.Gone(), "the alias %q names a deleted queue", alias)

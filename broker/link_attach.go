@@ -111,7 +111,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			if err := l.attachControl(k, to.Client); err != nil {
 				return err
 			}
-			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
+			r.Properties = queuelink.Properties(k.host(), k.journal().position())
 			break
 		}
 		n, err := s.c.resolveTerminus(k, &user, a, client.Action)

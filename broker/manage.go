@@ -111,7 +111,7 @@ func (b *Broker) Create(d queue.Definition) error {
 	})
 }
 
-// Declare creates queues. If one of the names is in use, it creates none. After another error, the earlier queues may exist.
+// Declare creates queues. If one of them is refused, it creates none. If the store fails, some may exist.
 func (b *Broker) Declare(definitions ...queue.Definition) error {
 	return b.execute(func(k *core) error {
 		names := make(map[string]bool, len(definitions))
@@ -122,8 +122,8 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 			if names[d.Name] {
 				return fmt.Errorf("the queue %q is listed twice", d.Name)
 			}
-			if k.storeErr != nil && d.Durable {
-				return k.errStoreFailed()
+			if e := k.checkDefinition(&d); e != nil {
+				return e
 			}
 			names[d.Name] = true
 		}

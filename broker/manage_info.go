@@ -36,11 +36,6 @@ type Info struct {
 func (b *Broker) Info() Info {
 	k := b.lock()
 	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.openTxns}
-	for _, hidden := range []string{journalName, appliedName} {
-		if k.nodes[hidden] != nil {
-			i.Queues--
-		}
-	}
 	s := k.store
 	k.unlock()
 	if s != nil {
@@ -57,7 +52,7 @@ func (b *Broker) Queues() []QueueInfo {
 	list := make([]QueueInfo, 0, len(nodes))
 	k, y := b.lockYielding()
 	for _, n := range nodes {
-		if r := n.q.Definition.Role; r != queue.Bridging && r != queue.Counting && !n.q.Gone() {
+		if n.bridge == nil && !n.q.Gone() {
 			list = append(list, n.info(k))
 		}
 		k.work++
@@ -82,9 +77,9 @@ func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	return k.lookup(address).publicInfo(k)
 }
 
-// publicInfo returns the queue's statistics. ok is false if n is nil or an internal queue.
+// publicInfo returns the queue's statistics. ok is false if n is nil or a bridge.
 func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
-	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
+	if n == nil || n.bridge != nil {
 		return i, false
 	}
 	return n.info(k), true

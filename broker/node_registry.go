@@ -24,6 +24,10 @@ type Template struct {
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
+	if isRecord(q.Definition) {
+		k.records[q.Definition.Name] = n
+		return n
+	}
 	if old := k.nodes[q.Definition.Name]; old != nil { // a bridge has replaced the queue
 		k.topics.remove(k, old)
 	}
@@ -100,19 +104,25 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 
 func errIsTopic(name string) *amqp.Error { return errNotAllowed("%q is a topic, not a queue", name) }
 
+// checkDefinition returns why the broker cannot create a queue, or nil. It does not check whether the name is in use.
+func (k *core) checkDefinition(d *queue.Definition) *amqp.Error {
+	if e := cmp.Or(checkName(d), k.requireFormatOf(d)); e != nil {
+		return e
+	}
+	if k.storeErr != nil && d.Durable {
+		return k.errStoreFailed()
+	}
+	if d.Durable && (d.Topic.Enabled || d.Subscription.Topic != "") {
+		return k.requireFormat(3, "topics")
+	}
+	return nil
+}
+
 // declare creates a queue, and announces the existing queues to it if it is a replication log. It can be used at once, before the
 // store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
-	if e := k.requireFormatOf(d); e != nil {
+	if e := k.checkDefinition(d); e != nil {
 		return nil, e
-	}
-	if k.storeErr != nil && d.Durable {
-		return nil, k.errStoreFailed()
-	}
-	if d.Durable && (d.Topic.Enabled || d.Subscription.Topic != "") {
-		if e := k.requireFormat(3, "topics"); e != nil {
-			return nil, e
-		}
 	}
 	ops, q, err := k.state.Declare(nil, d)
 	if err != nil {

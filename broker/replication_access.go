@@ -103,7 +103,7 @@ func (n *node) checkRole(role amqp.Role, browse bool) *amqp.Error {
 	switch {
 	case d.Role == queue.Live:
 		return nil
-	case d.Role == queue.Bridging || d.Role == queue.Counting:
+	case d.Role == queue.Bridging:
 		return errNotAllowed("%q is a bridge to another site: clients cannot use it", d.Name)
 	case d.Role == queue.Log && role == amqp.RoleSender, browse:
 		return nil

@@ -64,7 +64,7 @@ func (b *Broker) Bridges() (list []BridgeInfo) {
 	defer k.unlock()
 	all, index := k.state.All(), map[string]int{}
 	for _, q := range all {
-		if g := k.nodes[q.Definition.Name].bridge; g != nil {
+		if g := k.registryOf(q)[q.Definition.Name].bridge; g != nil {
 			i := BridgeInfo{Definition: *q.Definition, BridgeStats: g.stats, Syncing: g.resyncing || g.syncRequested()}
 			i.Unknown = g.follower.Unknown
 			index[q.Definition.Name], list = len(list), append(list, i)

@@ -22,7 +22,7 @@ type receivedEvent struct {
 // joinReplicationBatch records that the replication batch affects q, and schedules q's node. For a queue that is new, or that
 // replaces a deleted one of the same name, it creates the node and calls Options.Moved.
 func (k *core) joinReplicationBatch(q *queue.Queue) {
-	n := k.nodes[q.Definition.Name]
+	n := k.registryOf(q)[q.Definition.Name]
 	if n == nil || n.q != q {
 		if old, b := n, k.replicationBatch(); old != nil {
 			b.callbacks = append(b.callbacks, func(error) { old.notifyDeleted(k) })

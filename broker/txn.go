@@ -165,7 +165,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 		fail = err != nil
 	}
 	if !fail && t.client != nil {
-		t.useQueue(k.nodes[journalName], true)
+		t.useQueue(k.journal().n, true)
 	}
 	var room []queue.Op
 	if !fail {

@@ -192,7 +192,7 @@ func (t *txn) tryCommit(k *core, y yielder) {
 		p.link.reject(k, p.id, false, err)
 		return
 	}
-	b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journalPosition())})
+	b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journal().position())})
 }
 
 // expireTransactions rolls back the transactions whose work or control link has not arrived in time. It does not yield, because

@@ -8,29 +8,28 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The commit journal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It is a hidden queue
-// that never holds a message: each commit enqueues and dequeues an empty one in its own batch, which leaves the
-// transaction id in the queue's duplicate window. A cluster replicates the journal like any queue, so a new leader can
-// answer for the old one. A single broker keeps it in memory, because storing it would make every commit wait for the
-// disk.
+// A commitJournal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It is a record: each commit enqueues
+// and dequeues an empty message in its own batch, which leaves the transaction id in the queue's duplicate window. A cluster
+// replicates the journal like any queue, so a new leader can answer for the old one. A single broker keeps it in memory, because
+// storing it would make every commit wait for the disk.
+type commitJournal struct{ n *node }
+
 const (
-	journalName   = "$qd.commit-journal"
+	journalName   = recordPrefix + "commit-journal"
 	journalWindow = 1 << 15
 )
 
-// openJournal creates the journal unless it exists. It fails if an ordinary queue has the journal's name.
+// journal returns the commit journal, which openJournal must have created.
+func (k *core) journal() commitJournal { return commitJournal{k.records[journalName]} }
+
+// openJournal creates the journal unless it exists.
 func (k *core) openJournal() *amqp.Error {
-	if n := k.nodes[journalName]; n != nil {
-		if n.role != queue.Counting {
-			return errNotAllowed("transactions need the name %q, which a queue has: rename that queue", journalName)
-		}
+	if k.records[journalName] != nil {
 		return nil
 	}
-	_, err := k.declare(&queue.Definition{
-		Name: journalName, Role: queue.Counting, Durable: k.opts.Store != nil, DuplicateWindow: journalWindow,
-		Feed: queue.Feed{Origin: rand.Text()},
+	return k.declareRecord(queue.Definition{
+		Name: journalName, Durable: k.opts.Store != nil, DuplicateWindow: journalWindow, Feed: queue.Feed{Origin: rand.Text()},
 	})
-	return err
 }
 
 // storeJournal creates the journal of a clustered broker and waits until it is stored; errors are ignored. This must precede any
@@ -45,23 +44,23 @@ func (b *Broker) storeJournal() {
 	}
 }
 
-// journalPosition returns the journal's id and its next sequence number. The journal must exist.
-func (k *core) journalPosition() queuelink.Position {
-	q := k.nodes[journalName].q
+// position returns the journal's id and its next sequence number.
+func (j commitJournal) position() queuelink.Position {
+	q := j.n.q
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
 }
 
 // addJournalEntry adds the journal entry of a router's transaction to the batch that commits it. Other transactions get no entry.
 func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
-		k.appendToJournal(b, duplicateID([]byte(t.id)))
+		k.journal().addEntry(k, b, duplicateID([]byte(t.id)))
 	}
 }
 
-// appendToJournal adds to b the enqueue and dequeue of an empty message, which leaves id in the journal's duplicate window. With id
+// addEntry adds to b the enqueue and dequeue of an empty message, which leaves id in the journal's duplicate window. With id
 // 0 it only forces a write.
-func (k *core) appendToJournal(b *batch, id uint64) {
-	q := k.nodes[journalName].q
+func (j commitJournal) addEntry(k *core, b *batch, id uint64) {
+	q := j.n.q
 	m := b.newMessage()
 	*m = queue.Message{Durable: true, Duplicate: id, Arrived: k.now}
 	seq := q.Next()
@@ -73,20 +72,21 @@ func (k *core) appendToJournal(b *batch, id uint64) {
 // otherwise with a rejection that says Rollback or InDoubt. The answer follows a write to the journal, so it comes after every
 // earlier commit is stored, and a deposed leader cannot give it.
 func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
-	n := k.nodes[journalName]
+	j := k.journal()
+	n := j.n
 	journal, since := c.Since.Split()
 	var state amqp.Raw
 	switch next := uint64(n.q.Next()); {
 	case k.storeErr != nil:
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: k.errStoreFailed().Description})
 	case n.q.Remembers(duplicateID([]byte(c.ID))):
-		state = queuelink.Declared(k.journalPosition())
+		state = queuelink.Declared(j.position())
 	case journal == n.q.Definition.Feed.Origin && next < since+journalWindow/2: // half, since a leader reports positions that it has only proposed
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.Rollback, Description: "the link to the broker was lost before the commit took effect"})
 	default:
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: "the broker's journal does not go back to the commit"})
 	}
 	b := k.batchFor(n, true)
-	k.appendToJournal(b, 0)
+	j.addEntry(k, b, 0)
 	b.addAccept(pendingAccept{l: l, first: id, last: id, state: state})
 }
