@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -15,14 +16,15 @@ const subscriptionMark = "/$sub/"
 
 var escapeNamePart = strings.NewReplacer("%", "%25", "/", "%2F").Replace
 
-// subscriptionQueueName returns the name for the queue of a new subscription. A durable one has the same name at every site.
-func (k *core) subscriptionQueueName(s *queue.Subscription) string {
+// subscriptionQueueName returns the name for the queue of a new subscription. A durable one has the same name at every site. old is the
+// subscription that it replaces, or nil.
+func (k *core) subscriptionQueueName(s *queue.Subscription, old *node) string {
 	name := s.Topic + subscriptionMark + escapeNamePart(s.Client) + "/"
 	if !s.Durable {
 		return k.uniqueName(name + escapeNamePart(s.Name) + "/")
 	}
 	name += escapeNamePart(s.Name)
-	if k.nodes[name] != nil {
+	if n := k.nodes[name]; n != nil && n != old {
 		name += "/" + escapeNamePart(s.Tenant) + "~" // a client of another address space has the same container id and name
 	}
 	return name
@@ -78,9 +80,10 @@ func (n *node) durableSource(written string) *amqp.Source {
 }
 
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
-// with the same name but other settings is deleted with its messages and replaced, if checkReplacement allows that.
+// with the same name but other settings is deleted with its messages and replaced, unless the request is refused.
 func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
-	s := requestedSubscription(c.topicClient(k, a), a.Source)
+	client := c.topicClient(k, a)
+	s := requestedSubscription(client, a.Source)
 	s.Topic = n.q.Definition.Name
 	switch {
 	case n.handoverDeadline != 0:
@@ -90,16 +93,25 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 	case s.Shared && s.NoLocal:
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a shared subscription cannot have the no-local filter"}
 	}
-	if old := k.topics.named[keyOf(&s)]; old != nil {
+	old := k.topics.named[keyOf(&s)]
+	if old != nil {
 		if old.q.Definition.Subscription == s && old.role == queue.Live && (s.Shared || len(old.receivers) == 0) {
 			return old, nil
 		}
-		if e := old.checkReplacement(c, a, &s); e != nil {
+		if e := old.checkReplacement(&s); e != nil {
+			return nil, e
+		}
+		if was := old.subscription.topic.name; s.Durable && was != s.Topic && !c.mayReceive(a, client, was) {
+			return nil, queuelink.DenyReplacement(s.Name)
+		}
+	}
+	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)
+	if old != nil {
+		if e := old.admitSuccessor(k, &d, creator.user); e != nil {
 			return nil, e
 		}
 		old.delete(k)
 	}
-	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s), s)
 	made, e := k.createOnDemand(&d, nil, creator)
 	if e == nil && d.Durable && k.store != nil {
 		made.subscription.storing = true
@@ -109,7 +121,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 }
 
 // checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
-func (n *node) checkReplacement(c *conn, a *amqp.Attach, s *queue.Subscription) *amqp.Error {
+func (n *node) checkReplacement(s *queue.Subscription) *amqp.Error {
 	old := &n.q.Definition.Subscription
 	switch {
 	case n.role != queue.Live:
@@ -127,11 +139,18 @@ func (n *node) checkReplacement(c *conn, a *amqp.Attach, s *queue.Subscription) 
 	case !old.Durable:
 	case old.Shared != s.Shared:
 		return errNotAllowed("a shared and an unshared durable subscription cannot both have the name %q: unsubscribe first", s.Name)
-	case old.Topic != s.Topic && !c.mayReceive(a, old.Topic):
-		return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
-			"the durable subscription %q is to another topic, and this link may not replace it", s.Name)}
 	}
 	return nil
+}
+
+// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription n is deleted, or nil.
+func (n *node) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
+	k.classifyQueues()
+	if own := n.onDemand; own != nil {
+		k.quotas.add(own.user, -own.charged, -1)
+		defer k.quotas.add(own.user, own.charged, 1)
+	}
+	return cmp.Or(k.admitQueue(d.Name, nil, user), k.checkDefinition(d))
 }
 
 func errSubscriptionInUse(name string) *amqp.Error {
@@ -139,11 +158,14 @@ func errSubscriptionInUse(name string) *amqp.Error {
 }
 
 // mayReceive reports whether policy would let the peer attach a to topic instead of its own address. It asks the guard, which
-// counts the trial link in place of a and records a refusal like any other. It returns false on a router's connection: the broker
-// does not know the policy of a router's client, whose router ends the old subscription itself.
-func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
-	if c.uplink || c.guard == nil {
-		return !c.uplink
+// counts the trial link in place of a and records a refusal like any other. The policy of a router's client is known only to its
+// router, which states the result in client.
+func (c *conn) mayReceive(a *amqp.Attach, client queuelink.TopicClient, topic string) bool {
+	if c.uplink {
+		return client.Replaces == address.Plain(topic)
+	}
+	if c.guard == nil {
+		return true
 	}
 	other := &amqp.Attach{Name: a.Name, Role: a.Role, Source: &amqp.Source{Address: amqp.Some(strings.TrimPrefix(topic, string(c.tenant)))}}
 	c.guard.Detach(a.Role) // so that a itself does not count against the limit on links
@@ -176,8 +198,8 @@ func errNoSubscription(name string) *amqp.Error {
 }
 
 // answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). For Find, it answers
-// a with r and the durable subscription's source. Otherwise it deletes the subscription, and answers once that is stored. An error
-// refuses the link.
+// a with r and the durable subscription's source, unless the client asks for another topic and may not replace the subscription.
+// For Unsubscribe, it deletes the subscription, and answers once that is stored. An error refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
 	switch {
@@ -187,6 +209,13 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		}
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
+		if topic != queuelink.AnyTopic && topic != address.Plain(n.subscription.topic.name) {
+			asked := requestedSubscription(client, a.Source)
+			asked.Topic = topic
+			if e := n.checkReplacement(&asked); e != nil {
+				return e
+			}
+		}
 		r.Source = n.durableSource(address.Plain(n.subscription.topic.name))
 		el.Attach(r)
 		return nil

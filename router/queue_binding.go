@@ -34,10 +34,11 @@ type queueBinding struct {
 	waypoint  bool          // the link is bound to the address table
 	closed    bool
 
-	topic   bool // a topic has served the name
-	search  subscriptionSearch
-	resumed bool           // the attach had no source
-	creates queuelink.Host // set for the link that keeps a temporary node in existence at this host
+	topic    bool // a topic has served the name
+	search   subscriptionSearch
+	replaces string         // the other topic to which the client has a durable subscription of the same name, until that is ended
+	resumed  bool           // the attach had no source
+	creates  queuelink.Host // set for the link that keeps a temporary node in existence at this host
 
 	relay     queuelink.Host  // set for a relay
 	anonymous *anonymousRoute // set for one address of an anonymous sender
@@ -259,12 +260,12 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	b.replyIfUnavailable()
 }
 
-// replyIfUnavailable answers the pending attach in two cases. For a link that is not a topic subscriber, it answers if there is no
-// broker link: the client need not wait for a queue that is unavailable. For a subscriber, it answers once the broker links to all
-// online hosts are up: the subscriber must get every message that is published after the answer.
+// replyIfUnavailable answers the pending attach if there is no broker link: the client need not wait for a queue that is unavailable.
+// A topic's subscriber waits for the hosts that are online.
 func (b *queueBinding) replyIfUnavailable() {
-	attaching := slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
-	if (len(b.links) == 0 && !b.isSubscriber()) || (len(b.links) > 0 && b.isSubscriber() && !attaching && b.retry == nil) {
+	if b.isSubscriber() {
+		b.confirmSubscription(nil)
+	} else if len(b.links) == 0 {
 		b.replyToAttach(nil)
 	}
 }
@@ -379,7 +380,9 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		source = b.sourceInForce(b.requested)
 	}
 	if b.topic {
-		user = b.client.topicClient(source, "").Properties(b.client.conn.quotaUser())
+		client := b.client.topicClient(source, "")
+		client.Replaces = b.replaces
+		user = client.Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
@@ -438,6 +441,8 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	case b.closed:
 	case b.relay != "":
 		b.fail(err)
+	case queuelink.IsReplacementDenied(err) && (b.replaces != "" || b.search == searchRunning):
+		b.retryReplacement()
 	case !b.survives(err) && b.anonymous != nil:
 		b.close() // the next message tries again
 	case !b.survives(err):

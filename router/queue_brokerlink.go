@@ -168,7 +168,9 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	})
 	if !x.retired {
 		b.publishLinks()
-		if !b.isSubscriber() || !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return !y.up }) { // every shard has the subscription
+		if b.isSubscriber() {
+			b.confirmSubscription(a)
+		} else {
 			b.replyToAttach(a)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 // A client's link to a topic has a queueBinding, as a link to a queue has. The broker keeps the subscription. This file has what the
 // client's router adds: the client's identity, and finding and ending durable subscriptions under the client's policy (QUEUE 7).
 
-// A subscriptionSearch is how far a binding has got in looking for the client's durable subscription.
+// A subscriptionSearch is how far a binding has got in looking for the client's durable subscription. It is also
+// searchRunning while the binding ends a replaced one.
 type subscriptionSearch uint8
 
 const (
@@ -45,44 +46,84 @@ func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
 }
 
-// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs replaceOtherTopic
+// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs findReplaced
 // once.
 func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
-		b.replaceOtherTopic()
+		b.findReplaced()
 	} else {
 		b.useBrokerLinks(hosts)
 	}
 }
 
-// replaceOtherTopic ends the client's durable subscription of the same name to another topic, if there is one, and then continues
-// to attach. The binding fails if the client may not receive from the old topic or the subscription cannot be ended. A failed
-// search is only logged, so that an outage of one broker does not keep subscribers from the others. The old topic may be at another
-// broker, and only this router knows whether the client may use it.
-func (b *queueBinding) replaceOtherTopic() {
+// findReplaced looks for the client's durable subscription of the same name to another topic, which may be at another broker, and then
+// continues to attach. It changes nothing. The binding fails if that broker refuses the replacement, or if the client may not receive
+// from the old topic. A failed search is only logged, so that an outage of one broker does not keep subscribers from the others.
+func (b *queueBinding) findReplaced() {
 	b.search = searchRunning
-	resume := func(err *amqp.Error) {
+	b.r.askBrokers(b.client, b.requested, queuelink.Find, b.name, func(found *amqp.Source, err *amqp.Error) {
+		b.search = searchDone
 		switch {
 		case b.closed:
-		case err != nil:
+		case err != nil && (err.Condition == amqp.ErrCondResourceLocked || err.Condition == amqp.ErrCondNotAllowed):
 			b.fail(err)
-		default:
-			b.search = searchDone
-			b.reconcile()
-		}
-	}
-	b.r.askBrokers(b.client, b.requested, queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, err *amqp.Error) {
-		if found == nil && err != nil && !b.closed {
+		case found == nil && err != nil:
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
 				"which would then remain until it is deleted: %s", b.client.conn.o.ID, queuelink.SubscriptionName(b.client.l.Name, b.requested), b.name, err.Description)
-		}
-		switch {
-		case b.closed || found == nil || address.Plain(found.Address.V) == b.name:
-			resume(nil)
+		case found == nil || address.Plain(found.Address.V) == b.name:
 		case !b.client.conn.mayReceive(found.Address.V):
-			resume(errUnauthorized)
+			b.fail(errUnauthorized)
 		default:
-			b.r.askBrokers(b.client, b.requested, queuelink.Unsubscribe, found.Address.V, func(_ *amqp.Source, err *amqp.Error) { resume(err) })
+			b.replaces = address.Plain(found.Address.V)
+		}
+		b.reconcile()
+	})
+}
+
+// endReplaced ends the subscription that the link replaces at every broker that still has it. Unless the binding has closed
+// meanwhile, it then calls done with the brokers' error, and reconciles.
+func (b *queueBinding) endReplaced(done func(*amqp.Error)) {
+	topic := b.replaces
+	b.replaces = ""
+	b.search = searchRunning
+	b.r.askBrokers(b.client, b.requested, queuelink.Unsubscribe, topic, func(_ *amqp.Source, err *amqp.Error) {
+		b.search = searchDone
+		if !b.closed {
+			done(err)
+			b.reconcile()
+		}
+	})
+}
+
+// confirmSubscription answers the client's attach if all the subscriber's broker links are up, because the subscriber must get every
+// message that is published after the answer. It first ends the subscription that the new one replaces. far is a broker's answer, or nil.
+func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
+	attaching := b.retry != nil || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
+	if len(b.links) == 0 || attaching || b.search == searchRunning {
+		return
+	}
+	if b.replaces == "" {
+		b.replyToAttach(far)
+		return
+	}
+	topic := b.replaces
+	b.endReplaced(func(err *amqp.Error) {
+		if err != nil {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was replaced, but remains until it is deleted: %s",
+				b.client.conn.o.ID, queuelink.SubscriptionName(b.client.l.Name, b.requested), topic, err.Description)
+		}
+	})
+}
+
+// retryReplacement handles a broker of an earlier release, which cannot replace a subscription to another topic itself but has found
+// the attach valid otherwise. It ends the old subscription, and then attaches again.
+func (b *queueBinding) retryReplacement() {
+	if b.search == searchRunning { // another shard has refused first
+		return
+	}
+	b.endReplaced(func(err *amqp.Error) {
+		if err != nil {
+			b.fail(err)
 		}
 	})
 }

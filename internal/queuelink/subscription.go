@@ -26,6 +26,7 @@ type TopicClient struct {
 	Container string
 	Name      string // of the subscription; see [SubscriptionName]
 	Action    Action
+	Replaces  string // a topic that policy lets the client receive from, so that it may replace its subscription to that topic
 }
 
 // An Action is what a broker link asks for besides the transfer of messages.
@@ -38,8 +39,21 @@ const (
 	Create      Action = "create"      // create the temporary node, which ends with the link
 )
 
-// AnyTopic is the name in the address of a link with the action [Find].
+// AnyTopic is the name in the address of a link with the action [Find], unless the client asks for a particular topic.
 const AnyTopic = "$subscription"
+
+const replacementDenied = " is to another topic, and this link may not replace it"
+
+// DenyReplacement returns the error for a link that would replace a subscription to a topic that its client may not use.
+func DenyReplacement(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("the durable subscription %q%s", name, replacementDenied)}
+}
+
+// IsReplacementDenied recognizes the result of [DenyReplacement]. A broker that does not know [TopicClient.Replaces] gives that error
+// for every change of topic that is otherwise valid, so its text is part of the protocol.
+func IsReplacementDenied(e *amqp.Error) bool {
+	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasSuffix(e.Description, replacementDenied)
+}
 
 const propertyTopicClient amqp.Symbol = "qd.topic-client"
 
@@ -47,7 +61,7 @@ const propertyTopicClient amqp.Symbol = "qd.topic-client"
 func (c TopicClient) Properties(user string) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{
 		{Key: propertyUser, Value: user},
-		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action)}},
+		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action), c.Replaces}},
 	})
 }
 
@@ -57,11 +71,11 @@ func ParseTopicClient(properties amqp.Raw) TopicClient {
 	m, _ := v.(amqp.Map)
 	v, _ = m.Get(propertyTopicClient)
 	list, _ := v.(amqp.List)
-	var fields [4]string
+	var fields [5]string
 	for i := range min(len(list), len(fields)) {
 		fields[i], _ = list[i].(string)
 	}
-	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3])}
+	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3]), fields[4]}
 }
 
 // maxIdentifier bounds the container ids and subscription names that brokers keep, in bytes.

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"qdrouter/amqp"
 )
 
 func TestIdentifierIsBoundedAndDistinct(t *testing.T) {
@@ -26,6 +28,18 @@ func TestTemporaryNameStatesItsHost(t *testing.T) {
 	for _, name := range []string{"_$temp.abc", "abc~q~r:b", "_$temp.abc~q~", TemporaryName("abc", true, want) + "/$sub/c/n"} {
 		if _, _, ok := ParseTemporaryName(name); ok {
 			t.Errorf("%q counts as a temporary node", name)
+		}
+	}
+}
+
+// A broker that does not know TopicClient.Replaces sends exactly this error. Any other denial must not end a subscription.
+func TestReplacementDenialIsRecognized(t *testing.T) {
+	for description, want := range map[string]bool{
+		`the durable subscription "s" is to another topic, and this link may not replace it`: true,
+		"Not authorized": false,
+	} {
+		if got := IsReplacementDenied(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: description}); got != want {
+			t.Errorf("%q: got %v, want %v", description, got, want)
 		}
 	}
 }
