@@ -149,7 +149,7 @@ lint-scripts: lint-tools
 # Fuzz targets run their seed corpora here. The large network simulations are too slow for the race detector and run without it.
 unit: ## test every package outside tests/, with the race detector
 	$(GO) test -race $(UNIT)
-	$(GO) test -run '^TestConvergence$$' ./router/linkstate
+	$(GO) test -run '^Test(Convergence|PauseAtMostDoublesAdvertisements)$$' ./router/linkstate
 
 # A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
 # The README's test runs "make build". Building first keeps that compilation away from the tests that measure latency.
@@ -207,11 +207,12 @@ fuzz-short: fuzz ## fuzz every decoder for ten seconds
 #   the router between them, and 20 leader kills at each site
 # - network: routers killed and paused for SOAK among misbehaving clients, which
 #   must not affect other clients; connection cuts and broker kills for up to a
-#   minute each; 500 edge routers losing their interior router
+#   minute each; 500 edge routers losing their interior router; 60 interior
+#   routers starting on one machine
 soak: ## kill and pause routers among misbehaving clients, for SOAK
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterFailsOver|MinorityIsStalled|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
-	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
+	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|LargeNetwork|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
 # Each cluster member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
 chaos: ## inject random faults into a cluster, for CHAOS

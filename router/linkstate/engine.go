@@ -12,8 +12,6 @@ const (
 	// The delay grows with the size of the network, up to a tick.
 	computeDelay = 50 * time.Millisecond
 	computeSize  = 50 // each this many routers add another computeDelay
-	// Identical advertisements that arrive within this time are copies of one.
-	raRepeat = 1 * time.Second
 )
 
 // Config describes the engine's router. It does not change.
@@ -270,7 +268,7 @@ func (e *Engine) sendRA() {
 
 // sendLSR requests the link state of n, and records the request for retries.
 func (e *Engine) sendLSR(n *node) {
-	n.lsr = n.lsr.sent(n.raLSSeq, e.now, lsrRetry)
+	n.lsr = n.lsr.sent(n.lsSeq, n.raLSSeq, e.now, lsrRetry)
 	m := &LSR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area}
 	e.emit(Send{Scope: ToRouter, Router: n.id, Message: m})
 	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
@@ -278,7 +276,7 @@ func (e *Engine) sendLSR(n *node) {
 
 // sendMAR requests the mobile address updates of n after n.mobileSeq, and records the request for retries.
 func (e *Engine) sendMAR(n *node) {
-	n.mar = n.mar.sent(n.raMobileSeq, e.now, marRetry)
+	n.mar = n.mar.sent(n.mobileSeq, n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}
 	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
 	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, n.mobileSeq, min(1, int(n.outLink())))

@@ -391,7 +391,7 @@ func TestLinkStateSequences(t *testing.T) {
 	s.want(lsu("B", 2, "A:3", "C:1"), "+router C")
 	s.want(ra("B", 2, 0), "relay")                                                     // already stored
 	s.want(ra("B", 2, 0))                                                              // a copy over another path
-	s.want(ra("B", 1, 0), "relay")                                                     // smaller: nothing
+	s.want(ra("B", 1, 0))                                                              // a copy of an earlier one
 	s.want(ra("B", 3, 0), "relay", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter") // at once
 	s.wait(50 * ms)                                                                    // B's link state is computed
 	s.want(Tick{}, "route C out=1 link=0 hop=B cost=4 hops=2 origins=", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/C/qdrouter")
@@ -409,7 +409,7 @@ func TestLinkStateSequences(t *testing.T) {
 func TestRelay(t *testing.T) {
 	s := withB(t)
 	copyOf := func(trace int) Event {
-		return Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 7, LSSeq: 1, MobileSeq: 0}, Trace: trace}
+		return Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 7, LSSeq: 1, MobileSeq: 1}, Trace: trace}
 	}
 	s.want(copyOf(4), "relay")
 	s.want(copyOf(4))
@@ -417,7 +417,10 @@ func TestRelay(t *testing.T) {
 	s.want(copyOf(3), "relay")
 	s.want(copyOf(3))
 	s.wait(time.Second)
-	s.want(copyOf(5), "relay")
+	s.want(copyOf(5))          // a copy after a detour
+	s.want(copyOf(3), "relay") // a repeat
+	s.wait(15 * time.Second)
+	s.want(copyOf(5), "relay") // a repeat on a longer path
 }
 
 // IR 2.9: a requester becomes known, and the answer waits for a route to it.
@@ -668,6 +671,26 @@ func TestMobileReceiving(t *testing.T) {
 		s := prepared(t)
 		s.want(diff("B", 1, []string{"M0c"}, nil))
 		s.want(diff("B", 3, []string{"M0c"}, nil), ask)
+	})
+	t.Run("an absolute MAU that a differential has overtaken is dropped", func(t *testing.T) {
+		s := prepared(t)
+		s.step(diff("B", 2, []string{"M0c"}, nil))
+		s.want(absolute("B", 1, "M0a", "M0b"))
+	})
+	t.Run("RAs that an MAU has overtaken cause no request", func(t *testing.T) {
+		s := prepared(t)
+		s.step(absolute("B", 9, "M0a"))
+		for seq := range int64(9) {
+			s.want(ra("B", 1, 1+seq), "relay")
+		}
+		s.wantTicks(1)
+	})
+	t.Run("further RAs do not repeat an unanswered request sooner", func(t *testing.T) {
+		s := prepared(t)
+		s.step(ra("B", 1, 2))
+		s.wantTicks(1, ask)
+		s.step(ra("B", 1, 3))
+		s.wantTicks(1)
 	})
 	t.Run("an RA with a later sequence causes a request at each tick", func(t *testing.T) {
 		s := prepared(t)

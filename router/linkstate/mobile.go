@@ -223,7 +223,7 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 }
 
 // mauReceived applies a mobile address update (MAU) to the addresses of its router, and emits RemoteAdded and RemoteRemoved (IR
-// 2.13). An invalid MAU is dropped, and so is a differential one that is out of sequence: an older one has no news, and a later one
+// 2.13). An invalid MAU is dropped, and so is one that is older than the stored addresses. A differential one is also dropped if it
 // leaves a gap, for which a MAR requests an absolute MAU. 1.19 accepts it if a MAR is outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
@@ -237,6 +237,9 @@ func (e *Engine) mauReceived(m *MAU) {
 	absolute := m.Exist != nil
 	if m.Malformed || (absolute && (m.Add != nil || m.Delete != nil)) || (!absolute && (m.Add == nil || m.Delete == nil)) {
 		e.logf(ModuleMA, Error, "Received malformed MAU from %s", n.id)
+		return
+	}
+	if m.MobileSeq < n.mobileSeq {
 		return
 	}
 	if !absolute && m.MobileSeq != n.mobileSeq+1 {

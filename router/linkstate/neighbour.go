@@ -169,7 +169,11 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	}
 	l.refreshed = e.now
 	e.chooseLink(n)
-	e.checkInstance(n, m.Instance, m.Version, id)
+	// After a pause, the HELLOs of an exited process may be read after an RA of its successor, which arrived on another link.
+	late := m.Instance == n.formerInstance && e.now.Sub(n.restartedAt) < tickInterval
+	if !late {
+		e.checkInstance(n, m.Instance, m.Version, id)
+	}
 }
 
 // unlink removes a link from its neighbour, which then uses another link if it has one.

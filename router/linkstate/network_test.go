@@ -28,8 +28,8 @@ func checkAfterQuiet(t *rapid.T, old bool, quiet time.Duration) {
 	size := rapid.IntRange(2, 20).Draw(t, "routers")
 	for i := range size {
 		r := n.add(fmt.Sprintf("r%02d", i))
-		r.start(time.Duration(rapid.IntRange(0, 999).Draw(t, "phase")) * ms)
 		r.old = old && rapid.Bool().Draw(t, "old")
+		r.start(time.Duration(rapid.IntRange(0, 999).Draw(t, "phase")) * ms)
 	}
 	router := func(what string) *simRouter { return n.routers[rapid.IntRange(0, size-1).Draw(t, what)] }
 	address := rapid.SampledFrom([]string{"M0a", "M0b", "M1w", "MFf", "Celr", "Felp/*/x", "HE"})

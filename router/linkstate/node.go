@@ -14,6 +14,8 @@ type node struct {
 	formerInstance int64 // the previous instance
 	formerReturns  int   // how often the previous instance has reappeared
 
+	restartedAt time.Time // when its current process replaced another
+
 	// The connections on which the last messages of instance and of formerInstance arrived.
 	via, formerVia LinkID
 
@@ -24,14 +26,11 @@ type node struct {
 	lsSeq       int64  // 0 = none
 	refreshedAt time.Time
 
-	ra      RA        // its last advertisement
-	raAt    time.Time // when that arrived
-	raTrace int       // the shortest trace among the relayed copies of ra
+	ras []*acceptedRA // the last advertisement of each of its processes, most recent first
 
 	// The sequence numbers that it last advertised, and the state of the requests for them.
 	raLSSeq, raMobileSeq int64
-	raVia                LinkID
-	regressions          int // consecutive advertisements with lower sequence numbers than those stored
+	regressedAt          time.Time // since when those are lower than the stored ones; zero = they are not
 	needLSR, needMAR     bool
 	owedLSU              bool // its LSR arrived before there was a route for the answer
 	lsr, mar             backoff
@@ -133,16 +132,23 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	}
 	n.formerInstance, n.formerVia, n.via = n.instance, n.via, via
 	n.instance, n.version = instance, version
-	e.setPeers(n, nil, 0)
-	n.raLSSeq, n.raMobileSeq, n.regressions = 0, 0, 0
-	n.marOutstanding = false
-	e.flushMobile(n)
-	n.needLSR = true
+	e.discardState(n)
 	if n.formerReturns < duplicateReturns {
 		e.logf(ModuleRouter, Info, "Detected Restart of Router Node %s", n.id)
 	} else {
 		e.reportDuplicate(n, n.formerVia, n.via)
 	}
+}
+
+// discardState forgets the link state and the addresses that another process of n has sent.
+func (e *Engine) discardState(n *node) {
+	n.restartedAt = e.now
+	e.setPeers(n, nil, 0)
+	n.raLSSeq, n.raMobileSeq = 0, 0
+	n.regressedAt = time.Time{}
+	n.marOutstanding = false
+	e.flushMobile(n)
+	n.needLSR = true
 }
 
 // reportDuplicate reports, once, that two routers have the id of n, and the links on which they were heard.
@@ -186,55 +192,60 @@ func (e *Engine) toEdges(from int, peers []Peer) []edge {
 }
 
 // raReceived handles a router advertisement (IR 2.8): it relays it, detects a restart, and requests the link state or addresses if
-// the stored ones are behind. trace is the length of the message's trace. Only the first of the copies that arrive over several
-// paths is processed; an identical RA within raRepeat is a copy. A copy is relayed only if its trace is shorter, because 1.19 drops
-// an RA whose trace exceeds its radius.
+// the stored ones are behind. trace is the length of the message's trace. A late copy is not processed. It is relayed only if its
+// trace is shorter than that of the copies before it, because 1.19 drops an RA whose trace exceeds its radius.
 func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
 	}
 	n := e.learnNode(m.ID, m.Version, m.Instance)
-	if n.ra == *m && e.now.Sub(n.raAt) < raRepeat {
-		if trace < n.raTrace {
-			n.raTrace = trace
+	arrived := acceptedRA{RA: *m, at: e.now, via: via, trace: trace}
+	last := n.lastRA(m)
+	if last != nil && e.isLateCopy(n, &arrived, last) {
+		if last.RA == *m && trace < last.trace {
+			last.trace = trace
 			e.emit(Relay{})
 		}
 		return
 	}
-	if n.ra.Instance == m.Instance && n.ra.Process != m.Process && n.ra.Process != 0 {
-		e.reportDuplicate(n, n.raVia, via)
+	if len(n.ras) > 0 && n.ras[0].isCloneOf(m) {
+		e.reportDuplicate(n, n.ras[0].via, via)
+		e.discardState(n)
 	}
-	n.ra, n.raAt, n.raTrace, n.raVia = *m, e.now, trace, via
+	n.acceptRA(arrived, last)
 	e.emit(Relay{})
 	e.checkInstance(n, m.Instance, m.Version, via)
 	n.refreshedAt = e.now
 	n.raLSSeq, n.raMobileSeq = m.LSSeq, m.MobileSeq
 	e.checkRegression(n, m)
-	if n.lsSeq < m.LSSeq && n.lsr.due(m.LSSeq, e.now) {
+	if n.lsSeq < m.LSSeq && n.lsr.due(n.lsSeq, e.now) {
 		if n.outLink() != 0 {
 			e.sendLSR(n)
 		} else {
 			n.needLSR = true
 		}
 	}
-	if n.mobileSeq < m.MobileSeq && n.mar.due(m.MobileSeq, e.now) {
+	if n.mobileSeq < m.MobileSeq && n.mar.due(n.mobileSeq, e.now) {
 		n.needMAR = true
 	}
 }
 
 // checkRegression resynchronises with a router that advertises lower sequence numbers than those stored. It has restarted within
-// one second, or a message of its previous instance arrived late. One such advertisement may have been reordered, so two in a row
-// are required. 1.19 keeps the old state until the numbers have caught up.
+// one second, or a message of its previous instance arrived late. An update can also overtake any number of advertisements, so the
+// numbers must stay lower for HelloMaxAge, the longest pause of a router on the path. 1.19 keeps the old state until the numbers have
+// caught up.
 func (e *Engine) checkRegression(n *node, m *RA) {
 	if m.LSSeq >= n.lsSeq && m.MobileSeq >= n.mobileSeq {
-		n.regressions = 0
+		n.regressedAt = time.Time{}
 		return
 	}
-	n.regressions++
-	if n.regressions < 2 {
+	if n.regressedAt.IsZero() {
+		n.regressedAt = e.now
+	}
+	if e.now.Sub(n.regressedAt) < e.cfg.HelloMaxAge {
 		return
 	}
-	n.regressions = 0
+	n.regressedAt = time.Time{}
 	if m.LSSeq < n.lsSeq {
 		n.lsSeq = 0 // the answer to an LSR replaces the link state
 	}

@@ -9,33 +9,40 @@ const (
 	maxRetry = 30 * time.Second
 )
 
-// A backoff records the last request for a sequence number that a router has advertised. Each repeated request waits twice as long
-// as the previous one. Every router asks every other router, so when replies are late because routers are busy, retries at a fixed
-// rate would arrive faster than they are answered, and the network would never recover.
+// A backoff records the last request for a router's state. Until that is answered, each further request waits twice as long as the
+// previous one, even if the router has advertised newer state since. Every router asks every other router, so when replies are late
+// because routers are busy, requests at a fixed rate would arrive faster than they are answered, and the network would never recover.
 type backoff struct {
-	seq  int64
-	at   time.Time
-	wait time.Duration
+	seq   int64 // the sequence number that was advertised at the time of the request
+	at    time.Time
+	since time.Time // of the first request that is unanswered
+	wait  time.Duration
 }
 
-// due reports whether it is time to request seq, for the first time or again.
-func (r backoff) due(seq int64, now time.Time) bool { return seq != r.seq || now.Sub(r.at) >= r.wait }
+// due reports whether it is time for a request. have is the stored sequence number.
+func (r backoff) due(have int64, now time.Time) bool { return have >= r.seq || now.Sub(r.at) >= r.wait }
 
-// sent returns the state after a request for seq. first is the initial delay.
-func (r backoff) sent(seq int64, now time.Time, first time.Duration) backoff {
-	if seq != r.seq {
-		r.wait = 0
+// sent returns the state after a request for the sequence number want. first is the initial delay.
+func (r backoff) sent(have, want int64, now time.Time, first time.Duration) backoff {
+	if have >= r.seq {
+		r = backoff{since: now}
 	}
-	return backoff{seq, now, min(max(first, 2*r.wait), maxRetry)}
+	return backoff{want, now, r.since, min(max(first, 2*r.wait), maxRetry)}
 }
 
-// resetBackoff limits the delays of n's pending requests to their initial values.
-func (n *node) resetBackoff() {
-	n.lsr.wait, n.mar.wait = min(n.lsr.wait, lsrRetry), min(n.mar.wait, marRetry)
+// shorten limits the delay to first, unless the request has been unanswered for so long that the reply is probably late.
+func (r *backoff) shorten(now time.Time, first time.Duration) {
+	if now.Sub(r.since) < quickRetryTime {
+		r.wait = min(r.wait, first)
+	}
 }
 
 // While at most fewAwaited routers owe a reply, the reply is probably lost rather than late, and a quick retry adds little load.
-const fewAwaited = 8
+// Quick retries end after quickRetryTime, which is longer than routes take to converge.
+const (
+	fewAwaited     = 8
+	quickRetryTime = 10 * time.Second
+)
 
 // countAwaited counts the reachable routers that have advertised newer state than this router has.
 func (e *Engine) countAwaited() (count int) {

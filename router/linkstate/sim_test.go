@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -24,6 +25,8 @@ type network struct {
 
 	sent  map[string]int // messages put on a link, by opcode
 	bytes int            // their size, estimated
+	// How often the routers of this release have put each RA on each link; nil = not counted.
+	crossings map[crossing]int
 
 	// For routers that share a CPU: the time that one message takes, and when the queued work ends.
 	each time.Duration
@@ -31,6 +34,12 @@ type network struct {
 
 	known graph // the graph for which trees was computed
 	trees map[string]reference
+}
+
+// A crossing is one RA, as its origin sent it, on one direction of a cable.
+type crossing struct {
+	ra   *RA
+	link LinkID
 }
 
 var epoch = time.Unix(1_700_000_000, 0)
@@ -117,9 +126,12 @@ type simRouter struct {
 	local  map[string]Treatment
 	logs   []Log
 	keep   bool // logs
-	old    bool // forwards control messages as 1.19 does
-	spoken map[string]int
-	lost   int // messages that had no route
+	old    bool // forwards control messages as 1.19 does, and its RAs have no Process
+	// If not nil, it relays RAs as releases 7557758 and 86b279d do, which remember only the last RA of each origin.
+	lastRelayed map[string]acceptedRA
+	pausedUntil time.Time
+	spoken      map[string]int
+	lost        int // messages that had no route
 }
 
 func (n *network) add(id string) *simRouter {
@@ -133,7 +145,11 @@ func (n *network) add(id string) *simRouter {
 // start starts a new process of the router. Its first tick is due after a delay.
 func (r *simRouter) start(first time.Duration) {
 	r.life++
-	r.engine = New(Config{ID: r.id, Instance: r.instance, Enabled: func(Module, Level) bool { return r.keep }})
+	cfg := Config{ID: r.id, Instance: r.instance, Enabled: func(Module, Level) bool { return r.keep }}
+	if !r.old {
+		cfg.Process = uint64(r.life)
+	}
+	r.engine = New(cfg)
 	r.flood = nil
 	r.routes, r.names, r.radius = make(map[string]Node), make(map[int]string), 0
 	r.remote = make(map[string]map[string]Treatment)
@@ -150,16 +166,21 @@ func (r *simRouter) start(first time.Duration) {
 }
 
 // restart drops all links and starts the router with the next instance. The cables reconnect after a delay.
-func (r *simRouter) restart(down time.Duration) {
+func (r *simRouter) restart(down time.Duration) { r.restartAs(r.instance+1, down) }
+
+func (r *simRouter) restartAs(instance int64, down time.Duration) {
 	for _, c := range r.net.cables {
 		if c.up && (c.a == r || c.b == r) {
 			r.net.cut(c, 0)
 			r.net.after(down, func() { r.net.join(c) })
 		}
 	}
-	r.instance++
+	r.instance = instance
 	r.start(down / 2)
 }
+
+// pause stops the router for d. It then reads the messages that have arrived, one link after the other.
+func (r *simRouter) pause(d time.Duration) { r.pausedUntil = r.net.now.Add(d) }
 
 func (n *network) link(a, b *simRouter, cost int64, delay time.Duration) *cable {
 	c := &cable{a: a, b: b, cost: cost, delay: delay}
@@ -218,11 +239,17 @@ func (r *simRouter) relay(ev Event, onward func()) {
 	if due := r.engine.Due(); !due.IsZero() && !due.Equal(r.ticking) {
 		r.ticking = due
 		life := r.life
-		r.net.at(due, func() {
+		var tick func()
+		tick = func() {
+			if r.net.now.Before(r.pausedUntil) {
+				r.net.at(r.pausedUntil, tick)
+				return
+			}
 			if r.life == life && !r.engine.Due().After(r.net.now) {
 				r.step(Tick{})
 			}
-		})
+		}
+		r.net.at(due, tick)
 	}
 }
 
@@ -351,6 +378,9 @@ func (r *simRouter) put(out LinkID, m envelope) {
 	n := r.net
 	n.sent[m.Message.Opcode()]++
 	n.bytes += sizeOf(m.Message)
+	if ra, ok := m.Message.(*RA); ok && n.crossings != nil && !r.old && r.lastRelayed == nil {
+		n.crossings[crossing{ra, out}]++
+	}
 	if c.deaf {
 		return
 	}
@@ -367,6 +397,9 @@ func (r *simRouter) put(out LinkID, m envelope) {
 		if t.After(at) {
 			at = t
 		}
+	}
+	if at.Before(to.pausedUntil) {
+		at = to.pausedUntil.Add(time.Duration(link))
 	}
 	*free = at
 	n.at(at, func() {
@@ -391,6 +424,18 @@ func (r *simRouter) take(link LinkID, m envelope) {
 	case r.old && m.Scope == ToAll:
 		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, func() {})
 		onward()
+	case r.lastRelayed != nil && m.Scope == ToAll:
+		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, func() {})
+		ra := *m.Message.(*RA)
+		last := r.lastRelayed[ra.ID]
+		if last.RA != ra || r.net.now.Sub(last.at) >= time.Second {
+			last = acceptedRA{RA: ra, at: r.net.now, trace: math.MaxInt}
+		}
+		if len(m.trace) < last.trace && ra.ID != r.id {
+			last.trace = len(m.trace)
+			r.lastRelayed[ra.ID] = last
+			onward()
+		}
 	case m.Scope == ToAll:
 		r.relay(Received{Link: link, Message: m.Message, Trace: len(m.trace)}, onward)
 	case m.Scope == ToAllMobile:

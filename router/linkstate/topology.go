@@ -195,7 +195,8 @@ func (e *Engine) sendRequests() {
 			continue
 		}
 		if few {
-			n.resetBackoff()
+			n.lsr.shorten(e.now, lsrRetry)
+			n.mar.shorten(e.now, marRetry)
 		}
 		if e.eager {
 			e.requestEagerly(n)
@@ -203,11 +204,11 @@ func (e *Engine) sendRequests() {
 		if n.owedLSU {
 			e.sendLSU(n)
 		}
-		if n.needLSR || (n.lsSeq < n.raLSSeq && n.lsr.due(n.raLSSeq, e.now)) {
+		if n.needLSR || (n.lsSeq < n.raLSSeq && n.lsr.due(n.lsSeq, e.now)) {
 			n.needLSR = false
 			e.sendLSR(n)
 		}
-		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now)) {
+		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.mobileSeq, e.now)) {
 			n.needMAR = false
 			e.sendMAR(n)
 		}
@@ -252,6 +253,6 @@ func (e *Engine) requestEagerly(n *node) {
 // state and the addresses that it advertised.
 func (e *Engine) Synchronized() bool {
 	return !e.recompute && !slices.ContainsFunc(e.nodes, func(n *node) bool {
-		return n.outLink() != 0 && (n.raAt.IsZero() || n.lsSeq < max(1, n.raLSSeq) || n.mobileSeq < n.raMobileSeq)
+		return n.outLink() != 0 && (len(n.ras) == 0 || n.lsSeq < max(1, n.raLSSeq) || n.mobileSeq < n.raMobileSeq)
 	})
 }

@@ -1,0 +1,237 @@
+package linkstate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+)
+
+// A mix gives a router of a network its release, by its position.
+type mix func(i int, r *simRouter)
+
+func thisRelease(int, *simRouter) {}
+
+// among119 makes every third router one of 1.19, including the first.
+func among119(i int, r *simRouter) { r.old = i%3 == 0 }
+
+func amongEarlierReleases(i int, r *simRouter) {
+	if i%3 == 0 {
+		r.lastRelayed = make(map[string]acceptedRA)
+	}
+}
+
+var mixes = map[string]mix{"this release": thisRelease, "1.19": among119, "earlier releases": amongEarlierReleases}
+
+// mesh returns a converged network in which each router has about four connections: a ring with chords.
+func mesh(t *testing.T, size int, release mix) *network {
+	n := newNetwork()
+	for i := range size {
+		r := n.add(fmt.Sprintf("r%03d", i))
+		r.keep = size < 50
+		release(i, r)
+		r.start(time.Duration(i*37%1000) * ms)
+	}
+	for i, r := range n.routers {
+		n.link(r, n.routers[(i+1)%size], 1, 5*ms)
+		if i > 2 {
+			n.link(r, n.routers[i/2], 1, 5*ms)
+		}
+	}
+	n.measure(t, 20*time.Second)
+	n.settled(t, 0)
+	return n
+}
+
+// stormLimit is more RAs than any test here needs. Without a limit, a storm would use all memory.
+const stormLimit = 2_000_000
+
+// measure runs the network for d. It returns the number of RAs on all links, and the most times that a router of this release has
+// put one RA on one link.
+func (n *network) measure(t *testing.T, d time.Duration) (total, most int) {
+	t.Helper()
+	n.sent = make(map[string]int)
+	n.crossings = make(map[crossing]int)
+	if n.runUntil(n.now.Add(d), func() bool { return n.sent[OpcodeRA] > stormLimit }) {
+		t.Fatalf("a storm of advertisements: %v", n.sent)
+	}
+	return n.sent[OpcodeRA], slices.Max(append(slices.Collect(maps.Values(n.crossings)), 0))
+}
+
+// churn attaches a consumer to a new address ten times a second for d, as request/reply clients do.
+func (r *simRouter) churn(d time.Duration) {
+	for at := time.Duration(0); at < d; at += 100 * ms {
+		key := fmt.Sprint("M0", r.net.now.Add(at).Sub(epoch))
+		r.net.after(at, func() { r.attach(key, TreatBalanced) })
+	}
+}
+
+// A pause that is too short to change the topology at most doubles the advertisements (IR 2.8). docs/performance.md has the figures.
+func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
+	const period = 30 * time.Second // includes one periodic RA of every router
+	check := func(t *testing.T, size int, release mix, paused []int) *network {
+		n := mesh(t, size, release)
+		n.routers[0].churn(4 * time.Second)
+		usual, _ := n.measure(t, period)
+		worst := 0
+		for _, i := range paused {
+			n.routers[0].churn(4 * time.Second)
+			// The pause starts just after a HELLO, so that the next one is within HelloMaxAge.
+			n.at(n.routers[i].engine.due.Add(ms), func() { n.routers[i].pause(2500 * ms) })
+			total, _ := n.measure(t, period)
+			if total > 2*usual {
+				t.Errorf("%d advertisements with a pause of router %d, and %d without", total, i, usual)
+			}
+			worst = max(worst, total)
+			n.settled(t, 0)
+		}
+		t.Logf("%d routers, %d connections: %d advertisements in %v without a pause, at most %d with one", size, len(n.cables), usual, period, worst)
+		return n
+	}
+	for name, release := range mixes {
+		t.Run("each of 24 among "+name, func(t *testing.T) {
+			t.Parallel()
+			var all []int
+			for i := 1; i < 24; i++ {
+				all = append(all, i)
+			}
+			check(t, 24, release, all)
+		})
+	}
+	t.Run("some of 200", func(t *testing.T) {
+		if underRace {
+			t.Skip("takes long under the race detector; make test runs it without")
+		}
+		t.Parallel()
+		n := check(t, 200, thisRelease, []int{1, 50, 199})
+		n.cut(n.cables[200], 0)
+		total, most := n.measure(t, period)
+		if most > 1 {
+			t.Errorf("after the loss of a connection, an advertisement crossed one link %d times, want once", most)
+		}
+		n.settled(t, 0)
+		t.Logf("%d advertisements with the loss of a connection", total)
+	})
+}
+
+// However slow the links are, a router puts an RA on a link once. Where copies with longer traces arrive first, it does so a few
+// times.
+func TestDelayDoesNotMultiplyAdvertisements(t *testing.T) {
+	tests := []struct {
+		least, step time.Duration // the links have seven different delays
+		most        int
+	}{{400 * ms, 0, 1}, {2 * time.Second, 0, 1}, {5 * ms, 300 * ms, 6}}
+	for name, release := range mixes {
+		for _, tt := range tests {
+			t.Run(fmt.Sprint(tt.least, " to ", tt.least+6*tt.step, " among ", name), func(t *testing.T) {
+				t.Parallel()
+				n := mesh(t, 24, release)
+				for i, c := range n.cables {
+					c.delay = tt.least + time.Duration(i%7)*tt.step
+				}
+				n.routers[0].churn(4 * time.Second)
+				n.routers[1].churn(4 * time.Second)
+				total, most := n.measure(t, time.Minute)
+				if most > tt.most {
+					t.Errorf("an advertisement crossed one link %d times, want at most %d; %d in all", most, tt.most, total)
+				}
+				n.settled(t, 0)
+			})
+		}
+	}
+}
+
+// A pause that ends a router's adjacencies is a change of the topology, after which every router advertises more often. Each of those
+// RAs still crosses a link only a few times.
+func TestLongPauseDoesNotMultiplyAdvertisements(t *testing.T) {
+	for name, release := range mixes {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := mesh(t, 24, release)
+			n.routers[0].churn(10 * time.Second)
+			n.routers[4].pause(12 * time.Second)
+			total, most := n.measure(t, 30*time.Second)
+			if most > 3 {
+				t.Errorf("an advertisement crossed one link %d times, want at most 3; %d in all", most, total)
+			}
+			n.settled(t, 0)
+		})
+	}
+}
+
+// Routers that share a CPU work off a burst of address changes that delays messages by more than HelloMaxAge.
+func TestOverloadDoesNotSustainItself(t *testing.T) {
+	for name, release := range mixes {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := mesh(t, 24, release)
+			n.each = 2 * ms
+			for _, r := range n.routers {
+				r.churn(2 * time.Second)
+			}
+			n.measure(t, 5*time.Minute)
+			if backlog := n.busy.Sub(n.now); backlog > 2*time.Second {
+				t.Errorf("the work backlog is %v, want at most 2s; messages sent: %v", backlog, n.sent)
+			}
+			n.settled(t, 0)
+		})
+	}
+}
+
+// A paused router relays the last RAs of a process after the others have heard its successor. They detect one restart.
+func TestLateAdvertisementsOfAnExitedProcess(t *testing.T) {
+	steps := map[string]int64{"later instance": 1, "clock set back": -3600}
+	for name, release := range mixes {
+		for stepName, step := range steps {
+			t.Run(stepName+" among "+name, func(t *testing.T) {
+				t.Parallel()
+				n := mesh(t, 24, release)
+				origin := n.routers[6]
+				n.routers[4].pause(2900 * ms)
+				origin.churn(time.Second)
+				n.after(1500*ms, func() { origin.restartAs(origin.instance+step, 200*ms) })
+				n.measure(t, 40*time.Second)
+				n.settled(t, 0)
+				for _, r := range n.routers {
+					restarts := 0
+					for _, l := range r.logs {
+						if l.Level == Critical || l.Text == "Detected Restart of Router Node "+origin.id {
+							restarts++
+						}
+					}
+					if r != origin && restarts != 1 {
+						t.Errorf("%s reported %d restarts or duplicates, want 1", r.id, restarts)
+					}
+				}
+			})
+		}
+	}
+}
+
+// A router that restarts with the same instance has lower sequence numbers than before. They are not taken for late copies forever.
+func TestRestartWithTheSameInstance(t *testing.T) {
+	for name, release := range mixes {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := mesh(t, 24, release)
+			origin := n.routers[6]
+			origin.churn(4 * time.Second)
+			n.measure(t, 5*time.Second)
+			origin.local = map[string]Treatment{"M0new": TreatBalanced}
+			origin.restartAs(origin.instance, 200*ms)
+			n.measure(t, 15*time.Second)
+			n.settled(t, 0)
+		})
+	}
+}
+
+// After a pause, a router may read the HELLOs of an exited neighbour after the RA of its successor.
+func TestLateHelloOfAnExitedProcess(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 2, Message: &RA{ID: "B", Version: 1, Instance: 8, LSSeq: 1}})
+	s.step(hello(1, "B", "A"))
+	if got := s.e.Nodes()[1].Instance; got != 8 {
+		t.Errorf("B has instance %d, want 8", got)
+	}
+}
