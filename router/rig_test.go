@@ -58,12 +58,19 @@ func newRig(t testing.TB, edit func(*Options), config ...AddressConfig) *rig {
 	return g
 }
 
-// close cuts all peers, stops the router, and checks that all memory charges have been released.
+// close cuts all peers and stops the router. It checks the invariants before and after, and that all memory charges have been
+// released.
 func (g *rig) close() {
+	if err := g.r.checkInvariants(false); err != nil { // timers and writers may be running
+		g.t.Errorf("at the end of the test:\n%v", err)
+	}
 	for _, p := range g.peers {
 		p.die()
 	}
 	g.r.Close()
+	if err := g.r.CheckInvariants(); err != nil {
+		g.t.Errorf("after Close:\n%v", err)
+	}
 	if n := g.r.budget.Used.Load(); n != 0 {
 		g.t.Errorf("%d bytes of the budget are not released", n)
 	}

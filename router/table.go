@@ -142,9 +142,16 @@ func (r *core) createFallback(a *addressEntry) {
 	r.storeForwarding(a)
 }
 
+// inUse reports whether anything refers to the entry.
+func (a *addressEntry) inUse() bool {
+	hasDestination := a.outs.len() != 0 || len(a.subs) != 0 || len(a.remotes) != 0 || a.exchange != nil
+	held := a.pinned || a.fallbackFor != nil || a.refs != 0
+	return hasDestination || held || len(a.ins) != 0
+}
+
 // dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if that is unused too (RT F7).
 func (r *core) dropIfUnused(a *addressEntry) {
-	if a.outs.len() != 0 || len(a.subs) != 0 || len(a.ins) != 0 || len(a.remotes) != 0 || a.pinned || a.fallbackFor != nil || a.exchange != nil || a.refs != 0 || a.removed.Load() {
+	if a.inUse() || a.removed.Load() {
 		return
 	}
 	a.removed.Store(true)

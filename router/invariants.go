@@ -1,0 +1,361 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+)
+
+// CheckInvariants returns an error that lists every broken invariant of the router's state, or nil. It is meant for tests: it
+// changes nothing, but holds up the core while it visits every address, link and unsettled delivery.
+//
+// Deliveries may be in flight and peers may be failing, but the router's goroutines must be idle, as they are after synctest.Wait.
+// It must not be called from the core.
+func (r *Router) CheckInvariants() error { return r.checkInvariants(true) }
+
+// checkInvariants is CheckInvariants. Unless idle is set, it leaves out the invariants that a running goroutine breaks for a moment.
+func (r *Router) checkInvariants(idle bool) error {
+	k := &invariantCheck{core: r.enterCore(true), idle: idle}
+	defer k.leaveCore()
+	links, _ := r.links.all()
+	linksOf := make(map[*Conn][]*link)
+	for _, l := range links {
+		linksOf[l.conn] = append(linksOf[l.conn], l)
+	}
+	conns := r.allConns()
+	for _, c := range conns {
+		s := c.lock()
+		k.checkConn(s, linksOf[c])
+		s.unlock()
+		delete(linksOf, c)
+	}
+	if idle {
+		for c, left := range linksOf {
+			k.failf(c, "has ended, but %d of its links are registered", len(left))
+		}
+		k.checkBudgets(conns)
+	}
+	k.checkAddresses()
+	k.checkRoutes()
+	k.checkBindings()
+	k.checkControlLinks()
+	return errors.Join(k.broken...)
+}
+
+// An invariantCheck collects broken invariants. It acts as the core.
+type invariantCheck struct {
+	*core
+	idle   bool
+	broken []error
+}
+
+// failf records a broken invariant of subject.
+func (k *invariantCheck) failf(subject any, format string, args ...any) {
+	switch s := subject.(type) {
+	case *Conn:
+		subject = fmt.Sprintf("[C%d]", s.o.ID)
+	case *link:
+		subject = fmt.Sprintf("[C%d][L%d]", s.conn.o.ID, s.id)
+	case *addressEntry:
+		subject = fmt.Sprintf("address %q", s.key)
+	case *node:
+		subject = "router " + s.id
+	case *queueBinding:
+		subject = fmt.Sprintf("[C%d][L%d] binding to %q", s.client.conn.o.ID, s.client.id, s.name)
+	}
+	k.broken = append(k.broken, fmt.Errorf("%v: %s", subject, fmt.Sprintf(format, args...)))
+}
+
+// require records the invariant rule of subject as broken unless it holds.
+func (k *invariantCheck) require(holds bool, subject any, rule string) {
+	if !holds {
+		k.failf(subject, "%s", rule)
+	}
+}
+
+// requireCount compares a counter of subject with the number that it must equal.
+func (k *invariantCheck) requireCount(subject any, counter string, got, want int) {
+	if got != want {
+		k.failf(subject, "%s is %d, want %d", counter, got, want)
+	}
+}
+
+// inTable reports whether a is the table's entry for its key.
+func (k *invariantCheck) inTable(a *addressEntry) bool { return a != nil && k.table[a.key] == a }
+
+func (k *invariantCheck) checkAddresses() {
+	for key, a := range k.table {
+		k.require(a.key == key && !a.removed.Load(), a, "a table entry must have its key and not be marked as removed")
+		k.require(a.inUse(), a, "an unused entry must leave the table")
+		k.require(0 <= a.hops && a.hops <= a.refs, a, "the references must include those of exchanges")
+		if f := a.fallback; f != nil {
+			k.require(k.inTable(f) && f.fallbackFor == a, a, "its fallback must be in the table and refer back to it")
+		}
+		consumers := a.outs.appendTo(nil)
+		for i, out := range consumers {
+			k.require(out.bound && !out.removed && out.consumerIndex == i, a, "a consumer must be a bound link that knows its index")
+		}
+		for in := range a.ins {
+			k.require(!in.removed && in.addr.Load() == a, a, "a producer must be a live link to this address")
+		}
+		for _, n := range a.remotes {
+			_, mapped := n.mapped[key]
+			builtIn := a == n.addr || slices.Contains(k.floodAddresses, a)
+			k.require(k.nodes[n.id] == n && (mapped || builtIn), a, "a remote destination must be a known router that maps it")
+		}
+		f := a.fwd.Load()
+		reachable := slices.DeleteFunc(slices.Clone(a.remotes), (*node).unreachable)
+		k.require(slices.Equal(f.outs.appendTo(nil), consumers), a, "the forwarding set must have its consumers")
+		k.require(slices.Equal(f.remotes, reachable), a, "the forwarding set must have its reachable routers")
+		k.checkWaitingLinks(a)
+	}
+}
+
+func (k *invariantCheck) checkWaitingLinks(a *addressEntry) {
+	a.waiting.mu.Lock()
+	defer a.waiting.mu.Unlock()
+	for i, in := range a.waiting.links {
+		k.require(in.waitingIndex == i+1, a, "a link that waits for credit must know its index")
+	}
+}
+
+func (k *invariantCheck) checkRoutes() {
+	k.require(maps.Equal(*k.nodesView.Load(), knownNodes(k.nodes)), "routes", "readers must see the routers that the core knows")
+	indexes := map[int]bool{0: true}
+	for _, n := range k.nodes {
+		k.require(!indexes[n.index], n, "its index must be unique")
+		indexes[n.index] = true
+		k.require(k.inTable(n.addr), n, "its address must be in the table")
+		if via := n.route.Load().via; via != nil {
+			k.require(k.neighbourByLink[via.link] == via && via.up, n, "its route must use a neighbour with a control link")
+		}
+		for key := range n.mapped {
+			a := k.table[key]
+			k.require(a != nil && slices.Contains(a.remotes, n), n, "it must be a destination of each address that it maps")
+		}
+	}
+	up := 0
+	for _, near := range k.neighbourByLink {
+		if near.up {
+			up++
+		}
+	}
+	k.requireCount("routes", "the count of neighbours", int(k.neighbours.Load()), up)
+}
+
+func (k *invariantCheck) checkBindings() {
+	holds := make(map[*addressEntry]int)
+	for name, bindings := range k.queues.bindings {
+		for b := range bindings {
+			k.require(b.name == name && !b.closed, b, "a registered binding must have its name and be open")
+			k.require(!b.client.removed, b, "it must end with its link")
+			owner := b.client.binding
+			if b.anonymous != nil {
+				owner = b.client.conn.anonymous.byLink[b.client][name]
+			}
+			k.require(owner == b, b, "its link must refer back to it")
+			k.require(!b.waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
+			k.require(b.relay == "" || len(b.links) == 1, b, "a relay must have one broker link")
+			if b.entry != nil {
+				holds[b.entry]++
+			}
+			k.checkBrokerLinks(b)
+		}
+	}
+	for a, n := range holds {
+		k.require(k.inTable(a) && a.refs-a.hops >= n, a, "its bindings must hold it in the table")
+	}
+}
+
+func (k *invariantCheck) checkBrokerLinks(b *queueBinding) {
+	for i, x := range b.links {
+		k.require(x.binding == b && !x.retired && !x.ended, b, "its broker links must be its own and in service")
+		k.require(!x.link.removed, b, "it must drop a broker link that has ended")
+		sameHost := func(y *brokerLink) bool { return y.host == x.host }
+		k.require(!slices.ContainsFunc(b.links[:i], sameHost), b, "it must have at most one broker link to each host")
+	}
+}
+
+func (k *invariantCheck) checkControlLinks() {
+	for c := range k.queues.controls {
+		all := c.transactions
+		k.require(all.controls[c.host] == c, c.conn, "it must know its control links")
+		k.require(all.coordinators > 0 || len(all.discharges) > 0, c.conn, "an unused control link must be closed")
+	}
+}
+
+// checkConn checks the state that c's lock guards. links are its registered links.
+func (k *invariantCheck) checkConn(c *lockedConn, links []*link) {
+	charged := c.outputCharged + k.checkTransactions(c)
+	for _, l := range links {
+		k.checkLink(l)
+		if l.in != nil {
+			k.checkInLink(l.in)
+		} else {
+			k.checkOutLink(c, l.out)
+			charged += l.out.queuedBytes
+		}
+	}
+	c.eng.Sessions(func(s *amqp.Session) {
+		if sess, ok := s.Owner.(*session); ok {
+			k.checkSession(sess)
+		}
+	})
+	// The account is also charged for requests and incomplete messages, which other goroutines own.
+	if used := c.account.Used.Load(); used < int64(charged) {
+		k.failf(c.Conn, "is charged %d bytes, but holds at least %d", used, charged)
+	}
+	anonymous := 0
+	for _, bindings := range c.anonymous.byLink {
+		anonymous += len(bindings)
+	}
+	k.requireCount(c.Conn, "the count of anonymous bindings", c.anonymous.count, anonymous)
+}
+
+// checkTransactions returns the bytes that c's transactions are charged.
+func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
+	all := c.transactions
+	if all == nil {
+		return 0
+	}
+	discharged := make(map[*transaction]bool)
+	for d := range all.discharges {
+		k.require(!discharged[d.t] && d.state != dischargeDone, c.Conn, "a transaction must have at most one discharge, until it is done")
+		k.require(all.open[d.t.id] == d.t, c.Conn, "a transaction must be open until its discharge is done")
+		discharged[d.t] = true
+	}
+	for _, t := range all.open {
+		k.require(t.discharging == discharged[t], c.Conn, "a transaction must be discharging exactly while it has a discharge")
+		k.require(t.discharging || !t.coordinator.closed, c.Conn, "a transaction must end with its coordinator")
+		k.require((t.charged > 0) == (len(t.deferred) > 0), c.Conn, "a transaction must be charged for its deferred messages")
+		charged += t.charged
+	}
+	return charged
+}
+
+// checkLink checks a link whose connection is locked.
+func (k *invariantCheck) checkLink(l *link) {
+	k.require(!l.removed, l, "a removed link must leave the registry")
+	k.require(!l.bound || l.direct == nil, l, "a link must not use both the address table and broker links")
+	if b := l.binding; b != nil {
+		_, registered := k.queues.bindings[b.name][b]
+		k.require(registered, l, "its binding must be registered")
+		if l.direct != nil {
+			for _, x := range l.direct.links {
+				k.require(slices.Contains(b.links, x), l, "its deliveries must use the broker links of its binding")
+			}
+		}
+	}
+	if x := l.brokerLink; x != nil && !x.retired {
+		k.require(!x.binding.closed && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
+	}
+	if l.closed {
+		k.require(l.counts.Unsettled == 0 && l.counts.Undelivered == 0, l, "a closed link must have no deliveries")
+	}
+}
+
+func (k *invariantCheck) checkInLink(in *inLink) {
+	l := &in.link
+	if in.bound {
+		a := in.addr.Load() // not in the table if it is a private inbox
+		_, listed := a.ins[in]
+		k.require(listed && !a.removed.Load(), l, "a bound link must be a producer of its address")
+	}
+	unsettled, old, advanced := 0, 0, 0
+	var prev *delivery
+	for d := in.first; d != nil && d.prev == prev; d = d.next {
+		k.require(d.in == in && in.sess.in.Get(d.id) == d, l, "an unsettled delivery must be in its session's table")
+		unsettled++
+		old += oneIf(d.old)
+		advanced += oneIf(d.creditAdvanced)
+		prev = d
+	}
+	k.require(in.last == prev, l, "the list of unsettled deliveries must be linked in both directions")
+	k.requireCount(l, "the count of unsettled deliveries", int(in.counts.Unsettled), unsettled)
+	k.requireCount(l, "the count of old deliveries", in.oldCount, old)
+	k.requireCount(l, "the count of deliveries with advanced credit", int(in.advancedUnsettled.Load()), advanced)
+	if in.pendingCredit > 0 && !in.closed && in.pair == nil {
+		k.require(in.withheld || in.waitingForMemory, l, "credit that is held back must wait for a consumer or for memory")
+	}
+}
+
+func (k *invariantCheck) checkOutLink(c *lockedConn, out *outLink) {
+	l := &out.link
+	if out.bound {
+		a := out.addr
+		listed := k.inTable(a) && out.consumerIndex < a.outs.len() && a.outs.at(out.consumerIndex) == out
+		k.require(listed, l, "a bound link must be a consumer of its address")
+	}
+	unsettled, old := 0, 0
+	var prev *deliveryCopy
+	for st := out.first; st != nil && st.prev == prev; st = st.next {
+		k.require(st.out == out && out.sess.out.Get(st.id) == st, l, "an unsettled delivery must be in its session's table")
+		unsettled++
+		old += oneIf(st.old)
+		prev = st
+	}
+	k.require(out.last == prev, l, "the list of unsettled deliveries must be linked in both directions")
+	k.requireCount(l, "the count of unsettled deliveries", int(out.counts.Unsettled), unsettled)
+	k.requireCount(l, "the count of old deliveries", out.oldCount, old)
+
+	queued, charged, streams, load := 0, 0, 0, unsettled
+	for it := range out.queue.all() {
+		queued++
+		charged += it.charged
+		streams += oneIf(it.stream != nil)
+		listed := it.started && !out.presettles // counted as unsettled, or settled by the receiver
+		load += oneIf(it.settled || (it.copy != nil && !listed))
+	}
+	k.requireCount(l, "the length of the queue", out.queue.len(), queued)
+	if out.pair != nil { // the transfers of a routed link may also wait in the session's lane
+		return
+	}
+	k.requireCount(l, "the count of undelivered deliveries", int(out.counts.Undelivered), queued)
+	if streams == 0 { // the chunks of a stream are charged apart from its entry
+		k.requireCount(l, "the charge for the queue", out.queuedBytes, charged)
+	}
+	if k.idle {
+		k.requireCount(l, "the load", int(out.load.Load()), load)
+	}
+	if queued > 0 && streams == 0 && out.up && out.l.Credit() > 0 && k.idle {
+		k.require(slices.Contains(c.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
+	}
+}
+
+// checkSession checks that the session's tables have no delivery that its link has dropped.
+func (k *invariantCheck) checkSession(sess *session) {
+	sess.in.All(func(_ amqp.Serial, d *delivery) bool {
+		listed := d.in != nil && (d.prev != nil || d.in.first == d)
+		k.require(listed, sess.conn, "a received delivery in a session's table must be in its link's list")
+		return true
+	})
+	sess.out.All(func(_ amqp.Serial, st *deliveryCopy) bool {
+		listed := st.out != nil && (st.prev != nil || st.out.first == st)
+		k.require(listed, sess.conn, "a sent delivery in a session's table must be in its link's list")
+		return true
+	})
+}
+
+// checkBudgets compares the router's budgets with the accounts of its connections.
+func (k *invariantCheck) checkBudgets(conns []*Conn) {
+	var messages, links int64
+	for _, c := range conns {
+		messages += c.account.Used.Load()
+		links += c.linkAccount.Used.Load()
+	}
+	k.requireCount("memory", "the charge for links", int(k.linkBudget.Used.Load()), int(links))
+	// A connection that has ended stays charged until its requests are answered and its transactions are discharged.
+	if used := k.budget.Used.Load(); used < messages {
+		k.failf("memory", "the charge for messages is %d, but the connections hold %d", used, messages)
+	}
+}
+
+func oneIf(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
