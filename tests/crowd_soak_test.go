@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/tests/internal/rawpeer"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/tests/internal/rawpeer"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 

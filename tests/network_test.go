@@ -14,7 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/tests/internal/rawpeer"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/Azure/go-amqp"
 
 	wire "qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/security/certs/testca"
-	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 

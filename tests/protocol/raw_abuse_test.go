@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 

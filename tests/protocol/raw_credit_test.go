@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // expectFlow checks a flow that the router sent for a link.

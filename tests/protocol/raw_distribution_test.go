@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // A receiverGroup is a set of receivers of one address, each on its own connection.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // FC U02, CFG R29, RT E54: message sections that cannot be parsed.

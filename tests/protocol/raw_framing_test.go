@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // CFG 11.1: the frames and log lines that follow a peer's protocol error.

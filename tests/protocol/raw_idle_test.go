@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // The tests of this file use a fake clock and in-memory connections, so times are exact and no test really waits.

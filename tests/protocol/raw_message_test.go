@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 )
 
 // withStrip sets stripAnnotations.

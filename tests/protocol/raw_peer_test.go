@@ -16,9 +16,9 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
 	"qdrouter/security"
-	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/transport"
 )

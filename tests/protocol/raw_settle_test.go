@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/router"
-	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
