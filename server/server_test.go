@@ -18,6 +18,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/logging"
 	"qdrouter/tests/freeport"
 )
@@ -218,30 +219,13 @@ func open(t *testing.T, nc net.Conn) {
 func readFrame(t *testing.T, nc net.Conn) amqp.Performative {
 	t.Helper()
 	for {
-		size := make([]byte, 8)
-		if _, err := io.ReadFull(nc, size); err != nil {
-			t.Fatal(err)
-		}
-		h, _, err := amqp.ParseFrameHeader(size, 1<<20)
+		f, err := rawpeer.ReadFrame(nc)
 		if err != nil {
 			t.Fatal(err)
 		}
-		body := make([]byte, h.Size-8)
-		if _, err := io.ReadFull(nc, body); err != nil {
-			t.Fatal(err)
+		if f.Body != nil {
+			return f.Body
 		}
-		if len(body) == 0 {
-			continue
-		}
-		decode := amqp.DecodePerformative
-		if h.Type == amqp.FrameSASL {
-			decode = amqp.DecodeSASL
-		}
-		p, _, err := decode(body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return p
 	}
 }
 

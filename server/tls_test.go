@@ -18,6 +18,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/security/certs/testca"
@@ -112,21 +113,11 @@ func TestUserByLayers(t *testing.T) {
 
 func readSASL(t *testing.T, nc net.Conn) amqp.Performative {
 	t.Helper()
-	head := make([]byte, 8)
-	if _, err := io.ReadFull(nc, head); err != nil {
-		t.Fatal(err)
+	f, err := rawpeer.ReadFrame(nc)
+	if err != nil || f.Type != amqp.FrameSASL || f.Body == nil {
+		t.Fatalf("frame %v, error %v; want a SASL frame", f, err)
 	}
-	h, _, err := amqp.ParseFrameHeader(head, 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	body := make([]byte, h.Size-8)
-	io.ReadFull(nc, body)
-	p, _, err := amqp.DecodeSASL(body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
+	return f.Body
 }
 
 // CFG S3: AMQP's TLS header is echoed, unless the client has continued without waiting.

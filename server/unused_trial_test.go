@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/management/client"
 )
 
@@ -85,32 +86,16 @@ func (x *socketTrial) open() *amqp.Open {
 	return theirs
 }
 
-// next reads a frame that is not empty.
-func (x *socketTrial) next() (p amqp.Performative, channel uint16, payload []byte, err error) {
-	header := make([]byte, 8)
-	for binary.BigEndian.Uint32(header) <= 8 {
-		if _, err := io.ReadFull(x.nc, header); err != nil {
-			return nil, 0, nil, err
-		}
-	}
-	body := make([]byte, binary.BigEndian.Uint32(header)-8)
-	if _, err := io.ReadFull(x.nc, body); err != nil {
-		return nil, 0, nil, err
-	}
-	p, n, err := amqp.DecodePerformative(body)
-	return p, binary.BigEndian.Uint16(header[6:]), body[n:], err
-}
-
 // awaitFrame skips frames up to one that matches, and returns it with its payload.
 func awaitFrame[P amqp.Performative](x *socketTrial, match func(p P, channel uint16) bool) (P, []byte) {
 	x.t.Helper()
 	for {
-		p, channel, payload, err := x.next()
+		f, err := rawpeer.ReadFrame(x.nc)
 		if err != nil {
 			x.t.Fatalf("waiting for a %T: %v", *new(P), err)
 		}
-		if wanted, ok := p.(P); ok && match(wanted, channel) {
-			return wanted, payload
+		if wanted, ok := f.Body.(P); ok && match(wanted, f.Channel) {
+			return wanted, f.Payload
 		}
 	}
 }
@@ -122,9 +107,9 @@ func (x *socketTrial) refused() bool {
 		_, err = x.nc.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Begin{}))
 	}
 	for err == nil {
-		var p amqp.Performative
-		p, _, _, err = x.next()
-		switch p := p.(type) {
+		var f rawpeer.Frame
+		f, err = rawpeer.ReadFrame(x.nc)
+		switch p := f.Body.(type) {
 		case *amqp.Close:
 			return true
 		case *amqp.Begin:

@@ -17,6 +17,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/internal/socket"
 	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
@@ -151,20 +152,11 @@ func readNext(nc net.Conn) (any, error) {
 	if p := amqp.ProtocolHeader(head); p == amqp.HeaderSASL || p == amqp.HeaderAMQP {
 		return p, nil
 	}
-	h, _, err := amqp.ParseFrameHeader(head, maxTestFrame)
-	if err != nil {
-		return nil, err
+	f, err := rawpeer.ReadFrame(io.MultiReader(bytes.NewReader(head), nc))
+	if err == nil && f.Body == nil {
+		return nil, errors.New("an empty frame")
 	}
-	body := make([]byte, h.Size-8)
-	if _, err := io.ReadFull(nc, body); err != nil {
-		return nil, err
-	}
-	decode := amqp.DecodePerformative
-	if h.Type == amqp.FrameSASL {
-		decode = amqp.DecodeSASL
-	}
-	p, _, err := decode(body)
-	return p, err
+	return f.Body, err
 }
 
 // splits are the ways of dividing a byte stream into writes.

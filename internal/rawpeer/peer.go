@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net"
 	"slices"
@@ -23,7 +24,7 @@ const DefaultTimeout = 30 * time.Second
 // A Frame is a frame received from the router.
 type Frame struct {
 	Channel uint16            // the local channel of the frame's session
-	typ     uint8             // frame type
+	Type    uint8             // amqp.FrameAMQP or amqp.FrameSASL
 	Body    amqp.Performative // nil in an empty frame
 	Encoded []byte            // the encoded performative
 	Payload []byte
@@ -119,26 +120,59 @@ func (p *Peer) Read(deadline time.Time) (f Frame, err error) {
 	if err := p.Fill(int(hdr.Size), deadline); err != nil {
 		return f, err
 	}
-	body := slices.Clone(p.Buf[4*int(hdr.DataOffset) : hdr.Size])
+	encoded := slices.Clone(p.Buf[:hdr.Size])
 	p.Buf = p.Buf[hdr.Size:]
-	f = Frame{Channel: hdr.Channel, typ: hdr.Type}
-	if len(body) == 0 {
+	f, err = decodeFrame(hdr, encoded, p.SASL)
+	if err != nil {
+		return f, err
+	}
+	if f.Body == nil {
 		p.Heartbeats++
 		return f, nil
 	}
-	decode := amqp.DecodePerformative
-	if p.SASL {
-		decode = amqp.DecodeSASL
-	}
-	var n int
-	if f.Body, n, err = decode(body); err != nil {
-		return f, err
-	}
-	f.Encoded, f.Payload = body[:n], body[n:]
 	p.track(&f)
 	if p.OnFrame != nil {
 		p.OnFrame(&f)
 	}
+	return f, nil
+}
+
+// ReadFrame reads exactly one AMQP or SASL frame from r, for a test that does not need a Peer. The frame's channel is the sender's.
+func ReadFrame(r io.Reader) (Frame, error) {
+	encoded := make([]byte, 8)
+	if _, err := io.ReadFull(r, encoded); err != nil {
+		return Frame{}, err
+	}
+	hdr, _, err := amqp.ParseFrameHeader(encoded, maxReadFrame)
+	if err != nil {
+		return Frame{}, err
+	}
+	encoded = append(encoded, make([]byte, hdr.Size-8)...)
+	if _, err := io.ReadFull(r, encoded[8:]); err != nil {
+		return Frame{}, err
+	}
+	return decodeFrame(hdr, encoded, hdr.Type == amqp.FrameSASL)
+}
+
+// maxReadFrame is the size of the largest frame that ReadFrame accepts.
+const maxReadFrame = 1 << 20
+
+// decodeFrame decodes a whole frame, and keeps references to it.
+func decodeFrame(hdr amqp.FrameHeader, encoded []byte, sasl bool) (Frame, error) {
+	f := Frame{Channel: hdr.Channel, Type: hdr.Type}
+	body := encoded[4*int(hdr.DataOffset):]
+	if len(body) == 0 {
+		return f, nil
+	}
+	decode := amqp.DecodePerformative
+	if sasl {
+		decode = amqp.DecodeSASL
+	}
+	performative, n, err := decode(body)
+	if err != nil {
+		return f, err
+	}
+	f.Body, f.Encoded, f.Payload = performative, body[:n], body[n:]
 	return f, nil
 }
 
