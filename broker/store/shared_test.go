@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -229,15 +230,34 @@ func TestDamageToSharedRecords(t *testing.T) {
 			s := open(t, dir, Options{})
 			apply(t, s, slices.Concat(declareQueues(2), publish(2, 1, first), publish(2, 2, second))...)
 			flush(t, s)
-			err := s.file.update(func(tx *bbolt.Tx) error {
+			// The damage is the last commit, because a later one, such as that of Close, may reuse the freed page.
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+			path := filepath.Join(dir, "queues.db")
+			db, err := bbolt.Open(path, 0, &bbolt.Options{NoFreelistSync: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var original, damaged []byte
+			err = db.Update(func(tx *bbolt.Tx) error {
 				b := bucketOf(tx, tt.kind, tt.queue)
 				key, record := b.Cursor().First()
-				record = bytes.Clone(record)
-				record[len(record)-1] ^= 1
-				return b.Put(key, record)
+				original, damaged = bytes.Clone(record), bytes.Clone(record)
+				damaged[len(damaged)-1] ^= 1
+				return b.Put(key, damaged)
 			})
-			if s.Close(); err != nil {
+			if db.Close(); err != nil {
 				t.Fatal(err)
+			}
+			if tt.salvaged < 2 { // the freed page is damaged too
+				file, err := os.ReadFile(path)
+				if err == nil {
+					err = os.WriteFile(path, bytes.ReplaceAll(file, original, damaged), 0)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
 			}
 			if c, _, err := Inspect(dir); err != nil || c.Damaged == 0 || c.Messages != 2+tt.intact {
 				t.Errorf("Inspect gives %+v, %v; want damage and %d messages", c, err, 2+tt.intact)
