@@ -23,9 +23,11 @@ LINT_VENV    := bin/lint
 # npm writes this file when it has installed a directory's packages.
 NPM_STAMP := node_modules/.package-lock.json
 
+ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
+endif
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
-.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
+.PHONY: test lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
 .PHONY: fuzz fuzz-short soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
@@ -122,16 +124,14 @@ help: ## list these targets
 
 ##@ Test
 
-# The system tests are idle half of the time, so linting and compiling the unit tests run alongside them.
+# The system tests are idle half of the time, so linting and the unit tests run alongside them.
 test: clients lint-tools ## run everything that a change must pass: lint, system and unit
-	@nice -n 19 $(MAKE) --no-print-directory lint compile-tests & background=$$!; \
-	  $(MAKE) --no-print-directory system; status=$$?; wait $$background && exit $$status
-	@$(MAKE) --no-print-directory unit
+	@nice -n 19 $(MAKE) --no-print-directory lint & background=$$!; \
+	  $(MAKE) --no-print-directory --keep-going --jobs 2 SIDE_BY_SIDE=yes system unit; status=$$?; wait $$background && exit $$status
 
-UNIT = $$($(GO) list ./... | grep -v '^qdrouter/tests')
-
-compile-tests:
-	@$(GO) list -race -test -export $(UNIT) >/dev/null
+# These packages are pure and their tests share nothing between goroutines, so the race detector would only slow them down.
+SEQUENTIAL := ./broker/queue ./broker/replica ./broker/selector ./config ./router/linkstate
+CONCURRENT  = $$($(GO) list ./... | grep -v '^qdrouter/tests' | grep -vxF $(SEQUENTIAL:./%=-e qdrouter/%))
 
 lint: lint-go lint-scripts ## lint Go, and the newer Python, JavaScript and shell files
 
@@ -146,15 +146,14 @@ lint-go:
 lint-scripts: lint-tools
 	@$(LINT)/run.sh
 
-# Fuzz targets run their seed corpora here. The large network simulations are too slow for the race detector and run without it.
-unit: ## test every package outside tests/, with the race detector
-	$(GO) test -race $(UNIT)
-	$(GO) test -run '^Test(Convergence|PauseAtMostDoublesAdvertisements)$$' ./router/linkstate
+# Fuzz targets run their seed corpora here. "make lint" runs go vet.
+unit: ## test every package outside tests/, with the race detector where there are goroutines
+	$(GO) test -vet=off -race -timeout 15m $(CONCURRENT)
+	$(GO) test -vet=off $(SEQUENTIAL)
 
 # A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
-# The README's test runs "make build". Building first keeps that compilation away from the tests that measure latency.
 system: clients build ## test the programs as processes, with real clients
-	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
+	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -count=1 -parallel 4 -timeout 15m ./tests/...
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
 interop: java python-client $(CYRUS)/bin/python ## test Java clients and brokers through routers

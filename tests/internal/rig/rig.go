@@ -10,12 +10,14 @@
 // These environment variables apply:
 //
 //	QDROUTER_BIN=DIR            test the qdrouterd, qdstat and qdmanage in DIR instead of building them
+//	QDROUTER_BUILT=VERSION      test the programs of "make build", which have that version, instead of building them again
 //	QDROUTER_RACE=1             build the programs with the race detector
 //	QDROUTER_FULL=1             use the full counts of tests that have a short form (see [Scale])
 //	QDROUTER_REQUIRE_CLIENTS=1  fail a test whose client library is missing instead of skipping it
 package rig
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -24,8 +26,8 @@ import (
 	"testing"
 )
 
-// Version is the version stamped into the programs that [Main] builds.
-const Version = "0.0.0-tests"
+// Version is the version stamped into the programs of this tree.
+var Version = cmp.Or(os.Getenv("QDROUTER_BUILT"), "0.0.0-tests")
 
 // bin is the directory of the programs under test. Main sets it before any test runs.
 var bin string
@@ -41,7 +43,11 @@ func Main(m *testing.M) int {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		if err := buildPrograms(dir); err != nil {
+		provide := buildPrograms
+		if os.Getenv("QDROUTER_BUILT") != "" && !Raced() {
+			provide = copyPrograms
+		}
+		if err := provide(dir); err != nil {
 			fmt.Fprintln(os.Stderr, "building the programs under test:", err)
 			return 1
 		}
@@ -53,6 +59,15 @@ func Main(m *testing.M) int {
 		}
 	}()
 	return m.Run()
+}
+
+// copyPrograms copies the programs of "make build" to dir. The README's test runs "make build", which may replace the originals.
+func copyPrograms(dir string) error {
+	paths, err := filepath.Glob(filepath.Join(Root(), "bin", "qd*"))
+	if err != nil {
+		return err
+	}
+	return exec.Command("cp", append(paths, dir)...).Run()
 }
 
 // buildPrograms builds the programs and copies them to dir.
