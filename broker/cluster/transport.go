@@ -17,6 +17,11 @@ const (
 
 	// idleRepeat is how often an idle leader repeats its commit index, which a restarted follower needs.
 	idleRepeat = 200 * time.Millisecond
+
+	// A transfer of leadership makes Raft repeat its request in a loop until the follower has answered. Beyond idleRequests, which an
+	// idle leader does not reach within idleRepeat, each request without news waits for transferPoll.
+	idleRequests = 64
+	transferPoll = time.Millisecond
 )
 
 // A transport corrects how Raft replicates to a follower that refuses entries, and checks what a leader sends.
@@ -101,8 +106,9 @@ type pipeline struct {
 	closed     chan struct{}
 	forwarding sync.WaitGroup
 
-	commit uint64 // in the last request
-	sent   time.Time
+	commit  uint64 // in the last request
+	sent    time.Time
+	omitted int // requests since then
 }
 
 func newPipeline(inner raft.AppendPipeline) *pipeline {
@@ -134,9 +140,14 @@ func (p *pipeline) forward() {
 // Raft does not use the future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.commit && time.Since(p.sent) < idleRepeat {
+		p.omitted++
+		if p.omitted > idleRequests {
+			time.Sleep(transferPoll)
+		}
 		return nil, nil
 	}
 	p.commit, p.sent = req.LeaderCommitIndex, time.Now()
+	p.omitted = 0
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 

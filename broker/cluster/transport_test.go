@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -46,6 +47,21 @@ func TestPipelineSendsAheadAndEndsAtARefusal(t *testing.T) {
 	}
 	for send(maxInFlight) == nil { // Raft reads no more answers; this must fail instead of blocking
 	}
+}
+
+// During a transfer of leadership, Raft repeats a request without news until the follower has answered an earlier one.
+func TestRepeatedRequestsDoNotSpin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &pipeline{sent: time.Now()}
+		const roundTrip = 50 * time.Millisecond
+		for requests := 0; time.Since(p.sent) < roundTrip; requests++ {
+			if requests == 1000 {
+				t.Fatalf("%d requests in %v", requests, time.Since(p.sent))
+			}
+			_, err := p.AppendEntries(new(raft.AppendEntriesRequest), new(raft.AppendEntriesResponse))
+			noError(t, err)
+		}
+	})
 }
 
 func TestOnlyALogMismatchMakesRaftStepBack(t *testing.T) {
