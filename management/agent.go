@@ -121,7 +121,7 @@ func New(o Options) (*Agent, error) {
 		cursors:        cursorSet{},
 
 		waypoints: map[string]*waypoint{}, ownedRoutes: map[string][]string{}, drainingBrokers: map[string]bool{},
-		awaitedDrains: map[<-chan struct{}]bool{},
+		awaitedDrains: map[<-chan struct{}]bool{}, mu: newWatchedMutex(),
 	}
 	a.directory = noDirectory{}
 	if d, ok := o.Core.(queueDirectory); ok {

@@ -2,25 +2,27 @@ package management
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// A watchedMutex is a mutex that records when it was locked, for the liveness check.
+// A watchedMutex is a mutex that records when it was locked, for the liveness check. It is a channel, because its holder may wait for
+// a Raft commit, and the clock of a simulation stops while a goroutine waits for a sync.Mutex.
 type watchedMutex struct {
-	mu    sync.Mutex
+	held  chan struct{}
 	since atomic.Pointer[time.Time] // nil while it is free or not watched
 }
 
+func newWatchedMutex() watchedMutex { return watchedMutex{held: make(chan struct{}, 1)} }
+
 func (m *watchedMutex) Lock() {
-	m.mu.Lock()
+	m.held <- struct{}{}
 	m.since.Store(new(time.Now()))
 }
 
 func (m *watchedMutex) Unlock() {
 	m.since.Store(nil)
-	m.mu.Unlock()
+	<-m.held
 }
 
 // unwatch exempts the current holder from the liveness check until it unlocks. It is for work that grows with a broker's data, such

@@ -46,7 +46,7 @@ func (s *Server) authService(l security.ListenerSettings) *transport.Service {
 		Host:    t.host,
 		Realm:   e.Str("realm"),
 		Version: s.opts.Version,
-		Dial:    func(ctx context.Context) (net.Conn, error) { return dial(ctx, "tcp", t) },
+		Dial:    func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, "tcp", t) },
 		Context: s.ctx,
 	}
 	if l.SASLMechanisms != "" {

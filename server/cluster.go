@@ -59,7 +59,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		}
 	}
 	var err error
-	if opt.Listener, err = net.Listen("tcp", listen); err != nil {
+	if opt.Listener, err = s.network().Listen(listen); err != nil {
 		return fmt.Errorf("brokerCluster %s cannot listen on %s: %s", opt.Name, listen, systemErrorText(err))
 	}
 	s.configureMemberTLS(c.Str("sslProfile"), &opt)

@@ -18,24 +18,23 @@ import (
 // configureMemberTLS sets o.Dial for the connections between the members of a cluster. If profile names an sslProfile, it also sets
 // o.Authorize and wraps o.Listener in TLS.
 func (s *Server) configureMemberTLS(profile string, o *cluster.Options) {
-	o.Dial = dialTCP
+	o.Dial = s.network().Dial
 	if profile == "" {
 		return
 	}
-	t := memberTLS{s.profiles.resolver(profile)}
+	t := memberTLS{profile: s.profiles.resolver(profile), network: s.network()}
 	o.Dial, o.Authorize = t.dial, t.authorize
 	o.Listener = tls.NewListener(o.Listener, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return t.profile().Server(true)
 	}})
 }
 
-func dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
-}
-
 // memberTLS applies one rule in both directions: a member's certificate is signed by a CA of the profile, and is valid for the host
 // in the member's address.
-type memberTLS struct{ profile func() *security.Profile }
+type memberTLS struct {
+	profile func() *security.Profile
+	network Network
+}
 
 // dial connects to a member. The caller performs the handshake.
 func (t memberTLS) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -54,7 +53,7 @@ func (t memberTLS) dial(ctx context.Context, address string) (net.Conn, error) {
 		}
 		return certs.VerifyHost(s.PeerCertificates[0], host)
 	}
-	c, err := dialTCP(ctx, address)
+	c, err := t.network.Dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}

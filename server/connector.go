@@ -269,7 +269,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			if missing != nil {
 				password = rand.Text() // a wrong password makes the peer refuse the connection, which is then reported (SEC 4.1)
 			}
-			nc, err := dial(ctx, network, t)
+			nc, err := s.dial(ctx, network, t)
 			if err != nil {
 				return err
 			}

@@ -44,6 +44,7 @@ type listener struct {
 	host     string
 	port     string
 	family   string
+	network  Network // nil = TCP
 	http     bool
 	routers  bool // has role inter-router
 	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
@@ -94,6 +95,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		host:         e.Str("host"),
 		port:         e.Str("port"),
 		family:       e.Str("socketAddressFamily"),
+		network:      s.opts.Network,
 		http:         p.settings.HTTP,
 		routers:      p.options.Role == router.RoleInterRouter,
 		keepAlive:    p.options.IdleTimeout == 0,
@@ -152,6 +154,13 @@ func (l *listener) bind(ctx context.Context) error {
 func (l *listener) openSockets(ctx context.Context) ([]net.Listener, error) {
 	if why := l.cannotListen(); why != "" {
 		return nil, errors.New(why)
+	}
+	if l.network != nil {
+		socket, err := l.network.Listen(l.hostPort())
+		if err != nil {
+			return nil, err
+		}
+		return []net.Listener{socket}, nil
 	}
 	return listenAll(ctx, l.host, l.port, l.family, l.keepAlive)
 }

@@ -27,6 +27,7 @@ type Options struct {
 	Version   string
 	TestHooks bool              // -T (CFG A6)
 	Logs      *logging.Registry // configured by New; if nil, New creates one
+	Network   Network           // carries all connections of the server; nil = TCP
 }
 
 // A Server is one router with its listeners and connectors.
