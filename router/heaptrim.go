@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"qdrouter/internal/tuning"
 )
 
 // Memory would stay allocated after many clients have left: an idle Go program does not collect garbage for minutes, and maps never
@@ -68,7 +70,7 @@ func (r *Router) trimHeap(now int64) {
 		r.shrinkMaps()
 	}
 	t.lastTrim, t.allocatedAtTrim, t.retainedAtTrim, t.detachedAtTrim = now, allocated, kept, r.endedLinks.Load()
-	if r.trimming.Swap(true) {
+	if !tuning.ForceCollections || r.trimming.Swap(true) {
 		return
 	}
 	r.writers.Go(func() { // a large heap takes long, and must not delay the timers

@@ -4,3 +4,7 @@ package tuning
 // WorkQuantum is roughly how many messages a broker processes before it yields its lock. The default takes a fraction of a
 // millisecond. A broker reads the value when it is opened. It must be at least 2.
 var WorkQuantum = 500
+
+// ForceCollections lets an idle router force a garbage collection to return memory. A process with many routers on a simulated
+// clock turns it off, because each collection covers all of them.
+var ForceCollections = true

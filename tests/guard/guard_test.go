@@ -58,7 +58,7 @@ var rules = []rule{
 	{folder: "internal/queuelink", imports: []string{"address", "amqp", "broker/selector"}},
 	{folder: "router", imports: []string{"router/internal/annotation", "router/internal/budget", "router/internal/control",
 		"router/internal/edgeproto", "router/internal/frametext", "router/internal/slowconsumer",
-		"address", "amqp", "internal/brokerconn", "internal/queuelink", "router/linkstate", "internal/access", "internal/bufpool"}},
+		"address", "amqp", "internal/brokerconn", "internal/queuelink", "router/linkstate", "internal/access", "internal/bufpool", "internal/tuning"}},
 	{folder: "linkroute", imports: []string{"address", "amqp", "internal/queuelink", "router"}},
 	{folder: "policy", imports: []string{"address", "config", "router", "internal/access", "amqp"}},
 	{folder: "broker", imports: []string{"internal/socket", "address", "amqp", "broker/queue", "broker/replica", "broker/selector", "broker/store", "internal/brokerconn", "internal/queuelink", "internal/tuning"}},
@@ -91,7 +91,7 @@ var rules = []rule{
 	{folder: "server", imports: []string{"address", "amqp", "broker", "broker/cluster", "broker/store", "config", "internal/queuelink", "linkroute", "logging", "management", "policy", "router", "router/linkstate", "security", "security/certs", "tracing", "transport", "web", "web/console", "internal/access"}},
 	{folder: "cmd", imports: []string{"broker/cluster", "broker/store", "config", "logging", "server", "internal/tools"}, modules: []string{"github.com/spf13/cobra"}},
 	{folder: "examples", modules: []string{"github.com/Azure/go-amqp"}},
-	{folder: "tests", imports: []string{"amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
+	{folder: "tests", imports: []string{"internal/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 
 // ruleOf returns the rule of the deepest directory that contains pkg, a path relative to the module.
