@@ -194,7 +194,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(links == a.links[n], "the queue %q has %d links, of which %d are attached", name, links, a.links[n])
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
-	a.require(n.suspended == 0 && len(n.returning) == 0, "the queue %q is suspended without an operation in progress", name)
+	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
 	a.require(n.firstReturning == 0 || len(n.pendingReturns) > 0, "the queue %q holds messages back although none is being requeued", name)
 	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading
 	running := n.role == queue.Live && a.k.storeErr == nil && !a.k.closed

@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"slices"
-
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
@@ -24,12 +22,12 @@ type outLink struct {
 	outputBlocked   bool        // waits for space in the connection's output or the session's window
 	newCredit       bool        // a flow has arrived since messages were last offered to the link
 	detached        bool
-	orderly         bool      // the peer has closed the link without an error
-	createdQueue    bool      // the link created its dynamic queue
-	logPeer         *logPeer  // nil unless the link comes from a replicationSource
-	forClient       bool      // a router attached it for one of its clients
-	waypoint        bool      // the router's own link for message-routed traffic
-	nextReturn      queue.Seq // after the link has ended, the next message to requeue
+	orderly         bool     // the peer has closed the link without an error
+	createdQueue    bool     // the link created its dynamic queue
+	logPeer         *logPeer // nil unless the link comes from a replicationSource
+	forClient       bool     // a router attached it for one of its clients
+	waypoint        bool     // the router's own link for message-routed traffic
+	resumeQueue     func()   // after the link has ended, ends the suspension of n; nil = there is none
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
@@ -220,8 +218,8 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 	}
 }
 
-// detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled; until then, the messages behind
-// the link's unsettled ones are held back.
+// detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled; until then, the queue delivers
+// nothing. The link's unsettled messages need not be in the queue's order, so any of them may be the next one.
 func (l *outLink) detachConsumer(k *core) {
 	l.detached = true
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
@@ -238,10 +236,8 @@ func (l *outLink) detachConsumer(k *core) {
 		l.currentDelivery.applyOutcome(k, l.currentDelivery.abandonedOutcome(), nil)
 	}
 	l.unsent = [3][]byte{}
-	if _, d, ok := l.s.unsettled.Next(l.oldestUnsettled, l.oldestUnsettled+1<<31-1); ok && l.unsettled > 0 {
-		l.nextReturn = d.seq
-		n.returning = append(n.returning, l)
-		n.holdFrom(l.nextReturn)
+	if l.unsettled > 0 {
+		l.resumeQueue = n.suspend(k)
 	}
 }
 
@@ -255,8 +251,6 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 		}
 		n := d.l.n
 		if y.due() {
-			d.l.nextReturn = d.seq
-			n.updateHold()
 			y.yieldIfDue()
 			continue
 		}
@@ -273,8 +267,9 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 		}
 	}
 	n := l.n
-	n.returning = slices.DeleteFunc(n.returning, func(l *outLink) bool { return l.unsettled == 0 })
-	n.updateHold()
+	if l.resumeQueue != nil {
+		l.resumeQueue()
+	}
 	n.deleteWithCreator(k, l.createdQueue)
 	n.schedule(k)
 }

@@ -46,7 +46,6 @@ type node struct {
 	receivers      map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
 	readyConsumers []*outLink            // consumers with credit and space in their connection's output
 	nextConsumer   int                   // round-robin index into readyConsumers
-	returning      []*outLink            // detached consumers whose unsettled messages are still to be requeued
 
 	wake *wakeTimer // nil until a message is delayed
 

@@ -82,9 +82,6 @@ func (n *node) holdFrom(seq queue.Seq) {
 func (n *node) updateHold() {
 	n.firstReturning = 0
 	n.q.Hold(0)
-	for _, l := range n.returning {
-		n.holdFrom(l.nextReturn)
-	}
 	for _, p := range n.pendingReturns {
 		n.holdFrom(p.first)
 	}
