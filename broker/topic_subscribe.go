@@ -212,7 +212,8 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		if topic != queuelink.AnyTopic && topic != address.Plain(n.subscription.topic.name) {
 			asked := requestedSubscription(client, a.Source)
 			asked.Topic = topic
-			if e := n.checkReplacement(&asked); e != nil {
+			_, invalid := newFilter(&k.state, a.Source.Filter)
+			if e := cmp.Or(invalid, n.checkReplacement(&asked)); e != nil {
 				return e
 			}
 		}

@@ -56,6 +56,9 @@ func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 	}
 }
 
+// replacementRefusals are the conditions with which a broker answers a search if it would refuse the replacement.
+var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
+
 // findReplaced looks for the client's durable subscription of the same name to another topic, which may be at another broker, and then
 // continues to attach. It changes nothing. The binding fails if that broker refuses the replacement, or if the client may not receive
 // from the old topic. A failed search is only logged, so that an outage of one broker does not keep subscribers from the others.
@@ -65,7 +68,7 @@ func (b *queueBinding) findReplaced() {
 		b.search = searchDone
 		switch {
 		case b.closed:
-		case err != nil && (err.Condition == amqp.ErrCondResourceLocked || err.Condition == amqp.ErrCondNotAllowed):
+		case err != nil && slices.Contains(replacementRefusals, err.Condition):
 			b.fail(err)
 		case found == nil && err != nil:
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
@@ -227,7 +230,10 @@ func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Actio
 	waiting := len(hosts)
 	for _, host := range hosts {
 		source := queuelink.TopicSourceInForce(src)
-		source.Address, source.Filter = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String()), nil
+		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
+		if action != queuelink.Find { // a search validates the request for which it is made
+			source.Filter = nil
+		}
 		x := &brokerRequest{r: r, client: client, host: host, backoff: minBrokerLinkBackoff}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: client.topicClient(src, action).Properties(client.conn.quotaUser())}

@@ -254,7 +254,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		return a.state // counted already
 	case t.discharging:
 		a.refuseUnknown(st, b)
-	case t.failure != nil:
+	case t.failure != nil && host == "": // a queue keeps its message until the rollback, so that it fails only once
 	case host != "" && st.isOrphan():
 		t.fail(queuelink.AbandonedReason)
 	case host != "":
@@ -280,7 +280,7 @@ func (a *acknowledgement) refuseUnknown(st *deliveryCopy, b *batch) {
 	repeats := !queuelink.IsWork(st.state, a.state) || (a.settled && isTransactional(st.state))
 	if out := st.out; !repeats && out != a.detached {
 		a.detached = out
-		b.post(event{kind: eventCall, call: func(r *core) { r.detachReceiver(out, errUnknownTransaction) }})
+		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(r *core) { r.detachReceiver(out, errUnknownTransaction) }})
 	}
 }
 
