@@ -4,6 +4,7 @@ GO       ?= go
 CONF     ?= examples/qdrouterd.conf
 FUZZTIME ?= 10m
 SOAK     ?= 2m
+SIM      ?= 20m
 CHECK    ?= 1h
 CHAOS    ?= $(CHECK)
 EXAMPLE  ?= path-redundancy
@@ -28,7 +29,7 @@ ifndef SIDE_BY_SIDE
 endif
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
-.PHONY: fuzz fuzz-short soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
+.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
 
@@ -197,6 +198,10 @@ fuzz: ## fuzz every decoder, for FUZZTIME each
 
 fuzz-short: FUZZTIME = 10s
 fuzz-short: fuzz ## fuzz every decoder for ten seconds
+
+# "make test" runs the first seeds. SEED=N runs one seed, and prints its known violations too.
+sim: ## simulate random networks, clients and faults, for SIM
+	$(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./tests/queues $(if $(SEED),-sim.seed $(SEED) -sim.logs,-sim.time $(SIM))
 
 # Long versions of the fault tests in "make test":
 # - broker: 200 kills checked against a ledger, senders paused on 1,000 queues, and

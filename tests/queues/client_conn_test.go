@@ -36,8 +36,10 @@ type conn struct {
 	corked     bool       // the writer holds the output back
 	silent     bool       // no heartbeats
 	patience   time.Duration
-	sessions   []*session          // by local channel
-	remote     map[uint16]*session // by the peer's channel
+	excused    func() bool             // if set, a wait gets more patience as long as it returns true
+	onWrite    func(amqp.Performative) // if set, it sees each frame except heartbeats
+	sessions   []*session              // by local channel
+	remote     map[uint16]*session     // by the peer's channel
 	peerOpen   *amqp.Open
 	peerClose  *amqp.Close
 	err        error // why the reader stopped
@@ -55,12 +57,21 @@ func dial(t testing.TB, port int) *conn {
 // dialAs is dial with a container id, which JMS calls the client id.
 func dialAs(t testing.TB, port int, container string) *conn {
 	t.Helper()
-	socket, err := net.DialTimeout("tcp", fmt.Sprint("127.0.0.1:", port), patience)
+	socket, err := platformOf(t).dial(port)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return openConn(t, socket, container)
+}
+
+// openConn opens a connection on a socket.
+func openConn(t testing.TB, socket net.Conn, container string) *conn {
+	t.Helper()
 	c := &conn{t: t, socket: socket, container: container, patience: patience, remote: map[uint16]*session{}}
 	c.changed = sync.NewCond(&c.mu)
+	if a, ok := t.(*app); ok {
+		a.adopt(c)
+	}
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
 	c.write(0, &amqp.Open{
 		ContainerID: c.container, MaxFrameSize: amqp.Some[uint32](maxFrameSize),
@@ -116,6 +127,9 @@ func (c *conn) wait(done func() bool) error {
 			return fmt.Errorf("the peer closed the connection with error %v", c.peerClose.Error)
 		case c.err != nil:
 			return fmt.Errorf("the connection ended: %w", c.err)
+		case expired && c.excused != nil && c.excused():
+			expired = false
+			timer.Reset(c.patience)
 		case expired:
 			return fmt.Errorf("timed out after %v", c.patience)
 		}
@@ -156,6 +170,13 @@ func (c *conn) cut() { c.socket.Close() }
 // write queues a frame. The caller holds the lock.
 func (c *conn) write(channel uint16, p amqp.Performative) {
 	c.output = amqp.AppendFrame(c.output, amqp.FrameAMQP, channel, p)
+	c.noteWrite(p)
+}
+
+func (c *conn) noteWrite(p amqp.Performative) {
+	if c.onWrite != nil && p != nil {
+		c.onWrite(p)
+	}
 }
 
 func (c *conn) writeFrames() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -44,7 +45,9 @@ type delivery struct {
 	presettled bool
 	state      amqp.Raw
 
-	message *amqp.Message // incoming deliveries that the test has taken
+	// Incoming deliveries only.
+	arrived time.Time
+	message *amqp.Message // set when the test takes the delivery
 }
 
 // A linkOption changes an attach before it is sent.
@@ -65,15 +68,20 @@ func (s *session) attach(address string, a *amqp.Attach, options []linkOption) *
 	for _, option := range options {
 		option(a)
 	}
-	l := &link{t: c.t, conn: c, session: s, role: a.Role, address: address}
-	c.do(func() {
-		l.handle = uint32(len(s.links))
-		l.name = cmp.Or(a.Name, fmt.Sprintf("%s-%d-%d", c.container, s.channel, l.handle))
-		s.links = append(s.links, l)
-		a.Name, a.Handle = l.name, l.handle
-		c.write(s.channel, a)
-	})
+	var l *link
+	c.do(func() { l = s.sendAttach(address, a) })
 	l.await("the peer's attach", func() bool { return l.answer != nil })
+	return l
+}
+
+// sendAttach queues an attach. The caller holds the lock.
+func (s *session) sendAttach(address string, a *amqp.Attach) *link {
+	c := s.conn
+	l := &link{t: c.t, conn: c, session: s, role: a.Role, address: address, handle: uint32(len(s.links))}
+	l.name = cmp.Or(a.Name, fmt.Sprintf("%s-%d-%d", c.container, s.channel, l.handle))
+	s.links = append(s.links, l)
+	a.Name, a.Handle = l.name, l.handle
+	c.write(s.channel, a)
 	return l
 }
 
@@ -184,6 +192,7 @@ func (l *link) handleTransfer(t *amqp.Transfer, payload []byte) (err error) {
 	case t.Aborted:
 		l.partial = nil
 	case !t.More:
+		d.arrived = time.Now()
 		l.partial, l.inbox = nil, append(l.inbox, d)
 		if l.autoAccept && !d.peerSettled {
 			d.writeDisposition(amqp.StateAccepted, true)

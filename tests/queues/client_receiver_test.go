@@ -51,16 +51,17 @@ func (r *receiver) acceptAll() {
 	r.grant(10000)
 }
 
-func (r *receiver) flow(credit int, drain bool) {
-	s := r.session
-	r.conn.do(func() {
-		r.revoked = r.revoked || credit < r.credit()
-		r.limit = r.deliveryCount + uint32(credit)
-		r.conn.write(s.channel, &amqp.Flow{
-			NextIncomingID: amqp.Some(s.nextIncoming), IncomingWindow: s.incomingLeft,
-			NextOutgoingID: s.nextOutgoing, OutgoingWindow: wideWindow,
-			Handle: amqp.Some(r.handle), DeliveryCount: amqp.Some(r.deliveryCount), LinkCredit: amqp.Some(uint32(credit)), Drain: drain,
-		})
+func (r *receiver) flow(credit int, drain bool) { r.conn.do(func() { r.writeFlow(credit, drain) }) }
+
+// writeFlow queues the flow that sets a receiver's credit. The caller holds the lock.
+func (l *link) writeFlow(credit int, drain bool) {
+	s := l.session
+	l.revoked = l.revoked || credit < l.credit()
+	l.limit = l.deliveryCount + uint32(credit)
+	l.conn.write(s.channel, &amqp.Flow{
+		NextIncomingID: amqp.Some(s.nextIncoming), IncomingWindow: s.incomingLeft,
+		NextOutgoingID: s.nextOutgoing, OutgoingWindow: wideWindow,
+		Handle: amqp.Some(l.handle), DeliveryCount: amqp.Some(l.deliveryCount), LinkCredit: amqp.Some(uint32(credit)), Drain: drain,
 	})
 }
 

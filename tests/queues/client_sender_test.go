@@ -26,11 +26,16 @@ var senderKinds = []senderKind{named, anonymous}
 // sender attaches a link that sends to an address.
 func (s *session) sender(kind senderKind, address string, options ...linkOption) *sender {
 	s.conn.t.Helper()
-	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some[uint32](0)}
+	a := senderAttach()
 	if kind == named {
 		a.Target.Address = amqp.Some(address)
 	}
 	return &sender{s.attach(address, a, options), kind}
+}
+
+// senderAttach returns the attach of an anonymous sender.
+func senderAttach() *amqp.Attach {
+	return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some[uint32](0)}
 }
 
 // A sendOption changes a delivery before its first frame is sent.
@@ -118,26 +123,30 @@ func (d *delivery) abort() {
 
 // writeTransfer sends one frame as soon as the link credit and the session window allow it.
 func (d *delivery) writeTransfer(t *amqp.Transfer, payload []byte) {
-	l, s, first := d.link, d.link.session, d.offset == 0
-	l.t.Helper()
+	d.link.t.Helper()
 	// The frame is queued under the same lock as the check, because the peer may revoke credit at any time.
-	l.await("credit and session window", func() bool {
-		if l.lost() != nil || first && l.credit() == 0 || int32(s.outgoingLimit-s.nextOutgoing) <= 0 {
-			return false
-		}
-		if first {
-			d.id = s.nextDelivery
-			s.sent[d.id] = d
-			s.nextDelivery++
-			l.deliveryCount++
-			t.DeliveryID, t.DeliveryTag, t.MessageFormat = amqp.Some(d.id), fmt.Append(nil, d.id), amqp.Some[uint32](0)
-		}
-		t.Handle, t.Settled, t.State = l.handle, amqp.Some(d.presettled), d.state
-		s.nextOutgoing++
-		l.conn.output = amqp.AppendTransferFrame(l.conn.output, s.channel, t, payload)
-		l.conn.changed.Broadcast()
-		return true
-	})
+	d.link.await("credit and session window", func() bool { return d.tryWriteTransfer(t, payload) })
+}
+
+// tryWriteTransfer queues one frame if the link credit and the session window allow it. The caller holds the lock.
+func (d *delivery) tryWriteTransfer(t *amqp.Transfer, payload []byte) bool {
+	l, s, first := d.link, d.link.session, d.offset == 0
+	if l.lost() != nil || first && l.credit() == 0 || int32(s.outgoingLimit-s.nextOutgoing) <= 0 {
+		return false
+	}
+	if first {
+		d.id = s.nextDelivery
+		s.sent[d.id] = d
+		s.nextDelivery++
+		l.deliveryCount++
+		t.DeliveryID, t.DeliveryTag, t.MessageFormat = amqp.Some(d.id), fmt.Append(nil, d.id), amqp.Some[uint32](0)
+	}
+	t.Handle, t.Settled, t.State = l.handle, amqp.Some(d.presettled), d.state
+	s.nextOutgoing++
+	l.conn.output = amqp.AppendTransferFrame(l.conn.output, s.channel, t, payload)
+	l.conn.noteWrite(t)
+	l.conn.changed.Broadcast()
+	return true
 }
 
 // answered reports whether the peer has sent a state for the delivery or settled it. The caller holds the lock.

@@ -36,7 +36,12 @@ func (s *session) controller() *controller {
 
 func (c *controller) command(code uint64, fields ...any) outcome {
 	c.t.Helper()
-	return c.send(&amqp.Message{Body: amqp.Described{Descriptor: code, Value: amqp.List(fields)}}).outcome()
+	return c.send(command(code, fields...)).outcome()
+}
+
+// command returns a declare or discharge message.
+func command(code uint64, fields ...any) *amqp.Message {
+	return &amqp.Message{Body: amqp.Described{Descriptor: code, Value: amqp.List(fields)}}
 }
 
 // declare starts a transaction.

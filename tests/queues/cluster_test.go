@@ -2,11 +2,11 @@ package queues
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 
-	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -18,19 +18,26 @@ type cluster struct {
 
 // newCluster configures three fully connected members that have the same queue sections.
 func newCluster(t testing.TB, queues []string) *cluster {
-	ids := []string{"A", "B", "C"}
-	var addresses []string
-	for _, id := range ids {
-		addresses = append(addresses, fmt.Sprintf("%s=127.0.0.1:%d", id, freeport.Get(t)))
+	c := &cluster{t: t}
+	for _, id := range []string{"A", "B", "C"} {
+		c.members = append(c.members, interior(t, id, queues...).join(c.members...))
 	}
 	// The election timeout is long enough that a busy machine causes no second failover.
-	membership := section("brokerCluster", attributes{"name": "cluster", "members": strings.Join(addresses, ","), "electionTimeout": 2000})
-	c := &cluster{t: t}
-	for _, id := range ids {
-		member := interior(t, id, append([]string{storeSection(t), membership}, queues...)...)
-		c.members = append(c.members, member.join(c.members...))
-	}
+	formCluster(c.members, attributes{"electionTimeout": 2000})
 	return c
+}
+
+// formCluster gives routers a broker that they replicate.
+func formCluster(members []*router, settings attributes) {
+	var addresses []string
+	for _, r := range members {
+		addresses = append(addresses, fmt.Sprintf("%s=127.0.0.1:%d", r.id, platformOf(r.t).freePort()))
+	}
+	all := attributes{"name": "cluster", "members": strings.Join(addresses, ",")}
+	maps.Copy(all, settings)
+	for _, r := range members {
+		r.sections = append(r.sections, storeSection(r.t), section("brokerCluster", all))
+	}
 }
 
 // awaitLeader waits until one member is the leader and all others follow, and returns the leader.

@@ -10,9 +10,11 @@ package queues
 import (
 	"flag"
 	"os"
+	"runtime/debug"
 	"testing"
 	"time"
 
+	"qdrouter/internal/tuning"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -25,5 +27,9 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
 	}
+	// These apply to the routers of simulations. A broker then yields its lock wherever it may.
+	tuning.WorkQuantum = 2
+	tuning.ForceCollections = false
+	debug.SetGCPercent(400)
 	os.Exit(rig.Main(m))
 }

@@ -1,7 +1,6 @@
 package queues
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,8 +11,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// An agent is a connection to the management agent of one router. Unlike [router.query], it reads single entities
-// and stays connected, which keeps polling cheap when many cells run at once.
+// An agent is a connection to the management agent of one router. It stays connected, which keeps polling cheap when many cells run
+// at once.
 type agent struct {
 	t        testing.TB
 	requests *sender
@@ -26,7 +25,13 @@ type attributes map[string]any
 // agent connects to the management agent of the router.
 func (r *router) agent(t testing.TB) *agent {
 	t.Helper()
-	s := r.connect(t)
+	return r.connect(t).agent()
+}
+
+// agent attaches to the management agent of the session's router.
+func (s *session) agent() *agent {
+	t := s.conn.t
+	t.Helper()
 	a := &agent{t: t, requests: s.sender(named, "$management"), replies: s.dynamicReceiver()}
 	a.replies.acceptAll()
 	return a
@@ -170,13 +175,9 @@ func (a *agent) awaitSubscriptions(topic string, want attributes) {
 }
 
 // query returns the given attributes of all entities of a type.
-func (r *router) query(t testing.TB, entityType string, names ...string) []map[string]any {
+func (r *router) query(t testing.TB, entityType string, names ...string) []attributes {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	rows, err := rig.Query(ctx, fmt.Sprint("amqp://127.0.0.1:", r.clients), "$management", entityType, names...)
-	if err != nil {
-		t.Fatalf("query of %s at router %s: %v", entityType, r.id, err)
-	}
-	return rows
+	a := r.agent(t)
+	defer a.requests.conn.cut()
+	return a.rows(entityType, names...)
 }

@@ -4,15 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -25,7 +22,7 @@ type router struct {
 	ports    []int // of all listeners
 	clients  int   // port of the normal listener
 	path     string
-	process  *rig.Router
+	process  process
 }
 
 // section returns a section of a configuration file.
@@ -66,7 +63,7 @@ func newRouter(t testing.TB, id, mode string, sections []string) *router {
 
 // listen adds a listener and returns its port.
 func (r *router) listen(settings attributes) int {
-	port := freeport.Get(r.t)
+	port := platformOf(r.t).freePort()
 	all := attributes{"host": "127.0.0.1", "port": port, "authenticatePeer": "no"}
 	maps.Copy(all, settings)
 	r.ports = append(r.ports, port)
@@ -98,10 +95,7 @@ func (r *router) writeConfig() {
 	r.t.Helper()
 	settings := attributes{"id": r.id, "mode": r.mode}
 	maps.Copy(settings, r.settings)
-	if r.mode == "interior" {
-		settings["helloMaxAgeSeconds"] = 20 // A busy machine must not look like a lost neighbour.
-	}
-	config := section("router", settings) + section("log", attributes{"module": "DEFAULT", "enable": "notice+"}) + strings.Join(r.sections, "")
+	config := platformOf(r.t).routerSections(settings) + strings.Join(r.sections, "")
 	if err := os.WriteFile(r.path, []byte(config), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
@@ -112,14 +106,7 @@ func start(routers ...*router) {
 	for _, r := range routers {
 		r.t.Helper()
 		r.writeConfig()
-		r.process = rig.Run(r.t, exec.Command(rig.Program("qdrouterd"), "-c", r.path))
-		rig.Eventually(r.t, patience, func() bool {
-			if !r.process.Alive() {
-				r.t.Fatalf("router %s exited at startup", r.id)
-			}
-			log := strings.Join(r.process.Log(), "\n")
-			return !slices.ContainsFunc(r.ports, func(port int) bool { return !strings.Contains(log, fmt.Sprint("Listening on 127.0.0.1:", port)) })
-		}, func() string { return fmt.Sprintf("router %s does not listen on all of %v", r.id, r.ports) })
+		r.process = platformOf(r.t).start(r)
 	}
 }
 
@@ -134,7 +121,7 @@ func (r *router) awaitLog(text string) {
 func (r *router) reload() {
 	r.t.Helper()
 	r.writeConfig()
-	if err := syscall.Kill(r.process.PID(), syscall.SIGHUP); err != nil {
+	if err := r.process.reload(); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/tests/internal/rig"
+	"qdrouter/tests/internal/simnet"
 )
 
 // A pendingCommit is a transaction that has sent one message to the queue "q" and is about to commit.
@@ -13,7 +14,7 @@ type pendingCommit struct {
 	producer *sender
 }
 
-func prepareCommit(t *testing.T, access *router) pendingCommit {
+func prepareCommit(t testing.TB, access *router) pendingCommit {
 	t.Helper()
 	awaitQueue(t, access.clients, "q")
 	s := access.connect(t)
@@ -28,65 +29,69 @@ func prepareCommit(t *testing.T, access *router) pendingCommit {
 
 // start sends the commit, and returns once the client's router has read it.
 func (c pendingCommit) start() *delivery {
-	commit := c.controller.send(&amqp.Message{Body: amqp.Described{Descriptor: uint64(amqp.CodeDischarge), Value: amqp.List{c.id, false}}})
+	commit := c.controller.send(command(amqp.CodeDischarge, c.id, false))
 	c.producer.session.dynamicReceiver() // a round trip
 	return commit
+}
+
+// loseTraffic holds back what one router sends to another. The returned function ends their connection, which loses those bytes.
+func (s *simulation) loseTraffic(from, to *router) (reset func()) {
+	unblock := s.network.Block(func(a, b string) bool { return a == from.id && b == to.id })
+	return func() {
+		s.network.Reset(simnet.Between(from.id, to.id))
+		unblock()
+	}
 }
 
 // TestCommitWhoseAnswerIsLost covers QUEUE 5.6: the router finds out the result, or says that it cannot.
 func TestCommitWhoseAnswerIsLost(t *testing.T) {
 	t.Parallel()
-	single := func(t *testing.T) (host, access *router, path *relay) {
-		t.Parallel()
-		host, access = interior(t, "A", storeSection(t), queueSection("q")), interior(t, "B")
-		path = access.relayTo(host)
+	single := func(t *simulation) (host, access *router) {
+		host = interior(t, "A", storeSection(t), queueSection("q"))
+		access = interior(t, "B").join(host)
 		start(host, access)
-		return host, access, path
+		return host, access
 	}
-	t.Run("it took effect", func(t *testing.T) {
-		host, access, path := single(t)
+	simulated(t, "it took effect", func(t *simulation) {
+		host, access := single(t)
 		x := prepareCommit(t, access)
-		path.current().dropsAnswers.Store(true)
+		reset := t.loseTraffic(host, access)
 		commit := x.start()
 		host.agent(t).await("queue", "q", attributes{"msgDepth": 2})
-		path.reset()
+		reset()
 		commit.expectOutcome(amqp.CodeAccepted)
 	})
-	t.Run("it never arrived", func(t *testing.T) {
-		host, access, path := single(t)
+	simulated(t, "it never arrived", func(t *simulation) {
+		host, access := single(t)
 		x := prepareCommit(t, access)
-		path.current().dropsRequests.Store(true)
+		reset := t.loseTraffic(access, host)
 		commit := x.start()
-		path.reset()
+		reset()
 		if got := commit.outcome(); !got.rejectedWith(condRollback) {
 			t.Errorf("commit: outcome %v, want rejected with %s", got, condRollback)
 		}
 		host.connect(t).receiver("q").expectOnly("first")
 	})
-	t.Run("the broker restarted", func(t *testing.T) {
-		host, access, path := single(t)
+	simulated(t, "the broker restarted", func(t *simulation) {
+		host, access := single(t)
 		x := prepareCommit(t, access)
-		path.current().dropsAnswers.Store(true)
+		reset := t.loseTraffic(host, access)
 		commit := x.start()
 		host.agent(t).await("queue", "q", attributes{"msgDepth": 2})
 		host.process.Kill()
-		path.reset()
+		reset()
 		start(host)
 		if got := commit.outcome(); !got.rejectedWith("qd:transaction-in-doubt") {
 			t.Errorf("commit: outcome %v, want rejected as in doubt", got)
 		}
 	})
-	t.Run("the leader died", func(t *testing.T) {
-		t.Parallel()
-		c, access := newCluster(t, []string{queueSection("q")}), interior(t, "D")
-		paths := map[*router]*relay{}
-		for _, member := range c.members {
-			paths[member] = access.relayTo(member)
-		}
+	simulated(t, "the leader died", func(t *simulation) {
+		c := newCluster(t, []string{queueSection("q")})
+		access := interior(t, "D").join(c.members...)
 		start(c.members...)
 		leader := c.awaitLeader()
 		start(access)
-		rig.Eventually(t, patience, func() bool { // the route to the leader must be the relay that drops the answer
+		rig.Eventually(t, patience, func() bool { // the route to the leader must be the connection that loses the answer
 			direct := 0
 			for _, node := range access.query(t, "router.node", "cost") {
 				if rig.Number(node["cost"]) == 1 {
@@ -96,10 +101,11 @@ func TestCommitWhoseAnswerIsLost(t *testing.T) {
 			return direct == len(c.members)
 		}, func() string { return "the client's router has no direct route to every member" })
 		x := prepareCommit(t, access)
-		paths[leader].current().dropsAnswers.Store(true)
+		reset := t.loseTraffic(leader, access)
 		commit := x.start()
 		leader.agent(t).await("queue", "q", attributes{"msgTotalEnqueues": 3}) // with the probe
-		c.failOver()
+		leader.process.Kill()
+		reset()
 		commit.expectOutcome(amqp.CodeAccepted)
 		access.connect(t).receiver("q").expectOnly("first", "second")
 	})

@@ -30,7 +30,7 @@ func TestBrokerListenerHonoursItsSettings(t *testing.T) {
 		c := dial(t, limited)
 		c.session()
 		rows := r.query(t, "connection", "container")
-		if !slices.ContainsFunc(rows, func(row map[string]any) bool { return row["container"] == c.container }) {
+		if !slices.ContainsFunc(rows, func(row attributes) bool { return row["container"] == c.container }) {
 			t.Errorf("the connections are %v, want %q among them", rows, c.container)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 
 // publishAtOnce subscribes and publishes at a router that has only just started, and checks that a durable subscription, which has no
 // consumer, gets the message too.
-func publishAtOnce(t *testing.T, host, access *router) {
+func publishAtOnce(t testing.TB, host, access *router) {
 	t.Helper()
 	s := access.connect(t)
 	online := s.receiver("news") // nothing in this attach says that it is for a topic
@@ -24,7 +24,7 @@ func publishAtOnce(t *testing.T, host, access *router) {
 	dialAs(t, host.clients, "archive").session().receiver("news", durableSubscriber("all")).fetch("first")
 }
 
-func leaveSubscription(t *testing.T, host *router) {
+func leaveSubscription(t testing.TB, host *router) {
 	t.Helper()
 	s := dialAs(t, host.clients, "archive").session()
 	s.receiver("news", durableSubscriber("all")).suspend()
@@ -34,27 +34,26 @@ func leaveSubscription(t *testing.T, host *router) {
 // QUEUE 2.7: the first clients of a router do not bypass a topic, whichever way the router learns of it.
 func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
 	t.Parallel()
-	networks := map[string]func(t *testing.T, host *router) (running []*router, starting []*router){
-		"second router": func(t *testing.T, host *router) ([]*router, []*router) {
+	networks := map[string]func(t *simulation, host *router) (running []*router, starting []*router){
+		"second router": func(t *simulation, host *router) ([]*router, []*router) {
 			return nil, []*router{interior(t, "B").join(host)}
 		},
-		"two hops away": func(t *testing.T, host *router) ([]*router, []*router) {
+		"two hops away": func(t *simulation, host *router) ([]*router, []*router) {
 			middle := interior(t, "B").join(host)
 			return []*router{middle}, []*router{interior(t, "C").join(middle)}
 		},
-		"router with its own queues": func(t *testing.T, host *router) ([]*router, []*router) {
+		"router with its own queues": func(t *simulation, host *router) ([]*router, []*router) {
 			return nil, []*router{interior(t, "B", queueSection("one"), queueSection("two")).join(host)}
 		},
-		"edge router": func(t *testing.T, host *router) ([]*router, []*router) {
+		"edge router": func(t *simulation, host *router) ([]*router, []*router) {
 			return nil, []*router{edge(t, "E").join(host)}
 		},
-		"edge router with its own queues": func(t *testing.T, host *router) ([]*router, []*router) {
+		"edge router with its own queues": func(t *simulation, host *router) ([]*router, []*router) {
 			return nil, []*router{edge(t, "E", queueSection("one"), queueSection("two")).join(host)}
 		},
 	}
 	for name, build := range networks {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulated(t, name, func(t *simulation) {
 			host := interior(t, "A", storeSection(t), topicSection("news"))
 			running, starting := build(t, host)
 			start(host)
@@ -74,8 +73,7 @@ func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
 func TestHubWaitsForItsNeighbours(t *testing.T) {
 	t.Parallel()
 	for _, place := range []string{"hub", "spoke"} {
-		t.Run(place, func(t *testing.T) {
-			t.Parallel()
+		simulated(t, place, func(t *simulation) {
 			hub := interior(t, "H")
 			hub.settings = attributes{"joinWaitSeconds": 60}
 			host := interior(t, "A", storeSection(t), topicSection("news")).join(hub)

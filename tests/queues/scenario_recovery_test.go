@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/tests/internal/rig"
+	"qdrouter/tests/internal/simnet"
 )
 
 // TestWorkInFlightAtFailover covers the state that clients have when the leader is killed.
@@ -64,7 +65,7 @@ func expectRedelivery(consumer *receiver, stale *delivery, want ...string) {
 
 // expectClientsSurvive attaches clients of the queue "q" to a router and causes an outage, which returns the router that
 // hosts the queue afterwards. The same links must work as before, with the selector still in force.
-func expectClientsSurvive(t *testing.T, access *router, outage func() (host *router)) {
+func expectClientsSurvive(t testing.TB, access *router, outage func() (host *router)) {
 	t.Helper()
 	awaitQueue(t, access.clients, "q")
 	s := access.connect(t)
@@ -86,8 +87,7 @@ func expectClientsSurvive(t *testing.T, access *router, outage func() (host *rou
 func TestClientsKeepLinksWhenHostRestarts(t *testing.T) {
 	t.Parallel()
 	for name, newAccess := range map[string]func(testing.TB, string, ...string) *router{"interior": interior, "edge": edge} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulated(t, name, func(t *simulation) {
 			host := interior(t, "A", storeSection(t), queueSection("q"))
 			access := newAccess(t, "B").join(host)
 			start(host, access)
@@ -103,8 +103,7 @@ func TestClientsKeepLinksWhenHostRestarts(t *testing.T) {
 func TestClientsKeepLinksWhenEdgeRouterMoves(t *testing.T) {
 	t.Parallel()
 	for _, onEdge := range []string{"clients", "queue"} {
-		t.Run(onEdge+"-on-edge", func(t *testing.T) {
-			t.Parallel()
+		simulated(t, onEdge+"-on-edge", func(t *simulation) {
 			core := interior(t, "A")
 			first, second := interior(t, "B").join(core), interior(t, "C").join(core)
 			moving := edge(t, "E").join(first, second)
@@ -126,8 +125,7 @@ func TestClientsKeepLinksWhenEdgeRouterMoves(t *testing.T) {
 func TestClientsKeepLinksWhenSiteIsPromoted(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"planned", "first-site-lost"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulated(t, name, func(t *simulation) {
 			primary := interior(t, "A",
 				section("broker", attributes{"name": "site-a", "dataDir": t.TempDir()}),
 				section("replicationSource", attributes{"name": "events"}),
@@ -202,30 +200,38 @@ func TestClientsKeepLinksWhenQueueMovesToExternalBroker(t *testing.T) {
 	}
 }
 
+// joinUntilCut is [router.join]. The returned function cuts the connection permanently.
+func (s *simulation) joinUntilCut(r, peer *router) (cut func()) {
+	r.join(peer)
+	return func() {
+		s.network.Block(simnet.Between(r.id, peer.id))
+		s.network.Reset(simnet.Between(r.id, peer.id))
+	}
+}
+
 func TestLostPathSettlesHeldDeliveries(t *testing.T) {
 	t.Parallel()
 	// Each topology returns its routers in start order, the routers of the sender and the receiver, and the cut.
-	for name, topology := range map[string]func(t *testing.T) (all []*router, from, to *router, cut func()){
-		"interior": func(t *testing.T) ([]*router, *router, *router, func()) {
+	for name, topology := range map[string]func(t *simulation) (all []*router, from, to *router, cut func()){
+		"interior": func(t *simulation) ([]*router, *router, *router, func()) {
 			a, b := interior(t, "A"), interior(t, "B")
-			return []*router{a, b}, a, b, b.joinThroughRelay(a)
+			return []*router{a, b}, a, b, t.joinUntilCut(b, a)
 		},
-		"behind-transit": func(t *testing.T) ([]*router, *router, *router, func()) {
+		"behind-transit": func(t *simulation) ([]*router, *router, *router, func()) {
 			a, b := interior(t, "A"), interior(t, "B")
 			c := interior(t, "C").join(b)
-			return []*router{a, b, c}, a, c, b.joinThroughRelay(a)
+			return []*router{a, b, c}, a, c, t.joinUntilCut(b, a)
 		},
-		"receiver-on-edge": func(t *testing.T) ([]*router, *router, *router, func()) {
+		"receiver-on-edge": func(t *simulation) ([]*router, *router, *router, func()) {
 			a, e := interior(t, "A"), edge(t, "E")
-			return []*router{a, e}, a, e, e.joinThroughRelay(a)
+			return []*router{a, e}, a, e, t.joinUntilCut(e, a)
 		},
-		"sender-on-edge": func(t *testing.T) ([]*router, *router, *router, func()) {
+		"sender-on-edge": func(t *simulation) ([]*router, *router, *router, func()) {
 			a, e := interior(t, "A"), edge(t, "E")
-			return []*router{a, e}, e, a, e.joinThroughRelay(a)
+			return []*router{a, e}, e, a, t.joinUntilCut(e, a)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulated(t, name, func(t *simulation) {
 			all, from, to, cut := topology(t)
 			start(all...)
 			service := to.connect(t).receiver("service", withReceiverSettleMode(amqp.RcvSettleModeSecond))

@@ -1,0 +1,320 @@
+package history
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// replicationLag bounds the changes that a healthy site has not replicated yet.
+const replicationLag = 2 * time.Second
+
+// A checker holds the indexes of one check.
+type checker struct {
+	*History
+	found     []Violation
+	byID      map[string]*Send
+	sendsTo   map[*Destination][]*Send
+	sendsIn   map[*Transaction][]*Send
+	receiptOf map[*Send][]*Receipt
+}
+
+// Check returns the violations in the history. The applications must have ended.
+func (h *History) Check() []Violation {
+	c := &checker{History: h, found: slices.Clone(h.violations), byID: map[string]*Send{}, sendsTo: map[*Destination][]*Send{},
+		sendsIn: map[*Transaction][]*Send{}, receiptOf: map[*Send][]*Receipt{}}
+	for _, s := range h.sends {
+		c.byID[s.ID] = s
+		c.sendsTo[s.To] = append(c.sendsTo[s.To], s)
+		c.sendsIn[s.Txn] = append(c.sendsIn[s.Txn], s)
+	}
+	receiptsFrom := map[*Reader][]*Receipt{}
+	for _, r := range h.receipts {
+		s := c.byID[r.ID]
+		if s == nil || s.To != r.From.Of {
+			c.add(ForeignMessage, r.Arrived, r.Arrived, r.String())
+			continue
+		}
+		c.receiptOf[s] = append(c.receiptOf[s], r)
+		receiptsFrom[r.From] = append(receiptsFrom[r.From], r)
+	}
+	for _, s := range h.sends {
+		c.checkSend(s)
+	}
+	c.checkRollbacks()
+	for _, r := range h.readers {
+		receipts := receiptsFrom[r]
+		c.checkLosses(r, receipts)
+		if r.Of.Kind == Routed {
+			continue
+		}
+		stored := slices.DeleteFunc(slices.Clone(receipts), func(r *Receipt) bool { return c.exempt(c.byID[r.ID]) })
+		c.checkDuplicates(stored)
+		if !r.Of.Sharded {
+			c.checkOrder(r, stored)
+			c.checkExclusion(r, stored)
+		}
+	}
+	for i := range c.found {
+		v := &c.found[i]
+		v.Faults = h.faultsBetween(v.from, v.to)
+	}
+	return c.found
+}
+
+// add records a violation whose cause lies between two times, with the events of the messages that it concerns.
+func (c *checker) add(kind Kind, from, to Time, text string, messages ...*Send) {
+	v := Violation{Kind: kind, Text: text, from: from, to: to}
+	for _, s := range messages {
+		v.Events = append(v.Events, s.String())
+		for _, r := range c.receiptOf[s] {
+			v.Events = append(v.Events, r.String())
+		}
+	}
+	c.found = append(c.found, v)
+}
+
+// bypassed reports whether a message reached a consumer without passing its broker.
+func (c *checker) bypassed(s *Send) bool {
+	return s.To.Kind != Routed && slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return r.Direct })
+}
+
+// exempt reports whether a message is left out of the checks of order and repetition. A bypass is reported once, as such. Replication
+// between sites is asynchronous, so the other site may learn late of a send, and never of an acknowledgement.
+func (c *checker) exempt(s *Send) bool {
+	return c.bypassed(s) || slices.ContainsFunc(c.faults, func(f *Fault) bool {
+		inTail := func(from, to Time) bool { return from <= f.Start && f.Start-replicationLag <= to }
+		return f.LosesTail && (inTail(s.Sent, s.settled()) ||
+			slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return inTail(r.Started, r.acknowledged()) }))
+	})
+}
+
+// atSiteReturn reports whether a period overlaps the return of a site that was lost, when it has not yet learned of the promotion.
+func (c *checker) atSiteReturn(from, to Time) bool {
+	return slices.ContainsFunc(c.faults, func(f *Fault) bool { return f.LosesTail && from <= f.End+Recovery && f.End <= to })
+}
+
+// settled returns when the application learned the result of a send, or when it sent the message if it never did.
+func (s *Send) settled() Time {
+	if s.Txn != nil {
+		return max(s.Sent, s.Txn.Ended)
+	}
+	return max(s.Sent, s.Answered)
+}
+
+// result returns what the application was told about a message.
+func (s *Send) result() Result {
+	if s.Txn != nil {
+		return s.Txn.Result
+	}
+	return s.Result
+}
+
+// confirmed reports whether the application was told that the message is stored.
+func (s *Send) confirmed() bool { return s.result() == Accepted || s.result() == Committed }
+
+// acknowledged returns when the consumer had finished with a message.
+func (r *Receipt) acknowledged() Time {
+	if r.Txn != nil {
+		return max(r.Started, r.Txn.Ended)
+	}
+	return max(r.Started, r.Finished)
+}
+
+// tookEffect reports whether a transaction is known to have been committed: its application was told so, or one of its messages arrived.
+func (c *checker) tookEffect(x *Transaction) bool {
+	return x.Result == Committed || slices.ContainsFunc(c.sendsIn[x], func(s *Send) bool { return len(c.receiptOf[s]) > 0 })
+}
+
+// consumed reports whether a receipt counts: it is outside a transaction, or in one that took effect.
+func (c *checker) consumed(r *Receipt) bool { return r.Txn == nil || c.tookEffect(r.Txn) }
+
+// checkSend checks the rules that concern one message alone.
+func (c *checker) checkSend(s *Send) {
+	if s.Result == Rejected && len(c.faultsBetween(s.Sent, s.Answered)) == 0 && s.To.Kind != Temporary {
+		c.add(NeedlessRejection, s.Sent, s.Answered, s.ID, s)
+	}
+	receipts := c.receiptOf[s]
+	if len(receipts) == 0 {
+		return
+	}
+	first := receipts[0]
+	switch {
+	case c.bypassed(s):
+		if s.To.Kind == Queue {
+			c.add(QueueBypassed, s.Sent, first.Arrived, s.ID, s)
+		}
+	case s.To.Kind == Routed:
+	case slices.Contains([]Result{Rejected, Released, RolledBack, Aborted}, s.result()):
+		c.add(RefusedDelivered, s.Sent, s.settled(), s.ID, s)
+	case first.Arrived < s.Sent+s.Delay-time.Millisecond: // delivery times are whole milliseconds
+		c.add(Early, s.Sent, first.Arrived, fmt.Sprintf("%s has a delay of %v", s.ID, s.Delay), s)
+	}
+}
+
+// checkRollbacks checks that only a transaction that was open during a fault fails.
+func (c *checker) checkRollbacks() {
+	since := map[*Transaction]Time{}
+	for _, r := range c.receipts {
+		if _, ok := since[r.Txn]; !ok {
+			since[r.Txn] = r.Arrived
+		}
+	}
+	for _, x := range c.txns {
+		if x.Result != RolledBack || len(c.faultsBetween(x.Began, x.Ended)) > 0 {
+			continue
+		}
+		from, ok := since[x]
+		if !ok {
+			from = x.Began
+		}
+		c.add(NeedlessRollback, min(from, x.Began), x.Ended, x.String())
+	}
+}
+
+// checkLosses checks that a reader got every message that it is owed. An abandoned reader is owed only the messages that were
+// stored before the last one that it got was sent.
+func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
+	got := map[*Send]bool{}
+	var latest *Send
+	var latestArrived Time
+	for _, receipt := range receipts {
+		s := c.byID[receipt.ID]
+		got[s] = got[s] || c.consumed(receipt)
+		if !receipt.Direct && (latest == nil || s.Sent > latest.Sent) {
+			latest = s
+			latestArrived = receipt.Arrived
+		}
+	}
+	for _, s := range c.sendsTo[r.Of] {
+		passed := latest != nil && !r.Of.Sharded && s.settled() < latest.Sent
+		if got[s] || s.Sent < r.Confirmed || !(r.Emptied || passed) {
+			continue
+		}
+		kind, owed := c.lossKind(r, s)
+		if !owed {
+			continue
+		}
+		from, to := s.Sent, s.settled()
+		switch kind {
+		case SubscriptionNotMade, ShardMissed:
+			from = r.Confirmed
+		case SubscriberGap, TemporaryEmptied, AcceptedLost:
+			to = max(to, c.nextArrival(s, receipts, latestArrived))
+		}
+		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
+	}
+}
+
+// nextArrival returns when a reader first got a message that was sent after s was stored. By then s was lost.
+func (c *checker) nextArrival(s *Send, receipts []*Receipt, otherwise Time) Time {
+	for _, r := range receipts {
+		if c.byID[r.ID].Sent > s.settled() {
+			return r.Arrived
+		}
+	}
+	return otherwise
+}
+
+// lossKind classifies a message that a reader did not get. owed is false if the sender had no reason to think that it was stored.
+func (c *checker) lossKind(r *Reader, s *Send) (kind Kind, owed bool) {
+	partial := s.Txn != nil && s.Txn.Result == Unknown && c.tookEffect(s.Txn)
+	unaccepted := slices.Contains([]Result{Released, Modified, NoError}, s.result())
+	switch {
+	case r.Of.Kind == Routed:
+		return AcceptedLost, s.confirmed()
+	case !s.confirmed() && !partial && !unaccepted:
+		return "", false
+	case c.bypassed(s):
+		return TopicBypassed, r.Of.Kind == Topic
+	case r.Unbacked || s.Sent < r.Backed:
+		return SubscriptionNotMade, true
+	case s.result() == Released || s.result() == Modified:
+		return UnacceptedLost, true
+	case r.Of.Kind == Temporary:
+		return TemporaryEmptied, true
+	case r.Of.Kind == Topic && !r.Durable:
+		return SubscriberGap, true
+	case r.Of.Kind == Topic && r.Of.Sharded:
+		return ShardMissed, true
+	case unaccepted && len(c.receiptOf[s]) == 0:
+		return UnacceptedLost, true
+	case r.Of.Kind == Topic && c.atSiteReturn(s.Sent, s.settled()):
+		return FormerSiteServed, true
+	case partial:
+		return PartialTransaction, true
+	}
+	return AcceptedLost, true
+}
+
+// checkDuplicates checks each repeated processing of a message from one reader.
+func (c *checker) checkDuplicates(receipts []*Receipt) {
+	previous := map[string]*Receipt{}
+	committed := map[string]*Receipt{}
+	for _, r := range receipts {
+		s, before, earlierCommit := c.byID[r.ID], previous[r.ID], committed[r.ID]
+		previous[r.ID] = r
+		if r.Txn != nil && c.tookEffect(r.Txn) {
+			committed[r.ID] = r
+		}
+		if before == nil {
+			continue
+		}
+		from, to := min(before.Arrived, r.Arrived), max(before.Arrived, r.Arrived)
+		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly })
+		switch {
+		case c.atSiteReturn(from, from) || c.atSiteReturn(to, to):
+			c.add(FormerSiteServed, from, to, s.ID, s)
+		case earlierCommit != nil && c.consumed(r):
+			c.add(CommittedTwice, from, to, s.ID, s)
+		case !r.Redelivered:
+			c.add(UnmarkedDuplicate, from, to, s.ID, s)
+		case before.Txn == nil && !failed:
+			c.add(NeedlessDuplicate, from, to, s.ID, s)
+		}
+	}
+}
+
+// checkOrder checks that the stored messages of one producer are first processed in the order of their sending: all of them if the
+// reader is ordered, and otherwise those of one group.
+func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
+	type stream struct{ producer, group string }
+	newest := map[stream]*Receipt{}
+	seen := map[*Send]bool{}
+	for _, r := range receipts {
+		s := c.byID[r.ID]
+		if seen[s] || !s.confirmed() || s.Delay > 0 || (s.Group == "" && !reader.Ordered) {
+			continue
+		}
+		seen[s] = true
+		key := stream{s.Producer, s.Group}
+		if ahead := newest[key]; ahead != nil && c.byID[ahead.ID].order > s.order {
+			c.add(OutOfOrder, s.Sent, r.Arrived, fmt.Sprintf("%s after %s at %s", s.ID, ahead.ID, reader.Name), s, c.byID[ahead.ID])
+			continue
+		}
+		newest[key] = r
+	}
+}
+
+// checkExclusion checks that one consumer at a time processes the messages of a group, or of a queue with a single active consumer. A
+// consumer whose link ended during the processing cannot be excluded.
+func (c *checker) checkExclusion(reader *Reader, receipts []*Receipt) {
+	active := map[string]*Receipt{} // by group
+	for _, r := range receipts {
+		s := c.byID[r.ID]
+		group := s.Group
+		if reader.Of.Exclusive {
+			group = "all"
+		}
+		if group == "" {
+			continue
+		}
+		other := active[group]
+		if other != nil && other.Consumer != r.Consumer && r.Started < other.Finished && r.Finished > 0 {
+			c.add(TwoConsumers, min(other.Arrived, r.Arrived), r.Started, fmt.Sprintf("%s and %s at %s", other.Consumer, r.Consumer, reader.Name), c.byID[other.ID], s)
+		}
+		if other == nil || r.Finished > other.Finished {
+			active[group] = r
+		}
+	}
+}

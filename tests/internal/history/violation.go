@@ -1,0 +1,129 @@
+package history
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Kind is one way to break a promise.
+type Kind string
+
+// The kinds that [History.Check] finds.
+const (
+	AcceptedLost        Kind = "an accepted message is lost"
+	UnacceptedLost      Kind = "a send returned without an error and is lost"
+	RefusedDelivered    Kind = "a refused message is delivered"
+	ForeignMessage      Kind = "a message arrives that was not sent there"
+	QueueBypassed       Kind = "a message bypasses its queue"
+	TopicBypassed       Kind = "a publish bypasses a subscription"
+	SubscriptionNotMade Kind = "a confirmed subscription does not exist"
+	ShardMissed         Kind = "a subscription misses a shard's messages"
+	FormerSiteServed    Kind = "a site that returns after a promotion serves clients"
+	SubscriberGap       Kind = "an attached subscriber misses messages"
+	TemporaryEmptied    Kind = "a temporary queue loses messages"
+	UnmarkedDuplicate   Kind = "a message is processed again without a mark"
+	NeedlessDuplicate   Kind = "a message is processed again although nothing failed"
+	CommittedTwice      Kind = "a message is consumed by two commits"
+	PartialTransaction  Kind = "a transaction takes effect in part"
+	NeedlessRollback    Kind = "a commit fails although nothing failed meanwhile"
+	NeedlessRejection   Kind = "a send is rejected although nothing failed"
+	OutOfOrder          Kind = "messages are processed out of order"
+	TwoConsumers        Kind = "two consumers are active at once"
+	Early               Kind = "a delayed message arrives early"
+)
+
+// The kinds that applications and the simulation report.
+const (
+	FalseDeletion      Kind = "a link is told that its queue or topic no longer exists"
+	AttachRefused      Kind = "a valid attach is refused"
+	NoCoordinator      Kind = "the transaction coordinator is refused"
+	LockedOut          Kind = "a subscriber is locked out by its own old link"
+	Disconnected       Kind = "a link or connection is ended"
+	NotDetached        Kind = "a deleted topic keeps its publishers"
+	FalseUnsubscribe   Kind = "a confirmed unsubscribe leaves the subscription"
+	ReplyBlocked       Kind = "a reply to a vanished temporary queue waits forever"
+	Stuck              Kind = "a wait does not end"
+	ReplicationStopped Kind = "replication between the sites does not resume"
+	Leak               Kind = "something remains after its client has left"
+	BrokenInvariant    Kind = "an invariant is broken"
+	ProtocolViolation  Kind = "a router breaks the protocol"
+)
+
+// A Violation is one broken promise.
+type Violation struct {
+	Kind   Kind
+	Text   string
+	Events []string // what happened to the messages concerned
+	Faults []*Fault // those that may have caused it
+
+	from, to Time // the cause lies between them
+}
+
+func (v Violation) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: %s (%s to %s)", v.Kind, v.Text, clock(v.from), clock(v.to))
+	for _, event := range v.Events {
+		fmt.Fprintf(&b, "\n    %s", event)
+	}
+	for _, f := range v.Faults {
+		fmt.Fprintf(&b, "\n    fault %v", f)
+	}
+	return b.String()
+}
+
+// Recovery is how long after its end a fault may still have effects. It covers a connection's idle timeout, a connector's retry and
+// the routing protocol.
+const Recovery = 30 * time.Second
+
+// faultsBetween returns the faults that may have had effects between two times.
+func (h *History) faultsBetween(from, to Time) (faults []*Fault) {
+	for _, f := range h.faults {
+		if f.Start <= to && from <= f.End+Recovery {
+			faults = append(faults, f)
+		}
+	}
+	return faults
+}
+
+// Recovered reports whether f is the only fault that may still have effects. Only the goroutine that injects faults may call it.
+func (h *History) Recovered(f *Fault) bool {
+	return slices.Equal(h.faultsBetween(h.Now(), h.Now()), []*Fault{f})
+}
+
+func (s *Send) String() string {
+	text := fmt.Sprintf("%s: %s sent %s to %s", clock(s.Sent), s.Producer, s.ID, s.To.Name)
+	if s.Group != "" {
+		text += " in group " + s.Group
+	}
+	if s.Txn != nil {
+		return fmt.Sprintf("%s in %v", text, s.Txn)
+	}
+	return fmt.Sprintf("%s: %s", text, describe(s.Result, s.Reason, s.Answered))
+}
+
+func (x *Transaction) String() string {
+	return fmt.Sprintf("the transaction that %s began at %s: %s", x.App, clock(x.Began), describe(x.Result, x.Reason, x.Ended))
+}
+
+func describe(result Result, reason string, at Time) string {
+	if result == Unknown {
+		return strings.TrimSpace("result unknown " + reason)
+	}
+	return strings.TrimSpace(fmt.Sprintf("%s at %s %s", result, clock(at), reason))
+}
+
+func (r *Receipt) String() string {
+	text := fmt.Sprintf("%s: %s processed %s of %s, which arrived at %s", clock(r.Started), r.Consumer, r.ID, r.From.Name, clock(r.Arrived))
+	if r.Redelivered {
+		text += ", marked as redelivered"
+	}
+	if r.Direct {
+		text += ", without passing a broker"
+	}
+	if r.Txn != nil {
+		text += fmt.Sprintf(", in %v", r.Txn)
+	}
+	return text
+}

@@ -1,0 +1,101 @@
+package simnet
+
+import "time"
+
+// Paths selects the directions in which a fault applies, by the names of the sending and the receiving host.
+type Paths func(from, to string) bool
+
+// Between selects both directions between two hosts.
+func Between(a, b string) Paths {
+	return func(from, to string) bool { return (from == a && to == b) || (from == b && to == a) }
+}
+
+// Around selects everything that a host sends or receives.
+func Around(name string) Paths {
+	return func(from, to string) bool { return from == name || to == name }
+}
+
+// A condition is a fault that lasts. Conditions may overlap.
+type condition struct {
+	paths  Paths
+	blocks bool
+	delay  time.Duration
+}
+
+// Block makes paths silent until end is called. Their connections stay open, and the bytes wait.
+func (n *Network) Block(paths Paths) (end func()) {
+	return n.impose(&condition{paths: paths, blocks: true})
+}
+
+// Delay adds latency to paths until end is called.
+func (n *Network) Delay(paths Paths, delay time.Duration) (end func()) {
+	return n.impose(&condition{paths: paths, delay: delay})
+}
+
+func (n *Network) impose(c *condition) (end func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.conditions[c] = struct{}{}
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		delete(n.conditions, c)
+		n.changed.Broadcast()
+	}
+}
+
+// blocked reports whether a path is blocked. The caller holds the lock.
+func (n *Network) blocked(from, to *Host) bool {
+	for c := range n.conditions {
+		if c.blocks && c.paths(from.name, to.name) {
+			return true
+		}
+	}
+	return false
+}
+
+// delay returns the latency that faults add to a path. The caller holds the lock.
+func (n *Network) delay(from, to *Host) (sum time.Duration) {
+	for c := range n.conditions {
+		if c.paths(from.name, to.name) {
+			sum += c.delay
+		}
+	}
+	return sum
+}
+
+// Reset ends the connections on paths at once, and loses their bytes in flight.
+func (n *Network) Reset(paths Paths) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if paths(c.from.name, c.to.name) || paths(c.to.name, c.from.name) {
+			c.reset = true
+			c.inner[0].Close()
+			c.inner[1].Close()
+		}
+	}
+	n.changed.Broadcast()
+}
+
+// Crash takes the host off the network permanently, as the end of its process does. The bytes that it has written still travel. Its
+// peers then see the end of their connections, which they do not while their paths are blocked.
+func (h *Host) Crash() {
+	n := h.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h.crashed = true
+	for _, l := range n.listeners {
+		if l.host == h {
+			l.close()
+		}
+	}
+	for c := range n.conns {
+		if c.from == h {
+			c.outer[0].Close()
+		}
+		if c.to == h {
+			c.outer[1].Close()
+		}
+	}
+}

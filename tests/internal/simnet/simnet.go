@@ -1,0 +1,237 @@
+// Package simnet is an in-memory network with faults, for servers that run in one testing/synctest bubble.
+//
+// It behaves as TCP does. A connection keeps its bytes in order and pushes back on its writer. Bytes that cannot pass wait until they
+// can, and are lost only when the connection is reset.
+package simnet
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"qdrouter/internal/socket"
+)
+
+const (
+	// connectTimeout is how long a connection attempt waits while its path is blocked.
+	connectTimeout = time.Minute
+	// backlog is the number of connections that a listener has not accepted yet, beyond which attempts are refused.
+	backlog = 4096
+	// segmentSize is the most bytes that pass in one direction of a connection in one latency.
+	segmentSize = 64 << 10
+)
+
+// A Network connects hosts. Its addresses are numeric, and are not tied to hosts: an address belongs to the host that listens on it.
+type Network struct {
+	mu         sync.Mutex
+	changed    sync.Cond // signals the end of a fault, of a connection or of an attempt
+	latency    time.Duration
+	listeners  map[string]*listener
+	conns      map[*conn]struct{}
+	conditions map[*condition]struct{}
+	relays     sync.WaitGroup
+	observe    func(segment []byte)
+}
+
+// New returns a network with the given one-way latency between any two hosts.
+func New(latency time.Duration) *Network {
+	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, conditions: map[*condition]struct{}{}}
+	n.observe = func([]byte) {}
+	n.changed.L = &n.mu
+	return n
+}
+
+// Observe has f called, concurrently, with the bytes of all connections as they arrive. Call it before the first connection is made.
+func (n *Network) Observe(f func(segment []byte)) { n.observe = f }
+
+// Close resets all connections and waits for the network's goroutines.
+func (n *Network) Close() {
+	n.Reset(func(string, string) bool { return true })
+	n.relays.Wait()
+}
+
+// A Host is one run of a process. A process that restarts gets a new Host with the same name.
+type Host struct {
+	network *Network
+	name    string
+	crashed bool // guarded by network.mu
+}
+
+// Host returns a new host. Faults select hosts by name.
+func (n *Network) Host(name string) *Host { return &Host{network: n, name: name} }
+
+// A conn is a connection: a pipe to each host, and a relay for each direction between the pipes.
+type conn struct {
+	from, to *Host
+	outer    [2]*socket.Pipe // the hosts' ends of the pipes
+	inner    [2]*socket.Pipe // the relays' ends of the pipes
+	relays   int             // the number that still run
+	reset    bool
+}
+
+// An endpoint is a host's end of a connection. Servers expect TCP addresses.
+type endpoint struct {
+	*socket.Pipe
+	local, remote net.Addr
+}
+
+// LocalAddr implements net.Conn.
+func (e endpoint) LocalAddr() net.Addr { return e.local }
+
+// RemoteAddr implements net.Conn.
+func (e endpoint) RemoteAddr() net.Addr { return e.remote }
+
+// Dial connects to the host that listens on an address. It waits while the path to that host is blocked.
+func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
+	n := h.network
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	select {
+	case <-ctx.Done():
+	case <-time.After(2 * n.latency):
+	}
+	defer context.AfterFunc(ctx, n.wake)()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for {
+		l := n.listeners[address]
+		switch {
+		case ctx.Err() != nil:
+			return nil, syscall.ETIMEDOUT
+		case h.crashed || l == nil || len(l.pending) == backlog:
+			return nil, syscall.ECONNREFUSED
+		case !n.blocked(h, l.host) && !n.blocked(l.host, h):
+			return n.connect(h, l), nil
+		}
+		n.changed.Wait()
+	}
+}
+
+func (n *Network) wake() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.changed.Broadcast()
+}
+
+// connect creates a connection and returns the caller's end. The caller holds the lock.
+func (n *Network) connect(from *Host, l *listener) net.Conn {
+	near, nearInner := socket.NewPipe()
+	far, farInner := socket.NewPipe()
+	c := &conn{from: from, to: l.host, outer: [2]*socket.Pipe{near, far}, inner: [2]*socket.Pipe{nearInner, farInner}, relays: 2}
+	n.conns[c] = struct{}{}
+	n.relays.Go(func() { n.relay(c, c.from, c.to, nearInner, farInner) })
+	n.relays.Go(func() { n.relay(c, c.to, c.from, farInner, nearInner) })
+	caller := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
+	l.pending <- endpoint{far, l.address, caller}
+	return endpoint{near, caller, l.address}
+}
+
+// relay carries one direction of a connection. The end of the stream travels as the bytes do.
+func (n *Network) relay(c *conn, from, to *Host, in io.Reader, out io.WriteCloser) {
+	defer n.relayEnded(c)
+	defer out.Close()
+	segment := make([]byte, 1<<10)
+	for {
+		size, err := in.Read(segment)
+		if !n.travel(c, from, to) || err != nil {
+			return
+		}
+		n.observe(segment[:size])
+		_, _ = out.Write(segment[:size]) // a host that has closed its end loses the bytes; the other relay reports its close
+		if size == len(segment) && size < segmentSize {
+			segment = make([]byte, segmentSize)
+		}
+	}
+}
+
+// travel waits for the latency of a path, and then while it is blocked. It reports false if the connection was reset.
+func (n *Network) travel(c *conn, from, to *Host) bool {
+	n.mu.Lock()
+	latency := n.latency + n.delay(from, to)
+	n.mu.Unlock()
+	time.Sleep(latency)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for !c.reset && n.blocked(from, to) {
+		n.changed.Wait()
+	}
+	return !c.reset
+}
+
+func (n *Network) relayEnded(c *conn) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c.relays--
+	if c.relays == 0 {
+		delete(n.conns, c)
+	}
+}
+
+type listener struct {
+	host    *Host
+	address *net.TCPAddr
+	pending chan net.Conn
+	closed  chan struct{}
+}
+
+// Listen listens on an address.
+func (h *Host) Listen(address string) (net.Listener, error) {
+	parsed, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return nil, err
+	}
+	n := h.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if h.crashed || n.listeners[address] != nil {
+		return nil, syscall.EADDRINUSE
+	}
+	l := &listener{host: h, address: net.TCPAddrFromAddrPort(parsed), pending: make(chan net.Conn, backlog), closed: make(chan struct{})}
+	n.listeners[address] = l
+	return l, nil
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.pending:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (l *listener) Close() error {
+	n := l.host.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l.close()
+	return nil
+}
+
+// close frees the address and ends the connections that were not accepted. The caller holds the network's lock.
+func (l *listener) close() {
+	n := l.host.network
+	if n.listeners[l.address.String()] != l {
+		return
+	}
+	delete(n.listeners, l.address.String())
+	close(l.closed)
+	n.changed.Broadcast()
+	for {
+		select {
+		case c := <-l.pending:
+			c.Close()
+		default:
+			return
+		}
+	}
+}
+
+// Addr implements net.Listener.
+func (l *listener) Addr() net.Addr { return l.address }

@@ -1,0 +1,173 @@
+package queues
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/history"
+)
+
+// An app is an application in a run. It uses the test client, and is the testing.TB of its connections: a wait that fails ends only
+// the current attempt, after which the application reconnects as a library does.
+type app struct {
+	*run
+	name   string // also its container id
+	node   *node
+	stage  *stage
+	random *rand.Rand
+	retry  time.Duration // the longest pause before it reconnects
+	main   func(*app)
+
+	lateFailures int // attempts that failed while the network was calm
+
+	// The current attempt.
+	conns    []*conn
+	cleanups []func()
+	failure  string
+}
+
+// addApp adds an application at a random router.
+func (r *run) addApp(name string, s *stage, main func(*app)) {
+	r.apps = append(r.apps, &app{
+		run: r, name: name, stage: s, main: main, node: pick(r.random, r.nodes...),
+		random: rand.New(rand.NewPCG(r.random.Uint64(), 0)),
+		retry:  pick(r.random, 200*time.Millisecond, 200*time.Millisecond, 10*time.Second),
+	})
+}
+
+// ending reports whether the application should finish its work and leave.
+func (a *app) ending() bool { return a.stage.ending.Load() }
+
+// think pauses for a random time.
+func (a *app) think(most time.Duration) {
+	if a.slow.Load() {
+		most = max(most, 30*time.Second)
+	}
+	time.Sleep(upTo(a.random, most))
+}
+
+func (a *app) adopt(c *conn) {
+	c.excused = func() bool { return !a.calm() }
+	a.conns = append(a.conns, c)
+}
+
+func (a *app) Helper()           {}
+func (a *app) Cleanup(f func())  { a.cleanups = append(a.cleanups, f) }
+func (a *app) Fatal(args ...any) { a.Fatalf("%s", fmt.Sprint(args...)) }
+
+func (a *app) Fatalf(format string, args ...any) {
+	a.failure = fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+// Errorf is how the test client reports a frame that it must not get.
+func (a *app) Errorf(format string, args ...any) {
+	a.report(history.ProtocolViolation, a.history.Now(), format, args...)
+}
+
+func (a *app) report(kind history.Kind, since history.Time, format string, args ...any) {
+	a.history.Report(kind, since, "%s: %s", a.name, fmt.Sprintf(format, args...))
+}
+
+// try connects to the application's router, runs work and closes the connection. It reports whether work returned.
+func (a *app) try(work func(*session)) bool { return a.tryAt(a.node, work) }
+
+func (a *app) tryAt(n *node, work func(*session)) bool {
+	outages := n.outages.Load()
+	completed := false
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		s := dialAs(a, n.clients, a.name).session()
+		work(s)
+		completed = true
+		s.conn.close()
+	}()
+	<-ended
+	if a.failure != "" {
+		a.reportFailure(outages%2 == 1 || n.outages.Load() != outages)
+	}
+	for _, f := range slices.Backward(a.cleanups) {
+		f()
+	}
+	failed := a.failure != ""
+	a.conns, a.cleanups, a.failure = nil, nil, ""
+	if failed {
+		a.pauseAfterFailure()
+	}
+	return completed
+}
+
+// pauseAfterFailure waits before the next attempt. An application that keeps failing in a calm network ends, so that the run does.
+func (a *app) pauseAfterFailure() {
+	const limit = 5
+	if a.calm() {
+		a.lateFailures++
+	}
+	if a.lateFailures == limit {
+		a.report(history.Stuck, a.history.Now(), "gave up after %d attempts in a calm network", limit)
+		runtime.Goexit()
+	}
+	a.think(a.retry)
+}
+
+// reportFailure records why an attempt has failed. The end of a connection is no violation if its router had an outage.
+func (a *app) reportFailure(hadOutage bool) {
+	kind := history.Stuck
+	if len(a.conns) == 0 {
+		kind = history.Disconnected
+	}
+	for _, c := range a.conns {
+		c.do(func() {
+			if c.peerClose != nil || c.err != nil {
+				kind = history.Disconnected
+			}
+		})
+	}
+	if kind == history.Disconnected && hadOutage {
+		return
+	}
+	if kind == history.Stuck && !strings.Contains(a.failure, "timed out") {
+		kind = linkFailureKind(a.failure)
+	}
+	a.report(kind, a.history.Now(), "%s", a.failure)
+}
+
+// linkFailureKind classifies the test client's text for a link that was refused or detached.
+func linkFailureKind(text string) history.Kind {
+	switch {
+	case strings.Contains(text, string(amqp.ErrCondResourceDeleted)) || strings.Contains(text, "qd:no-route-to-dest"):
+		return history.FalseDeletion
+	case strings.Contains(text, string(amqp.ErrCondResourceLocked)):
+		return history.LockedOut
+	case strings.Contains(text, "coordinator was refused: "+string(amqp.ErrCondPreconditionFailed)):
+		return history.NoCoordinator
+	case strings.Contains(text, "refused"):
+		return history.AttachRefused
+	}
+	return history.Disconnected
+}
+
+// usable reports whether a link and its connection still work. A library drops its prefetch when they do not.
+func (l *link) usable() bool {
+	return locked(l.conn, func() bool { return l.lost() == nil && l.conn.peerClose == nil && l.conn.err == nil })
+}
+
+// expectUsable ends the attempt unless the link is usable.
+func (l *link) expectUsable() {
+	if !l.usable() {
+		l.await("the link's next use", func() bool { return false })
+	}
+}
+
+// within waits up to a duration for a condition that need not come true.
+func (l *link) within(d time.Duration, done func() bool) bool {
+	deadline := time.Now().Add(d)
+	l.await("the time to pass", func() bool { return done() || !time.Now().Before(deadline) }) // heartbeats wake it
+	return locked(l.conn, done)
+}

@@ -1,0 +1,208 @@
+package queues
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/history"
+)
+
+// quietPeriod is how long a consumer that is ending waits for another message. It is longer than any delivery delay of a workload.
+const quietPeriod = 20 * time.Second
+
+// A consumption says how a consumer works.
+type consumption struct {
+	prefetch int
+	work     time.Duration // the longest processing time
+	stay     time.Duration // the longest time before it leaves in good order; 0 = it stays
+
+	// process handles and acknowledges one message; nil = it is accepted.
+	process func(d *delivery, r *history.Receipt)
+}
+
+// chooseConsumption returns a consumer that keeps up, or one that builds a backlog.
+func (a *app) chooseConsumption() consumption {
+	return consumption{
+		prefetch: pick(a.random, 1, 10, 1000),
+		work:     pick(a.random, 20*time.Millisecond, 300*time.Millisecond, 2*time.Second),
+		stay:     pick(a.random, 0, 0, 40*time.Second),
+	}
+}
+
+// recordReceipt records that the application starts to process a delivery.
+func (a *app) recordReceipt(from *history.Reader, d *delivery) *history.Receipt {
+	id, rest, _ := strings.Cut(d.body(), " ")
+	if rest != "" && rest != padding {
+		a.report(history.ForeignMessage, a.history.Now(), "the body of %s is damaged", id)
+	}
+	_, direct := d.message.DeliveryAnnotations.Get(hopMarker)
+	r := &history.Receipt{
+		ID: id, From: from, Consumer: a.name, Direct: direct, Redelivered: d.header().DeliveryCount > 0,
+		Arrived: a.history.Now() - time.Since(d.arrived),
+	}
+	a.history.AddReceipt(r)
+	return r
+}
+
+// consume processes messages as a JMS listener does. It reports whether it has emptied the reader because the application is ending;
+// otherwise its stay is over.
+func (a *app) consume(l *receiver, from *history.Reader, c consumption) (emptied bool) {
+	leave := time.Now().Add(upTo(a.random, c.stay+1))
+	l.grant(c.prefetch)
+	for lastMessage := time.Now(); c.stay == 0 || a.ending() || time.Now().Before(leave); {
+		if !a.ending() {
+			lastMessage = time.Now()
+		}
+		if !l.within(time.Second, func() bool { return len(l.inbox) > 0 }) {
+			if a.ending() && time.Since(lastMessage) > quietPeriod {
+				return true
+			}
+			continue
+		}
+		l.expectUsable()
+		d := l.receive(1)[0]
+		r := a.recordReceipt(from, d)
+		if !a.ending() {
+			a.think(c.work)
+		}
+		l.expectUsable()
+		r.Finished = a.history.Now()
+		if c.process == nil {
+			accept(d)
+		} else {
+			c.process(d, r)
+		}
+		lastMessage = time.Now()
+		l.replenish(c.prefetch)
+	}
+	return false
+}
+
+// replenish restores the credit once half of the prefetch is processed.
+func (r *receiver) replenish(prefetch int) {
+	held := locked(r.conn, func() int { return len(r.inbox) })
+	if credit := locked(r.conn, r.credit); credit+held <= prefetch/2 {
+		r.grant(prefetch - held)
+	}
+}
+
+// addConsumers adds competing consumers of a queue. prepare, if not nil, attaches what else a consumer needs, and returns its
+// consumption's process function.
+func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare func(*app, *session) func(*delivery, *history.Receipt)) {
+	// An acknowledgement that is rolled back returns its message behind the prefetch.
+	ordered := (count == 1 || queue.Exclusive) && prepare == nil
+	reader := r.history.AddReader(&history.Reader{Name: queue.Name, Of: queue, Ordered: ordered, Emptied: true})
+	if queue.Kind == history.Queue {
+		r.queues = append(r.queues, queue.Name)
+	}
+	for i := range count {
+		r.addApp(fmt.Sprintf("%s-consumer%d", queue.Name, i), s, func(a *app) {
+			c := a.chooseConsumption()
+			for emptied := false; !emptied; a.think(5 * time.Second) {
+				for !a.try(func(s *session) {
+					if prepare != nil {
+						c.process = prepare(a, s)
+					}
+					l := s.receiver(queue.Name)
+					l.expectAttached()
+					emptied = a.consume(l, reader, c)
+				}) {
+				}
+			}
+		})
+	}
+}
+
+// A subscription is a durable subscription as its consumers know it.
+type subscription struct {
+	topic  *history.Destination
+	name   string
+	shared bool
+
+	mu     sync.Mutex
+	reader *history.Reader // nil until an attach is confirmed
+}
+
+// askForBroker makes the answer to an attach show whether a broker is behind it (QUEUE 7.8).
+func askForBroker(a *amqp.Attach) { a.DesiredCapabilities = symbols("SHARED-SUBS") }
+
+func (l *link) hasBroker() bool { return l.answer.OfferedCapabilities.HasSymbol("SHARED-SUBS") }
+
+// attach attaches a consumer of the subscription, and records the confirmation.
+func (sub *subscription) attach(a *app, s *session) *receiver {
+	option := durableSubscriber(sub.name)
+	if sub.shared {
+		option = sharedSubscriber(sub.name, true)
+	}
+	l := s.receiver(sub.topic.Name, option, askForBroker)
+	l.expectAttached()
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.reader == nil {
+		sub.reader = a.history.AddReader(&history.Reader{Name: sub.name, Of: sub.topic, Durable: true, Ordered: !sub.shared, Unbacked: !l.hasBroker()})
+	}
+	if sub.reader.Unbacked && l.hasBroker() {
+		sub.reader.Unbacked = false
+		sub.reader.Backed = a.history.Now()
+	}
+	return l
+}
+
+func (sub *subscription) markEmptied() {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	sub.reader.Emptied = true
+}
+
+// subscribeDurably consumes from a durable subscription, and is often absent. Now and then it unsubscribes, and starts another one.
+func subscribeDurably(a *app, sub *subscription) {
+	c := a.chooseConsumption()
+	c.stay = pick(a.random, 0, 5*time.Second, 40*time.Second)
+	absence := pick(a.random, 5*time.Second, time.Minute)
+	for generation, emptied := 1, false; !emptied; {
+		left := a.try(func(s *session) {
+			l := sub.attach(a, s)
+			emptied = a.consume(l, sub.reader, c)
+			switch {
+			case emptied:
+				sub.markEmptied()
+			case sub.shared || !chance(a.random, 4):
+				l.suspend()
+			default:
+				old := sub.reader
+				generation++
+				sub = &subscription{topic: sub.topic, name: fmt.Sprint(a.name, "-", generation)}
+				a.unsubscribe(l, old)
+			}
+		})
+		if left && !emptied {
+			a.think(absence)
+		}
+	}
+}
+
+// unsubscribe closes the link of a durable subscription, and records it if that is confirmed.
+func (a *app) unsubscribe(l *receiver, subscription *history.Reader) {
+	l.expectUsable()
+	l.detach()
+	if l.peerDetach.Closed && l.peerDetach.Error == nil {
+		a.unsubscribed.Store(subscription.Name, subscription.Confirmed)
+	}
+}
+
+// subscribeTransiently has a new non-durable subscription on each link.
+func subscribeTransiently(a *app, topic *history.Destination) {
+	c := a.chooseConsumption()
+	for emptied := false; !emptied; {
+		a.try(func(s *session) {
+			l := s.receiver(topic.Name, subscriber, askForBroker)
+			l.expectAttached()
+			reader := a.history.AddReader(&history.Reader{Name: a.name, Of: topic, Ordered: true, Unbacked: !l.hasBroker()})
+			emptied = a.consume(l, reader, c)
+			reader.Emptied = emptied
+		})
+	}
+}

@@ -1,0 +1,97 @@
+package queues
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"qdrouter/tests/internal/history"
+)
+
+// A knownViolation is a fault of the product that is not fixed yet. A violation that matches none fails the simulation. The list only
+// shrinks: a fix removes its row, and a new kind of fault is fixed instead of being listed.
+type knownViolation struct {
+	kind  history.Kind
+	when  func(history.Violation) bool
+	cause string
+}
+
+var knownViolations = []*knownViolation{
+	// What routers know about queues and topics.
+	{history.TopicBypassed, afterOutage, "a router takes a topic that it has not heard of, or has forgotten, for an ordinary address"},
+	{history.QueueBypassed, afterOutage, "the same for a queue"},
+	{history.NoCoordinator, afterOutage, "a router that has not heard of a broker has no coordinator"},
+	{history.FalseDeletion, afterOutage, "a router forgets a name in a long or a second outage, and reports that as a deletion"},
+	{history.SubscriptionNotMade, always, "a router that does not know a topic yet confirms subscriptions itself"},
+	{history.FalseUnsubscribe, afterOutage, "a router confirms an unsubscribe that has not reached every broker"},
+	{history.ShardMissed, afterOutage, "a subscription is made only at the shards that are online"},
+	{history.NotDetached, always, "the publishers of a deleted topic are moved to the ordinary address"},
+	{history.FormerSiteServed, afterSiteLoss, "the site is taken for a second shard until its bridge connects"},
+	{history.ReplicationStopped, liveAtBothSites, "a subscription is made at both sites in that time"},
+
+	// What a client's link loses with its broker link.
+	{history.UnacceptedLost, afterOutage, "sends in flight are released or modified"},
+	{history.UnmarkedDuplicate, afterOutage, "a consumer keeps its prefetch, and its acknowledgements are dropped"},
+	{history.NeedlessDuplicate, afterOutage, "the same in a planned event"},
+	{history.NeedlessRollback, afterOutage, "each message of that prefetch fails a transaction"},
+	{history.TwoConsumers, afterOutage, "the broker forgets the active consumer, which keeps its prefetch"},
+	{history.OutOfOrder, afterOutage, "the old broker link holds messages while the new one consumes"},
+	{history.LockedOut, afterOutage, "the old broker link holds the subscription"},
+	{history.SubscriberGap, afterOutage, "a non-durable subscription ends with its broker link"},
+	{history.TemporaryEmptied, afterOutage, "a temporary queue ends with its broker link"},
+	{history.ReplyBlocked, afterOutage, "its name states a former leader, which is taken to be in an outage"},
+}
+
+func always(history.Violation) bool { return true }
+
+// afterOutage requires a fault that can end a connection or a broker. A reload is none.
+func afterOutage(v history.Violation) bool {
+	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.Kind != "reload" })
+}
+
+func afterSiteLoss(v history.Violation) bool {
+	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.LosesTail })
+}
+
+func liveAtBothSites(v history.Violation) bool {
+	return afterSiteLoss(v) && strings.Contains(v.Text, "/$sub/") && strings.Contains(v.Text, "live at both sites")
+}
+
+// knownAs returns the known violation that v is an instance of, or nil.
+func knownAs(v history.Violation) *knownViolation {
+	for _, k := range knownViolations {
+		if k.kind == v.Kind && k.when(v) {
+			return k
+		}
+	}
+	return nil
+}
+
+// A tally counts the seeds that found each known violation.
+type tally struct {
+	mu    sync.Mutex
+	seeds int
+	found map[*knownViolation]int
+}
+
+func (t *tally) add(known []*knownViolation) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.found == nil {
+		t.found = map[*knownViolation]int{}
+	}
+	t.seeds++
+	for _, k := range known {
+		t.found[k]++
+	}
+}
+
+func (t *tally) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "of %d seeds, these found a known violation:", t.seeds)
+	for _, k := range knownViolations {
+		fmt.Fprintf(&b, "\n%6d  %s: %s", t.found[k], k.kind, k.cause)
+	}
+	return b.String()
+}

@@ -1,0 +1,190 @@
+package queues
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/tests/internal/history"
+)
+
+// A node is a router of a run, with what the faults have done to it.
+type node struct {
+	*router
+	running atomic.Pointer[simProcess] // nil while it is stopped
+
+	// outages counts the starts and the ends of faults that may end its clients' connections. It is odd during one.
+	outages atomic.Int64
+}
+
+func (n *node) start() {
+	start(n.router)
+	n.running.Store(n.process.(*simProcess))
+}
+
+// A hosting says where the queues of a run are.
+type hosting string
+
+const (
+	oneBroker    hosting = "one broker"
+	brokerOnEdge hosting = "a broker on an edge router"
+	raftCluster  hosting = "a cluster"
+	twoSite      hosting = "two sites"
+	twoShards    hosting = "two shards"
+)
+
+// A layout is the network of a run. All its settings are the defaults.
+type layout struct {
+	shape     string
+	hosting   hosting
+	templates bool // queues and topics come from templates, where that is possible
+	nodes     []*node
+	links     [][2]*node // from connector to listener
+	brokers   []*node
+}
+
+func (l *layout) String() string {
+	var links, brokers []string
+	for _, link := range l.links {
+		links = append(links, link[0].id+">"+link[1].id)
+	}
+	for _, n := range l.brokers {
+		brokers = append(brokers, n.id)
+	}
+	return fmt.Sprintf("%s (%s), %s (%s), templates %v", l.shape, strings.Join(links, " "), l.hosting, strings.Join(brokers, " "), l.templates)
+}
+
+func (l *layout) add(r *router) *node {
+	n := &node{router: r}
+	l.nodes = append(l.nodes, n)
+	return n
+}
+
+func (l *layout) connect(from, to *node) {
+	if from != to && !slices.Contains(l.links, [2]*node{from, to}) && !slices.Contains(l.links, [2]*node{to, from}) {
+		from.join(to.router)
+		l.links = append(l.links, [2]*node{from, to})
+	}
+}
+
+func (r *run) chooseLayout() {
+	r.shape = pick(r.random, "hub", "mesh", "chain")
+	r.hosting = pick(r.random, oneBroker, brokerOnEdge, raftCluster, twoSite, twoShards)
+	r.templates = r.hosting != twoSite && chance(r.random, 3)
+	for i := range 3 + r.random.IntN(3) {
+		r.add(interior(r, string(rune('A'+i))))
+	}
+	interiors := slices.Clone(r.nodes)
+	for i, n := range interiors[1:] {
+		if r.shape == "hub" {
+			r.connect(n, interiors[0])
+		} else {
+			r.connect(n, interiors[i])
+		}
+	}
+	if r.shape == "mesh" {
+		r.connect(interiors[0], interiors[len(interiors)-1])
+		r.connect(pick(r.random, interiors...), pick(r.random, interiors...))
+	}
+	addEdge := func(id string) *node {
+		n := r.add(edge(r, id))
+		for range 1 + r.random.IntN(2) {
+			r.connect(n, pick(r.random, interiors...))
+		}
+		return n
+	}
+	for i := range r.random.IntN(3) {
+		addEdge(fmt.Sprint("edge", i+1))
+	}
+
+	r.random.Shuffle(len(interiors), func(i, j int) { interiors[i], interiors[j] = interiors[j], interiors[i] })
+	switch r.hosting {
+	case oneBroker:
+		r.brokers = interiors[:1]
+	case brokerOnEdge:
+		r.brokers = []*node{addEdge("edge0")}
+	case raftCluster:
+		r.brokers = interiors[:3]
+	case twoSite, twoShards:
+		r.brokers = interiors[:2]
+	}
+	r.configureBrokers()
+}
+
+func (r *run) configureBrokers() {
+	if r.hosting == raftCluster {
+		formCluster([]*router{r.brokers[0].router, r.brokers[1].router, r.brokers[2].router}, nil)
+		return
+	}
+	for i, n := range r.brokers {
+		n.sections = append(n.sections, storeSection(r))
+		if r.hosting == twoSite {
+			n.sections = append(n.sections,
+				section("replicationSource", attributes{"name": "events-of-" + n.id}),
+				section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + r.brokers[1-i].id}))
+		}
+	}
+}
+
+// A placement is the routers that declare the queues of one workload.
+type placement struct {
+	nodes   []*node
+	sharded bool
+}
+
+// place chooses the brokers of a workload. Only a workload that needs neither order nor transactions may be sharded.
+func (r *run) place(shardable bool) placement {
+	switch {
+	case r.hosting == raftCluster:
+		return placement{nodes: r.brokers}
+	case r.hosting == twoShards && shardable:
+		return placement{nodes: r.brokers, sharded: true}
+	case r.hosting == twoShards:
+		return placement{nodes: []*node{pick(r.random, r.brokers...)}}
+	}
+	return placement{nodes: r.brokers[:1]}
+}
+
+// declare adds a queue or topic to the configuration of its brokers.
+func (r *run) declare(at placement, kind history.DestinationKind, name string, settings attributes) *history.Destination {
+	sectionName := map[history.DestinationKind]string{history.Queue: "queue", history.Topic: "topic"}[kind]
+	all := attributes{"name": name}
+	if r.templates {
+		sectionName += "Template"
+		all = attributes{"prefix": name}
+		name += ".1"
+	}
+	if r.hosting == twoSite {
+		all["generateQueueEvents"] = 2
+	}
+	maps.Copy(all, settings)
+	for _, n := range at.nodes {
+		n.sections = append(n.sections, section(sectionName, all))
+	}
+	return &history.Destination{Name: name, Kind: kind, Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
+}
+
+// startRouters starts all routers at once. In some runs the applications start at the same moment, as after a power failure.
+func (r *run) startRouters() {
+	for _, i := range r.random.Perm(len(r.nodes)) {
+		r.nodes[i].start()
+	}
+	if chance(r.random, 4) {
+		r.endFault(r.beginFault(&history.Fault{Kind: "cold start"}))
+		return
+	}
+	time.Sleep(history.Recovery)
+}
+
+// leader returns the router that answers requests about a cluster's queues, or otherwise the first router with a broker.
+func (r *run) leader() *node {
+	for _, n := range r.brokers {
+		if p := n.running.Load(); p != nil && p.leads() {
+			return n
+		}
+	}
+	return r.brokers[0]
+}

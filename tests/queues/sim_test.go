@@ -1,0 +1,165 @@
+package queues
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"qdrouter/tests/internal/history"
+)
+
+var (
+	simSeed  = flag.Uint64("sim.seed", 0, "run only this seed of TestSimulation, and print all that it finds")
+	simTime  = flag.Duration("sim.time", 0, "run new seeds of TestSimulation for this long, instead of the fixed ones")
+	keepLogs = flag.Bool("sim.logs", false, "keep the routers' logs of simulations that pass")
+)
+
+// fixedSeeds is the number of seeds, counted from 1, that run by default.
+const fixedSeeds = 40
+
+// TestSimulation runs applications on a random network with random faults, and checks what they saw. A seed chooses the layout, the
+// applications and the faults. It does not fix the order of goroutines, so two runs of one seed differ in detail.
+func TestSimulation(t *testing.T) {
+	t.Parallel()
+	var found tally
+	runSeed := func(seed uint64) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { simulateSeed(t, seed, &found) })
+	}
+	next, more := atomic.Uint64{}, func(seed uint64) bool { return seed <= fixedSeeds }
+	switch {
+	case *simSeed != 0:
+		runSeed(*simSeed)
+		return
+	case *simTime != 0:
+		end := time.Now().Add(*simTime)
+		next.Store(uint64(rand.Uint32()))
+		more = func(uint64) bool { return time.Now().Before(end) }
+	}
+	var workers sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for seed := next.Add(1); more(seed); seed = next.Add(1) {
+				runSeed(seed)
+			}
+		})
+	}
+	workers.Wait()
+	t.Log(&found)
+}
+
+// simulateSeed runs one seed, fails the test for each kind of violation that is not known, and counts the known ones.
+func simulateSeed(t *testing.T, seed uint64, found *tally) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	latency := pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
+	simulate(t, latency, func(s *simulation) {
+		r := newRun(s, random)
+		r.execute()
+		var report []string
+		var known []*knownViolation
+		shown := map[string]int{}
+		failed := false
+		for _, v := range r.history.Check() {
+			label := "NEW"
+			k := knownAs(v)
+			if k == nil {
+				failed = true
+			} else {
+				label = "known"
+				if !slices.Contains(known, k) {
+					known = append(known, k)
+				}
+			}
+			{ //DEBUG
+				ks := map[string]bool{} //DEBUG
+				for _, f := range v.Faults { ks[f.Kind] = true } //DEBUG
+				if len(ks) <= 1 && shown["dbg"+fmt.Sprint(v.Kind, ks)] == 0 { shown["dbg"+fmt.Sprint(v.Kind, ks)]++; fmt.Println("SINGLE", v.Kind, ks, "|", seed, r.hosting) } //DEBUG
+			} //DEBUG
+			const examples = 2
+			key := label + string(v.Kind)
+			shown[key]++
+			if shown[key] <= examples && (k == nil || *simSeed != 0) {
+				report = append(report, fmt.Sprintf("%s: %v", label, v))
+			}
+		}
+		found.add(known)
+		text := fmt.Sprintf("seed %d: latency %v, %s\n%s\n%s", seed, latency, r.describe(), r.history.Summary(), strings.Join(report, "\n"))
+		if failed {
+			s.Errorf("%s\nrepeat it with: make sim SEED=%d", text, seed)
+		} else if *simSeed != 0 {
+			s.Log(text)
+		}
+	})
+}
+
+func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+// chance returns true once in n times.
+func chance(random *rand.Rand, n int) bool { return random.IntN(n) == 0 }
+
+// upTo returns a random duration below most.
+func upTo(random *rand.Rand, most time.Duration) time.Duration {
+	return time.Duration(random.Int64N(int64(most)))
+}
+
+// A stage is a set of applications that end together. Each stage ends after the one that feeds it.
+type stage struct {
+	apps   sync.WaitGroup
+	ending atomic.Bool
+}
+
+// A run is the simulation of one seed.
+type run struct {
+	*simulation
+	random  *rand.Rand // belongs to the test's goroutine
+	history *history.History
+	layout
+	faultState
+
+	apps                         []*app
+	sending, forwarding, reading stage
+	workloads                    []string
+	queues                       []string // the workloads' queues, which must be empty in the end
+	temporaries                  sync.Map // the replyQueue of each reply address
+	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
+}
+
+func newRun(s *simulation, random *rand.Rand) *run {
+	r := &run{simulation: s, random: random, history: history.New()}
+	r.chooseLayout()
+	r.chooseWorkloads()
+	return r
+}
+
+func (r *run) execute() {
+	r.startRouters()
+	for _, a := range r.apps {
+		a.stage.apps.Go(func() { a.main(a) })
+	}
+	r.injectFaults()
+	time.Sleep(calmAfter + 10*time.Second)
+	for _, s := range []*stage{&r.sending, &r.forwarding, &r.reading} {
+		s.ending.Store(true)
+		s.apps.Wait()
+	}
+	time.Sleep(time.Minute)
+	r.checkInvariants()
+	r.checkLeaks()
+}
+
+func (r *run) describe() string {
+	text := fmt.Sprintf("%s; workloads: %s\n", r.layout.String(), strings.Join(r.workloads, ", "))
+	for _, a := range r.apps {
+		text += fmt.Sprintf("%s at %s; ", a.name, a.node.id)
+	}
+	for _, f := range r.history.Faults() {
+		text += fmt.Sprint("\n  ", f)
+	}
+	return text
+}

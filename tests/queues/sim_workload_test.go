@@ -1,0 +1,273 @@
+package queues
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/history"
+)
+
+// workloads is the table of workloads. Each declares its own destinations and adds its applications. A new workload is a new row.
+var workloads = []struct {
+	name string
+	add  func(*run)
+}{
+	{"work queue", func(r *run) {
+		queue := r.declare(r.place(true), history.Queue, "work", nil)
+		r.addProducers(production{to: queue})
+		r.addConsumers(queue, pick(r.random, 1, 1, 3), &r.reading, nil)
+	}},
+	{"groups", func(r *run) {
+		queue := r.declare(r.place(false), history.Queue, "grouped", nil)
+		r.addProducers(production{to: queue, groups: 4})
+		r.addConsumers(queue, 2, &r.reading, nil)
+	}},
+	{"single active consumer", func(r *run) {
+		queue := r.declare(r.place(false), history.Queue, "exclusive", attributes{"singleActiveConsumer": true})
+		r.addProducers(production{to: queue})
+		r.addConsumers(queue, 2, &r.reading, nil)
+	}},
+	{"delays", func(r *run) {
+		queue := r.declare(r.place(true), history.Queue, "delayed", nil)
+		r.addProducers(production{to: queue, delay: 10 * time.Second})
+		r.addConsumers(queue, 1, &r.reading, nil)
+	}},
+	{"no broker", func(r *run) {
+		service := &history.Destination{Name: "service", Kind: history.Routed}
+		r.addProducers(production{to: service})
+		r.addConsumers(service, 2, &r.reading, nil)
+	}},
+	{"transacted forwarding", addForwarding},
+	{"topic", addTopic},
+	{"request and reply", addRequestReply},
+	{"create and delete", func(r *run) { r.addApp("deployer", &r.sending, deployTopics) }},
+	{"odd clients", addOddClients},
+}
+
+func (r *run) chooseWorkloads() {
+	for _, i := range r.random.Perm(len(workloads))[:3] {
+		r.workloads = append(r.workloads, workloads[i].name)
+		workloads[i].add(r)
+	}
+}
+
+// addForwarding adds consumers that acknowledge a message and send another in one transaction.
+func addForwarding(r *run) {
+	at := r.place(false)
+	input, output := r.declare(at, history.Queue, "input", nil), r.declare(at, history.Queue, "output", nil)
+	r.addProducers(production{to: input})
+	kind := pick(r.random, senderKinds...)
+	r.addConsumers(input, 1+r.random.IntN(2), &r.forwarding, func(a *app, s *session) func(*delivery, *history.Receipt) {
+		c, l := s.controller(), s.sender(kind, output.Name)
+		l.expectAttached()
+		return func(d *delivery, receipt *history.Receipt) {
+			a.transact(c, func(x *txn, record *history.Transaction) {
+				receipt.Txn = record
+				x.acknowledge(d)
+				l.send(a.compose(&history.Send{To: output, Txn: record}), x.enlist)
+			})
+		}
+	})
+	r.addConsumers(output, 1, &r.reading, nil)
+}
+
+func addTopic(r *run) {
+	topic := r.declare(r.place(chance(r.random, 2)), history.Topic, "news", nil)
+	r.addProducers(production{to: topic})
+	for i := range 2 {
+		r.addApp(fmt.Sprint("durable-subscriber", i), &r.reading, func(a *app) { subscribeDurably(a, &subscription{topic: topic, name: a.name + "-1"}) })
+	}
+	r.addApp("transient-subscriber", &r.reading, func(a *app) { subscribeTransiently(a, topic) })
+	shared := &subscription{topic: topic, name: "workers", shared: true}
+	for i := range pick(r.random, 0, 2) {
+		r.addApp(fmt.Sprint("shared-subscriber", i), &r.reading, func(a *app) { subscribeDurably(a, shared) })
+	}
+}
+
+func addRequestReply(r *run) {
+	requests := r.declare(r.place(false), history.Queue, "requests", nil)
+	for i := range 2 {
+		r.addApp(fmt.Sprint("requester", i), &r.sending, func(a *app) {
+			for !a.ending() {
+				a.try(func(s *session) { request(a, s, requests) })
+			}
+		})
+	}
+	r.addConsumers(requests, 1, &r.forwarding, func(a *app, s *session) func(*delivery, *history.Receipt) {
+		blocked := map[string]bool{}
+		return func(d *delivery, _ *history.Receipt) {
+			if address := d.message.Properties.ReplyTo.V; !blocked[address] {
+				blocked[address] = !reply(a, s, address)
+			}
+			accept(d)
+		}
+	})
+}
+
+// A replyQueue is a temporary queue as the service knows it.
+type replyQueue struct {
+	*history.Destination
+	created history.Time
+}
+
+// request sends requests whose replies go to a temporary queue, and polls that queue. It leaves with replies outstanding.
+func request(a *app, s *session, requests *history.Destination) {
+	replies := &history.Destination{Name: s.temporary("temporary-queue"), Kind: history.Temporary}
+	if !strings.Contains(replies.Name, "~q~") {
+		replies.Kind = history.Routed // no broker was online (QUEUE 8.1)
+	}
+	a.temporaries.Store(replies.Name, replyQueue{replies, a.history.Now()})
+	in, out := s.receiver(replies.Name, withCapability("temporary-queue")), s.sender(named, requests.Name)
+	in.expectAttached()
+	out.expectAttached()
+	reader := a.history.AddReader(&history.Reader{Name: a.name + "'s replies", Of: replies})
+	for n := a.random.IntN(30); n >= 0 && !a.ending(); n-- {
+		out.awaitCredit()
+		record := &history.Send{To: requests}
+		m := a.compose(record)
+		m.Properties.ReplyTo = amqp.Some(replies.Name)
+		a.recordOutcome(record, out.send(m))
+		a.think(4 * time.Second)
+		for _, d := range in.drain(100) {
+			a.recordReceipt(reader, d)
+			accept(d)
+		}
+	}
+}
+
+// reply sends a reply on a link of its own, as a JMS service does. A requester that has left is no error. It reports false if the
+// send never ends.
+func reply(a *app, s *session, address string) bool {
+	value, _ := a.temporaries.Load(address)
+	to := value.(replyQueue)
+	record := &history.Send{To: to.Destination}
+	if record.To.Kind == history.Routed {
+		l := s.sender(anonymous, address) // a named sender would wait for the requester, as with 1.19
+		l.send(a.compose(record), presettled)
+		l.detach()
+		return true
+	}
+	l := s.sender(named, address, withCapability("temporary-queue"))
+	defer l.sendDetach()
+	m := a.compose(record)
+	m.Body = record.ID // one frame
+	d := l.prepare(m)
+	sent := false
+	err := l.conn.wait(func() bool {
+		sent = sent || d.tryWriteTransfer(&amqp.Transfer{}, d.payload)
+		return l.peerDetach != nil || d.answered()
+	})
+	if err != nil {
+		l.expectUsable()
+		a.report(history.ReplyBlocked, to.created, "the reply to %s (sent: %v)", address, sent)
+		return false
+	}
+	if locked(l.conn, d.answered) {
+		a.recordOutcome(record, d)
+	}
+	return true
+}
+
+// addOddClients adds clients with queues of their own, whose messages nothing accounts for. In a calm network, each of their requests
+// must have an answer.
+func addOddClients(r *run) {
+	at := r.place(false)
+	dead := r.declare(at, history.Queue, "odd-dead", nil).Name
+	queue := r.declare(at, history.Queue, "odd-queue", attributes{"maxDeliveryAttempts": 3, "deadLetterAddress": dead}).Name
+	topics := []string{r.declare(at, history.Topic, "odd-topic", nil).Name, r.declare(r.place(false), history.Topic, "odd-other", nil).Name}
+	for i := range 3 {
+		r.addApp(fmt.Sprint("odd-client", i), &r.sending, func(a *app) {
+			for checked := false; !checked; {
+				a.try(func(s *session) {
+					c := newOddClient(a.random, s, []string{queue, queue, dead}, topics)
+					for range a.random.IntN(400) {
+						c.step()
+						if !chance(a.random, 3) {
+							a.think(300 * time.Millisecond)
+						}
+					}
+					if a.ending() {
+						time.Sleep(calmAfter)
+						for _, request := range c.unanswered() {
+							a.report(history.Stuck, a.history.Now(), "%s", request)
+						}
+						checked = true
+					}
+					if chance(a.random, 2) {
+						runtime.Goexit() // without a close frame
+					}
+				})
+			}
+		})
+	}
+}
+
+// deployTopics does what a deployment script does: it creates a topic, subscribes at once and leaves. Later it deletes the topic.
+func deployTopics(a *app) {
+	for n := 1; !a.ending(); n++ {
+		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic}
+		sub := &subscription{topic: topic, name: fmt.Sprint("audit-", n)}
+		a.manage("CREATE", topic.Name, "exists")
+		for !a.try(func(s *session) { sub.attach(a, s).suspend() }) {
+		}
+		a.think(5 * time.Second)
+		for !a.tryAt(pick(a.random, a.nodes...), func(s *session) { a.sendOne(s.sender(anonymous, topic.Name), &history.Send{To: topic}) }) {
+		}
+		for !a.try(func(s *session) { catchUp(a, s, sub) }) {
+		}
+		deleteUnderPublisher(a, topic)
+	}
+}
+
+// manage repeats a request about a topic until it succeeds, or fails with a text that shows that an earlier attempt did.
+func (a *app) manage(operation, topic, repeated string) {
+	for done := false; !done; {
+		a.tryAt(a.leader(), func(s *session) {
+			_, err := s.agent().call(operation, "topic", topic, nil)
+			done = err == nil || strings.Contains(err.Error(), repeated)
+			if !done && a.calm() {
+				a.Fatalf("refused: %v", err)
+			}
+		})
+		if !done {
+			a.think(2 * time.Second)
+		}
+	}
+}
+
+// catchUp reads a subscription up to a new message.
+func catchUp(a *app, s *session, sub *subscription) {
+	l := sub.attach(a, s)
+	l.grant(100)
+	last := &history.Send{To: sub.topic}
+	sent := s.sender(anonymous, sub.topic.Name).send(a.compose(last))
+	for l.within(time.Second, func() bool { return len(l.inbox) > 0 }) {
+		d := l.receive(1)[0]
+		a.recordReceipt(sub.reader, d)
+		accept(d)
+	}
+	l.suspend()
+	a.recordOutcome(last, sent)
+}
+
+func deleteUnderPublisher(a *app, topic *history.Destination) {
+	publisher := &app{run: a.run, name: a.name + "-publisher", random: a.random, retry: a.retry}
+	deleted := false
+	publisher.tryAt(pick(a.random, a.nodes...), func(s *session) {
+		l := s.sender(named, topic.Name, askForBroker)
+		l.expectAttached()
+		wasCalm := a.calm()
+		a.manage("DELETE", topic.Name, "status 404")
+		deleted = true
+		since := a.history.Now()
+		if !l.within(10*time.Second, func() bool { return l.peerDetach != nil }) && l.hasBroker() && wasCalm && a.calm() {
+			a.report(history.NotDetached, since, "the publisher of %s", topic.Name)
+		}
+	})
+	if !deleted {
+		a.manage("DELETE", topic.Name, "status 404")
+	}
+}
