@@ -199,9 +199,16 @@ fuzz: ## fuzz every decoder, for FUZZTIME each
 fuzz-short: FUZZTIME = 10s
 fuzz-short: fuzz ## fuzz every decoder for ten seconds
 
-# "make test" runs the first seeds. SEED=N runs one seed, and prints its known violations too.
+# "make test" runs fixed seeds, fewer scripts and fewer routers. SEED=N runs one seed, and prints its known violations too.
+SIMULATE := $(GO) test -count=1 -timeout 0 ./tests/queues
+
 sim: ## simulate random networks, clients and faults, for SIM
-	$(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./tests/queues $(if $(SEED),-sim.seed $(SEED) -sim.logs,-sim.time $(SIM))
+ifdef SEED
+	$(SIMULATE) -v -run '^TestSimulation$$' -sim.seed $(SEED) -sim.logs
+else
+	$(SIMULATE) -run '^Test(LargeNetwork|ListenersAgree)$$' -sim.routers 200 -sim.scripts 300
+	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
+endif
 
 # Long versions of the fault tests in "make test":
 # - broker: 200 kills checked against a ledger, senders paused on 1,000 queues, and

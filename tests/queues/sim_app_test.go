@@ -34,7 +34,7 @@ type app struct {
 // addApp adds an application at a random router.
 func (r *run) addApp(name string, s *stage, main func(*app)) {
 	r.apps = append(r.apps, &app{
-		run: r, name: name, stage: s, main: main, node: pick(r.random, r.nodes...),
+		run: r, name: name, stage: s, main: main, node: pick(r.random, r.busy, pick(r.random, r.nodes...)),
 		random: rand.New(rand.NewPCG(r.random.Uint64(), 0)),
 		retry:  pick(r.random, 200*time.Millisecond, 200*time.Millisecond, 10*time.Second),
 	})

@@ -103,7 +103,7 @@ func (r *run) injectFaults() {
 			heal = r.inject(kind, victim)
 			r.wait(r.faultLength())
 		case 2:
-			if long {
+			if long && r.active.Load() > 0 {
 				long = false
 				end = end.Add(longOutage)
 				r.slow.Store(true)
@@ -115,12 +115,9 @@ func (r *run) injectFaults() {
 	}
 }
 
-// chooseVictim returns any router, but more often one with a broker.
+// chooseVictim returns any router, but more often one with a broker or with many clients.
 func (r *run) chooseVictim() *node {
-	if chance(r.random, 3) {
-		return pick(r.random, r.brokers...)
-	}
-	return pick(r.random, r.nodes...)
+	return pick(r.random, pick(r.random, r.brokers...), r.busy, pick(r.random, r.nodes...))
 }
 
 // faultLength returns a duration on either side of the routers' short timers.

@@ -36,6 +36,19 @@ func (r *run) checkLeaks() {
 			if strings.HasPrefix(fmt.Sprint(l["linkName"]), "qdqueue.") {
 				leak("a broker link", l)
 			}
+			if replicating && !(matches(l["unsettledCount"], 0) && matches(l["undeliveredCount"], 0)) {
+				leak("deliveries in flight", l)
+			}
+		}
+		for _, c := range manager.rows("connection", "role", "container") {
+			if c["role"] == "normal" && c["container"] != manager.requests.conn.container {
+				leak("a client's connection", c)
+			}
+		}
+		for _, a := range manager.rows("router.address", "name") {
+			if name := fmt.Sprint(a["name"]); strings.Contains(name, "$temp.") && !strings.Contains(manager.replies.address, name[2:]) {
+				leak("a temporary address", a)
+			}
 		}
 		if replicating && slices.Contains(r.brokers, n) && (r.hosting != raftCluster || n == r.leader()) {
 			r.checkBroker(manager, leak)

@@ -23,7 +23,9 @@ var knownViolations = []*knownViolation{
 	{history.QueueBypassed, afterOutage, "the same for a queue"},
 	{history.NoCoordinator, afterOutage, "a router that has not heard of a broker has no coordinator"},
 	{history.FalseDeletion, afterOutage, "a router forgets a name in a long or a second outage, and reports that as a deletion"},
-	{history.SubscriptionNotMade, always, "a router that does not know a topic yet confirms subscriptions itself"},
+	{history.SubscriptionNotMade, afterCreate, "create returns before other routers know the topic, and they confirm subscriptions"},
+	{history.UnacceptedLost, afterCreate, "they also release its messages"},
+	{history.SubscriptionNotMade, afterOutage, "so does a router that has restarted"},
 	{history.FalseUnsubscribe, afterOutage, "a router confirms an unsubscribe that has not reached every broker"},
 	{history.ShardMissed, afterOutage, "a subscription is made only at the shards that are online"},
 	{history.NotDetached, always, "the publishers of a deleted topic are moved to the ordinary address"},
@@ -49,6 +51,8 @@ func always(history.Violation) bool { return true }
 func afterOutage(v history.Violation) bool {
 	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.Kind != "reload" })
 }
+
+func afterCreate(v history.Violation) bool { return v.Fresh }
 
 func afterSiteLoss(v history.Violation) bool {
 	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.LosesTail })

@@ -44,6 +44,7 @@ type layout struct {
 	nodes     []*node
 	links     [][2]*node // from connector to listener
 	brokers   []*node
+	busy      *node // has half of the applications
 }
 
 func (l *layout) String() string {
@@ -111,6 +112,7 @@ func (r *run) chooseLayout() {
 	case twoSite, twoShards:
 		r.brokers = interiors[:2]
 	}
+	r.busy = pick(r.random, r.nodes...)
 	r.configureBrokers()
 }
 

@@ -12,7 +12,7 @@ import (
 	"qdrouter/tests/internal/simnet"
 )
 
-var routerCount = flag.Int("sim.routers", 40, "the number of routers of TestLargeNetwork")
+var routerCount = flag.Int("sim.routers", 60, "the number of routers of TestLargeNetwork")
 
 // TestLargeNetwork starts interior routers in a ring with chords, all at once. A short pause of any one must not start a storm of
 // advertisements. The tests of package linkstate do the same with more cases, on the routing protocol alone.
@@ -31,14 +31,13 @@ func TestLargeNetwork(t *testing.T) {
 		}
 		last := routers[len(routers)-1].join(routers[0])
 		start(routers...)
-		began := time.Now()
 		for _, r := range routers {
 			known := func() int { return len(r.query(s, "router.node", "id")) }
 			rig.Eventually(s, patience, func() bool { return known() == len(routers) },
 				func() string { return fmt.Sprintf("router %s knows %d of %d routers", r.id, known(), len(routers)) })
 			r.connect(s).sender(anonymous, "q").putWithRetry(text(r.id))
 		}
-		s.Logf("%d routers had converged and reached the queue after %v and %d advertisements", len(routers), time.Since(began), advertisements.Load())
+		s.Logf("%d routers have converged and reached the queue after %d advertisements", len(routers), advertisements.Load())
 		time.Sleep(30 * time.Second)
 
 		// count returns the advertisements of one period, which starts with changes of one router's addresses.

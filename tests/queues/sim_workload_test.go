@@ -3,6 +3,7 @@ package queues
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,45 +13,49 @@ import (
 
 // workloads is the table of workloads. Each declares its own destinations and adds its applications. A new workload is a new row.
 var workloads = []struct {
-	name string
-	add  func(*run)
+	name   string
+	weight int // 1 to 3
+	add    func(*run)
 }{
-	{"work queue", func(r *run) {
+	{"work queue", 1, func(r *run) {
 		queue := r.declare(r.place(true), history.Queue, "work", nil)
 		r.addProducers(production{to: queue})
 		r.addConsumers(queue, pick(r.random, 1, 1, 3), &r.reading, nil)
 	}},
-	{"groups", func(r *run) {
+	{"groups", 1, func(r *run) {
 		queue := r.declare(r.place(false), history.Queue, "grouped", nil)
 		r.addProducers(production{to: queue, groups: 4})
 		r.addConsumers(queue, 2, &r.reading, nil)
 	}},
-	{"single active consumer", func(r *run) {
+	{"single active consumer", 1, func(r *run) {
 		queue := r.declare(r.place(false), history.Queue, "exclusive", attributes{"singleActiveConsumer": true})
 		r.addProducers(production{to: queue})
 		r.addConsumers(queue, 2, &r.reading, nil)
 	}},
-	{"delays", func(r *run) {
+	{"delays", 1, func(r *run) {
 		queue := r.declare(r.place(true), history.Queue, "delayed", nil)
 		r.addProducers(production{to: queue, delay: 10 * time.Second})
 		r.addConsumers(queue, 1, &r.reading, nil)
 	}},
-	{"no broker", func(r *run) {
+	{"no broker", 1, func(r *run) {
 		service := &history.Destination{Name: "service", Kind: history.Routed}
 		r.addProducers(production{to: service})
 		r.addConsumers(service, 2, &r.reading, nil)
 	}},
-	{"transacted forwarding", addForwarding},
-	{"topic", addTopic},
-	{"request and reply", addRequestReply},
-	{"create and delete", func(r *run) { r.addApp("deployer", &r.sending, deployTopics) }},
-	{"odd clients", addOddClients},
+	{"transacted forwarding", 2, addForwarding},
+	{"topic", 3, addTopic},
+	{"request and reply", 2, addRequestReply},
+	{"create and delete", 1, func(r *run) { r.addApp("deployer", &r.sending, deployTopics) }},
+	{"odd clients", 1, addOddClients},
 }
 
 func (r *run) chooseWorkloads() {
-	for _, i := range r.random.Perm(len(workloads))[:3] {
-		r.workloads = append(r.workloads, workloads[i].name)
-		workloads[i].add(r)
+	for len(r.workloads) < 3 {
+		w := pick(r.random, workloads...)
+		if r.random.IntN(3) < w.weight && !slices.Contains(r.workloads, w.name) {
+			r.workloads = append(r.workloads, w.name)
+			w.add(r)
+		}
 	}
 }
 
@@ -75,7 +80,7 @@ func addForwarding(r *run) {
 }
 
 func addTopic(r *run) {
-	topic := r.declare(r.place(chance(r.random, 2)), history.Topic, "news", nil)
+	topic := r.declare(r.place(!chance(r.random, 3)), history.Topic, "news", nil)
 	r.addProducers(production{to: topic})
 	for i := range 2 {
 		r.addApp(fmt.Sprint("durable-subscriber", i), &r.reading, func(a *app) { subscribeDurably(a, &subscription{topic: topic, name: a.name + "-1"}) })
@@ -211,6 +216,7 @@ func deployTopics(a *app) {
 		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic}
 		sub := &subscription{topic: topic, name: fmt.Sprint("audit-", n)}
 		a.manage("CREATE", topic.Name, "exists")
+		topic.Created = a.history.Now()
 		for !a.try(func(s *session) { sub.attach(a, s).suspend() }) {
 		}
 		a.think(5 * time.Second)

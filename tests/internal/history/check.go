@@ -203,6 +203,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			to = max(to, c.nextArrival(s, receipts, latestArrived))
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
+		c.found[len(c.found)-1].Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
 	}
 }
 

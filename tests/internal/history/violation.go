@@ -57,6 +57,7 @@ type Violation struct {
 	Text   string
 	Events []string // what happened to the messages concerned
 	Faults []*Fault // those that may have caused it
+	Fresh  bool     // it concerns a destination that had just been created
 
 	from, to Time // the cause lies between them
 }

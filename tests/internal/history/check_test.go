@@ -1,0 +1,168 @@
+package history
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A script builds a history of one destination and one reader. Each step takes a second.
+type script struct {
+	*History
+	to     *Destination
+	reader *Reader
+}
+
+func (s *script) send(result Result, change ...func(*Send)) *Send {
+	m := &Send{To: s.to, Producer: "producer", Result: result}
+	for _, f := range change {
+		f(m)
+	}
+	s.AddSend(m)
+	m.Answered = s.Now() + time.Millisecond
+	time.Sleep(time.Second)
+	return m
+}
+
+func (s *script) receive(m *Send, change ...func(*Receipt)) {
+	r := &Receipt{ID: m.ID, From: s.reader, Consumer: "consumer", Arrived: s.Now(), Finished: s.Now() + time.Millisecond}
+	for _, f := range change {
+		f(r)
+	}
+	s.AddReceipt(r)
+	time.Sleep(time.Second)
+}
+
+func (s *script) transaction(result Result) *Transaction {
+	x := s.AddTransaction("app")
+	x.Result = result
+	x.Ended = s.Now()
+	return x
+}
+
+func (s *script) fault(f Fault) {
+	s.AddFault(&f).End = s.Now() + time.Second
+	time.Sleep(time.Second)
+}
+
+func in(x *Transaction) func(*Send)            { return func(m *Send) { m.Txn = x } }
+func committing(x *Transaction) func(*Receipt) { return func(r *Receipt) { r.Txn = x } }
+func grouped(m *Send)                          { m.Group = "g" }
+func marked(r *Receipt)                        { r.Redelivered = true }
+func direct(r *Receipt)                        { r.Direct = true }
+func slowly(r *Receipt)                        { r.Finished += time.Minute }
+func elsewhere(r *Receipt)                     { r.Consumer = "other" }
+
+func TestCheck(t *testing.T) {
+	queue, topic := Destination{Kind: Queue}, Destination{Kind: Topic}
+	emptied, durable := Reader{Emptied: true}, Reader{Emptied: true, Durable: true}
+	twice := func(s *script, f *Fault, second ...func(*Receipt)) {
+		m := s.send(Accepted)
+		s.receive(m)
+		if f != nil {
+			s.fault(*f)
+		}
+		s.receive(m, second...)
+	}
+	swapped := func(s *script, change ...func(*Send)) {
+		first, second := s.send(Accepted, change...), s.send(Accepted, change...)
+		s.receive(second)
+		s.receive(first)
+	}
+	overlapping := func(s *script, change ...func(*Send)) {
+		s.receive(s.send(Accepted, change...), slowly)
+		s.receive(s.send(Accepted, change...), elsewhere)
+	}
+	gap := func(s *script) {
+		s.send(Accepted)
+		s.receive(s.send(Accepted))
+	}
+	for _, tt := range []struct {
+		name   string
+		to     Destination
+		reader Reader
+		run    func(*script)
+		want   Kind // "" = no violation
+	}{
+		{"delivered", queue, emptied, func(s *script) { s.receive(s.send(Accepted)) }, ""},
+		{"accepted and lost", queue, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
+		{"committed and lost", queue, emptied, func(s *script) { s.send(Unknown, in(s.transaction(Committed))) }, AcceptedLost},
+		{"modified and lost", queue, emptied, func(s *script) { s.send(Modified) }, UnacceptedLost},
+		{"no error and lost", queue, emptied, func(s *script) { s.send(NoError) }, UnacceptedLost},
+		{"unknown and lost", queue, emptied, func(s *script) { s.send(Unknown) }, ""},
+		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
+		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
+		{"rejected", queue, emptied, func(s *script) { s.send(Rejected) }, NeedlessRejection},
+		{"rejected in an outage", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(Rejected) }, ""},
+		{"released and delivered", queue, emptied, func(s *script) { s.receive(s.send(Released)) }, RefusedDelivered},
+		{"aborted and delivered", queue, emptied, func(s *script) { s.receive(s.send(Unknown, in(s.transaction(Aborted)))) }, RefusedDelivered},
+		{"never sent", queue, emptied, func(s *script) { s.receive(&Send{ID: "other"}) }, ForeignMessage},
+		{"early", queue, emptied, func(s *script) { s.receive(s.send(Accepted, func(m *Send) { m.Delay = time.Minute })) }, Early},
+		{"queue bypassed", queue, emptied, func(s *script) { s.receive(s.send(Accepted), direct) }, QueueBypassed},
+
+		{"left behind by a subscriber", topic, Reader{}, func(s *script) { s.receive(s.send(Accepted)); s.send(Accepted) }, ""},
+		{"gap", topic, Reader{}, gap, SubscriberGap},
+		{"gap in a temporary queue", Destination{Kind: Temporary}, Reader{}, gap, TemporaryEmptied},
+		{"gap in a durable subscription", topic, Reader{Durable: true}, gap, AcceptedLost},
+		{"gap before a broker confirmed", topic, Reader{Durable: true, Backed: time.Hour}, gap, SubscriptionNotMade},
+		{"gap with shards", Destination{Kind: Topic, Sharded: true}, durable, gap, ShardMissed},
+		{"gap at a site's return", topic, durable, func(s *script) { s.fault(Fault{LosesTail: true}); gap(s) }, FormerSiteServed},
+		{"published before the subscription", topic, durable, func(s *script) { s.send(Accepted); s.reader.Confirmed = s.Now() }, ""},
+		{"topic bypassed", topic, durable, func(s *script) {
+			s.reader = s.AddReader(&Reader{Of: s.to})
+			s.receive(s.send(Accepted), direct)
+		}, TopicBypassed},
+
+		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
+		{"twice after a failure", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, ""},
+		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
+		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, NeedlessDuplicate},
+		{"twice after the loss of a site", queue, emptied, func(s *script) { twice(s, &Fault{LosesTail: true}) }, ""},
+
+		{"again after a rollback", queue, emptied, func(s *script) {
+			m := s.send(Accepted)
+			s.receive(m, committing(s.transaction(Aborted)))
+			s.receive(m, committing(s.transaction(Committed)), marked)
+		}, ""},
+		{"not again after a rollback", queue, emptied, func(s *script) { s.receive(s.send(Accepted), committing(s.transaction(Aborted))) }, AcceptedLost},
+		{"again after a commit", queue, emptied, func(s *script) {
+			m := s.send(Accepted)
+			s.receive(m, committing(s.transaction(Committed)))
+			s.receive(m, committing(s.transaction(Committed)), marked)
+		}, CommittedTwice},
+		{"half of a transaction in doubt", queue, emptied, func(s *script) {
+			x := s.transaction(Unknown)
+			s.receive(s.send(Unknown, in(x)))
+			s.send(Unknown, in(x))
+		}, PartialTransaction},
+		{"failed commit", queue, emptied, func(s *script) { s.transaction(RolledBack) }, NeedlessRollback},
+		{"failed commit in an outage", queue, emptied, func(s *script) { s.fault(Fault{}); s.transaction(RolledBack) }, ""},
+
+		{"swapped among consumers", queue, emptied, func(s *script) { swapped(s) }, ""},
+		{"swapped at one consumer", queue, Reader{Ordered: true}, func(s *script) { swapped(s) }, OutOfOrder},
+		{"swapped in a group", queue, emptied, func(s *script) { swapped(s, grouped) }, OutOfOrder},
+		{"competing consumers", queue, emptied, func(s *script) { overlapping(s) }, ""},
+		{"a group at two consumers", queue, emptied, func(s *script) { overlapping(s, grouped) }, TwoConsumers},
+		{"two active consumers", Destination{Exclusive: true}, emptied, func(s *script) { overlapping(s) }, TwoConsumers},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &script{History: New(), to: &tt.to}
+				tt.reader.Of = s.to
+				s.reader = s.AddReader(&tt.reader)
+				tt.run(s)
+				var got, want []Kind
+				for _, v := range s.Check() {
+					got = append(got, v.Kind)
+				}
+				if tt.want != "" {
+					want = []Kind{tt.want}
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("got %q, want %q", got, want)
+				}
+			})
+		})
+	}
+}
