@@ -423,7 +423,11 @@ func readOnce(c *Conn, data []byte, busy bool) (used int, err error) {
 	}
 	c.Begin()
 	defer c.End()
-	return c.Input(data)
+	used, err = c.Input(data)
+	if n := len(c.in.b.events); n > 0 {
+		panic(fmt.Sprintf("a read has left %d events in its batch", n))
+	}
+	return used, err
 }
 
 func (g *rig) awaitFlushers() {

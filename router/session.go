@@ -155,7 +155,7 @@ func (c *connReader) renewWindows() {
 		c.b.links[i] = nil
 	}
 	c.b.links = c.b.links[:0]
-	c.b.run()
+	c.runBatch()
 }
 
 // liftWindow gives an unlimited window to a session that carries a long message.
