@@ -3,6 +3,7 @@ package router
 import (
 	"encoding/binary"
 	"fmt"
+	"runtime"
 	"testing"
 
 	"qdrouter/address"
@@ -217,6 +218,8 @@ func TestNoAllocations(t *testing.T) {
 			g := newRig(t, underPolicy(tt.policy), AddressConfig{Prefix: millAddress, Distribution: tt.dist, Priority: -1})
 			g.strip = !tt.annotate
 			m := newMill(t, g, tt.senders, tt.receivers, tt.address, tt.to, tt.settled, 100)
+			// AllocsPerRun does this too, and would lose the pooled batches that have grown on another CPU.
+			defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 			for range 50 * tt.senders { // the buffers of a batch grow until each destination has had its largest share
 				m.round(t)
 			}
