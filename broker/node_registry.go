@@ -29,7 +29,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 		return n
 	}
 	if old := k.nodes[q.Definition.Name]; old != nil { // a bridge has replaced the queue
-		k.topics.remove(k, old)
+		k.removeNode(old)
 	}
 	k.nodes[q.Definition.Name] = n
 	k.topics.add(n)
