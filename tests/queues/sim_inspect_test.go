@@ -4,97 +4,102 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"testing/synctest"
 
-	"qdrouter/broker"
 	"qdrouter/tests/internal/history"
 )
 
-// checkInvariants checks each running router and its broker, once all of them are idle.
+// checkInvariants checks each running router and its broker.
 func (r *run) checkInvariants() {
-	synctest.Wait()
 	for _, n := range r.nodes {
-		p := n.running.Load()
-		if p == nil {
-			continue
-		}
-		if err := p.CheckInvariants(); err != nil {
+		if err := n.process.(*simProcess).brokenInvariants(); err != nil {
 			r.history.Report(history.BrokenInvariant, r.history.Now(), "router %s: %v", n.id, err)
 		}
 	}
 }
 
-// checkLeaks checks that nothing remains of the applications, which have all left.
-func (r *run) checkLeaks() {
-	replicating := r.checkBridges()
+// An inspection looks through management for what remains at one router after all applications have left.
+type inspection struct {
+	*run
+	node    *node
+	manager *agent
+}
+
+func (r *run) inspectRouters() {
 	for _, n := range r.nodes {
-		leak := func(what string, row attributes) {
-			r.history.Report(history.Leak, r.history.Now(), "router %s has %s: %v", n.id, what, row)
+		i := inspection{r, n, n.agent(r)}
+		i.inspectRouter()
+		if slices.Contains(r.brokers, n) && (r.hosting != raftCluster || n == r.leader()) {
+			i.inspectQueues()
+			i.inspectSubscriptions()
+			i.inspectSite()
 		}
-		manager := n.agent(r)
-		for _, l := range manager.rows("router.link", "linkName", "owningAddr", "linkDir", "unsettledCount", "undeliveredCount") {
-			if strings.HasPrefix(fmt.Sprint(l["linkName"]), "qdqueue.") {
-				leak("a broker link", l)
-			}
-			if replicating && !(matches(l["unsettledCount"], 0) && matches(l["undeliveredCount"], 0)) {
-				leak("deliveries in flight", l)
-			}
-		}
-		for _, c := range manager.rows("connection", "role", "container") {
-			if c["role"] == "normal" && c["container"] != manager.requests.conn.container {
-				leak("a client's connection", c)
-			}
-		}
-		for _, a := range manager.rows("router.address", "name") {
-			if name := fmt.Sprint(a["name"]); strings.Contains(name, "$temp.") && !strings.Contains(manager.replies.address, name[2:]) {
-				leak("a temporary address", a)
-			}
-		}
-		if replicating && slices.Contains(r.brokers, n) && (r.hosting != raftCluster || n == r.leader()) {
-			r.checkBroker(manager, leak)
-		}
-		manager.requests.conn.close()
+		i.manager.requests.conn.close()
 	}
 }
 
-// checkBridges reports whether both sites replicate, if there are two.
-func (r *run) checkBridges() bool {
-	running := true
-	for _, n := range r.brokers {
-		for _, b := range n.running.Load().Broker("broker").Bridges() {
-			if b.State != broker.BridgeRunning {
-				r.history.Report(history.ReplicationStopped, 0, "the bridge of router %s is %s: %s", n.id, b.State, b.Why)
-				running = false
-			}
-		}
+func (i inspection) leakIf(leaks bool, what string, row attributes) {
+	if leaks {
+		i.history.Report(history.Leak, i.history.Now(), "router %s has %s: %v", i.node.id, what, row)
 	}
-	return running
 }
 
-func (r *run) checkBroker(manager *agent, leak func(string, attributes)) {
-	for _, q := range manager.rows("queue", "name", "site", "msgDepth", "unsettled", "consumerCount", "producerCount") {
+// nonZero reports whether any of the named counts of a row is not 0.
+func nonZero(row attributes, counts ...string) bool {
+	return slices.ContainsFunc(counts, func(name string) bool { return !matches(row[name], 0) })
+}
+
+func (i inspection) inspectRouter() {
+	for _, l := range i.manager.rows("router.link", "linkName", "owningAddr", "linkDir", "unsettledCount", "undeliveredCount") {
+		i.leakIf(strings.HasPrefix(fmt.Sprint(l["linkName"]), "qdqueue."), "a broker link", l)
+		i.leakIf(nonZero(l, "unsettledCount", "undeliveredCount"), "deliveries in flight", l)
+	}
+	for _, c := range i.manager.rows("connection", "role", "container") {
+		i.leakIf(c["role"] == "normal" && c["container"] != i.manager.requests.conn.container, "a client's connection", c)
+	}
+	for _, a := range i.manager.rows("router.address", "name") {
+		_, suffix, temporary := strings.Cut(fmt.Sprint(a["name"]), "$temp.")
+		i.leakIf(temporary && !strings.HasSuffix(i.manager.replies.address, suffix), "a temporary address", a)
+	}
+}
+
+func (i inspection) inspectQueues() {
+	for _, q := range i.manager.rows("queue", "name", "site", "msgDepth", "unsettled", "consumerCount", "producerCount") {
+		if q["site"] == "log" { // the other site's bridge stays attached
+			continue
+		}
 		name := fmt.Sprint(q["name"])
-		switch {
-		case q["site"] == "log": // the other site's bridge stays attached
-		case strings.Contains(name, "$temp."):
-			leak("a temporary queue", q)
-		case !matches(q["unsettled"], 0) || !matches(q["consumerCount"], 0) || !matches(q["producerCount"], 0):
-			leak("a queue in use", q)
-		case slices.Contains(r.queues, name) && !matches(q["msgDepth"], 0):
-			leak("messages that no consumer got", q)
+		i.leakIf(strings.Contains(name, "$temp."), "a temporary queue", q)
+		i.leakIf(nonZero(q, "unsettled", "consumerCount", "producerCount"), "a queue in use", q)
+		i.leakIf(slices.Contains(i.queues, name) && nonZero(q, "msgDepth"), "messages that no consumer got", q)
+	}
+	for _, b := range i.manager.rows("broker", "transactionsOpen") {
+		i.leakIf(nonZero(b, "transactionsOpen"), "open transactions", b)
+	}
+}
+
+func (i inspection) inspectSubscriptions() {
+	for _, s := range i.manager.rows("subscription", "topic", "subscriptionName", "durable", "consumerCount") {
+		i.leakIf(s["durable"] != true || nonZero(s, "consumerCount"), "a subscription in use", s)
+		if confirmed, ok := i.unsubscribed.Load(s["subscriptionName"]); ok {
+			i.history.Report(history.FalseUnsubscribe, confirmed.(history.Time), "router %s has %v", i.node.id, s)
 		}
 	}
-	for _, s := range manager.rows("subscription", "topic", "subscriptionName", "durable", "consumerCount") {
-		if s["durable"] != true || !matches(s["consumerCount"], 0) {
-			leak("a subscription in use", s)
-		}
-		if confirmed, ok := r.unsubscribed.Load(s["subscriptionName"]); ok {
-			r.history.Report(history.FalseUnsubscribe, confirmed.(history.Time), "%v", s)
+}
+
+// inspectSite checks that a site follows the other one, and that a live topic's subscriptions are live too.
+func (i inspection) inspectSite() {
+	for _, b := range i.manager.rows("replicationBridge", "state", "reason") {
+		if b["state"] != "running" {
+			i.history.Report(history.ReplicationStopped, 0, "router %s has the bridge %v", i.node.id, b)
 		}
 	}
-	for _, b := range manager.rows("broker", "transactionsOpen") {
-		if !matches(b["transactionsOpen"], 0) {
-			leak("open transactions", b)
+	live := map[any]bool{}
+	for _, topic := range i.manager.rows("topic", "name", "site") {
+		live[topic["name"]] = topic["site"] == "live"
+	}
+	for _, q := range i.manager.rows("queue", "name", "topic", "site", "replicaState") {
+		if live[q["topic"]] && q["site"] != "live" && q["replicaState"] != "orphaned" {
+			i.history.Report(history.SubscriptionLeftBehind, 0, "router %s has the live topic of %v", i.node.id, q)
 		}
 	}
 }

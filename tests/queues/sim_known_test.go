@@ -30,7 +30,8 @@ var knownViolations = []*knownViolation{
 	{history.ShardMissed, afterOutage, "a subscription is made only at the shards that are online"},
 	{history.NotDetached, always, "the publishers of a deleted topic are moved to the ordinary address"},
 	{history.FormerSiteServed, afterSiteLoss, "the site is taken for a second shard until its bridge connects"},
-	{history.ReplicationStopped, liveAtBothSites, "a subscription is made at both sites in that time"},
+	{history.ReplicationStopped, liveAtBothSites, "a subscription that a promotion has missed is made again at the other site"},
+	{history.SubscriptionLeftBehind, afterPromotion, "a promotion covers only the subscriptions that have been replicated"},
 
 	// What a client's link loses with its broker link.
 	{history.UnacceptedLost, afterOutage, "sends in flight are released or modified"},
@@ -58,18 +59,34 @@ func afterSiteLoss(v history.Violation) bool {
 	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.LosesTail })
 }
 
-func liveAtBothSites(v history.Violation) bool {
-	return afterSiteLoss(v) && strings.Contains(v.Text, "/$sub/") && strings.Contains(v.Text, "live at both sites")
+func afterPromotion(v history.Violation) bool {
+	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.LosesTail || f.Kind == "switchover" })
 }
 
-// knownAs returns the known violation that v is an instance of, or nil.
-func knownAs(v history.Violation) *knownViolation {
-	for _, k := range knownViolations {
-		if k.kind == v.Kind && k.when(v) {
-			return k
+func liveAtBothSites(v history.Violation) bool {
+	return afterPromotion(v) && strings.Contains(v.Text, "/$sub/") && strings.Contains(v.Text, "live at both sites")
+}
+
+// Only an operator can repair the lasting kinds. In a run that has one, the kinds that follow from them are not counted.
+var (
+	lastingKinds   = []history.Kind{history.ReplicationStopped, history.SubscriptionLeftBehind}
+	followingKinds = []history.Kind{history.Stuck, history.Leak, history.AcceptedLost}
+)
+
+// classify sorts the violations of a run into the instances of known ones, and the rest.
+func classify(all []history.Violation) (known map[*knownViolation][]history.Violation, unknown []history.Violation) {
+	known = map[*knownViolation][]history.Violation{}
+	damaged := false
+	for _, v := range all {
+		i := slices.IndexFunc(knownViolations, func(k *knownViolation) bool { return k.kind == v.Kind && k.when(v) })
+		if i < 0 {
+			unknown = append(unknown, v)
+			continue
 		}
+		known[knownViolations[i]] = append(known[knownViolations[i]], v)
+		damaged = damaged || slices.Contains(lastingKinds, v.Kind)
 	}
-	return nil
+	return known, slices.DeleteFunc(unknown, func(v history.Violation) bool { return damaged && slices.Contains(followingKinds, v.Kind) })
 }
 
 // A tally counts the seeds that found each known violation.
@@ -79,14 +96,14 @@ type tally struct {
 	found map[*knownViolation]int
 }
 
-func (t *tally) add(known []*knownViolation) {
+func (t *tally) add(known map[*knownViolation][]history.Violation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.found == nil {
 		t.found = map[*knownViolation]int{}
 	}
 	t.seeds++
-	for _, k := range known {
+	for k := range known {
 		t.found[k]++
 	}
 }

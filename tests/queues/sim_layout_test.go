@@ -117,17 +117,25 @@ func (r *run) chooseLayout() {
 }
 
 func (r *run) configureBrokers() {
-	if r.hosting == raftCluster {
+	switch r.hosting {
+	case raftCluster:
 		formCluster([]*router{r.brokers[0].router, r.brokers[1].router, r.brokers[2].router}, nil)
-		return
-	}
-	for i, n := range r.brokers {
-		n.sections = append(n.sections, storeSection(r))
-		if r.hosting == twoSite {
-			n.sections = append(n.sections,
-				section("replicationSource", attributes{"name": "events-of-" + n.id}),
-				section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + r.brokers[1-i].id}))
+	case twoSite:
+		formSites(r.brokers[0].router, r.brokers[1].router)
+	default:
+		for _, n := range r.brokers {
+			n.sections = append(n.sections, storeSection(r))
 		}
+	}
+}
+
+// formSites gives two routers a broker each, with a bridge that follows the other.
+func formSites(a, b *router) {
+	for _, site := range [][2]*router{{a, b}, {b, a}} {
+		r, other := site[0], site[1]
+		r.sections = append(r.sections, storeSection(r.t),
+			section("replicationSource", attributes{"name": "events-of-" + r.id}),
+			section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + other.id}))
 	}
 }
 

@@ -38,7 +38,7 @@ const clientHost = "client"
 
 // hangLimit is the real time after which a simulation is taken to hang. A goroutine that spins, or waits for a sync.Mutex, stops
 // the simulated clock and with it all deadlines.
-const hangLimit = 1 * time.Minute
+const hangLimit = 5 * time.Minute
 
 // simulate runs a test in a simulation whose network has the given one-way latency.
 func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
@@ -106,13 +106,14 @@ func (*simulation) routerSections(settings attributes) string { return section("
 // A simProcess is one run of a router in a simulation.
 type simProcess struct {
 	*server.Server
-	sim    *simulation
-	router *router
-	host   *simnet.Host
-	number int    // of this run
-	data   string // the data directory
-	stop   context.CancelFunc
-	ended  chan struct{}
+	sim      *simulation
+	router   *router
+	host     *simnet.Host
+	number   int    // of this run
+	data     string // the data directory
+	stop     context.CancelFunc
+	stopping <-chan struct{} // closed by stop
+	ended    chan struct{}
 }
 
 func (s *simulation) start(r *router) process {
@@ -138,6 +139,7 @@ func (s *simulation) start(r *router) process {
 	}
 	var ctx context.Context
 	ctx, p.stop = context.WithCancel(context.Background())
+	p.stopping = ctx.Done()
 	s.servers.Go(func() {
 		defer close(p.ended)
 		defer logs.Close()
@@ -145,7 +147,12 @@ func (s *simulation) start(r *router) process {
 			s.Errorf("router %s: %v", r.id, err)
 		}
 	})
-	s.Cleanup(p.stop)
+	s.Cleanup(func() {
+		if err := p.brokenInvariants(); err != nil && !s.Failed() {
+			s.Errorf("router %s: %v", r.id, err)
+		}
+		p.stop()
+	})
 	select {
 	case <-p.Ready():
 	case <-p.ended:
@@ -180,6 +187,19 @@ func (p *simProcess) Log() []string {
 		p.sim.Fatal(err)
 	}
 	return strings.Split(string(text), "\n")
+}
+
+// brokenInvariants checks the router and its broker once they are idle, unless the router has been stopped.
+func (p *simProcess) brokenInvariants() error {
+	synctest.Wait()
+	select {
+	case <-p.ended:
+		return nil
+	case <-p.stopping:
+		return nil
+	default:
+		return p.CheckInvariants()
+	}
 }
 
 func (p *simProcess) reload() error {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,48 +53,40 @@ func TestSimulation(t *testing.T) {
 	t.Log(&found)
 }
 
-// simulateSeed runs one seed, fails the test for each kind of violation that is not known, and counts the known ones.
+// simulateSeed runs one seed, fails the test if it has a violation that is not known, and counts the known ones.
 func simulateSeed(t *testing.T, seed uint64, found *tally) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	latency := pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	simulate(t, latency, func(s *simulation) {
 		r := newRun(s, random)
 		r.execute()
-		var report []string
-		var known []*knownViolation
-		shown := map[string]int{}
-		failed := false
-		for _, v := range r.history.Check() {
-			label := "NEW"
-			k := knownAs(v)
-			if k == nil {
-				failed = true
-			} else {
-				label = "known"
-				if !slices.Contains(known, k) {
-					known = append(known, k)
-				}
-			}
-			{ //DEBUG
-				ks := map[string]bool{} //DEBUG
-				for _, f := range v.Faults { ks[f.Kind] = true } //DEBUG
-				if len(ks) <= 1 && shown["dbg"+fmt.Sprint(v.Kind, ks)] == 0 { shown["dbg"+fmt.Sprint(v.Kind, ks)]++; fmt.Println("SINGLE", v.Kind, ks, "|", seed, r.hosting) } //DEBUG
-			} //DEBUG
-			const examples = 2
-			key := label + string(v.Kind)
-			shown[key]++
-			if shown[key] <= examples && (k == nil || *simSeed != 0) {
-				report = append(report, fmt.Sprintf("%s: %v", label, v))
+		known, unknown := classify(r.history.Check())
+		found.add(known)
+		text := fmt.Sprintf("seed %d: latency %v, %s", seed, latency, r.describe())
+		if *simSeed != 0 {
+			for _, k := range knownViolations {
+				text += examples("known", known[k])
 			}
 		}
-		found.add(known)
-		text := fmt.Sprintf("seed %d: latency %v, %s\n%s\n%s", seed, latency, r.describe(), r.history.Summary(), strings.Join(report, "\n"))
-		if failed {
-			s.Errorf("%s\nrepeat it with: make sim SEED=%d", text, seed)
+		if len(unknown) > 0 {
+			s.Errorf("%s%s\nrepeat it with: make sim SEED=%d", text, examples("NEW", unknown), seed)
 		} else if *simSeed != 0 {
 			s.Log(text)
 		}
 	})
+}
+
+// examples prints the first violations of each kind.
+func examples(label string, violations []history.Violation) (text string) {
+	const perKind = 2
+	seen := map[history.Kind]int{}
+	for _, v := range violations {
+		seen[v.Kind]++
+		if seen[v.Kind] <= perKind {
+			text += fmt.Sprintf("\n%s: %v", label, v)
+		}
+	}
+	return text
 }
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
@@ -150,7 +141,7 @@ func (r *run) execute() {
 	}
 	time.Sleep(time.Minute)
 	r.checkInvariants()
-	r.checkLeaks()
+	r.inspectRouters()
 }
 
 func (r *run) describe() string {
@@ -161,5 +152,5 @@ func (r *run) describe() string {
 	for _, f := range r.history.Faults() {
 		text += fmt.Sprint("\n  ", f)
 	}
-	return text
+	return text + "\n" + r.history.Summary()
 }

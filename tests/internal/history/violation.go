@@ -36,19 +36,20 @@ const (
 
 // The kinds that applications and the simulation report.
 const (
-	FalseDeletion      Kind = "a link is told that its queue or topic no longer exists"
-	AttachRefused      Kind = "a valid attach is refused"
-	NoCoordinator      Kind = "the transaction coordinator is refused"
-	LockedOut          Kind = "a subscriber is locked out by its own old link"
-	Disconnected       Kind = "a link or connection is ended"
-	NotDetached        Kind = "a deleted topic keeps its publishers"
-	FalseUnsubscribe   Kind = "a confirmed unsubscribe leaves the subscription"
-	ReplyBlocked       Kind = "a reply to a vanished temporary queue waits forever"
-	Stuck              Kind = "a wait does not end"
-	ReplicationStopped Kind = "replication between the sites does not resume"
-	Leak               Kind = "something remains after its client has left"
-	BrokenInvariant    Kind = "an invariant is broken"
-	ProtocolViolation  Kind = "a router breaks the protocol"
+	FalseDeletion          Kind = "a link is told that its queue or topic no longer exists"
+	AttachRefused          Kind = "a valid attach is refused"
+	NoCoordinator          Kind = "the transaction coordinator is refused"
+	LockedOut              Kind = "a subscriber is locked out by its own old link"
+	Disconnected           Kind = "a link or connection is ended"
+	NotDetached            Kind = "a deleted topic keeps its publishers"
+	FalseUnsubscribe       Kind = "a confirmed unsubscribe leaves the subscription"
+	ReplyBlocked           Kind = "a reply to a vanished temporary queue waits forever"
+	Stuck                  Kind = "a wait does not end"
+	ReplicationStopped     Kind = "replication between the sites does not resume"
+	SubscriptionLeftBehind Kind = "a topic moves to the other site without a subscription"
+	Leak                   Kind = "something remains after its client has left"
+	BrokenInvariant        Kind = "an invariant is broken"
+	ProtocolViolation      Kind = "a router breaks the protocol"
 )
 
 // A Violation is one broken promise.
