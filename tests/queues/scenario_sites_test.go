@@ -23,8 +23,7 @@ func TestReplacedReplicaFreesItsQuota(t *testing.T) {
 		second.must("PROMOTE", "replicationBridge", "bridge", nil)
 		first.await("queue", subscription, attributes{"replicaState": "following"})
 
-		s.unsubscribe("all")
-		s.receiver("news", durableSubscriber("all")).expectAttached()
+		s.receiver("news", durableSubscriber("all"), withSelector("n = 1")).expectAttached() // replaces the subscription
 		first.await("broker", "broker", attributes{"onDemandQueueCount": 0})
 	})
 }
