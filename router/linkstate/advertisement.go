@@ -12,8 +12,9 @@ import (
 const (
 	// A router does not repeat an RA sooner than this.
 	raRepeat = 1 * time.Second
-	// maxProcesses is how many processes of one router are remembered. The one that has been silent for longest is forgotten.
-	maxProcesses = 8
+	// maxProcesses is how many processes of one router are remembered. A router that restarts every second has fewer within the
+	// default RemoteLSMaxAge.
+	maxProcesses = 64
 )
 
 // An acceptedRA is the last RA that was accepted from one process of a router. The RA's Instance and Process identify the process.
@@ -38,6 +39,12 @@ func (n *node) lastRA(m *RA) *acceptedRA {
 		}
 	}
 	return nil
+}
+
+// canRememberProcess reports whether n has space for another process. A process is forgotten only after RemoteLSMaxAge of silence,
+// because copies of its RAs that are still in flight would be flooded again.
+func (e *Engine) canRememberProcess(n *node) bool {
+	return len(n.ras) < maxProcesses || e.now.Sub(n.ras[maxProcesses-1].at) > e.cfg.RemoteLSMaxAge
 }
 
 // acceptRA records a as the most recent RA of n, in place of last, which may be nil.

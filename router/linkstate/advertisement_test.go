@@ -235,3 +235,45 @@ func TestLateHelloOfAnExitedProcess(t *testing.T) {
 		t.Errorf("B has instance %d, want 8", got)
 	}
 }
+
+// However many routers have one id, none of their RAs is forgotten while its copies are in flight.
+func TestManyDuplicatesDoNotMultiplyAdvertisements(t *testing.T) {
+	for _, duplicates := range []int{12, maxProcesses + 12} {
+		t.Run(fmt.Sprint(duplicates), func(t *testing.T) {
+			t.Parallel()
+			n := mesh(t, 12, thisRelease)
+			for i, c := range n.cables {
+				c.delay += time.Duration(i%7) * 30 * ms
+			}
+			for i := range duplicates {
+				r := n.add("duplicate")
+				r.instance += int64(i)
+				r.start(time.Duration(i) * ms)
+				n.link(r, n.routers[i%12], 1, 5*ms)
+				r.churn(time.Second)
+			}
+			n.after(time.Second, func() { n.routers[4].pause(2 * time.Second) })
+			total, most := n.measure(t, 5*time.Second)
+			if most > 6 {
+				t.Errorf("an advertisement crossed one link %d times, want at most 6; %d in all", most, total)
+			}
+		})
+	}
+}
+
+func TestFullProcessTableAdmitsAProcessAfterSilence(t *testing.T) {
+	s := newScript(t)
+	relays := func(instance int64) bool {
+		return slices.Contains(s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: instance}}), "relay")
+	}
+	for i := range int64(maxProcesses) {
+		relays(1 + i)
+	}
+	if relays(100) {
+		t.Error("the RA of a further process was relayed while all others are recent")
+	}
+	s.wait(61 * time.Second)
+	if !relays(100) {
+		t.Error("the RA of a further process was dropped after the others had fallen silent")
+	}
+}

@@ -201,6 +201,9 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	n := e.learnNode(m.ID, m.Version, m.Instance)
 	arrived := acceptedRA{RA: *m, at: e.now, via: via, trace: trace}
 	last := n.lastRA(m)
+	if last == nil && !e.canRememberProcess(n) {
+		return
+	}
 	if last != nil && e.isLateCopy(n, &arrived, last) {
 		if last.RA == *m && trace < last.trace {
 			last.trace = trace
