@@ -277,3 +277,16 @@ func TestFullProcessTableAdmitsAProcessAfterSilence(t *testing.T) {
 		t.Error("the RA of a further process was dropped after the others had fallen silent")
 	}
 }
+
+// One RA with lower sequence numbers is enough: the next one may be 30 s away.
+func TestRegressionIsCheckedAtTheTick(t *testing.T) {
+	s := withB(t)
+	s.step(diff("B", 1, []string{"M0q"}, nil))
+	s.step(ra("B", 1, 0))
+	if got := s.ticks(2); slices.Contains(got, "flush B") {
+		t.Errorf("the addresses were dropped before HelloMaxAge: %q", got)
+	}
+	if got := s.ticks(1); !slices.Contains(got, "flush B") {
+		t.Errorf("the addresses were kept after HelloMaxAge: %q", got)
+	}
+}

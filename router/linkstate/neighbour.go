@@ -70,6 +70,9 @@ func (e *Engine) discountPause(late time.Duration) {
 	}
 	for _, n := range e.nodes {
 		younger(&n.refreshedAt)
+		if !n.regressedAt.IsZero() {
+			younger(&n.regressedAt)
+		}
 	}
 }
 

@@ -220,7 +220,8 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	e.checkInstance(n, m.Instance, m.Version, via)
 	n.refreshedAt = e.now
 	n.raLSSeq, n.raMobileSeq = m.LSSeq, m.MobileSeq
-	e.checkRegression(n, m)
+	e.noteRegression(n)
+	e.checkRegression(n)
 	if n.lsSeq < m.LSSeq && n.lsr.due(n.lsSeq, e.now) {
 		if n.outLink() != 0 {
 			e.sendLSR(n)
@@ -233,31 +234,33 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	}
 }
 
+// noteRegression records since when n advertises lower sequence numbers than those stored.
+func (e *Engine) noteRegression(n *node) {
+	switch {
+	case n.raLSSeq >= n.lsSeq && n.raMobileSeq >= n.mobileSeq:
+		n.regressedAt = time.Time{}
+	case n.regressedAt.IsZero():
+		n.regressedAt = e.now
+	}
+}
+
 // checkRegression resynchronises with a router that advertises lower sequence numbers than those stored. It has restarted within
 // one second, or a message of its previous instance arrived late. An update can also overtake any number of advertisements, so the
 // numbers must stay lower for HelloMaxAge, the longest pause of a router on the path. 1.19 keeps the old state until the numbers have
 // caught up.
-func (e *Engine) checkRegression(n *node, m *RA) {
-	if m.LSSeq >= n.lsSeq && m.MobileSeq >= n.mobileSeq {
-		n.regressedAt = time.Time{}
-		return
-	}
-	if n.regressedAt.IsZero() {
-		n.regressedAt = e.now
-	}
-	if e.now.Sub(n.regressedAt) < e.cfg.HelloMaxAge {
+func (e *Engine) checkRegression(n *node) {
+	if n.regressedAt.IsZero() || e.now.Sub(n.regressedAt) < e.cfg.HelloMaxAge {
 		return
 	}
 	n.regressedAt = time.Time{}
-	if m.LSSeq < n.lsSeq {
-		n.lsSeq = 0 // the answer to an LSR replaces the link state
+	if n.raLSSeq < n.lsSeq {
+		n.lsSeq, n.lsr = 0, backoff{} // the answer to an LSR replaces the link state
 	}
-	switch {
-	case m.MobileSeq >= n.mobileSeq:
-	case m.MobileSeq == 0:
-		e.flushMobile(n)
-	default:
-		n.mobileSeq = 0 // the answer to a MAR replaces the addresses
+	if n.raMobileSeq < n.mobileSeq {
+		n.mobileSeq, n.needMAR = 0, true // the answer to a MAR replaces the addresses
+		if n.raMobileSeq == 0 {          // there may be no answer
+			e.flushMobile(n)
+		}
 	}
 }
 

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged link states, and the records of
-// routers that no link state mentions.
+// expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged or regressed state, and the
+// records of routers that no link state mentions.
 func (e *Engine) expireNodes() {
 	var gone []*node
 	for _, n := range e.nodes {
 		e.expireLinks(n)
+		e.checkRegression(n)
 		if len(n.peers) > 0 && e.now.Sub(n.refreshedAt) > e.cfg.RemoteLSMaxAge {
 			e.setPeers(n, nil, 0)
 			n.raLSSeq = 0 // its advertisement is equally old, so do not request the link state again
