@@ -21,9 +21,10 @@ const (
 // They are not ordered, because a clock can be set back.
 type acceptedRA struct {
 	RA
-	at    time.Time
-	via   LinkID // the link on which it arrived first
-	trace int    // the shortest trace among its relayed copies
+	at       time.Time
+	via      LinkID // the link on which the accepted copy arrived
+	trace    int    // of the accepted copy
+	shortest int    // the shortest trace among its relayed copies
 }
 
 // isCloneOf reports whether m comes from another process with the same instance (IR 1.11).
@@ -35,6 +36,16 @@ func (a *acceptedRA) isCloneOf(m *RA) bool {
 func (n *node) lastRA(m *RA) *acceptedRA {
 	for _, a := range n.ras {
 		if a.Instance == m.Instance && a.Process == m.Process {
+			return a
+		}
+	}
+	return nil
+}
+
+// currentRA returns the last RA of the process whose state is stored, or nil.
+func (n *node) currentRA() *acceptedRA {
+	for _, a := range n.ras {
+		if a.Instance == n.instance {
 			return a
 		}
 	}
@@ -58,7 +69,7 @@ func (n *node) acceptRA(a acceptedRA, last *acceptedRA) {
 func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 	lower := arrived.LSSeq < last.LSSeq || arrived.MobileSeq < last.MobileSeq
 	higher := arrived.LSSeq > last.LSSeq || arrived.MobileSeq > last.MobileSeq
-	replaced := last != n.ras[0] || last.Instance != n.instance
+	replaced := last != n.currentRA()
 	age := e.now.Sub(last.at)
 	switch {
 	case higher && !lower:
@@ -77,6 +88,6 @@ func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 		otherLink := arrived.via != last.via && e.links[last.via] != nil
 		return otherLink || arrived.trace > last.trace
 	default: // a repeat takes the same path as last, or the current route
-		return arrived.trace > max(last.trace, n.hops)
+		return arrived.trace > max(last.shortest, n.hops)
 	}
 }

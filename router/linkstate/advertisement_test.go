@@ -290,3 +290,20 @@ func TestRegressionIsCheckedAtTheTick(t *testing.T) {
 		t.Errorf("the addresses were kept after HelloMaxAge: %q", got)
 	}
 }
+
+// The live process is restored when it has answered two LSRs, although it sends no further RA (IR 2.11).
+func TestLateAdvertisementOfAnUnknownProcess(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 6, LSSeq: 1}})
+	for _, want := range []int64{6, 7} {
+		s.step(lsu("B", 1, "A:3"))
+		s.step(lsu("B", 1, "A:3")) // without a further LSR, this proves nothing
+		if got := s.e.Nodes()[1].Instance; got != want {
+			t.Errorf("B has instance %d, want %d", got, want)
+		}
+		s.ticks(1)
+	}
+	if got := s.e.Nodes()[1].LinkState; !slices.Equal(got, []string{"A"}) {
+		t.Errorf("B has the peers %v, want A", got)
+	}
+}

@@ -27,7 +27,7 @@
 //   - a differential MAU that is out of sequence is always dropped (IR 9.2), and so is an outdated absolute one;
 //   - paths are recomputed soon after another router's link state changes, not at the next tick;
 //   - an unreachable router is withdrawn, and its addresses are kept in case it returns (IR 9.3);
-//   - an advertisement is relayed once, whatever its trace, not over every simple path, and a late copy of it changes nothing;
+//   - an advertisement is relayed once, whatever its trace, not over every simple path, and a late copy of it replaces no state;
 //   - state from a restarted router's previous instance is discarded;
 //   - advertisements that fall due in one tick are sent as one message;
 //   - there is no limit of 127 routers, and only the paths that a change affects are recomputed.

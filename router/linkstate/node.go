@@ -16,6 +16,10 @@ type node struct {
 
 	restartedAt time.Time // when its current process replaced another
 
+	// The instance of its last LSU, if that is not the stored instance, and when the first such LSU arrived; zero = none.
+	rival   int64
+	rivalAt time.Time
+
 	// The connections on which the last messages of instance and of formerInstance arrived.
 	via, formerVia LinkID
 
@@ -142,13 +146,39 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 
 // discardState forgets the link state and the addresses that another process of n has sent.
 func (e *Engine) discardState(n *node) {
-	n.restartedAt = e.now
+	n.restartedAt, n.rival = e.now, 0
 	e.setPeers(n, nil, 0)
 	n.raLSSeq, n.raMobileSeq = 0, 0
 	n.regressedAt = time.Time{}
 	n.marOutstanding = false
 	e.flushMobile(n)
 	n.needLSR = true
+}
+
+// doubtProcess handles a message from another process of n than the current one. Messages do not show which process is live, so it
+// asks: only a live process answers an LSR.
+func (e *Engine) doubtProcess(n *node) {
+	n.needLSR = true
+}
+
+// checkRival handles an LSU with another instance than the stored one. The first may be late, so the LSR is repeated. If the same
+// instance answers again, it is live and becomes the current one: a late RA of an exited process had replaced it, or its RAs were lost.
+func (e *Engine) checkRival(n *node, m *LSU) {
+	if m.Instance != n.rival {
+		n.rival, n.rivalAt = m.Instance, e.now
+	}
+	if !n.lsr.at.After(n.rivalAt) {
+		e.doubtProcess(n)
+		return
+	}
+	n.formerInstance, n.formerVia = n.instance, n.via
+	n.instance, n.version = m.Instance, m.Version
+	e.discardState(n)
+	if ra := n.currentRA(); ra != nil {
+		n.raLSSeq, n.raMobileSeq, n.via = ra.LSSeq, ra.MobileSeq, ra.via
+	}
+	n.needMAR = true
+	e.logf(ModuleRouter, Info, "Router Node %s answers with instance %d, not %d", n.id, n.instance, n.formerInstance)
 }
 
 // reportDuplicate reports, once, that two routers have the id of n, and the links on which they were heard.
@@ -192,27 +222,30 @@ func (e *Engine) toEdges(from int, peers []Peer) []edge {
 }
 
 // raReceived handles a router advertisement (IR 2.8): it relays it, detects a restart, and requests the link state or addresses if
-// the stored ones are behind. trace is the length of the message's trace. A late copy is not processed. It is relayed only if its
-// trace is shorter than that of the copies before it, because 1.19 drops an RA whose trace exceeds its radius.
+// the stored ones are behind. trace is the length of the message's trace. A late copy at most causes a request. It is relayed
+// only if its trace is shorter than that of the copies before it, because 1.19 drops an RA whose trace exceeds its radius.
 func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
 	}
 	n := e.learnNode(m.ID, m.Version, m.Instance)
-	arrived := acceptedRA{RA: *m, at: e.now, via: via, trace: trace}
-	last := n.lastRA(m)
+	arrived := acceptedRA{RA: *m, at: e.now, via: via, trace: trace, shortest: trace}
+	last, current := n.lastRA(m), n.currentRA()
 	if last == nil && !e.canRememberProcess(n) {
 		return
 	}
 	if last != nil && e.isLateCopy(n, &arrived, last) {
-		if last.RA == *m && trace < last.trace {
-			last.trace = trace
+		if last.RA == *m && trace < last.shortest {
+			last.shortest = trace
 			e.emit(Relay{})
+		}
+		if last != current {
+			e.doubtProcess(n)
 		}
 		return
 	}
-	if len(n.ras) > 0 && n.ras[0].isCloneOf(m) {
-		e.reportDuplicate(n, n.ras[0].via, via)
+	if current != nil && current.isCloneOf(m) {
+		e.reportDuplicate(n, current.via, via)
 		e.discardState(n)
 	}
 	n.acceptRA(arrived, last)
@@ -290,18 +323,21 @@ func (e *Engine) sendLSU(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }
 
-// lsuReceived stores the link state of an LSU if it is newer than the stored one (IR 2.9). An LSU is never taken as evidence of a
-// restart. One with a different instance is dropped: it comes from an earlier process or from a new one that will be advertised, so
-// its sequence number is not comparable. 1.19 accepts it. 1.19 also stores an instance only for a new record, and so misses the
-// restart of a router that it first learned of from other link states.
+// lsuReceived stores the link state of an LSU if it is newer than the stored one (IR 2.9). One with a different instance is dropped
+// unless checkRival confirms that instance, because its sequence number is not comparable. 1.19 accepts it. 1.19 also stores an
+// instance only for a new record, and so misses the restart of a router that it first learned of from other link states.
 func (e *Engine) lsuReceived(m *LSU) {
 	if m.ID == e.cfg.ID {
 		return
 	}
 	n := e.learnNode(m.ID, m.Version, m.Instance)
-	if n.instanceKnown && m.Instance != 0 && m.Instance != n.instance {
-		return
+	if m.Instance != 0 && m.Instance != n.instance {
+		e.checkRival(n, m)
+		if m.Instance != n.instance {
+			return
+		}
 	}
+	n.rival = 0
 	if m.LinkState.LSSeq <= n.lsSeq {
 		return
 	}

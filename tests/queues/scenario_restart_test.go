@@ -1,0 +1,50 @@
+package queues
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
+)
+
+// countRefused sends a message to an address once a second, and returns how many were not accepted.
+func countRefused(s *simulation, from *router, address string, messages int) (refused int) {
+	producer := from.connect(s).sender(anonymous, address)
+	for range messages {
+		if producer.send(text("x")).outcome().code != amqp.CodeAccepted {
+			refused++
+		}
+		time.Sleep(time.Second)
+	}
+	return refused
+}
+
+// The network is X-O, O-P-V and O-Q-V. O restarts twice while the connection P-V is stalled, and the process in between reaches only
+// P. Its advertisements arrive at V after those of the live process, and must not cut V off from the queue on X.
+func TestLateAdvertisementAfterTwoRestarts(t *testing.T) {
+	for _, stall := range []time.Duration{8 * time.Second, 11 * time.Second, 14 * time.Second} {
+		simulated(t, fmt.Sprint(stall), func(s *simulation) {
+			x, p, q := interior(s, "X", queueSection("q")), interior(s, "P"), interior(s, "Q")
+			o, v := interior(s, "O").join(x, p, q), interior(s, "V").join(p, q)
+			start(x, p, q, o, v)
+			time.Sleep(20 * time.Second)
+
+			end := time.Now().Add(stall)
+			time.AfterFunc(stall, s.network.Block(simnet.Between("P", "V")))
+			o.process.Kill()
+			unblock := s.network.Block(simnet.Between("O", "Q"))
+			start(o)
+			time.Sleep(1500 * time.Millisecond)
+			o.process.Kill()
+			unblock()
+			start(o)
+			time.Sleep(time.Until(end) - 200*time.Millisecond)
+
+			if refused := countRefused(s, v, "q", 40); refused > 1 {
+				s.Errorf("%d of 40 messages from V were not accepted, want at most 1", refused)
+			}
+		})
+	}
+}
