@@ -307,3 +307,41 @@ func TestLateAdvertisementOfAnUnknownProcess(t *testing.T) {
 		t.Errorf("B has the peers %v, want A", got)
 	}
 }
+
+func TestAddressUpdateOfAnotherProcessIsDropped(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 8, LSSeq: 1, Process: 80}})
+	from := func(process uint64) Event {
+		return Received{Link: 1, Message: &MAU{ID: "B", Version: 1, MobileSeq: 1, Exist: []string{"M0q"}, Process: process}}
+	}
+	s.want(from(70))
+	s.want(from(80), "+M0q at B hint -1")
+}
+
+// After a restart, all addresses are requested until an answer confirms them, if the MAUs do not identify their process (IR 2.13).
+func TestUnidentifiedAddressUpdateIsConfirmed(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 8, LSSeq: 1, MobileSeq: 1}})
+	for i, update := range []Event{diff("B", 1, []string{"M0late"}, nil), absolute("B", 1, "M0q"), absolute("B", 1, "M0q")} {
+		s.step(update)
+		s.step(Received{Link: 1, Message: &Hello{ID: "B", Version: 1, Instance: 8, Seen: []string{"A"}}})
+		got := slices.Contains(s.ticks(3), "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma")
+		if want := i < 2; got != want {
+			t.Errorf("after update %d, all addresses were requested: %t, want %t", i, got, want)
+		}
+	}
+}
+
+// A router of 1.19 that restarts with the same instance may reach its former sequence number before checkRegression acts.
+func TestLowerAdvertisementPutsAddressesInDoubt(t *testing.T) {
+	s := withB(t)
+	s.step(absolute("B", 2, "M0q"))
+	for _, seq := range []int64{2, 1, 2} {
+		s.step(hello(1, "B", "A"))
+		s.step(ra("B", 1, seq))
+		s.ticks(1)
+	}
+	if got := s.ticks(1); !slices.Contains(got, "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma") {
+		t.Errorf("the addresses were not requested: %q", got)
+	}
+}

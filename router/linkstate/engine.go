@@ -278,8 +278,13 @@ func (e *Engine) sendLSR(n *node) {
 func (e *Engine) sendMAR(n *node) {
 	n.mar = n.mar.sent(n.mobileSeq, n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}
+	if n.mobileInDoubt() {
+		// A router without addresses never answers, so the delay grows.
+		m.HaveSeq = 0
+		n.confirmAt = e.now.Add(min(max(marRetry, e.now.Sub(n.restartedAt)/2), maxRetry))
+	}
 	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
-	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, n.mobileSeq, min(1, int(n.outLink())))
+	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, m.HaveSeq, min(1, int(n.outLink())))
 }
 
 // NodeInfo is what management shows of a router (IR 2.18).

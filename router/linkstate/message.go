@@ -119,6 +119,8 @@ type MAU struct {
 
 	// Malformed is set by the decoder when add, del or exist is not a list.
 	Malformed bool
+
+	Process uint64 // as in RA
 }
 
 // MAR asks a router for an absolute MAU if its sequence number is above HaveSeq (IR 2.13). id and have_seq are required.

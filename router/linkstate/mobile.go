@@ -137,7 +137,8 @@ func (l *localAddresses) flush(e *Engine) bool {
 		}
 		if m == nil {
 			size = len(p.addr.key) + 8
-			m = &MAU{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Treatments: []Treatment{}, Add: []string{}, Delete: []string{}}
+			m = &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area,
+				Treatments: []Treatment{}, Add: []string{}, Delete: []string{}}
 		}
 		p.addr.pending = 0
 		return m
@@ -200,7 +201,7 @@ func (e *Engine) marReceived(m *MAR) {
 		}
 	}
 	slices.SortFunc(known, func(a, b *localAddr) int { return a.number - b.number })
-	u := &MAU{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, MobileSeq: e.local.seq,
+	u := &MAU{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, MobileSeq: e.local.seq,
 		Exist: make([]string, len(known)), Treatments: make([]Treatment, len(known))}
 	for i, a := range known {
 		u.Exist[i], u.Treatments[i] = a.key, a.treatment
@@ -223,8 +224,8 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 }
 
 // mauReceived applies a mobile address update (MAU) to the addresses of its router, and emits RemoteAdded and RemoteRemoved (IR
-// 2.13). An invalid MAU is dropped, and so is one that is older than the stored addresses. A differential one is also dropped if it
-// leaves a gap, for which a MAR requests an absolute MAU. 1.19 accepts it if a MAR is outstanding (IR 9.2).
+// 2.13). An invalid MAU is dropped, and so is one from another process or one that is older than the stored addresses. A differential
+// one is also dropped if it leaves a gap, for which a MAR requests an absolute MAU. 1.19 accepts it if a MAR is outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -239,7 +240,13 @@ func (e *Engine) mauReceived(m *MAU) {
 		e.logf(ModuleMA, Error, "Received malformed MAU from %s", n.id)
 		return
 	}
-	if m.MobileSeq < n.mobileSeq {
+	current := n.currentRA()
+	identified := m.Process != 0 && current != nil
+	if identified && m.Process != current.Process {
+		e.doubtProcess(n)
+		return
+	}
+	if m.MobileSeq < n.mobileSeq && !n.mobileInDoubt() {
 		return
 	}
 	if !absolute && m.MobileSeq != n.mobileSeq+1 {
@@ -250,6 +257,7 @@ func (e *Engine) mauReceived(m *MAU) {
 		return
 	}
 	n.marOutstanding = false
+	e.trackOrigin(n, m, identified)
 	n.mobileSeq = m.MobileSeq
 	n.needMAR = n.needMAR && n.mobileSeq < n.raMobileSeq
 	form, keys := "differential", m.Add
@@ -293,9 +301,47 @@ func (e *Engine) mauReceived(m *MAU) {
 	}
 }
 
+// trackOrigin records whether the addresses of n are known to come from its current process, once m is applied. If m does not
+// identify its process, it may be a late MAU of the process that n has recently replaced. The sequence numbers would then agree while
+// the addresses differ, so the addresses are in doubt until an absolute MAU confirms them.
+func (e *Engine) trackOrigin(n *node, m *MAU, identified bool) {
+	absolute := m.Exist != nil
+	if absolute {
+		n.unidentified, n.confirmAt = false, time.Time{}
+	}
+	if identified {
+		return
+	}
+	n.unidentified = true
+	confirms := absolute && m.MobileSeq == n.mobileSeq && n.hasExactly(m.Exist)
+	if !confirms && e.now.Sub(n.restartedAt) < e.cfg.RemoteLSMaxAge {
+		e.doubtAddresses(n)
+	}
+}
+
+// doubtAddresses schedules a request for all addresses of n. The delay limits the rate of such requests.
+func (e *Engine) doubtAddresses(n *node) {
+	if !n.mobileInDoubt() {
+		n.confirmAt = e.now.Add(marRetry)
+	}
+}
+
+func (n *node) mobileInDoubt() bool { return !n.confirmAt.IsZero() }
+
+// hasExactly reports whether keys, which are distinct, are the stored addresses of n.
+func (n *node) hasExactly(keys []string) bool {
+	for _, key := range keys {
+		if _, ok := n.mobile[key]; !ok {
+			return false
+		}
+	}
+	return len(keys) == len(n.mobile)
+}
+
 // flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed if there were any.
 func (e *Engine) flushMobile(n *node) {
 	n.mobileSeq, n.mar = 0, backoff{}
+	n.unidentified, n.confirmAt = false, time.Time{}
 	if len(n.mobile) > 0 {
 		n.mobile = nil
 		e.emit(RemotesFlushed{n.id})

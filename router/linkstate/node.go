@@ -44,6 +44,8 @@ type node struct {
 
 	mobileSeq     int64
 	mobile        map[string]struct{} // the addresses for which it has consumers
+	unidentified  bool                // they include a MAU whose process is unknown
+	confirmAt     time.Time           // when to request all of them, because they are in doubt; zero = they are not
 	versionLogged bool
 
 	orphanTicks int // ticks without any evidence that it exists; never reset (IR 9.9)
@@ -156,9 +158,13 @@ func (e *Engine) discardState(n *node) {
 }
 
 // doubtProcess handles a message from another process of n than the current one. Messages do not show which process is live, so it
-// asks: only a live process answers an LSR.
+// asks: only a live process answers an LSR. A MAU of the other process may also have arrived and been applied.
 func (e *Engine) doubtProcess(n *node) {
 	n.needLSR = true
+	if n.unidentified {
+		e.doubtAddresses(n)
+		e.noteRegression(n)
+	}
 }
 
 // checkRival handles an LSU with another instance than the stored one. The first may be late, so the LSR is repeated. If the same
@@ -255,6 +261,9 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	n.raLSSeq, n.raMobileSeq = m.LSSeq, m.MobileSeq
 	e.noteRegression(n)
 	e.checkRegression(n)
+	if last != nil && m.MobileSeq < last.MobileSeq { // a router without Process may have restarted with the same instance
+		e.doubtProcess(n)
+	}
 	if n.lsSeq < m.LSSeq && n.lsr.due(n.lsSeq, e.now) {
 		if n.outLink() != 0 {
 			e.sendLSR(n)

@@ -209,7 +209,8 @@ func (e *Engine) sendRequests() {
 			n.needLSR = false
 			e.sendLSR(n)
 		}
-		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.mobileSeq, e.now)) {
+		confirm := n.mobileInDoubt() && !e.now.Before(n.confirmAt)
+		if n.needMAR || confirm || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.mobileSeq, e.now)) {
 			n.needMAR = false
 			e.sendMAR(n)
 		}

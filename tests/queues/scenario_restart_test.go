@@ -48,3 +48,36 @@ func TestLateAdvertisementAfterTwoRestarts(t *testing.T) {
 		})
 	}
 }
+
+// The network is O-P-V and O-Q-V. A consumer leaves O while the path through P is stalled, O restarts, and the consumer returns. The
+// address update of the exited process then arrives at V, with the sequence number that the live process will use next.
+func TestLateAddressUpdateAfterRestart(t *testing.T) {
+	const stall = 10 * time.Second
+	for name, stalled := range map[string]simnet.Paths{"connection": simnet.Between("P", "V"), "router": simnet.Around("P")} {
+		simulated(t, name, func(s *simulation) {
+			p, q := interior(s, "P"), interior(s, "Q")
+			o, v := interior(s, "O").join(p, q), interior(s, "V").join(p, q)
+			start(p, q, o, v)
+			consumer := o.connect(s)
+			consumer.receiver("orders")
+			time.Sleep(20 * time.Second)
+
+			end := time.Now().Add(stall)
+			time.AfterFunc(stall, s.network.Block(stalled))
+			consumer.conn.close()
+			time.Sleep(500 * time.Millisecond)
+			o.process.Terminate(s)
+			start(o)
+			o.connect(s).receiver("orders").acceptAll()
+			time.Sleep(time.Until(end) + 500*time.Millisecond)
+			o.connect(s).receiver("invoices").acceptAll()
+			time.Sleep(5 * time.Second)
+
+			for _, address := range []string{"orders", "invoices"} {
+				if refused := countRefused(s, v, address, 3); refused > 0 {
+					s.Errorf("%d of 3 messages from V to %s were not accepted", refused, address)
+				}
+			}
+		})
+	}
+}

@@ -195,6 +195,15 @@ func TestControlMessagesRoundTrip(t *testing.T) {
 	}
 }
 
+func TestProcessRoundTrip(t *testing.T) {
+	for _, m := range []linkstate.Message{&linkstate.RA{ID: "A", Process: 1 << 60}, &linkstate.MAU{ID: "A", Process: 1 << 60}} {
+		got, err := Decode(Encode("amqp:/_topo/0/B/qdrouter", m, "0/A"))
+		if err != nil || processOf(got) != 1<<60 {
+			t.Errorf("%s: decoded as %#v, %v, want %#v", m.Opcode(), got, err, m)
+		}
+	}
+}
+
 // controlMessage returns a control message with the given body.
 func controlMessage(opcode string, body any) []byte {
 	m := amqp.Message{ApplicationProperties: amqp.Map{{Key: "opcode", Value: opcode}}, Body: body}

@@ -22,16 +22,16 @@ func Decode(msg []byte) (linkstate.Message, error) {
 		return nil, fmt.Errorf("the body of %v is not a map", op)
 	}
 	d := bodyReader{body: body}
+	var process uint64
+	if m.Properties != nil {
+		process, _ = m.Properties.CorrelationID.(uint64)
+	}
 	var out linkstate.Message
 	switch AsString(op) {
 	case linkstate.OpcodeHello:
 		out = &linkstate.Hello{ID: d.requiredString(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
 			Instance: d.int(linkstate.KeyInstance), Seen: d.requiredList(linkstate.KeySeen)}
 	case linkstate.OpcodeRA:
-		var process uint64
-		if m.Properties != nil {
-			process, _ = m.Properties.CorrelationID.(uint64)
-		}
 		out = &linkstate.RA{Process: process, ID: d.requiredString(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
 			Instance: d.int(linkstate.KeyInstance), LSSeq: d.requiredInt(linkstate.KeyLSSeq), MobileSeq: d.requiredInt(linkstate.KeyMobileSeq)}
 	case linkstate.OpcodeLSU:
@@ -64,7 +64,7 @@ func Decode(msg []byte) (linkstate.Message, error) {
 			HaveSeq: d.requiredInt(linkstate.KeyHaveSeq)}
 	case linkstate.OpcodeMAU:
 		u := &linkstate.MAU{ID: d.requiredString(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
-			MobileSeq: d.requiredInt(linkstate.KeyMobileSeq)}
+			MobileSeq: d.requiredInt(linkstate.KeyMobileSeq), Process: process}
 		u.Add, u.Delete, u.Exist = d.list(linkstate.KeyAdd), d.list(linkstate.KeyDelete), d.list(linkstate.KeyExist)
 		u.Malformed = d.malformed
 		if l, ok := d.value(linkstate.KeyTreatments).(amqp.List); ok {

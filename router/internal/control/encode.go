@@ -23,7 +23,8 @@ func Encode(to string, m linkstate.Message, node string) []byte {
 	*b = amqp.AppendString(*b, node)
 	*b = amqp.EndList(*b, trace, 1)
 	*b = amqp.EndMap(*b, entries, 2)
-	if w.symbols {
+	process := processOf(m)
+	if w.symbols && process == 0 {
 		w.list(amqp.CodeProperties, 3)
 		*b = append(*b, 0x40, 0x40)
 		*b = amqp.AppendString(*b, to)
@@ -32,8 +33,8 @@ func Encode(to string, m linkstate.Message, node string) []byte {
 		*b = append(*b, 0x40, 0x40)
 		*b = amqp.AppendString(*b, to)
 		*b = append(*b, 0x40, 0x40)
-		if ra, ok := m.(*linkstate.RA); ok && ra.Process != 0 {
-			*b = amqp.AppendUlong(*b, ra.Process)
+		if process != 0 {
+			*b = amqp.AppendUlong(*b, process)
 		} else {
 			*b = append(*b, 0x40)
 		}
@@ -111,6 +112,17 @@ func Encode(to string, m linkstate.Message, node string) []byte {
 	}
 	w.end()
 	return w.b
+}
+
+// processOf returns the correlation-id of m, or 0 if it has none (IR 1.11).
+func processOf(m linkstate.Message) uint64 {
+	switch m := m.(type) {
+	case *linkstate.RA:
+		return m.Process
+	case *linkstate.MAU:
+		return m.Process
+	}
+	return 0
 }
 
 // A compoundWriter encodes lists and maps in their 32-bit forms, as 1.19 does.
