@@ -345,3 +345,15 @@ func TestLowerAdvertisementPutsAddressesInDoubt(t *testing.T) {
 		t.Errorf("the addresses were not requested: %q", got)
 	}
 }
+
+// A router's own pause does not count as time in which its request was unanswered, so it still retries quickly (IR 2.10).
+func TestPauseDoesNotEndQuickRetries(t *testing.T) {
+	s := withB(t)
+	s.step(ra("B", 2, 0))
+	s.wait(20 * time.Second)
+	for i := range 3 {
+		if got := s.ticks(1); !slices.Contains(got, "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter") {
+			t.Errorf("tick %d after the pause did not repeat the LSR: %q", i, got)
+		}
+	}
+}

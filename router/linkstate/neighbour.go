@@ -70,6 +70,8 @@ func (e *Engine) discountPause(late time.Duration) {
 	}
 	for _, n := range e.nodes {
 		younger(&n.refreshedAt)
+		younger(&n.lsr.since)
+		younger(&n.mar.since)
 		if !n.regressedAt.IsZero() {
 			younger(&n.regressedAt)
 		}
