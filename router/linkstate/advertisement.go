@@ -12,17 +12,19 @@ import (
 const (
 	// A router does not repeat an RA sooner than this.
 	raRepeat = 1 * time.Second
-	// maxProcesses is how many processes of one router are remembered. The one that has been silent for longest is forgotten.
-	maxProcesses = 8
+	// maxProcesses is how many processes of one router are remembered. A router that restarts every second has fewer within the
+	// default RemoteLSMaxAge.
+	maxProcesses = 64
 )
 
 // An acceptedRA is the last RA that was accepted from one process of a router. The RA's Instance and Process identify the process.
 // They are not ordered, because a clock can be set back.
 type acceptedRA struct {
 	RA
-	at    time.Time
-	via   LinkID // the link on which it arrived first
-	trace int    // the shortest trace among its relayed copies
+	at       time.Time
+	via      LinkID // the link on which the accepted copy arrived
+	trace    int    // of the accepted copy
+	shortest int    // the shortest trace among its relayed copies
 }
 
 // isCloneOf reports whether m comes from another process with the same instance (IR 1.11).
@@ -40,6 +42,22 @@ func (n *node) lastRA(m *RA) *acceptedRA {
 	return nil
 }
 
+// currentRA returns the last RA of the process whose state is stored, or nil.
+func (n *node) currentRA() *acceptedRA {
+	for _, a := range n.ras {
+		if a.Instance == n.instance {
+			return a
+		}
+	}
+	return nil
+}
+
+// canRememberProcess reports whether n has space for another process. A process is forgotten only after RemoteLSMaxAge of silence,
+// because copies of its RAs that are still in flight would be flooded again.
+func (e *Engine) canRememberProcess(n *node) bool {
+	return len(n.ras) < maxProcesses || e.now.Sub(n.ras[maxProcesses-1].at) > e.cfg.RemoteLSMaxAge
+}
+
 // acceptRA records a as the most recent RA of n, in place of last, which may be nil.
 func (n *node) acceptRA(a acceptedRA, last *acceptedRA) {
 	n.ras = slices.DeleteFunc(n.ras, func(o *acceptedRA) bool { return o == last })
@@ -51,7 +69,7 @@ func (n *node) acceptRA(a acceptedRA, last *acceptedRA) {
 func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 	lower := arrived.LSSeq < last.LSSeq || arrived.MobileSeq < last.MobileSeq
 	higher := arrived.LSSeq > last.LSSeq || arrived.MobileSeq > last.MobileSeq
-	replaced := last != n.ras[0] || last.Instance != n.instance
+	replaced := last != n.currentRA()
 	age := e.now.Sub(last.at)
 	switch {
 	case higher && !lower:
@@ -70,6 +88,6 @@ func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 		otherLink := arrived.via != last.via && e.links[last.via] != nil
 		return otherLink || arrived.trace > last.trace
 	default: // a repeat takes the same path as last, or the current route
-		return arrived.trace > max(last.trace, n.hops)
+		return arrived.trace > max(last.shortest, n.hops)
 	}
 }

@@ -235,3 +235,125 @@ func TestLateHelloOfAnExitedProcess(t *testing.T) {
 		t.Errorf("B has instance %d, want 8", got)
 	}
 }
+
+// However many routers have one id, none of their RAs is forgotten while its copies are in flight.
+func TestManyDuplicatesDoNotMultiplyAdvertisements(t *testing.T) {
+	for _, duplicates := range []int{12, maxProcesses + 12} {
+		t.Run(fmt.Sprint(duplicates), func(t *testing.T) {
+			t.Parallel()
+			n := mesh(t, 12, thisRelease)
+			for i, c := range n.cables {
+				c.delay += time.Duration(i%7) * 30 * ms
+			}
+			for i := range duplicates {
+				r := n.add("duplicate")
+				r.instance += int64(i)
+				r.start(time.Duration(i) * ms)
+				n.link(r, n.routers[i%12], 1, 5*ms)
+				r.churn(time.Second)
+			}
+			n.after(time.Second, func() { n.routers[4].pause(2 * time.Second) })
+			total, most := n.measure(t, 5*time.Second)
+			if most > 6 {
+				t.Errorf("an advertisement crossed one link %d times, want at most 6; %d in all", most, total)
+			}
+		})
+	}
+}
+
+func TestFullProcessTableAdmitsAProcessAfterSilence(t *testing.T) {
+	s := newScript(t)
+	relays := func(instance int64) bool {
+		return slices.Contains(s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: instance}}), "relay")
+	}
+	for i := range int64(maxProcesses) {
+		relays(1 + i)
+	}
+	if relays(100) {
+		t.Error("the RA of a further process was relayed while all others are recent")
+	}
+	s.wait(61 * time.Second)
+	if !relays(100) {
+		t.Error("the RA of a further process was dropped after the others had fallen silent")
+	}
+}
+
+// One RA with lower sequence numbers is enough: the next one may be 30 s away.
+func TestRegressionIsCheckedAtTheTick(t *testing.T) {
+	s := withB(t)
+	s.step(diff("B", 1, []string{"M0q"}, nil))
+	s.step(ra("B", 1, 0))
+	if got := s.ticks(2); slices.Contains(got, "flush B") {
+		t.Errorf("the addresses were dropped before HelloMaxAge: %q", got)
+	}
+	if got := s.ticks(1); !slices.Contains(got, "flush B") {
+		t.Errorf("the addresses were kept after HelloMaxAge: %q", got)
+	}
+}
+
+// The live process is restored when it has answered two LSRs, although it sends no further RA (IR 2.11).
+func TestLateAdvertisementOfAnUnknownProcess(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 6, LSSeq: 1}})
+	for _, want := range []int64{6, 7} {
+		s.step(lsu("B", 1, "A:3"))
+		s.step(lsu("B", 1, "A:3")) // without a further LSR, this proves nothing
+		if got := s.e.Nodes()[1].Instance; got != want {
+			t.Errorf("B has instance %d, want %d", got, want)
+		}
+		s.ticks(1)
+	}
+	if got := s.e.Nodes()[1].LinkState; !slices.Equal(got, []string{"A"}) {
+		t.Errorf("B has the peers %v, want A", got)
+	}
+}
+
+func TestAddressUpdateOfAnotherProcessIsDropped(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 8, LSSeq: 1, Process: 80}})
+	from := func(process uint64) Event {
+		return Received{Link: 1, Message: &MAU{ID: "B", Version: 1, MobileSeq: 1, Exist: []string{"M0q"}, Process: process}}
+	}
+	s.want(from(70))
+	s.want(from(80), "+M0q at B hint -1")
+}
+
+// After a restart, all addresses are requested until an answer confirms them, if the MAUs do not identify their process (IR 2.13).
+func TestUnidentifiedAddressUpdateIsConfirmed(t *testing.T) {
+	s := withB(t)
+	s.step(Received{Link: 1, Message: &RA{ID: "B", Version: 1, Instance: 8, LSSeq: 1, MobileSeq: 1}})
+	for i, update := range []Event{diff("B", 1, []string{"M0late"}, nil), absolute("B", 1, "M0q"), absolute("B", 1, "M0q")} {
+		s.step(update)
+		s.step(Received{Link: 1, Message: &Hello{ID: "B", Version: 1, Instance: 8, Seen: []string{"A"}}})
+		got := slices.Contains(s.ticks(3), "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma")
+		if want := i < 2; got != want {
+			t.Errorf("after update %d, all addresses were requested: %t, want %t", i, got, want)
+		}
+	}
+}
+
+// A router of 1.19 that restarts with the same instance may reach its former sequence number before checkRegression acts.
+func TestLowerAdvertisementPutsAddressesInDoubt(t *testing.T) {
+	s := withB(t)
+	s.step(absolute("B", 2, "M0q"))
+	for _, seq := range []int64{2, 1, 2} {
+		s.step(hello(1, "B", "A"))
+		s.step(ra("B", 1, seq))
+		s.ticks(1)
+	}
+	if got := s.ticks(1); !slices.Contains(got, "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma") {
+		t.Errorf("the addresses were not requested: %q", got)
+	}
+}
+
+// A router's own pause does not count as time in which its request was unanswered, so it still retries quickly (IR 2.10).
+func TestPauseDoesNotEndQuickRetries(t *testing.T) {
+	s := withB(t)
+	s.step(ra("B", 2, 0))
+	s.wait(20 * time.Second)
+	for i := range 3 {
+		if got := s.ticks(1); !slices.Contains(got, "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter") {
+			t.Errorf("tick %d after the pause did not repeat the LSR: %q", i, got)
+		}
+	}
+}
