@@ -260,7 +260,7 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 			continue
 		}
 		l.s.unsettled.Take(id)
-		l.s.abandoned.Add(id)
+		l.s.abandoned.Add(id, d.stateInTxn(deliveryKey{l.s, id}))
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.storeFailed(k) {
 			d.applyOutcome(k, d.abandonedOutcome(), nil)

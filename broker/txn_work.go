@@ -168,7 +168,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 	}
 	// A router's transaction needs no such check: the acknowledgement is missing from its work.
-	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found) {
+	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found, state) {
 		own.fail(k, &amqp.Error{Description: queuelink.AbandonedReason})
 	}
 	if t != nil {
@@ -205,6 +205,14 @@ func (t *txn) addAck(k *core, a txnAck) bool {
 		a.at.s.unsettled.Put(a.at.id, a.delivery)
 	}
 	return true
+}
+
+// stateInTxn returns the state that the delivery has in its transaction, or nil.
+func (d *delivery) stateInTxn(at deliveryKey) amqp.Raw {
+	if d.txn == nil {
+		return nil
+	}
+	return d.txn.acks[at].state
 }
 
 // leaveTxn removes the delivery's outcome from its transaction, if it has one. It does not clear d.txn.

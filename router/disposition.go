@@ -46,7 +46,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				e.handleReceiverDisposition(st, state, code, d.Settled, &run)
 			}
 			e.out.flushSettleRun(&run, e.in.b.second)
-			if ack != nil && ack.t != nil && sess.abandoned.Hit(first, last, touched-before) {
+			if ack != nil && ack.t != nil && sess.abandoned.Hit(first, last, touched-before, ack.state) {
 				ack.t.fail(queuelink.AbandonedReason)
 			}
 			return latest, found

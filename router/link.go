@@ -240,7 +240,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		if it.started && it.copy != nil && !out.presettles {
 			if out.sess.out.Get(it.copy.id) == it.copy {
 				out.removeUnsettled(it.copy)
-				out.sess.abandoned.Add(it.copy.id)
+				it.copy.noteAbandoned()
 			} else {
 				it.copy = nil // settled while it was being sent
 			}
@@ -272,7 +272,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	for out.first != nil {
 		st := out.first
 		out.removeUnsettled(st)
-		out.sess.abandoned.Add(st.id)
+		st.noteAbandoned()
 		out.releaseLoad(st)
 		state := stateModifiedFailed
 		if st.terminal && st.isUnicast() {

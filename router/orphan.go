@@ -54,7 +54,7 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.
 		return false
 	}
-	out.sess.abandoned.Add(st.id)
+	out.sess.abandoned.Add(st.id, nil)
 	return true
 }
 

@@ -272,6 +272,14 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	return nil
 }
 
+// noteAbandoned records a sent copy whose link ends before it is settled. A later acknowledgement is lost, unless the copy has its final
+// outcome or is part of a multicast, which is never delivered again.
+func (st *deliveryCopy) noteAbandoned() {
+	if st.isUnicast() && !st.terminal {
+		st.out.sess.abandoned.Add(st.id, st.state)
+	}
+}
+
 var errUnknownTransaction = &amqp.Error{Condition: queuelink.UnknownID, Description: "there is no such transaction on this connection"}
 
 // refuseUnknown detaches the link of a copy that is acknowledged in a transaction which is not open, because only a detach can tell
