@@ -130,8 +130,8 @@ func (n *node) addUncommitted(user string, size int64) {
 }
 
 // ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct client names an unknown transaction,
-// its link is detached, unless it settles a delivery that was rolled back. If the transaction cannot take an outcome, a settled
-// delivery is requeued as failed and an unsettled one stays with the consumer.
+// its link is detached, unless the delivery was acknowledged in a transaction before. If the transaction cannot take an outcome, a
+// settled delivery is requeued as failed and an unsettled one stays with the consumer.
 func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
@@ -151,7 +151,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}
-		expected := (ofRouter && s.c.uplink) || (d.rolledBack && p.Settled) // even if the transaction is unknown
+		expected := (ofRouter && s.c.uplink) || d.rolledBack || d.txn != nil // even if the transaction is unknown
 		switch {
 		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}):
 		case t == nil && !expected: // only a detach can tell the peer (part 4 §4.4.4.2)

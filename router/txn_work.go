@@ -285,8 +285,7 @@ var errUnknownTransaction = &amqp.Error{Condition: queuelink.UnknownID, Descript
 // refuseUnknown detaches the link of a copy that is acknowledged in a transaction which is not open, because only a detach can tell
 // the client (AMQP 1.0 part 4 §4.4.4.2). A client may repeat or settle an acknowledgement after its transaction has ended.
 func (a *acknowledgement) refuseUnknown(st *deliveryCopy, b *batch) {
-	repeats := !queuelink.IsWork(st.state, a.state) || (a.settled && isTransactional(st.state))
-	if out := st.out; !repeats && out != a.detached {
+	if out := st.out; !isTransactional(st.state) && out != a.detached {
 		a.detached = out
 		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(r *core) { r.detachReceiver(out, errUnknownTransaction) }})
 	}

@@ -50,3 +50,19 @@ func TestAcknowledgementRepeatedBetweenAbandonedDeliveriesCommits(t *testing.T) 
 		consumer.expectOnly("0", "2")
 	})
 }
+
+// QUEUE 5.9
+func TestAcknowledgementRepeatedAfterRollbackIsIgnored(t *testing.T) {
+	onBothListeners(t, func(t *simulation, connect func() *session) {
+		s := connect()
+		s.sender(named, "q").put(numbered(2)...)
+		x, consumer := s.controller().declare(), s.receiver("q")
+		d := consumer.fetch("0")
+		d.update(x.state(amqp.StateAccepted))
+		x.rollback()
+		d.update(x.state(amqp.StateAccepted))
+		d.update(x.state(amqp.StateReleased))
+		accept(d, consumer.fetch("1"))
+		consumer.expectOnly()
+	})
+}
