@@ -1,10 +1,13 @@
 package broker
 
-import "qdrouter/broker/queue"
+import (
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
 
 // appliedName is the record of which sections of a configuration file were applied to the store. The origin in its definition has
 // the text.
-const appliedName = recordPrefix + "applied-sections"
+const appliedName = queuelink.InternalPrefix + "applied-sections"
 
 // AppliedSections returns the record that [Broker.SetAppliedSections] has stored, or "" if there is none.
 func (b *Broker) AppliedSections() string {

@@ -1,22 +1,14 @@
 package broker
 
 import (
-	"strings"
-
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // The broker keeps its own records as queues without messages that have the role queue.Counting, because every release can store and
 // replicate those: the commit journal, the applied sections, and the counters of bridges. Their nodes are in core.records, where no
 // client, template or management request looks.
-
-// The names of records start with one of these.
-const (
-	recordPrefix  = "$qd."
-	counterPrefix = "\x00" // see package replica
-)
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
 
@@ -34,10 +26,8 @@ func checkName(d *queue.Definition) *amqp.Error {
 	if isRecord(d) || d.Subscription.Topic != "" {
 		return nil
 	}
-	for _, prefix := range []string{recordPrefix, counterPrefix} {
-		if strings.HasPrefix(address.Plain(d.Name), prefix) {
-			return errNotAllowed("cannot create %q: names that start with %q are reserved", d.Name, prefix)
-		}
+	if prefix := queuelink.ReservedPrefix(d.Name); prefix != "" {
+		return errNotAllowed("cannot create %q: names that start with %q are reserved", d.Name, prefix)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 type commitJournal struct{ n *node }
 
 const (
-	journalName   = recordPrefix + "commit-journal"
+	journalName   = queuelink.InternalPrefix + "commit-journal"
 	journalWindow = 1 << 15
 )
 

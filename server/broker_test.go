@@ -374,6 +374,8 @@ func TestCheckOfQueues(t *testing.T) {
 		{"twice", section("broker", "name: a", "dataDir: "+dir) + section("broker", "name: b", "dataDir: "+dir+"/"),
 			"broker 'a' already uses " + dir + ": each broker needs its own directory"},
 		{"dead letters to nowhere", section("queue", "name: a", "deadLetterAddress: ded") + section("queue", "name: dead"), "no queue 'ded'"},
+		{"a reserved queue name", section("queue", "name: $qd.q"), `names that start with "$qd." are reserved`},
+		{"a reserved topic name", section("topic", "name: $qd.t"), `names that start with "$qd." are reserved`},
 		{"dead letters", section("queue", "name: a", "deadLetterAddress: dead") + section("queue", "name: dead"), "[] <nil>"},
 	}
 	for _, tt := range tests {

@@ -34,6 +34,9 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 	}
 	for _, e := range slices.Concat(cfg.Of("queue"), cfg.Of("topic")) {
 		broker := e.Str("broker")
+		if prefix := queuelink.ReservedPrefix(e.Str("name")); prefix != "" {
+			warn(e, "name", "names that start with %q are reserved: rename it, because the broker refuses it unless it is already stored", prefix)
+		}
 		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
 			warn(e, "durable", "the queue is durable, but its broker has no dataDir: its messages are lost when the router stops")
 		}
