@@ -82,8 +82,7 @@ func (n *node) durableSource(written string) *amqp.Source {
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
 // with the same name but other settings is deleted with its messages and replaced, unless the request is refused.
 func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
-	client := c.topicClient(k, a)
-	s := requestedSubscription(client, a.Source)
+	s := requestedSubscription(c.topicClient(k, a), a.Source)
 	s.Topic = n.q.Definition.Name
 	switch {
 	case n.handoverDeadline != 0:
@@ -101,14 +100,15 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 		if e := old.checkReplacement(&s); e != nil {
 			return nil, e
 		}
-		if was := old.subscription.topic.name; s.Durable && was != s.Topic && !c.mayReceive(a, client, was) {
-			return nil, queuelink.DenyReplacement(s.Name)
-		}
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)
 	if old != nil {
 		if e := old.admitSuccessor(k, &d, creator.user); e != nil {
 			return nil, e
+		}
+		// This check is the last, because a router takes its refusal to mean that the attach is valid otherwise (QUEUE 7.6).
+		if was := old.subscription.topic.name; s.Durable && was != s.Topic && !c.mayReceive(a, was) {
+			return nil, queuelink.DenyReplacement(s.Name)
 		}
 		old.delete(k)
 	}
@@ -158,14 +158,11 @@ func errSubscriptionInUse(name string) *amqp.Error {
 }
 
 // mayReceive reports whether policy would let the peer attach a to topic instead of its own address. It asks the guard, which
-// counts the trial link in place of a and records a refusal like any other. The policy of a router's client is known only to its
-// router, which states the result in client.
-func (c *conn) mayReceive(a *amqp.Attach, client queuelink.TopicClient, topic string) bool {
-	if c.uplink {
-		return client.Replaces == address.Plain(topic)
-	}
-	if c.guard == nil {
-		return true
+// counts the trial link in place of a and records a refusal like any other. It returns false on a router's connection: the broker
+// does not know the policy of a router's client, whose router ends the old subscription itself.
+func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
+	if c.uplink || c.guard == nil {
+		return !c.uplink
 	}
 	other := &amqp.Attach{Name: a.Name, Role: a.Role, Source: &amqp.Source{Address: amqp.Some(strings.TrimPrefix(topic, string(c.tenant)))}}
 	c.guard.Detach(a.Role) // so that a itself does not count against the limit on links

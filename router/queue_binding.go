@@ -26,19 +26,20 @@ type queueBinding struct {
 	pendingAttach *amqp.Attach // nil once it has been answered
 	requested     *amqp.Source // see queueSourceOptions; may be nil
 
-	links     []*brokerLink
-	retry     *Timer
-	backoff   time.Duration // the most recent retry delay
-	template  bool          // a queue template has served the name
-	wasLinked bool          // a broker link has been attached
-	waypoint  bool          // the link is bound to the address table
-	closed    bool
+	links    []*brokerLink
+	retry    *Timer
+	backoff  time.Duration // the most recent retry delay
+	template bool          // a queue template has served the name
+	waypoint bool          // the link is bound to the address table
+	closed   bool
 
-	topic    bool // a topic has served the name
-	search   subscriptionSearch
-	replaces string         // the other topic to which the client has a durable subscription of the same name, until that is ended
-	resumed  bool           // the attach had no source
-	creates  queuelink.Host // set for the link that keeps a temporary node in existence at this host
+	topic       bool // a topic has served the name
+	search      subscriptionSearch
+	requests    int                  // counts the calls of askAndWait
+	subscribing *pendingSubscription // of a durable subscriber, from the search until it is subscribed
+	subscribed  bool                 // all online hosts have had the subscription
+	resumed     bool                 // the attach had no source
+	creates     queuelink.Host       // set for the link that keeps a temporary node in existence at this host
 
 	relay     queuelink.Host  // set for a relay
 	anonymous *anonymousRoute // set for one address of an anonymous sender
@@ -253,7 +254,8 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		}
 	}
 	for _, host := range hosts {
-		if b.retry == nil && !b.closed && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
+		mayAttach := b.retry == nil && !b.closed && b.search != searchRunning
+		if mayAttach && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
 			b.attachBrokerLink(host, b.brokerAttach(host))
 		}
 	}
@@ -380,9 +382,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		source = b.sourceInForce(b.requested)
 	}
 	if b.topic {
-		client := b.client.topicClient(source, "")
-		client.Replaces = b.replaces
-		user = client.Properties(b.client.conn.quotaUser())
+		user = b.client.topicClient(source, "").Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
@@ -441,8 +441,6 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	case b.closed:
 	case b.relay != "":
 		b.fail(err)
-	case queuelink.IsReplacementDenied(err) && (b.replaces != "" || b.search == searchRunning):
-		b.retryReplacement()
 	case !b.survives(err) && b.anonymous != nil:
 		b.close() // the next message tries again
 	case !b.survives(err):
@@ -465,7 +463,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceDeleted:
 		return !b.template && !b.isSubscriber() && !isTemporaryNode(b.name) // another attach would create the queue again
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription
-		return b.isSubscriber() && (b.backoff < lockedPatience || b.wasLinked)
+		return b.isSubscriber() && (b.backoff < lockedPatience || b.subscribed)
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && b.pendingAttach == nil && b.anonymous == nil && b.backoff < maxBrokerLinkBackoff
 	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
@@ -475,8 +473,12 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	return false
 }
 
-// fail refuses or detaches the client's link.
+// fail refuses or detaches the client's link. For a durable subscriber that is attaching, it does so after withdrawSubscription.
 func (b *queueBinding) fail(err *amqp.Error) {
+	if b.subscribing != nil {
+		b.withdrawSubscription(err)
+		return
+	}
 	r, l, a := b.r, b.client, b.pendingAttach
 	b.pendingAttach = nil
 	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {

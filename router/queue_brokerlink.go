@@ -157,7 +157,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
-	x.up, b.backoff, b.wasLinked = true, 0, true
+	x.up, b.backoff = true, 0
 	if x.creates && b.isSender() {
 		x.inlet = b.r.openInlet(x)
 	}
@@ -184,13 +184,18 @@ func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, e
 func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 
 // abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
-// retired, it passes err to the binding's linkFailed.
+// retired or only waits for a replacement, it passes err to the binding's linkFailed.
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
 	x.failure = err
 	x.stopNewDeliveries()
 	x.detach()
-	if !retired {
+	switch {
+	case retired:
+	case b.subscribing.awaitsReplacement(x.host, err):
+		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
+		b.confirmSubscription(nil)
+	default:
 		b.linkFailed(err)
 	}
 	b.r.resumeCommits(b.client.conn)

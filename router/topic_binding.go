@@ -16,7 +16,7 @@ import (
 // client's router adds: the client's identity, and finding and ending durable subscriptions under the client's policy (QUEUE 7).
 
 // A subscriptionSearch is how far a binding has got in looking for the client's durable subscription. It is also
-// searchRunning while the binding ends a replaced one.
+// searchRunning while the binding ends a subscription.
 type subscriptionSearch uint8
 
 const (
@@ -46,89 +46,14 @@ func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
 }
 
-// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs findReplaced
+// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs findExisting
 // once.
 func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
-		b.findReplaced()
+		b.findExisting()
 	} else {
-		b.useBrokerLinks(hosts)
+		b.useBrokerLinks(slices.DeleteFunc(hosts, b.subscribing.defers))
 	}
-}
-
-// replacementRefusals are the conditions with which a broker answers a search if it would refuse the replacement.
-var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
-
-// findReplaced looks for the client's durable subscription of the same name to another topic, which may be at another broker, and then
-// continues to attach. It changes nothing. The binding fails if that broker refuses the replacement, or if the client may not receive
-// from the old topic. A failed search is only logged, so that an outage of one broker does not keep subscribers from the others.
-func (b *queueBinding) findReplaced() {
-	b.search = searchRunning
-	b.r.askBrokers(b.client, b.requested, queuelink.Find, b.name, func(found *amqp.Source, err *amqp.Error) {
-		b.search = searchDone
-		switch {
-		case b.closed:
-		case err != nil && slices.Contains(replacementRefusals, err.Condition):
-			b.fail(err)
-		case found == nil && err != nil:
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
-				"which would then remain until it is deleted: %s", b.client.conn.o.ID, queuelink.SubscriptionName(b.client.l.Name, b.requested), b.name, err.Description)
-		case found == nil || address.Plain(found.Address.V) == b.name:
-		case !b.client.conn.mayReceive(found.Address.V):
-			b.fail(errUnauthorized)
-		default:
-			b.replaces = address.Plain(found.Address.V)
-		}
-		b.reconcile()
-	})
-}
-
-// endReplaced ends the subscription that the link replaces at every broker that still has it. Unless the binding has closed
-// meanwhile, it then calls done with the brokers' error, and reconciles.
-func (b *queueBinding) endReplaced(done func(*amqp.Error)) {
-	topic := b.replaces
-	b.replaces = ""
-	b.search = searchRunning
-	b.r.askBrokers(b.client, b.requested, queuelink.Unsubscribe, topic, func(_ *amqp.Source, err *amqp.Error) {
-		b.search = searchDone
-		if !b.closed {
-			done(err)
-			b.reconcile()
-		}
-	})
-}
-
-// confirmSubscription answers the client's attach if all the subscriber's broker links are up, because the subscriber must get every
-// message that is published after the answer. It first ends the subscription that the new one replaces. far is a broker's answer, or nil.
-func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
-	attaching := b.retry != nil || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
-	if len(b.links) == 0 || attaching || b.search == searchRunning {
-		return
-	}
-	if b.replaces == "" {
-		b.replyToAttach(far)
-		return
-	}
-	topic := b.replaces
-	b.endReplaced(func(err *amqp.Error) {
-		if err != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was replaced, but remains until it is deleted: %s",
-				b.client.conn.o.ID, queuelink.SubscriptionName(b.client.l.Name, b.requested), topic, err.Description)
-		}
-	})
-}
-
-// retryReplacement handles a broker of an earlier release, which cannot replace a subscription to another topic itself but has found
-// the attach valid otherwise. It ends the old subscription, and then attaches again.
-func (b *queueBinding) retryReplacement() {
-	if b.search == searchRunning { // another shard has refused first
-		return
-	}
-	b.endReplaced(func(err *amqp.Error) {
-		if err != nil {
-			b.fail(err)
-		}
-	})
 }
 
 // mayReceive reports whether policy lets the client receive from an address, given with its tenant prefix.
@@ -148,7 +73,11 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
 	b.topic, b.resumed, b.search = true, true, searchRunning
-	r.askBrokers(l, queuelink.ResumingSource(a), queuelink.Find, queuelink.AnyTopic, func(found *amqp.Source, err *amqp.Error) {
+	r.askBrokers(l, queuelink.ResumingSource(a), queuelink.Find, r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
+		found, err := answers.source(), answers.failure()
+		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
+			err = errSubscriptionUnavailable
+		}
 		switch {
 		case b.closed:
 		case found == nil:
@@ -174,7 +103,17 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		return false
 	}
 	r.unbindLink(l, "Link detached", nil)
-	r.askBrokers(l, b.requested, queuelink.Unsubscribe, b.name, func(_ *amqp.Source, err *amqp.Error) {
+	topics := map[queuelink.Host]string{}
+	if q := r.queues.lookup(b.name); q != nil {
+		for _, host := range r.queues.onlineHosts(q, false) {
+			topics[host] = b.name
+		}
+	}
+	r.askBrokers(l, b.requested, queuelink.Unsubscribe, topics, func(answers brokerAnswers) {
+		err := answers.failure()
+		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
+			err = errSubscriptionUnavailable
+		}
 		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
 			err = nil // one of several consumers has left
 		}
@@ -202,33 +141,61 @@ type brokerRequest struct {
 // brokerRequestTimeout bounds the wait for a broker's answer.
 const brokerRequestTimeout = 10 * time.Second
 
-// askBrokers sends an action on the client's durable subscription to the online hosts of topic or, for Find, to the reachable hosts
-// of all topics. When all have answered, done gets a source that one of them has found, and an error other than not-found; either
-// may be nil. done may be called before askBrokers returns. With no host to ask, it gets an Unavailable error, or nil if no broker
-// hosts topics.
-func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Action, topic string, done func(*amqp.Source, *amqp.Error)) {
-	d := &r.queues
-	var hosts []queuelink.Host
-	if q := d.lookup(topic); action != queuelink.Find && q != nil {
-		hosts = d.onlineHosts(q, false)
+var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
+
+// A brokerAnswer is the result of a brokerRequest. Both fields are nil if the broker has no such subscription.
+type brokerAnswer struct {
+	found *amqp.Source
+	err   *amqp.Error
+}
+
+type brokerAnswers map[queuelink.Host]brokerAnswer
+
+// source returns a source that one of the brokers has found, or nil.
+func (answers brokerAnswers) source() (found *amqp.Source) {
+	for _, answer := range answers {
+		found = cmp.Or(found, answer.found)
 	}
+	return found
+}
+
+// failure returns one of the errors, or nil. A refusal takes precedence over an outage.
+func (answers brokerAnswers) failure() (err *amqp.Error) {
+	for _, answer := range answers {
+		if refusesReplacement(answer.err) {
+			return answer.err
+		}
+		err = cmp.Or(err, answer.err)
+	}
+	return err
+}
+
+// replacementRefusals are the conditions with which a broker refuses to end or replace a subscription.
+var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
+
+func refusesReplacement(err *amqp.Error) bool {
+	return err != nil && slices.Contains(replacementRefusals, err.Condition)
+}
+
+// searchTargets returns the reachable hosts of all topics, each with the topic that a client asks for.
+func (d *queueDirectory) searchTargets(topic string) map[queuelink.Host]string {
+	topics := map[queuelink.Host]string{}
 	for host := range d.topicHosts {
-		if action == queuelink.Find && d.route(host) != nil {
-			hosts = append(hosts, host)
+		if d.route(host) != nil {
+			topics[host] = topic
 		}
 	}
-	if len(hosts) == 0 {
-		var err *amqp.Error
-		if len(d.topicHosts) > 0 {
-			err = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
-		}
-		done(nil, err)
-		return
+	return topics
+}
+
+// askBrokers sends an action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
+// done when all have answered, which may be before it returns.
+func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Action, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+	answers := brokerAnswers{}
+	if len(topics) == 0 {
+		done(answers)
 	}
-	var found *amqp.Source
-	var failure *amqp.Error
-	waiting := len(hosts)
-	for _, host := range hosts {
+	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if action != queuelink.Find { // a search validates the request for which it is made
@@ -238,13 +205,12 @@ func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Actio
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: client.topicClient(src, action).Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
-			found = cmp.Or(found, s)
-			if err != nil && err.Condition != amqp.ErrCondNotFound {
-				failure = err
+			if err != nil && err.Condition == amqp.ErrCondNotFound {
+				err = nil
 			}
-			waiting--
-			if waiting == 0 {
-				done(found, failure)
+			answers[host] = brokerAnswer{s, err}
+			if len(answers) == len(topics) {
+				done(answers)
 			}
 		}
 		x.send()

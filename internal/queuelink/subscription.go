@@ -26,7 +26,6 @@ type TopicClient struct {
 	Container string
 	Name      string // of the subscription; see [SubscriptionName]
 	Action    Action
-	Replaces  string // a topic that policy lets the client receive from, so that it may replace its subscription to that topic
 }
 
 // An Action is what a broker link asks for besides the transfer of messages.
@@ -44,13 +43,12 @@ const AnyTopic = "$subscription"
 
 const replacementDenied = " is to another topic, and this link may not replace it"
 
-// DenyReplacement returns the error for a link that would replace a subscription to a topic that its client may not use.
+// DenyReplacement returns the error for a link that is valid, but would replace a subscription to another topic and may not.
 func DenyReplacement(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("the durable subscription %q%s", name, replacementDenied)}
 }
 
-// IsReplacementDenied recognizes the result of [DenyReplacement]. A broker that does not know [TopicClient.Replaces] gives that error
-// for every change of topic that is otherwise valid, so its text is part of the protocol.
+// IsReplacementDenied recognizes the result of [DenyReplacement], whose text is part of the protocol (QUEUE 7.6).
 func IsReplacementDenied(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasSuffix(e.Description, replacementDenied)
 }
@@ -61,7 +59,7 @@ const propertyTopicClient amqp.Symbol = "qd.topic-client"
 func (c TopicClient) Properties(user string) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{
 		{Key: propertyUser, Value: user},
-		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action), c.Replaces}},
+		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action)}},
 	})
 }
 
@@ -71,11 +69,11 @@ func ParseTopicClient(properties amqp.Raw) TopicClient {
 	m, _ := v.(amqp.Map)
 	v, _ = m.Get(propertyTopicClient)
 	list, _ := v.(amqp.List)
-	var fields [5]string
+	var fields [4]string
 	for i := range min(len(list), len(fields)) {
 		fields[i], _ = list[i].(string)
 	}
-	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3]), fields[4]}
+	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3])}
 }
 
 // maxIdentifier bounds the container ids and subscription names that brokers keep, in bytes.

@@ -32,7 +32,7 @@ func TestTemporaryNameStatesItsHost(t *testing.T) {
 	}
 }
 
-// A broker that does not know TopicClient.Replaces sends exactly this error. Any other denial must not end a subscription.
+// A broker of any release sends exactly this error. Any other denial must not end a subscription.
 func TestReplacementDenialIsRecognized(t *testing.T) {
 	for description, want := range map[string]bool{
 		`the durable subscription "s" is to another topic, and this link may not replace it`: true,

@@ -1,0 +1,140 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A pendingSubscription is a durable subscriber's attach between the search and the answer. Its steps that can be undone come
+// before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
+type pendingSubscription struct {
+	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
+	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
+	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
+	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
+}
+
+// defers reports whether a host gets no broker link yet. p may be nil.
+func (p *pendingSubscription) defers(host queuelink.Host) bool {
+	return p != nil && (slices.Contains(p.present, host) || slices.Contains(p.prepared, host))
+}
+
+// awaitsReplacement reports whether a host's refusal only means that its subscription to another topic must end first. p may be nil.
+func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.Error) bool {
+	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
+}
+
+// findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach. The
+// binding fails if a broker refuses their replacement, or if the client may not receive from their topics. A failed search is only
+// logged, so that an outage of one broker does not keep subscribers from the others.
+func (b *queueBinding) findExisting() {
+	b.askAndWait(queuelink.Find, b.r.queues.searchTargets(b.name), func(answers brokerAnswers) {
+		err := answers.failure()
+		if refusesReplacement(err) {
+			b.fail(err)
+			return
+		}
+		if err != nil {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+				"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+		}
+		p := &pendingSubscription{replaced: map[queuelink.Host]string{}}
+		for host, answer := range answers {
+			switch {
+			case answer.err != nil:
+			case answer.found == nil:
+				p.absent = append(p.absent, host)
+			case address.Plain(answer.found.Address.V) == b.name:
+				p.present = append(p.present, host)
+			case !b.client.conn.mayReceive(answer.found.Address.V):
+				b.fail(errUnauthorized)
+				return
+			default:
+				p.absent = append(p.absent, host)
+				p.replaced[host] = address.Plain(answer.found.Address.V)
+			}
+		}
+		b.subscribing = p
+	})
+}
+
+// confirmSubscription takes the next step of a subscriber's attach once all its broker links are up. The last step answers the
+// client, which must get every message that is published after that. far is a broker's answer, or nil.
+func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
+	attaching := b.retry != nil || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
+	p := b.subscribing
+	switch {
+	case b.closed || attaching || b.search == searchRunning:
+	case p != nil && len(p.present) > 0:
+		p.present = nil
+		b.reconcile()
+	case len(b.links) == 0 && (p == nil || len(p.prepared) == 0): // no host is online
+	case p != nil && len(p.replaced) > 0:
+		b.endReplaced(p)
+	default:
+		b.replyToAttach(far)
+		b.subscribing = nil
+		b.subscribed = true
+	}
+}
+
+// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
+// a subscription remains at a prepared host.
+func (b *queueBinding) endReplaced(p *pendingSubscription) {
+	b.askAndWait(queuelink.Unsubscribe, p.replaced, func(answers brokerAnswers) {
+		err := answers.failure()
+		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
+		if blocked || refusesReplacement(err) {
+			b.fail(err)
+			return
+		}
+		if err != nil {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q replaces one to another topic, "+
+				"which remains until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+		}
+		p.replaced = nil
+		p.prepared = nil
+	})
+}
+
+// withdrawSubscription ends the subscriptions that a failing attach has created, and then fails the binding with err.
+func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
+	created := map[queuelink.Host]string{}
+	for _, x := range slices.Clone(b.links) {
+		if slices.Contains(b.subscribing.absent, x.host) {
+			created[x.host] = b.name
+		}
+		x.retire()
+	}
+	b.subscribing = nil
+	b.askAndWait(queuelink.Unsubscribe, created, func(answers brokerAnswers) {
+		if left := answers.failure(); left != nil {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
+				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
+		}
+		b.fail(err)
+	})
+}
+
+// askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
+// has closed, or has made a later request.
+func (b *queueBinding) askAndWait(action queuelink.Action, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+	b.search = searchRunning
+	b.requests++
+	request := b.requests
+	b.r.askBrokers(b.client, b.requested, action, topics, func(answers brokerAnswers) {
+		if b.closed || b.requests != request {
+			return
+		}
+		b.search = searchDone
+		done(answers)
+		b.reconcile()
+	})
+}
+
+func (b *queueBinding) subscriptionName() string {
+	return queuelink.SubscriptionName(b.client.l.Name, b.requested)
+}

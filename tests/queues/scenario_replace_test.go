@@ -1,0 +1,137 @@
+package queues
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
+)
+
+// The tests in this file cover QUEUE 7.6 with several brokers.
+
+// subscribeAt attaches the durable subscription "sub" of the client "app".
+func subscribeAt(t testing.TB, r *router, topic string, options ...linkOption) *receiver {
+	return dialAs(t, r.clients, "app").session().receiver(topic, append(options, durableSubscriber("sub"))...)
+}
+
+func expectRefusedWith(r *receiver, want amqp.Symbol) {
+	r.t.Helper()
+	if got := r.expectRefusal(); got.Condition != want {
+		r.t.Fatalf("the attach was refused with %v, want %s", got, want)
+	}
+}
+
+func expectSubscriptionCount(t testing.TB, r *router, topic string, want int) {
+	t.Helper()
+	if got := r.agent(t).subscriptions(topic, "consumerCount"); len(got) != want {
+		t.Fatalf("router %s has %d subscriptions to %q, want %d", r.id, len(got), topic, want)
+	}
+}
+
+func TestRefusalAtOneShardChangesNothing(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct{ oldAt, oldTopic string }{
+		"another topic at a shard": {"A", "old"},
+		"another topic elsewhere":  {"C", "old"},
+		"another selector":         {"A", "new"},
+	} {
+		simulated(t, name, func(t *simulation) {
+			sections := map[string][]string{"A": {topicSection("new")}}
+			if tc.oldTopic != "new" {
+				sections[tc.oldAt] = append(sections[tc.oldAt], topicSection(tc.oldTopic))
+			}
+			a := interior(t, "A", sections["A"]...)
+			b := interior(t, "B", section("broker", attributes{"name": "broker", "maxQueues": 1}), topicSection("new"), topicSection("filler")).join(a)
+			c := interior(t, "C", sections["C"]...).join(a)
+			start(a, c)
+			awaitTopic(t, a.clients, tc.oldTopic)
+			subscribeAt(t, a, tc.oldTopic).suspend()
+			a.connect(t).sender(named, tc.oldTopic).put(durable("kept"))
+			start(b)
+			awaitTopic(t, a.clients, "filler")
+			b.agent(t).awaitSubscriptions("filler", attributes{"count": 0})
+			filler := b.connect(t).receiver("filler", subscriber)
+			filler.expectAttached()
+
+			expectRefusedWith(subscribeAt(t, a, "new", withSelector("n = 1")), amqp.ErrCondResourceLimitExceeded)
+			if tc.oldTopic != "new" {
+				expectSubscriptionCount(t, a, "new", 0)
+			}
+			filler.detach()
+			b.agent(t).awaitSubscriptions("filler", attributes{"count": 0})
+			subscribeAt(t, a, tc.oldTopic).expectOnly("kept")
+		})
+	}
+}
+
+// A consumer attaches to the old subscription after the search, so its broker refuses only the unsubscribe. A broker that does not
+// validate a search does the same.
+func TestRefusedUnsubscribeRefusesTheAttach(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", topicSection("old"))
+		b := interior(t, "B", topicSection("new")).join(a)
+		direct := a.listen(attributes{"role": "broker"})
+		start(a, b)
+		awaitTopic(t, a.clients, "new")
+		subscribeAt(t, a, "old").suspend()
+		atA, atB := a.agent(t), b.agent(t)
+
+		t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
+		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "new", "sub")
+		atB.awaitSubscriptions("new", attributes{"count": 1})
+		dialAs(t, direct, "app").session().receiver("old", durableSubscriber("sub")).expectAttached()
+		replacing.await("the answer", func() bool { return replacing.answer != nil })
+		expectRefusedWith(replacing, amqp.ErrCondResourceLocked)
+		expectSubscriptionCount(t, b, "new", 0)
+		atA.awaitSubscriptions("old", attributes{"count": 1, "consumerCount": 1})
+	})
+}
+
+// startSubscribing sends the attach of a durable subscriber, and does not wait for the answer.
+func startSubscribing(s *session, topic, name string) *receiver {
+	attach := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(topic)}, Target: &amqp.Target{}}
+	durableSubscriber(name)(attach)
+	return &receiver{locked(s.conn, func() *link { return s.sendAttach(topic, attach) })}
+}
+
+func TestOutageOfAnotherBrokerHidesNoRefusal(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", topicSection("new"))
+		b := interior(t, "B", topicSection("old")).join(a)
+		c := interior(t, "C", topicSection("unrelated")).join(a)
+		start(a, b, c)
+		awaitTopic(t, a.clients, "old")
+		awaitTopic(t, a.clients, "unrelated")
+		a.connect(t).receiver("old", sharedSubscriber("sub", true)).expectAttached()
+		t.Cleanup(t.network.Block(simnet.Around(c.id)))
+		expectRefusedWith(a.connect(t).receiver("new", sharedSubscriber("sub", true)), amqp.ErrCondResourceLocked)
+		expectSubscriptionCount(t, a, "new", 0)
+	})
+}
+
+// The client leaves at every point of a replacement, and then attaches again.
+func TestNextAttachCompletesAnInterruptedReplacement(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", topicSection("new"))
+		b := interior(t, "B", topicSection("old")).join(a)
+		c := interior(t, "C").join(a)
+		start(a, b, c)
+		awaitTopic(t, c.clients, "old")
+		awaitTopic(t, c.clients, "new")
+		for i := range 40 {
+			name := fmt.Sprint("sub", i)
+			dialAs(t, c.clients, "app").session().receiver("old", durableSubscriber(name)).suspend()
+			s := dialAs(t, c.clients, "app").session()
+			startSubscribing(s, "new", name)
+			time.Sleep(time.Duration(i) * 500 * time.Microsecond)
+			s.conn.cut()
+			dialAs(t, c.clients, "app").session().receiver("new", durableSubscriber(name)).expectAttached()
+			expectSubscriptionCount(t, b, "old", 0)
+		}
+	})
+}
