@@ -36,6 +36,8 @@ type Link struct {
 	inSettled    bool
 	inID         Serial
 
+	FlowProperties Raw // a map that is sent with each of our flows; maintained by the owner
+
 	// Sending half.
 	deliveryCount Serial
 	credit        uint32      // all 32 bits are used: peers without a limit send 2^32-1

@@ -139,7 +139,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	default:
 		r.Target = queuelink.TargetInForce(a.Target)
 	}
-	l.sender.Anonymous = l.n == nil || (l.forClient && isAnonymousSender(a))
+	l.sender.Refusable = l.n == nil
 	el.Owner = l
 	el.Attach(r)
 	l.budget().Attach(&l.sender, a.InitialDeliveryCount.V, k.elapsed)
@@ -153,6 +153,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	}
 	l.n.senders[&l.sender] = l
 	l.n.producers++
+	l.reportsFull = l.forClient && isAnonymousSender(a)
+	l.reportFull(k)
 	if l.waypoint {
 		l.n.waypoints.producers++
 	}

@@ -19,6 +19,7 @@ type inLink struct {
 	createdQueue bool // the link created its dynamic queue
 
 	forClient      bool       // a router attached it for one of its clients
+	reportsFull    bool       // it is the broker link of an anonymous sender, whose flows may have the property qd.full
 	uncreatedQueue string     // the queue of a broker link without n, which a limit kept from being created
 	waypoint       bool       // the router's own link for message-routed traffic
 	client         *txnClient // nil unless this is a router's control link

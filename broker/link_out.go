@@ -4,6 +4,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/queuelink"
 )
 
 // An outLink is a link on which the peer receives from a queue.
@@ -195,6 +196,9 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 			l.budget().Heard(&l.sender, count, credit)
 			if l.sender.Credit() == 0 {
 				l.sendWithheld(k)
+			}
+			if l.reportsFull {
+				l.setRefusable(k, queuelink.IsFull(f))
 			}
 			l.returnCredit(k, 0)
 		}

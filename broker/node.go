@@ -17,6 +17,7 @@ type node struct {
 	deferred             bool       // in core.deferredNodes
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	atHardLimit          bool       // as last reported to the broker links of anonymous senders
 	flowStopped          bool       // flow control has stopped the senders
 	hasDetachedConsumers bool       // readyConsumers may contain detached links
 	hasUnclaimedOffers   bool       // a consumer has detached or was paused, so offered messages may have no consumer

@@ -8,12 +8,19 @@ func (n *node) mustStopSenders(k *core) bool {
 	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0 || (n.topic != nil && n.topic.stopped > 0)
 }
 
-// balanceCredit issues and revokes the credit of the queue's senders.
+// balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it reaches or leaves a hard limit.
 func (n *node) balanceCredit(k *core) {
 	d := n.q.Definition
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
-	k.creditChanges = n.budget.Balance(k.creditChanges[:0], n.room()-int64(len(n.parked.messages)), stopped, k.elapsed)
+	room := n.room() - int64(len(n.parked.messages))
+	if full := n.budget.HardLimit && room <= 0; full != n.atHardLimit {
+		n.atHardLimit = full
+		for _, l := range n.senders {
+			l.reportFull(k)
+		}
+	}
+	k.creditChanges = n.budget.Balance(k.creditChanges[:0], room, stopped, k.elapsed)
 	for _, s := range k.creditChanges {
 		l := n.senders[s]
 		l.sendCredit(k, s.Credit() == 0)

@@ -1,14 +1,18 @@
 package broker
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
 // message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
 // an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
-// queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks no message of an anonymous sender.
+// queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks the messages of an anonymous sender
+// only while another shard has space.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
@@ -41,7 +45,40 @@ func (n *node) hasHardLimit() bool {
 
 // mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
 func (l *inLink) mayWait(n *node) bool {
-	return l.inCredit && !(l.sender.Anonymous && n.hasHardLimit())
+	return l.inCredit && !(l.sender.Refusable && n.hasHardLimit())
+}
+
+// reportFull tells the router of an anonymous sender whether the link's queue is at its hard limit (QUEUE 3.5).
+func (l *inLink) reportFull(k *core) {
+	if !l.reportsFull {
+		return
+	}
+	changed := queuelink.SetFull(l.e, l.n.atHardLimit)
+	if changed {
+		l.s.c.markDirty(k)
+	}
+}
+
+// setRefusable records whether every other shard is full. At a hard limit, the link's parked messages then get the outcome of the
+// limit policy.
+func (l *inLink) setRefusable(k *core, refusable bool) {
+	n := l.n
+	l.sender.Refusable = refusable
+	if !refusable || !n.hasHardLimit() {
+		return
+	}
+	n.unpark(k)
+	if n.room() > 0 {
+		return
+	}
+	p := &n.parked
+	for i := range p.messages {
+		if a := &p.messages[i]; a.l == l {
+			p.charge(k, a, -int64(a.m.Size)-parkOverhead)
+			l.refuseByPolicy(k, n, a.id, a.settled, errFull(n, queue.FullCount))
+		}
+	}
+	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool { return a.l == l })
 }
 
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.

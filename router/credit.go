@@ -254,6 +254,7 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		if k.direct != nil {
 			k.direct.renew = true
+			k.noteFull(f, e.in.b)
 		}
 		if k.onCredit != nil && l.Credit() > 0 {
 			e.in.b.post(event{kind: eventCall, call: k.onCredit})
@@ -264,6 +265,9 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			e.in.b.scheduleFlush(e.Conn)
 		}
 	case *inLink:
+		if k.direct != nil {
+			k.noteFull(f, e.in.b)
+		}
 		if drained > 0 {
 			k.skipped.Add(drained)
 			if k.direct != nil {

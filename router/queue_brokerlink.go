@@ -26,6 +26,10 @@ type brokerLink struct {
 	arrived uint32 // deliveries that have reached out; guarded by out's connection
 	routed  uint32 // deliveries that in has routed here; guarded by in's connection
 
+	// The flow property qd.full, as the readers have last seen it.
+	full       atomic.Bool // from the broker
+	othersFull atomic.Bool // from the client's router, at a relay
+
 	// Owned by the core.
 	binding *queueBinding
 	link    *Link
@@ -132,7 +136,7 @@ func (r *core) releaseSession(sess *session) {
 	})
 }
 
-// publishLinks gives the data plane the binding's current list of usable broker links.
+// publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
 func (b *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, x := range b.links {
@@ -148,6 +152,7 @@ func (b *queueBinding) publishLinks() {
 			s.refreshDirect(b.client, work)
 		}
 	})
+	b.passFull()
 }
 
 // Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into service, answers the client's attach

@@ -209,7 +209,9 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 			load <<= 20
 		}
 		load += int64(x.out.load.Load())
-		if x.out.credit.Load() <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
+		if x.full.Load() {
+			load += 1 << 61
+		} else if x.out.credit.Load() <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
 			load += 1 << 60
 		}
 		if best == nil || load < least {

@@ -15,7 +15,7 @@ type Budget struct {
 	// Overcommit gives every sender credit while the queue has space, however much credit the other senders hold. A message within
 	// credit may then find the queue full, and the caller has to keep it until there is space.
 	Overcommit bool
-	// HardLimit, with Overcommit, gives anonymous senders credit even without space. The caller refuses their messages at the limit.
+	// HardLimit, with Overcommit, gives refusable senders credit even without space. The caller refuses their messages at the limit.
 	HardLimit bool
 
 	full          bool // the last Balance found no space
@@ -34,7 +34,7 @@ type Budget struct {
 // number.
 type Sender struct {
 	Capacity  int64 // bounds the sum of its credit and its unsettled messages
-	Anonymous bool  // it carries the messages of an anonymous sender; see Budget.HardLimit
+	Refusable bool  // it is anonymous, and no other shard has space for its messages; see Budget.HardLimit
 
 	deliveryCount uint32
 	limit         uint32 // the delivery-count up to which it has credit
@@ -68,10 +68,10 @@ func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCo
 // creditWanted returns how much more credit the sender could use.
 func (s *Sender) creditWanted() int64 { return min(s.window, s.Capacity-s.unsettled) - s.credit() }
 
-// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity and Anonymous.
+// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity and Refusable.
 // now is in milliseconds, as in all methods of Budget.
 func (g *Budget) Attach(s *Sender, deliveryCount uint32, now int64) {
-	*s = Sender{Capacity: s.Capacity, Anonymous: s.Anonymous, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount,
+	*s = Sender{Capacity: s.Capacity, Refusable: s.Refusable, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount,
 		lastChange: now, position: len(g.senders), attached: true}
 	g.senders = append(g.senders, s)
 	g.addToWaitList(s)

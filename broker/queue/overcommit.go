@@ -35,7 +35,7 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 }
 
 // ignoresSpace reports whether the credit of s is independent of the queue's free space.
-func (g *Budget) ignoresSpace(s *Sender) bool { return g.HardLimit && s.Anonymous }
+func (g *Budget) ignoresSpace(s *Sender) bool { return g.HardLimit && s.Refusable }
 
 // trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit issued exceeds room by more than
 // one per sender. It appends those senders to b. It also marks idle senders inactive, and frees their revoked credit after

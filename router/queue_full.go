@@ -1,0 +1,56 @@
+package router
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A shard with a hard limit may refuse an anonymous sender's message only if no other shard has space (QUEUE 3.5). A lack of credit
+// does not show that, so each broker reports when it is full, and the client's router tells each broker when all the others are.
+
+// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change.
+func (l *link) noteFull(f *amqp.Flow, b *batch) {
+	var x *brokerLink
+	var flag *atomic.Bool
+	switch d := l.direct; {
+	case l.out != nil && l.brokerLink != nil:
+		x = l.brokerLink
+		flag = &x.full
+	case l.in != nil && d.relay && len(d.links) > 0:
+		x = d.links[0]
+		flag = &x.othersFull
+	default:
+		return
+	}
+	if full := queuelink.IsFull(f); full != flag.Load() {
+		flag.Store(full)
+		binding := x.binding
+		b.post(event{kind: eventCall, call: func(*core) { binding.passFull() }})
+	}
+}
+
+// passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
+func (b *queueBinding) passFull() {
+	for _, x := range b.links {
+		switch {
+		case !x.up || !b.isSender():
+		case b.relay != "":
+			b.r.setFull(b.client, x.full.Load())
+			b.r.setFull(&x.out.link, x.othersFull.Load())
+		case b.anonymous != nil:
+			spaceElsewhere := slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y != x && !y.full.Load() })
+			b.r.setFull(&x.out.link, !spaceElsewhere)
+		}
+	}
+}
+
+func (r *core) setFull(l *link, full bool) {
+	r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
+		if !s.dead && !l.closed {
+			queuelink.SetFull(l.l, full)
+		}
+	})
+}

@@ -1,0 +1,80 @@
+package queues
+
+import (
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+// The tests in this file cover the hard limit of QUEUE 3.5.
+
+const smallShard, largeShard = 5, 40
+
+// withHardLimitShards runs a test with an anonymous sender to a queue of two shards, at the router of the small shard and at a router
+// whose broker links are relayed.
+func withHardLimitShards(t *testing.T, test func(t *simulation, s *sender, large *router)) {
+	t.Parallel()
+	shard := func(maxCount int) string {
+		return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
+	}
+	for _, at := range []string{"A", "C"} {
+		simulated(t, at, func(t *simulation) {
+			a := interior(t, "A", shard(smallShard), queueSection("atA"))
+			b := interior(t, "B", shard(largeShard), queueSection("atB")).join(a)
+			c := interior(t, "C").join(a)
+			start(a, b, c)
+			access := map[string]*router{"A": a, "C": c}[at]
+			awaitQueue(t, access.clients, "atA")
+			awaitQueue(t, access.clients, "atB")
+			test(t, access.connect(t).sender(anonymous, "q"), b)
+		})
+	}
+}
+
+func TestHardLimitAppliesOnlyWhenAllShardsAreFull(t *testing.T) {
+	withHardLimitShards(t, func(t *simulation, s *sender, large *router) {
+		for i := range smallShard + largeShard {
+			s.send(number(i)).expectOutcome(amqp.CodeAccepted)
+		}
+		for i := range 600 { // more than the credit of the links
+			s.send(number(i)).expectOutcome(amqp.CodeRejected)
+		}
+		accept(large.connect(t).receiver("q").drain(100)...)
+		large.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		s.session.sender(named, "atB").put(number(0)) // a round trip
+		for i := range largeShard {
+			s.send(number(i)).expectOutcome(amqp.CodeAccepted)
+		}
+	})
+}
+
+func TestBurstFillsAllShardsAndGetsItsOutcomes(t *testing.T) {
+	withHardLimitShards(t, func(t *simulation, s *sender, _ *router) {
+		var sent []*delivery
+		for i := range 200 {
+			sent = append(sent, s.send(number(i)))
+		}
+		accepted := 0
+		for _, d := range sent {
+			if d.outcome().code == amqp.CodeAccepted {
+				accepted++
+			}
+		}
+		if want := smallShard + largeShard; accepted != want {
+			t.Errorf("%d messages were accepted, want %d", accepted, want)
+		}
+	})
+}
+
+func TestFullShardLosesNoPresettledMessage(t *testing.T) {
+	withHardLimitShards(t, func(t *simulation, s *sender, large *router) {
+		for i := range largeShard {
+			s.send(number(i), presettled)
+		}
+		consumer := large.connect(t).receiver("q")
+		for range largeShard {
+			consumer.grant(1)
+			accept(consumer.receive(1)...)
+		}
+	})
+}
