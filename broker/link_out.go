@@ -4,6 +4,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/queuelink"
 )
 
 // An outLink is a link on which the peer receives from a queue.
@@ -196,6 +197,9 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 			if l.sender.Credit() == 0 {
 				l.sendWithheld(k)
 			}
+			if l.reportsFull {
+				l.setRefusable(k, queuelink.IsFull(f))
+			}
 			l.returnCredit(k, 0)
 		}
 	case *outLink:
@@ -260,7 +264,7 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 			continue
 		}
 		l.s.unsettled.Take(id)
-		l.s.abandoned.Add(id)
+		l.s.abandoned.Add(id, d.stateInTxn(deliveryKey{l.s, id}))
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.storeFailed(k) {
 			d.applyOutcome(k, d.abandonedOutcome(), nil)

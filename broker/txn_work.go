@@ -130,8 +130,8 @@ func (n *node) addUncommitted(user string, size int64) {
 }
 
 // ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct client names an unknown transaction,
-// its link is detached, unless it settles a delivery that was rolled back. If the transaction cannot take an outcome, a settled
-// delivery is requeued as failed and an unsettled one stays with the consumer.
+// its link is detached, unless the delivery was acknowledged in a transaction before. If the transaction cannot take an outcome, a
+// settled delivery is requeued as failed and an unsettled one stays with the consumer.
 func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
@@ -151,7 +151,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}
-		expected := (ofRouter && s.c.uplink) || (d.rolledBack && p.Settled) // even if the transaction is unknown
+		expected := (ofRouter && s.c.uplink) || d.rolledBack || d.txn != nil // even if the transaction is unknown
 		switch {
 		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}):
 		case t == nil && !expected: // only a detach can tell the peer (part 4 §4.4.4.2)
@@ -168,7 +168,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 	}
 	// A router's transaction needs no such check: the acknowledgement is missing from its work.
-	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found) {
+	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found, state) {
 		own.fail(k, &amqp.Error{Description: queuelink.AbandonedReason})
 	}
 	if t != nil {
@@ -205,6 +205,14 @@ func (t *txn) addAck(k *core, a txnAck) bool {
 		a.at.s.unsettled.Put(a.at.id, a.delivery)
 	}
 	return true
+}
+
+// stateInTxn returns the state that the delivery has in its transaction, or nil.
+func (d *delivery) stateInTxn(at deliveryKey) amqp.Raw {
+	if d.txn == nil {
+		return nil
+	}
+	return d.txn.acks[at].state
 }
 
 // leaveTxn removes the delivery's outcome from its transaction, if it has one. It does not clear d.txn.

@@ -26,6 +26,10 @@ type brokerLink struct {
 	arrived uint32 // deliveries that have reached out; guarded by out's connection
 	routed  uint32 // deliveries that in has routed here; guarded by in's connection
 
+	// The flow property qd.full, as the readers have last seen it.
+	full       atomic.Bool // from the broker
+	othersFull atomic.Bool // from the client's router, at a relay
+
 	// Owned by the core.
 	binding *queueBinding
 	link    *Link
@@ -132,7 +136,7 @@ func (r *core) releaseSession(sess *session) {
 	})
 }
 
-// publishLinks gives the data plane the binding's current list of usable broker links.
+// publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
 func (b *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, x := range b.links {
@@ -148,6 +152,7 @@ func (b *queueBinding) publishLinks() {
 			s.refreshDirect(b.client, work)
 		}
 	})
+	b.passFull()
 }
 
 // Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into service, answers the client's attach
@@ -157,7 +162,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
-	x.up, b.backoff, b.wasLinked = true, 0, true
+	x.up, b.backoff = true, 0
 	if x.creates && b.isSender() {
 		x.inlet = b.r.openInlet(x)
 	}
@@ -184,13 +189,18 @@ func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, e
 func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 
 // abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
-// retired, it passes err to the binding's linkFailed.
+// retired or only waits for a replacement, it passes err to the binding's linkFailed.
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
 	x.failure = err
 	x.stopNewDeliveries()
 	x.detach()
-	if !retired {
+	switch {
+	case retired:
+	case b.subscribing.awaitsReplacement(x.host, err):
+		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
+		b.confirmSubscription(nil)
+	default:
 		b.linkFailed(err)
 	}
 	b.r.resumeCommits(b.client.conn)
