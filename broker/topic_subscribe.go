@@ -126,7 +126,7 @@ func (n *node) checkReplacement(s *queue.Subscription) *amqp.Error {
 	switch {
 	case n.role != queue.Live:
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", s.Name)}
-	case len(n.receivers) > 0:
+	case len(n.receivers) > 0 || n.subscription.storing: // the attach that has created it waits for the store
 		e := errSubscriptionInUse(s.Name)
 		switch {
 		case !old.Shared || !s.Shared:

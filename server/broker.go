@@ -49,6 +49,14 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 		},
 		Moved: func(queue string) { s.agent.QueueMoved(name, queue) },
 	}
+	if s.opts.BeforeWrite != nil {
+		o.Fault = func(step store.Step) error {
+			if step == store.StepWrite {
+				s.opts.BeforeWrite()
+			}
+			return nil
+		}
+	}
 	if e.Str("sync") == "interval" {
 		o.Interval = syncInterval
 	}

@@ -34,6 +34,9 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		},
 		Lead: func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t) },
 	}
+	if o.Fault != nil {
+		opt.Fault = func() error { return o.Fault(store.StepWrite) }
+	}
 	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
 	listen := c.Str("listen")
 	for _, p := range members {

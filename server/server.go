@@ -27,7 +27,10 @@ type Options struct {
 	Version   string
 	TestHooks bool              // -T (CFG A6)
 	Logs      *logging.Registry // configured by New; if nil, New creates one
-	Network   Network           // carries all connections of the server; nil = TCP
+
+	// A test can simulate the network and the disk.
+	Network     Network // carries all connections of the server; nil = TCP
+	BeforeWrite func()  // if not nil, it is called before each commit to a broker's store or Raft log, and may delay it
 }
 
 // A Server is one router with its listeners and connectors.

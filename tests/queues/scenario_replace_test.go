@@ -135,3 +135,29 @@ func TestNextAttachCompletesAnInterruptedReplacement(t *testing.T) {
 		}
 	})
 }
+
+// The first attach waits for the store when the second arrives. They must not replace each other's subscription forever.
+func TestSubscriptionIsInUseWhileItIsStored(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = time.Second
+		r := standalone(t, storeSection(t), topicSection("news"))
+		start(r)
+		awaitTopic(t, r.clients, "news")
+		var links []*link
+		for _, selector := range []string{"n = 1", "n = 2"} {
+			a := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("news")}, Target: &amqp.Target{}}
+			sharedSubscriber("all", true)(a)
+			withSelector(selector)(a)
+			s := r.connect(t)
+			s.conn.do(func() { links = append(links, s.sendAttach("news", a)) })
+		}
+		for _, l := range links {
+			l.await("the peer's attach", func() bool { return l.answer != nil })
+		}
+		links[0].expectAttached()
+		if err := links[1].expectRefusal(); err.Condition != amqp.ErrCondResourceLocked {
+			t.Errorf("the second attach was refused with %v, want %s", err, amqp.ErrCondResourceLocked)
+		}
+	})
+}

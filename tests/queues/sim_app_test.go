@@ -141,8 +141,10 @@ func (a *app) reportFailure(hadOutage bool) {
 // linkFailureKind classifies the test client's text for a link that was refused or detached.
 func linkFailureKind(text string) history.Kind {
 	switch {
-	case strings.Contains(text, string(amqp.ErrCondResourceDeleted)) || strings.Contains(text, "qd:no-route-to-dest"):
+	case strings.Contains(text, string(amqp.ErrCondResourceDeleted)):
 		return history.FalseDeletion
+	case strings.Contains(text, "qd:no-route-to-dest"):
+		return history.NoRoute
 	case strings.Contains(text, string(amqp.ErrCondResourceLocked)):
 		return history.LockedOut
 	case strings.Contains(text, "coordinator was refused: "+string(amqp.ErrCondPreconditionFailed)):

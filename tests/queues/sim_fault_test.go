@@ -19,7 +19,7 @@ const (
 	// longOutage is longer than every timer. The longest keeps a queue in the directory for 10 minutes.
 	longOutage = 12 * time.Minute
 	// calmAfter is the time without faults after which every wait must end.
-	calmAfter = 2 * history.Recovery
+	calmAfter = time.Minute
 )
 
 // A fault is one thing that can be done to a network.
@@ -27,6 +27,8 @@ type fault struct {
 	name    string
 	orderly bool
 	needs   hosting // "" = any
+	instant bool    // it is over once it has been injected
+	healthy bool    // it needs a network that has recovered from all other faults
 
 	// inject starts the fault at a running router, or at another that it chooses, and says where in f. It returns the function that
 	// ends the fault, or nil if the fault is not possible now.
@@ -35,20 +37,23 @@ type fault struct {
 
 // faults is the table of faults. A new fault is a new row.
 var faults = []fault{
-	{name: "kill", inject: outage((*simProcess).Kill)},
+	{name: "kill", inject: kill},
 	{name: "power failure", inject: failPower},
 	{name: "stop", orderly: true, inject: outage(func(p *simProcess) { p.Terminate(nil) })},
 	{name: "drain", orderly: true, inject: outage((*simProcess).drain)},
 	{name: "pause", inject: pause},
-	{name: "reload", orderly: true, inject: reloadQueues},
-	{name: "cut", inject: cutLink},
+	{name: "reload", orderly: true, instant: true, inject: reloadQueues},
+	{name: "cut", instant: true, inject: cutLink},
 	{name: "silent link", inject: silenceLink},
 	{name: "isolate", inject: isolate},
 	{name: "delay", inject: delayLinks},
-	{name: "leader transfer", orderly: true, needs: raftCluster, inject: transferLeadership},
-	{name: "switchover", orderly: true, needs: twoSite, inject: switchSites},
-	{name: "site loss", needs: twoSite, inject: loseSite},
+	{name: "leader transfer", orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
+	{name: "switchover", orderly: true, needs: twoSite, instant: true, inject: switchSites},
+	{name: "site loss", needs: twoSite, healthy: true, inject: loseSite},
 }
+
+// templateReload is the kind of a reload that changes templates.
+const templateReload = "reload of templates"
 
 // faultState tells the applications about the faults.
 type faultState struct {
@@ -133,15 +138,22 @@ func (r *run) wait(d time.Duration) {
 
 // inject starts a fault if that is possible, and returns the function that ends it.
 func (r *run) inject(kind fault, n *node) (heal func()) {
-	if n.outages.Load()%2 == 1 {
-		return func() {}
+	if n.outages.Load()%2 == 1 || (kind.healthy && r.active.Load() > 0) {
+		return nothing
+	}
+	if kind.healthy {
+		time.Sleep(history.Recovery + time.Second)
 	}
 	f := r.beginFault(&history.Fault{Kind: kind.name, Where: n.id, Orderly: kind.orderly})
 	end := kind.inject(r, n, f)
-	if end == nil {
+	switch {
+	case end == nil:
 		r.history.RemoveFault(f)
 		r.active.Add(-1)
-		return func() {}
+		return nothing
+	case kind.instant:
+		r.endFault(f)
+		return nothing
 	}
 	return func() {
 		end()
@@ -149,8 +161,7 @@ func (r *run) inject(kind fault, n *node) (heal func()) {
 	}
 }
 
-// instant is the end of a fault that does not last.
-func instant() {}
+func nothing() {}
 
 // outage returns the fault that ends a router in one way, and later restarts it.
 func outage(stop func(*simProcess)) func(*run, *node, *history.Fault) func() {
@@ -171,7 +182,16 @@ func (p *simProcess) drain() {
 	<-p.ended
 }
 
-// failPower kills a router without a word to its peers. Its files keep what was not synced; the store's own tests lose that.
+// kill kills a router, often with commits that have not reached its disk.
+func kill(r *run, n *node, f *history.Fault) func() {
+	if chance(r.random, 2) {
+		n.running.Load().stalled.Store(true)
+		time.Sleep(upTo(r.random, time.Second))
+	}
+	return outage((*simProcess).Kill)(r, n, f)
+}
+
+// failPower kills a router silently. Its files keep what was not synced; the store's own tests lose that.
 func failPower(r *run, n *node, f *history.Fault) func() {
 	unblock := r.network.Block(simnet.Around(n.id))
 	restart := outage((*simProcess).Kill)(r, n, f)
@@ -192,7 +212,10 @@ func pause(r *run, n *node, _ *history.Fault) func() {
 }
 
 // reloadQueues changes a limit of each queue and template of a router, far above their use.
-func reloadQueues(r *run, n *node, _ *history.Fault) func() {
+func reloadQueues(r *run, n *node, f *history.Fault) func() {
+	if r.templates && slices.Contains(r.brokers, n) {
+		f.Kind = templateReload
+	}
 	limit := fmt.Sprint("    maxCount: ", 1_000_000+r.random.IntN(1000), "\n")
 	for i, s := range n.sections {
 		if strings.HasPrefix(s, "queue") || strings.HasPrefix(s, "topic") {
@@ -201,7 +224,7 @@ func reloadQueues(r *run, n *node, _ *history.Fault) func() {
 		}
 	}
 	n.reload()
-	return instant
+	return nothing
 }
 
 // peerOf returns the paths between a router and one of its neighbours.
@@ -213,7 +236,7 @@ func (r *run) peerOf(n *node, f *history.Fault) simnet.Paths {
 
 func cutLink(r *run, n *node, f *history.Fault) func() {
 	r.network.Reset(r.peerOf(n, f))
-	return instant
+	return nothing
 }
 
 func silenceLink(r *run, n *node, f *history.Fault) func() {
@@ -256,7 +279,7 @@ func transferLeadership(r *run, _ *node, f *history.Fault) func() {
 	if err := p.Cluster("broker").Transfer(to.id); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
 	}
-	return instant
+	return nothing
 }
 
 // sites returns the site with the live queues and the site that follows it. ok is false unless the replicas are in sync.
@@ -297,13 +320,13 @@ func switchSites(r *run, _ *node, f *history.Fault) func() {
 	}
 	f.Where = live.id + " to " + standby.id
 	r.promote(standby, false, f)
-	return instant
+	return nothing
 }
 
 // loseSite kills a healthy site and promotes the other. The first site returns when the fault ends.
 func loseSite(r *run, _ *node, f *history.Fault) func() {
 	live, standby, ok := r.sites()
-	if !ok || !r.history.Recovered(f) {
+	if !ok {
 		return nil
 	}
 	f.Where = live.id + " to " + standby.id

@@ -186,7 +186,7 @@ func (r *run) startRouters() {
 		r.endFault(r.beginFault(&history.Fault{Kind: "cold start"}))
 		return
 	}
-	time.Sleep(history.Recovery)
+	time.Sleep(30 * time.Second)
 }
 
 // leader returns the router that answers requests about a cluster's queues, or otherwise the first router with a broker.

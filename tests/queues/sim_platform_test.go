@@ -31,6 +31,8 @@ type simulation struct {
 	scratch  string // holds the data directories
 	logs     string // holds a log for each run of a router; kept after a failure
 	servers  sync.WaitGroup
+
+	diskLatency time.Duration // of each commit; set it before the first router starts
 }
 
 // clientHost is the name of the host of all clients in the simulated network.
@@ -38,16 +40,11 @@ const clientHost = "client"
 
 // hangLimit is the real time after which a simulation is taken to hang. A goroutine that spins, or waits for a sync.Mutex, stops
 // the simulated clock and with it all deadlines.
-const hangLimit = 5 * time.Minute
+const hangLimit = 40 * time.Second
 
 // simulate runs a test in a simulation whose network has the given one-way latency.
 func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 	t.Helper()
-	watchdog := time.AfterFunc(hangLimit, func() {
-		debug.SetTraceback("all")
-		panic(fmt.Sprintf("%s has not ended after %v", t.Name(), hangLimit))
-	})
-	defer watchdog.Stop()
 	logs, err := os.MkdirTemp("", "qdrouter-sim-"+strings.ReplaceAll(t.Name(), "/", "-")+"-")
 	if err != nil {
 		t.Fatal(err)
@@ -56,6 +53,12 @@ func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	watchdog := time.AfterFunc(hangLimit, func() {
+		os.RemoveAll(scratch)
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("%s has not ended after %v; the routers' logs are in %s", t.Name(), hangLimit, logs))
+	})
+	defer watchdog.Stop()
 	t.Cleanup(func() {
 		os.RemoveAll(scratch)
 		if t.Failed() || *keepLogs {
@@ -109,8 +112,9 @@ type simProcess struct {
 	sim      *simulation
 	router   *router
 	host     *simnet.Host
-	number   int    // of this run
-	data     string // the data directory
+	number   int         // of this run
+	data     string      // the data directory
+	stalled  atomic.Bool // the disk takes no write
 	stop     context.CancelFunc
 	stopping <-chan struct{} // closed by stop
 	ended    chan struct{}
@@ -132,14 +136,14 @@ func (s *simulation) start(r *router) process {
 	if err := logs.Configure(logging.Default, logging.Settings{OutputFile: new(p.logFile())}); err != nil {
 		s.Fatal(err)
 	}
-	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, Network: p.host})
+	var ctx context.Context
+	ctx, p.stop = context.WithCancel(context.Background())
+	p.stopping = ctx.Done()
+	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, Network: p.host, BeforeWrite: p.awaitDisk})
 	if err != nil {
 		logs.Close()
 		s.Fatalf("router %s does not start: %v", r.id, err)
 	}
-	var ctx context.Context
-	ctx, p.stop = context.WithCancel(context.Background())
-	p.stopping = ctx.Done()
 	s.servers.Go(func() {
 		defer close(p.ended)
 		defer logs.Close()
@@ -174,6 +178,14 @@ func (p *simProcess) loadConfig() (*config.Config, error) {
 		return nil, err
 	}
 	return config.Load(path)
+}
+
+// awaitDisk delays a commit. A stalled disk holds it until the router is killed.
+func (p *simProcess) awaitDisk() {
+	time.Sleep(p.sim.diskLatency)
+	if p.stalled.Load() {
+		<-p.stopping
+	}
 }
 
 func (p *simProcess) logFile() string {

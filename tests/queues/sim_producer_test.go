@@ -86,6 +86,7 @@ type production struct {
 	to     *history.Destination
 	groups int           // the number of groups; 0 = none
 	delay  time.Duration // the longest delivery delay
+	paused bool          // the queue pauses its senders, which fails a commit after 5 s, and which go-amqp takes for unlimited credit
 }
 
 func (p production) next(a *app) *history.Send {
@@ -105,6 +106,7 @@ func (r *run) addProducers(p production) {
 		kind := pick(r.random, senderKinds...)
 		style, main := string(kind), func(a *app, s *session) { p.pipeline(a, s.sender(kind, p.to.Name)) }
 		switch choice := r.random.IntN(4); {
+		case p.paused:
 		case choice == 0 && p.to.Kind != history.Routed && !p.to.Sharded:
 			style, main = "transacted-"+string(kind), func(a *app, s *session) { p.transacted(a, s.controller(), s.sender(kind, p.to.Name)) }
 		case choice == 1 && p.groups == 0 && p.delay == 0:

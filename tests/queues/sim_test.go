@@ -51,6 +51,11 @@ func TestSimulation(t *testing.T) {
 	}
 	workers.Wait()
 	t.Log(&found)
+	for _, k := range knownViolations {
+		if k.frequency == common && found.seeds >= fixedSeeds && found.found[k] == 0 {
+			t.Errorf("no seed has found %q (%s); if that is fixed, remove its row from knownViolations", k.kind, k.cause)
+		}
+	}
 }
 
 // simulateSeed runs one seed, fails the test if it has a violation that is not known, and counts the known ones.
@@ -58,11 +63,12 @@ func simulateSeed(t *testing.T, seed uint64, found *tally) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	latency := pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	simulate(t, latency, func(s *simulation) {
+		s.diskLatency = pick(random, 0, time.Millisecond, 10*time.Millisecond)
 		r := newRun(s, random)
 		r.execute()
 		known, unknown := classify(r.history.Check())
 		found.add(known)
-		text := fmt.Sprintf("seed %d: latency %v, %s", seed, latency, r.describe())
+		text := fmt.Sprintf("seed %d: latency %v, disk %v, %s", seed, latency, s.diskLatency, r.describe())
 		if *simSeed != 0 {
 			for _, k := range knownViolations {
 				text += examples("known", known[k])

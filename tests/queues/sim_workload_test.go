@@ -37,6 +37,11 @@ var workloads = []struct {
 		r.addProducers(production{to: queue, delay: 10 * time.Second})
 		r.addConsumers(queue, 1, &r.reading, nil)
 	}},
+	{"full queue", 1, func(r *run) {
+		queue := r.declare(r.place(false), history.Queue, "small", attributes{"maxCount": 10})
+		r.addProducers(production{to: queue, paused: true})
+		r.addConsumers(queue, 1, &r.reading, nil)
+	}},
 	{"no broker", 1, func(r *run) {
 		service := &history.Destination{Name: "service", Kind: history.Routed}
 		r.addProducers(production{to: service})
@@ -246,15 +251,17 @@ func (a *app) manage(operation, topic, repeated string) {
 
 // catchUp reads a subscription up to a new message.
 func catchUp(a *app, s *session, sub *subscription) {
+	wasCalm := a.calm()
 	l := sub.attach(a, s)
 	l.grant(100)
 	last := &history.Send{To: sub.topic}
 	sent := s.sender(anonymous, sub.topic.Name).send(a.compose(last))
-	for l.within(time.Second, func() bool { return len(l.inbox) > 0 }) {
+	for l.within(3*time.Second, func() bool { return len(l.inbox) > 0 }) {
 		d := l.receive(1)[0]
 		a.recordReceipt(sub.reader, d)
 		accept(d)
 	}
+	sub.reader.Emptied = wasCalm && a.calm()
 	l.suspend()
 	a.recordOutcome(last, sent)
 }

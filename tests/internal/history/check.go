@@ -6,8 +6,12 @@ import (
 	"time"
 )
 
-// replicationLag bounds the changes that a healthy site has not replicated yet.
-const replicationLag = 2 * time.Second
+const (
+	// storeLag bounds the time in which a healthy network stores a change, and replicates it to the other site.
+	storeLag = 2 * time.Second
+	// fencingLag bounds the time in which a site that returns hands its queues over.
+	fencingLag = 10 * time.Second
+)
 
 // A checker holds the indexes of one check.
 type checker struct {
@@ -66,6 +70,7 @@ func (h *History) Check() []Violation {
 func (c *checker) add(kind Kind, from, to Time, text string, messages ...*Send) {
 	v := Violation{Kind: kind, Text: text, from: from, to: to}
 	for _, s := range messages {
+		v.Topic = s.To.Kind == Topic
 		v.Events = append(v.Events, s.String())
 		for _, r := range c.receiptOf[s] {
 			v.Events = append(v.Events, r.String())
@@ -83,7 +88,7 @@ func (c *checker) bypassed(s *Send) bool {
 // between sites is asynchronous, so the other site may learn late of a send, and never of an acknowledgement.
 func (c *checker) exempt(s *Send) bool {
 	return c.bypassed(s) || slices.ContainsFunc(c.faults, func(f *Fault) bool {
-		inTail := func(from, to Time) bool { return from <= f.Start && f.Start-replicationLag <= to }
+		inTail := func(from, to Time) bool { return from <= f.Start && f.Start-storeLag <= to }
 		return f.LosesTail && (inTail(s.Sent, s.settled()) ||
 			slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return inTail(r.Started, r.acknowledged()) }))
 	})
@@ -91,7 +96,7 @@ func (c *checker) exempt(s *Send) bool {
 
 // atSiteReturn reports whether a period overlaps the return of a site that was lost, when it has not yet learned of the promotion.
 func (c *checker) atSiteReturn(from, to Time) bool {
-	return slices.ContainsFunc(c.faults, func(f *Fault) bool { return f.LosesTail && from <= f.End+Recovery && f.End <= to })
+	return slices.ContainsFunc(c.faults, func(f *Fault) bool { return f.LosesTail && from <= f.End+fencingLag && f.End <= to })
 }
 
 // settled returns when the application learned the result of a send, or when it sent the message if it never did.
@@ -178,9 +183,16 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 	got := map[*Send]bool{}
 	var latest *Send
 	var latestArrived Time
+	backed := r.Backed
+	if r.Unbacked {
+		backed = never
+	}
 	for _, receipt := range receipts {
 		s := c.byID[receipt.ID]
 		got[s] = got[s] || c.consumed(receipt)
+		if !receipt.Direct {
+			backed = min(backed, receipt.Arrived)
+		}
 		if !receipt.Direct && (latest == nil || s.Sent > latest.Sent) {
 			latest = s
 			latestArrived = receipt.Arrived
@@ -191,7 +203,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		if got[s] || s.Sent < r.Confirmed || !(r.Emptied || passed) {
 			continue
 		}
-		kind, owed := c.lossKind(r, s)
+		kind, owed := c.lossKind(r, s, backed)
 		if !owed {
 			continue
 		}
@@ -199,6 +211,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		switch kind {
 		case SubscriptionNotMade, ShardMissed:
 			from = r.Confirmed
+			to = max(r.Confirmed, r.Backed)
 		case SubscriberGap, TemporaryEmptied, AcceptedLost:
 			to = max(to, c.nextArrival(s, receipts, latestArrived))
 		}
@@ -218,7 +231,8 @@ func (c *checker) nextArrival(s *Send, receipts []*Receipt, otherwise Time) Time
 }
 
 // lossKind classifies a message that a reader did not get. owed is false if the sender had no reason to think that it was stored.
-func (c *checker) lossKind(r *Reader, s *Send) (kind Kind, owed bool) {
+// backed is when a broker first showed that it has the reader.
+func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed bool) {
 	partial := s.Txn != nil && s.Txn.Result == Unknown && c.tookEffect(s.Txn)
 	unaccepted := slices.Contains([]Result{Released, Modified, NoError}, s.result())
 	switch {
@@ -228,7 +242,7 @@ func (c *checker) lossKind(r *Reader, s *Send) (kind Kind, owed bool) {
 		return "", false
 	case c.bypassed(s):
 		return TopicBypassed, r.Of.Kind == Topic
-	case r.Unbacked || s.Sent < r.Backed:
+	case s.Sent < backed:
 		return SubscriptionNotMade, true
 	case s.result() == Released || s.result() == Modified:
 		return UnacceptedLost, true
@@ -236,10 +250,10 @@ func (c *checker) lossKind(r *Reader, s *Send) (kind Kind, owed bool) {
 		return TemporaryEmptied, true
 	case r.Of.Kind == Topic && !r.Durable:
 		return SubscriberGap, true
+	case unaccepted && len(c.receiptOf[s]) == 0 && len(c.faultsBetween(s.Sent, s.Answered)) > 0:
+		return UnacceptedLost, true
 	case r.Of.Kind == Topic && r.Of.Sharded:
 		return ShardMissed, true
-	case unaccepted && len(c.receiptOf[s]) == 0:
-		return UnacceptedLost, true
 	case r.Of.Kind == Topic && c.atSiteReturn(s.Sent, s.settled()):
 		return FormerSiteServed, true
 	case partial:
@@ -263,16 +277,24 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		}
 		from, to := min(before.Arrived, r.Arrived), max(before.Arrived, r.Arrived)
 		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly })
+		stored := before.Txn == nil && before.Finished > 0 && len(c.faultsBetween(before.Arrived, before.Finished+storeLag)) == 0
+		var kind Kind
 		switch {
-		case c.atSiteReturn(from, from) || c.atSiteReturn(to, to):
-			c.add(FormerSiteServed, from, to, s.ID, s)
 		case earlierCommit != nil && c.consumed(r):
-			c.add(CommittedTwice, from, to, s.ID, s)
+			kind = CommittedTwice
+		case stored:
+			kind = AcknowledgementLost
 		case !r.Redelivered:
-			c.add(UnmarkedDuplicate, from, to, s.ID, s)
+			kind = UnmarkedDuplicate
 		case before.Txn == nil && !failed:
-			c.add(NeedlessDuplicate, from, to, s.ID, s)
+			kind = NeedlessDuplicate
+		default:
+			continue
 		}
+		if c.atSiteReturn(from, from) || c.atSiteReturn(to, to) {
+			kind = FormerSiteServed
+		}
+		c.add(kind, from, to, s.ID, s)
 	}
 }
 

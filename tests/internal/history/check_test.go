@@ -89,7 +89,7 @@ func TestCheck(t *testing.T) {
 		{"accepted and lost", queue, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
 		{"committed and lost", queue, emptied, func(s *script) { s.send(Unknown, in(s.transaction(Committed))) }, AcceptedLost},
 		{"modified and lost", queue, emptied, func(s *script) { s.send(Modified) }, UnacceptedLost},
-		{"no error and lost", queue, emptied, func(s *script) { s.send(NoError) }, UnacceptedLost},
+		{"no error and lost", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(NoError) }, UnacceptedLost},
 		{"unknown and lost", queue, emptied, func(s *script) { s.send(Unknown) }, ""},
 		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
 		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
@@ -105,7 +105,7 @@ func TestCheck(t *testing.T) {
 		{"gap", topic, Reader{}, gap, SubscriberGap},
 		{"gap in a temporary queue", Destination{Kind: Temporary}, Reader{}, gap, TemporaryEmptied},
 		{"gap in a durable subscription", topic, Reader{Durable: true}, gap, AcceptedLost},
-		{"gap before a broker confirmed", topic, Reader{Durable: true, Backed: time.Hour}, gap, SubscriptionNotMade},
+		{"gap before a broker confirmed", topic, Reader{Durable: true, Unbacked: true}, gap, SubscriptionNotMade},
 		{"gap with shards", Destination{Kind: Topic, Sharded: true}, durable, gap, ShardMissed},
 		{"gap at a site's return", topic, durable, func(s *script) { s.fault(Fault{LosesTail: true}); gap(s) }, FormerSiteServed},
 		{"published before the subscription", topic, durable, func(s *script) { s.send(Accepted); s.reader.Confirmed = s.Now() }, ""},
@@ -117,7 +117,14 @@ func TestCheck(t *testing.T) {
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
 		{"twice after a failure", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, ""},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
-		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, NeedlessDuplicate},
+		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, AcknowledgementLost},
+		{"twice, long before a failure", queue, emptied, func(s *script) {
+			m := s.send(Accepted)
+			s.receive(m)
+			time.Sleep(time.Minute)
+			s.fault(Fault{})
+			s.receive(m, marked)
+		}, AcknowledgementLost},
 		{"twice after the loss of a site", queue, emptied, func(s *script) { twice(s, &Fault{LosesTail: true}) }, ""},
 
 		{"again after a rollback", queue, emptied, func(s *script) {

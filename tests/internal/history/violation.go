@@ -2,7 +2,6 @@ package history
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 )
@@ -23,6 +22,7 @@ const (
 	FormerSiteServed    Kind = "a site that returns after a promotion serves clients"
 	SubscriberGap       Kind = "an attached subscriber misses messages"
 	TemporaryEmptied    Kind = "a temporary queue loses messages"
+	AcknowledgementLost Kind = "a message that was acknowledged in a healthy network returns"
 	UnmarkedDuplicate   Kind = "a message is processed again without a mark"
 	NeedlessDuplicate   Kind = "a message is processed again although nothing failed"
 	CommittedTwice      Kind = "a message is consumed by two commits"
@@ -37,6 +37,7 @@ const (
 // The kinds that applications and the simulation report.
 const (
 	FalseDeletion          Kind = "a link is told that its queue or topic no longer exists"
+	NoRoute                Kind = "a link is told that its template's queue has no route"
 	AttachRefused          Kind = "a valid attach is refused"
 	NoCoordinator          Kind = "the transaction coordinator is refused"
 	LockedOut              Kind = "a subscriber is locked out by its own old link"
@@ -58,6 +59,7 @@ type Violation struct {
 	Text   string
 	Events []string // what happened to the messages concerned
 	Faults []*Fault // those that may have caused it
+	Topic  bool     // it concerns a topic's messages
 	Fresh  bool     // it concerns a destination that had just been created
 
 	from, to Time // the cause lies between them
@@ -75,9 +77,9 @@ func (v Violation) String() string {
 	return b.String()
 }
 
-// Recovery is how long after its end a fault may still have effects. It covers a connection's idle timeout, a connector's retry and
-// the routing protocol.
-const Recovery = 30 * time.Second
+// Recovery is how long after its end a fault may still have effects. It covers a connector's retry, an election and the routing
+// protocol.
+const Recovery = 20 * time.Second
 
 // faultsBetween returns the faults that may have had effects between two times.
 func (h *History) faultsBetween(from, to Time) (faults []*Fault) {
@@ -87,11 +89,6 @@ func (h *History) faultsBetween(from, to Time) (faults []*Fault) {
 		}
 	}
 	return faults
-}
-
-// Recovered reports whether f is the only fault that may still have effects. Only the goroutine that injects faults may call it.
-func (h *History) Recovered(f *Fault) bool {
-	return slices.Equal(h.faultsBetween(h.Now(), h.Now()), []*Fault{f})
 }
 
 func (s *Send) String() string {

@@ -31,6 +31,7 @@ type Network struct {
 	changed    sync.Cond // signals the end of a fault, of a connection or of an attempt
 	latency    time.Duration
 	listeners  map[string]*listener
+	owners     map[string]*Host // the last host that has listened on each address
 	conns      map[*conn]struct{}
 	conditions map[*condition]struct{}
 	relays     sync.WaitGroup
@@ -40,6 +41,7 @@ type Network struct {
 // New returns a network with the given one-way latency between any two hosts.
 func New(latency time.Duration) *Network {
 	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, conditions: map[*condition]struct{}{}}
+	n.owners = map[string]*Host{}
 	n.observe = func([]byte) {}
 	n.changed.L = &n.mu
 	return n
@@ -98,16 +100,17 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
-		l := n.listeners[address]
+		l, owner := n.listeners[address], n.owners[address]
 		switch {
 		case ctx.Err() != nil:
 			return nil, syscall.ETIMEDOUT
+		case owner != nil && (n.blocked(h, owner) || n.blocked(owner, h)):
+			n.changed.Wait()
 		case h.crashed || l == nil || len(l.pending) == backlog:
 			return nil, syscall.ECONNREFUSED
-		case !n.blocked(h, l.host) && !n.blocked(l.host, h):
+		default:
 			return n.connect(h, l), nil
 		}
-		n.changed.Wait()
 	}
 }
 
@@ -192,6 +195,7 @@ func (h *Host) Listen(address string) (net.Listener, error) {
 	}
 	l := &listener{host: h, address: net.TCPAddrFromAddrPort(parsed), pending: make(chan net.Conn, backlog), closed: make(chan struct{})}
 	n.listeners[address] = l
+	n.owners[address] = h
 	return l, nil
 }
 
