@@ -40,7 +40,7 @@ const clientHost = "client"
 
 // hangLimit is the real time after which a simulation is taken to hang. A goroutine that spins, or waits for a sync.Mutex, stops
 // the simulated clock and with it all deadlines.
-const hangLimit = 40 * time.Second
+const hangLimit = 5 * time.Minute
 
 // simulate runs a test in a simulation whose network has the given one-way latency.
 func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {

@@ -182,7 +182,6 @@ func (c *checker) checkRollbacks() {
 func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 	got := map[*Send]bool{}
 	var latest *Send
-	var latestArrived Time
 	backed := r.Backed
 	if r.Unbacked {
 		backed = never
@@ -195,7 +194,6 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		}
 		if !receipt.Direct && (latest == nil || s.Sent > latest.Sent) {
 			latest = s
-			latestArrived = receipt.Arrived
 		}
 	}
 	for _, s := range c.sendsTo[r.Of] {
@@ -213,21 +211,22 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			from = r.Confirmed
 			to = max(r.Confirmed, r.Backed)
 		case SubscriberGap, TemporaryEmptied, AcceptedLost:
-			to = max(to, c.nextArrival(s, receipts, latestArrived))
+			to = max(to, c.lostBy(s, receipts))
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
 		c.found[len(c.found)-1].Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
 	}
 }
 
-// nextArrival returns when a reader first got a message that was sent after s was stored. By then s was lost.
-func (c *checker) nextArrival(s *Send, receipts []*Receipt, otherwise Time) Time {
+// lostBy returns a time by which a reader had lost s: when it first got a message that was sent after s was stored. Shards keep no
+// order, so s may have waited until the end.
+func (c *checker) lostBy(s *Send, receipts []*Receipt) Time {
 	for _, r := range receipts {
-		if c.byID[r.ID].Sent > s.settled() {
+		if !s.To.Sharded && c.byID[r.ID].Sent > s.settled() {
 			return r.Arrived
 		}
 	}
-	return otherwise
+	return c.Now()
 }
 
 // lossKind classifies a message that a reader did not get. owed is false if the sender had no reason to think that it was stored.
