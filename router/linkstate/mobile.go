@@ -313,16 +313,22 @@ func (e *Engine) trackOrigin(n *node, m *MAU, identified bool) {
 		return
 	}
 	n.unidentified = true
-	confirms := absolute && m.MobileSeq == n.mobileSeq && n.hasExactly(m.Exist)
-	if !confirms && e.now.Sub(n.restartedAt) < e.cfg.RemoteLSMaxAge {
-		e.doubtAddresses(n)
+	lastLate := n.restartedAt.Add(e.cfg.RemoteLSMaxAge) // no MAU of the replaced process arrives after that
+	switch {
+	case !e.now.Before(lastLate):
+	case absolute && m.MobileSeq == n.mobileSeq && n.hasExactly(m.Exist):
+		n.confirmed = true
+	case n.confirmed && !absolute: // one more request covers all further changes
+		n.doubtAddresses(lastLate)
+	default:
+		n.doubtAddresses(e.now.Add(marRetry))
 	}
 }
 
-// doubtAddresses schedules a request for all addresses of n. The delay limits the rate of such requests.
-func (e *Engine) doubtAddresses(n *node) {
-	if !n.mobileInDoubt() {
-		n.confirmAt = e.now.Add(marRetry)
+// doubtAddresses schedules a request for all addresses of n, at the given time or before. The delay limits the rate of such requests.
+func (n *node) doubtAddresses(at time.Time) {
+	if !n.mobileInDoubt() || at.Before(n.confirmAt) {
+		n.confirmAt = at
 	}
 }
 
@@ -341,6 +347,7 @@ func (n *node) hasExactly(keys []string) bool {
 // flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed if there were any.
 func (e *Engine) flushMobile(n *node) {
 	n.mobileSeq, n.mar = 0, backoff{}
+	n.confirmed = false
 	n.unidentified, n.confirmAt = false, time.Time{}
 	if len(n.mobile) > 0 {
 		n.mobile = nil

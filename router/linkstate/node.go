@@ -45,6 +45,7 @@ type node struct {
 	mobileSeq     int64
 	mobile        map[string]struct{} // the addresses for which it has consumers
 	unidentified  bool                // they include a MAU whose process is unknown
+	confirmed     bool                // an absolute MAU has agreed with them since the router restarted
 	confirmAt     time.Time           // when to request all of them, because they are in doubt; zero = they are not
 	versionLogged bool
 
@@ -162,7 +163,7 @@ func (e *Engine) discardState(n *node) {
 func (e *Engine) doubtProcess(n *node) {
 	n.needLSR = true
 	if n.unidentified {
-		e.doubtAddresses(n)
+		n.doubtAddresses(e.now.Add(marRetry))
 		e.noteRegression(n)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 )
@@ -91,3 +92,25 @@ func (n *network) injectFaults(rnd *rand.Rand) (end time.Time) {
 }
 
 func upTo(rnd *rand.Rand, d time.Duration) time.Duration { return time.Duration(rnd.Int64N(int64(d))) }
+
+// After its restart, a router without Process is asked for all its addresses a few times, however often they change (IR 2.13).
+func TestRestartCostsFewAbsoluteUpdates(t *testing.T) {
+	const size = 24
+	n := mesh(t, size, func(i int, r *simRouter) { r.old = i == 6 })
+	origin := n.routers[6]
+	origin.restart(200 * ms)
+	for i := range 100 {
+		n.after(time.Duration(i)*time.Second, func() { origin.attach(fmt.Sprint("M0reply", i), TreatBalanced) })
+	}
+	n.run(110 * time.Second)
+	n.settled(t, 0)
+	answers := 0
+	for _, l := range origin.logs {
+		if strings.HasPrefix(l.Text, "Sent MAU to requestor") {
+			answers++
+		}
+	}
+	if most := 4 * (size - 1); answers == 0 || answers > most {
+		t.Errorf("the router sent %d absolute MAUs, want 1 to %d", answers, most)
+	}
+}
