@@ -52,7 +52,7 @@ var knownViolations = []*knownViolation{
 	{history.NotDetached, always, common, "the publishers of a deleted topic are moved to the ordinary address"},
 	{history.FormerSiteServed, afterSiteLoss, rare, "the site is taken for a second shard until its bridge connects"},
 	{history.SubscriptionLeftBehind, afterPromotion, rare, "a promotion covers only the subscriptions that have been replicated"},
-	{history.ReplicationStopped, liveAtBothSites, rare, "such a subscription is made again at the other site"},
+	{history.ReplicationStopped, atSubscription, rare, "a subscription is made or replaced at one site while the other still has its own"},
 }
 
 func always(history.Violation) bool { return true }
@@ -72,8 +72,8 @@ func afterPromotion(v history.Violation) bool {
 	return slices.ContainsFunc(v.Faults, func(f *history.Fault) bool { return f.LosesTail || f.Kind == "switchover" })
 }
 
-func liveAtBothSites(v history.Violation) bool {
-	return afterPromotion(v) && strings.Contains(v.Text, "/$sub/") && strings.Contains(v.Text, "live at both sites")
+func atSubscription(v history.Violation) bool {
+	return afterPromotion(v) && strings.Contains(v.Text, "/$sub/")
 }
 
 // damagesSite reports whether a violation lasts until an operator repairs the sites.
@@ -86,6 +86,8 @@ func followsFromDamage(v history.Violation) bool {
 	switch v.Kind {
 	case history.AcceptedLost:
 		return v.Topic
+	case history.ReplicationStopped: // in the other direction
+		return strings.Contains(v.Text, "the other site has not received all of its messages")
 	case history.Stuck:
 		return strings.Contains(v.Text, "attach") || strings.Contains(v.Text, "gave up")
 	case history.Leak:

@@ -276,12 +276,11 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		}
 		from, to := min(before.Arrived, r.Arrived), max(before.Arrived, r.Arrived)
 		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly })
-		stored := before.Txn == nil && before.Finished > 0 && len(c.faultsBetween(before.Arrived, before.Finished+storeLag)) == 0
 		var kind Kind
 		switch {
 		case earlierCommit != nil && c.consumed(r):
 			kind = CommittedTwice
-		case stored:
+		case c.storedAcknowledgement(before) && r.Arrived > before.Finished+storeLag:
 			kind = AcknowledgementLost
 		case !r.Redelivered:
 			kind = UnmarkedDuplicate
@@ -295,6 +294,11 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		}
 		c.add(kind, from, to, s.ID, s)
 	}
+}
+
+// storedAcknowledgement reports whether nothing could keep a receipt's acknowledgement from being stored.
+func (c *checker) storedAcknowledgement(r *Receipt) bool {
+	return r.Txn == nil && r.Finished > 0 && len(c.faultsBetween(r.Arrived, r.Finished+storeLag)) == 0
 }
 
 // checkOrder checks that the stored messages of one producer are first processed in the order of their sending: all of them if the

@@ -117,7 +117,7 @@ func TestCheck(t *testing.T) {
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
 		{"twice after a failure", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, ""},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
-		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, AcknowledgementLost},
+		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, NeedlessDuplicate},
 		{"twice, long before a failure", queue, emptied, func(s *script) {
 			m := s.send(Accepted)
 			s.receive(m)
