@@ -80,7 +80,7 @@ func TestRefusedUnsubscribeRefusesTheAttach(t *testing.T) {
 		atA, atB := a.agent(t), b.agent(t)
 
 		t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
-		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "new", "sub")
+		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "new", durableSubscriber("sub"))
 		atB.awaitSubscriptions("new", attributes{"count": 1})
 		dialAs(t, direct, "app").session().receiver("old", durableSubscriber("sub")).expectAttached()
 		replacing.await("the answer", func() bool { return replacing.answer != nil })
@@ -90,11 +90,15 @@ func TestRefusedUnsubscribeRefusesTheAttach(t *testing.T) {
 	})
 }
 
-// startSubscribing sends the attach of a durable subscriber, and does not wait for the answer.
-func startSubscribing(s *session, topic, name string) *receiver {
+// startSubscribing sends the attach of a subscriber, and does not wait for the answer.
+func startSubscribing(s *session, topic string, options ...linkOption) *receiver {
 	attach := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(topic)}, Target: &amqp.Target{}}
-	durableSubscriber(name)(attach)
-	return &receiver{locked(s.conn, func() *link { return s.sendAttach(topic, attach) })}
+	for _, option := range options {
+		option(attach)
+	}
+	r := &receiver{}
+	s.conn.do(func() { r.link = s.sendAttach(topic, attach) })
+	return r
 }
 
 func TestOutageOfAnotherBrokerHidesNoRefusal(t *testing.T) {
@@ -127,7 +131,7 @@ func TestNextAttachCompletesAnInterruptedReplacement(t *testing.T) {
 			name := fmt.Sprint("sub", i)
 			dialAs(t, c.clients, "app").session().receiver("old", durableSubscriber(name)).suspend()
 			s := dialAs(t, c.clients, "app").session()
-			startSubscribing(s, "new", name)
+			startSubscribing(s, "new", durableSubscriber(name))
 			time.Sleep(time.Duration(i) * 500 * time.Microsecond)
 			s.conn.cut()
 			dialAs(t, c.clients, "app").session().receiver("new", durableSubscriber(name)).expectAttached()
