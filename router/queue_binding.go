@@ -197,6 +197,8 @@ func (b *queueBinding) reconcile() {
 	case q == nil && b.template: // as with a link route, links that are attached stay (RT L4)
 		if len(b.links) == 0 {
 			b.fail(errNoRoute)
+		} else if b.isSubscriber() {
+			b.confirmSubscription(nil)
 		}
 	case b.isSubscriber():
 		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted", b.name)})

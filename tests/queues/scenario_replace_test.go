@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -163,5 +164,28 @@ func TestSubscriptionIsInUseWhileItIsStored(t *testing.T) {
 		if err := links[1].expectRefusal(); err.Condition != amqp.ErrCondResourceLocked {
 			t.Errorf("the second attach was refused with %v, want %s", err, amqp.ErrCondResourceLocked)
 		}
+	})
+}
+
+// The template of the new topic is removed while the router ends the old subscription.
+func TestReplacementOutlivesTheTopicTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		template := section("topicTemplate", attributes{"prefix": "events"})
+		a := interior(t, "A", topicSection("other"), template)
+		b := interior(t, "B", topicSection("old")).join(a)
+		start(a, b)
+		awaitTopic(t, a.clients, "old")
+		subscribeAt(t, a, "old").suspend()
+		atA := a.agent(t)
+
+		t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
+		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "events.a", durableSubscriber("sub"))
+		atA.awaitSubscriptions("events.a", attributes{"count": 1})
+		a.sections[slices.Index(a.sections, template)] = ""
+		a.reload()
+		replacing.await("the answer", func() bool { return replacing.answer != nil })
+		replacing.expectAttached()
+		expectSubscriptionCount(t, b, "old", 0)
 	})
 }
