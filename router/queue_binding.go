@@ -261,6 +261,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 			b.attachBrokerLink(host, b.brokerAttach(host))
 		}
 	}
+	b.passFull() // the hosts can change while the links do not
 	b.replyIfUnavailable()
 }
 

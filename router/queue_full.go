@@ -34,6 +34,9 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 
 // passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
 func (b *queueBinding) passFull() {
+	if b.closed { // its links are retired one by one, which says nothing about the space at their shards
+		return
+	}
 	for _, x := range b.links {
 		switch {
 		case !x.up || !b.isSender():
@@ -41,10 +44,20 @@ func (b *queueBinding) passFull() {
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())
 		case b.anonymous != nil:
-			spaceElsewhere := slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y != x && !y.full.Load() })
-			b.r.setFull(&x.out.link, !spaceElsewhere)
+			b.r.setFull(&x.out.link, !b.hasSpaceBesides(x.host))
 		}
 	}
+}
+
+// hasSpaceBesides reports whether another online host may have space. A host without a broker link counts as having space.
+func (b *queueBinding) hasSpaceBesides(host queuelink.Host) bool {
+	q := b.r.queues.lookup(b.name)
+	if q == nil || q.shared() { // the binding is about to close
+		return true
+	}
+	return slices.ContainsFunc(b.r.queues.onlineHosts(q, true), func(other queuelink.Host) bool {
+		return other != host && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == other && x.full.Load() })
+	})
 }
 
 func (r *core) setFull(l *link, full bool) {

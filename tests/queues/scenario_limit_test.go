@@ -2,6 +2,7 @@ package queues
 
 import (
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -10,17 +11,18 @@ import (
 
 const smallShard, largeShard = 5, 40
 
+func hardLimitSection(maxCount int) string {
+	return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
+}
+
 // withHardLimitShards runs a test with an anonymous sender to a queue of two shards, at the router of the small shard and at a router
 // whose broker links are relayed.
 func withHardLimitShards(t *testing.T, test func(t *simulation, s *sender, large *router)) {
 	t.Parallel()
-	shard := func(maxCount int) string {
-		return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
-	}
 	for _, at := range []string{"A", "C"} {
 		simulated(t, at, func(t *simulation) {
-			a := interior(t, "A", shard(smallShard), queueSection("atA"))
-			b := interior(t, "B", shard(largeShard), queueSection("atB")).join(a)
+			a := interior(t, "A", hardLimitSection(smallShard), queueSection("atA"))
+			b := interior(t, "B", hardLimitSection(largeShard), queueSection("atB")).join(a)
 			c := interior(t, "C").join(a)
 			start(a, b, c)
 			access := map[string]*router{"A": a, "C": c}[at]
@@ -77,4 +79,37 @@ func TestFullShardLosesNoPresettledMessage(t *testing.T) {
 			accept(consumer.receive(1)...)
 		}
 	})
+}
+
+func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
+	t.Parallel()
+	for _, small := range []string{"A", "B"} {
+		for _, at := range []string{"A", "C"} {
+			simulated(t, "small shard at "+small+", sender at "+at, func(t *simulation) {
+				maxCount := map[string]int{"A": 1000, "B": 1000}
+				maxCount[small] = smallShard
+				a := interior(t, "A", hardLimitSection(maxCount["A"]), queueSection("atA"))
+				b := interior(t, "B", hardLimitSection(maxCount["B"]), queueSection("atB")).join(a)
+				c := interior(t, "C").join(a)
+				start(a, b, c)
+				access := map[string]*router{"A": a, "C": c}[at]
+				awaitQueue(t, access.clients, "atA")
+				awaitQueue(t, access.clients, "atB")
+				s := access.connect(t).sender(anonymous, "q")
+				const count = 100
+				for i := range count {
+					s.send(number(i), presettled)
+				}
+				time.Sleep(time.Second)
+				s.conn.close()
+				time.Sleep(time.Second)
+
+				consumer := a.connect(t).receiver("q")
+				for range count {
+					consumer.grant(1)
+					accept(consumer.receive(1)...)
+				}
+			})
+		}
+	}
 }
