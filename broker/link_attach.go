@@ -174,7 +174,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	}
 	from, forClient := s.c.brokerAddress(k, a)
 	client := s.c.topicClient(k, a)
-	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe {
+	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {
 		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)
 	}
 	src := queuelink.SourceInForce(a.Source)

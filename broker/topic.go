@@ -31,6 +31,7 @@ type subscription struct {
 	storing   bool               // its declaration is not committed yet
 	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has one
 	resumedBy *amqp.Link         // the latest direct link that attached without a source, until the subscription is idle
+	createdBy string             // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry    *time.Timer        // nil unless it is idle and can expire
 }
 

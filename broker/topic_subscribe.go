@@ -82,7 +82,8 @@ func (n *node) durableSource(written string) *amqp.Source {
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
 // with the same name but other settings is deleted with its messages and replaced, unless the request is refused.
 func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
-	s := requestedSubscription(c.topicClient(k, a), a.Source)
+	client := c.topicClient(k, a)
+	s := requestedSubscription(client, a.Source)
 	s.Topic = n.q.Definition.Name
 	switch {
 	case n.handoverDeadline != 0:
@@ -95,6 +96,9 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
 		if old.q.Definition.Subscription == s && old.role == queue.Live && (s.Shared || len(old.receivers) == 0) {
+			if old.subscription.createdBy != client.Attempt {
+				old.subscription.createdBy = ""
+			}
 			return old, nil
 		}
 		if e := old.checkReplacement(&s); e != nil {
@@ -113,11 +117,15 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 		old.delete(k)
 	}
 	made, e := k.createOnDemand(&d, nil, creator)
-	if e == nil && d.Durable && k.store != nil {
+	if e != nil {
+		return nil, e
+	}
+	made.subscription.createdBy = client.Attempt
+	if d.Durable && k.store != nil {
 		made.subscription.storing = true
 		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { made.subscription.storing = false })
 	}
-	return made, e
+	return made, nil
 }
 
 // checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
@@ -196,7 +204,8 @@ func errNoSubscription(name string) *amqp.Error {
 
 // answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). For Find, it answers
 // a with r and the durable subscription's source, unless the client asks for another topic and may not replace the subscription.
-// For Unsubscribe, it deletes the subscription, and answers once that is stored. An error refuses the link.
+// For Unsubscribe, it deletes the subscription, and answers once that is stored. For Withdraw, it does the same if the client's attach
+// has created the subscription and no other link has attached to it. An error refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
 	switch {
@@ -204,6 +213,8 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		if k.storeErr != nil {
 			return k.errStoreFailed()
 		}
+		return errNoSubscription(client.Name)
+	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
 		if topic != queuelink.AnyTopic && topic != address.Plain(n.subscription.topic.name) {

@@ -385,7 +385,11 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		source = b.sourceInForce(b.requested)
 	}
 	if b.topic {
-		user = b.client.topicClient(source, "").Properties(b.client.conn.quotaUser())
+		client := b.client.topicClient(source, "")
+		if b.subscribing != nil {
+			client.Attempt = b.subscribing.attempt
+		}
+		user = client.Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}

@@ -73,7 +73,8 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
 	b.topic, b.resumed, b.search = true, true, searchRunning
-	r.askBrokers(l, queuelink.ResumingSource(a), queuelink.Find, r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
+	src := queuelink.ResumingSource(a)
+	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
 		found, err := answers.source(), answers.failure()
 		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
 			err = errSubscriptionUnavailable
@@ -109,7 +110,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 			topics[host] = b.name
 		}
 	}
-	r.askBrokers(l, b.requested, queuelink.Unsubscribe, topics, func(answers brokerAnswers) {
+	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
 		err := answers.failure()
 		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
 			err = errSubscriptionUnavailable
@@ -188,9 +189,9 @@ func (d *queueDirectory) searchTargets(topic string) map[queuelink.Host]string {
 	return topics
 }
 
-// askBrokers sends an action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
+// askBrokers sends asker's action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
 // done when all have answered, which may be before it returns.
-func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Action, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	answers := brokerAnswers{}
 	if len(topics) == 0 {
 		done(answers)
@@ -198,12 +199,12 @@ func (r *core) askBrokers(client *link, src *amqp.Source, action queuelink.Actio
 	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
-		if action != queuelink.Find { // a search validates the request for which it is made
+		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		}
 		x := &brokerRequest{r: r, client: client, host: host, backoff: minBrokerLinkBackoff}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
-			Properties: client.topicClient(src, action).Properties(client.conn.quotaUser())}
+			Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			if err != nil && err.Condition == amqp.ErrCondNotFound {
 				err = nil

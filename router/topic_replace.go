@@ -11,6 +11,7 @@ import (
 // A pendingSubscription is a durable subscriber's attach between the search and the answer. Its steps that can be undone come
 // before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
+	attempt  string                    // see queuelink.TopicClient
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
@@ -31,7 +32,7 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 // binding fails if a broker refuses their replacement, or if the client may not receive from their topics. A failed search is only
 // logged, so that an outage of one broker does not keep subscribers from the others.
 func (b *queueBinding) findExisting() {
-	b.askAndWait(queuelink.Find, b.r.queues.searchTargets(b.name), func(answers brokerAnswers) {
+	b.askAndWait(b.client.topicClient(b.requested, queuelink.Find), b.r.queues.searchTargets(b.name), func(answers brokerAnswers) {
 		err := answers.failure()
 		if refusesReplacement(err) {
 			b.fail(err)
@@ -41,7 +42,7 @@ func (b *queueBinding) findExisting() {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
 				"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 		}
-		p := &pendingSubscription{replaced: map[queuelink.Host]string{}}
+		p := &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
 		for host, answer := range answers {
 			switch {
 			case answer.err != nil:
@@ -84,7 +85,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 // endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
 // a subscription remains at a prepared host.
 func (b *queueBinding) endReplaced(p *pendingSubscription) {
-	b.askAndWait(queuelink.Unsubscribe, p.replaced, func(answers brokerAnswers) {
+	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), p.replaced, func(answers brokerAnswers) {
 		err := answers.failure()
 		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
 		if blocked || refusesReplacement(err) {
@@ -100,7 +101,8 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 	})
 }
 
-// withdrawSubscription ends the subscriptions that a failing attach has created, and then fails the binding with err.
+// withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created and no other link has used. It
+// then fails the binding with err.
 func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	created := map[queuelink.Host]string{}
 	for _, x := range slices.Clone(b.links) {
@@ -109,11 +111,17 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 		}
 		x.retire()
 	}
+	withdrawal := b.client.topicClient(b.requested, queuelink.Withdraw)
+	withdrawal.Attempt = b.subscribing.attempt
 	b.subscribing = nil
-	b.askAndWait(queuelink.Unsubscribe, created, func(answers brokerAnswers) {
+	b.askAndWait(withdrawal, created, func(answers brokerAnswers) {
 		if left := answers.failure(); left != nil {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
+		}
+		if answers.source() != nil {
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
+				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}
 		b.fail(err)
 	})
@@ -121,11 +129,11 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 
 // askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
 // has closed, or has made a later request.
-func (b *queueBinding) askAndWait(action queuelink.Action, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+func (b *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	b.search = searchRunning
 	b.requests++
 	request := b.requests
-	b.r.askBrokers(b.client, b.requested, action, topics, func(answers brokerAnswers) {
+	b.r.askBrokers(b.client, b.requested, asker, topics, func(answers brokerAnswers) {
 		if b.closed || b.requests != request {
 			return
 		}

@@ -26,6 +26,7 @@ type TopicClient struct {
 	Container string
 	Name      string // of the subscription; see [SubscriptionName]
 	Action    Action
+	Attempt   string // identifies a durable subscriber's attach until it is answered; see [Withdraw]
 }
 
 // An Action is what a broker link asks for besides the transfer of messages.
@@ -36,6 +37,10 @@ const (
 	Find        Action = "find"        // answer with the source of a durable subscription
 	Unsubscribe Action = "unsubscribe" // delete a durable subscription; the answer is always a refusal, not-found on success
 	Create      Action = "create"      // create the temporary node, which ends with the link
+
+	// Withdraw is Unsubscribe for a subscription that only links with the same Attempt have used. It is sent as Find with an Attempt,
+	// because a broker of an earlier release subscribes a link whose action it does not know.
+	Withdraw Action = "withdraw"
 )
 
 // AnyTopic is the name in the address of a link with the action [Find], unless the client asks for a particular topic.
@@ -57,9 +62,16 @@ const propertyTopicClient amqp.Symbol = "qd.topic-client"
 
 // Properties returns the properties of a broker link's attach. They include those of [UserProperties].
 func (c TopicClient) Properties(user string) amqp.Raw {
+	if c.Action == Withdraw {
+		c.Action = Find
+	}
+	fields := amqp.List{c.Tenant, c.Container, c.Name, string(c.Action)}
+	if c.Attempt != "" {
+		fields = append(fields, c.Attempt)
+	}
 	return amqp.AppendValue(nil, amqp.Map{
 		{Key: propertyUser, Value: user},
-		{Key: propertyTopicClient, Value: amqp.List{c.Tenant, c.Container, c.Name, string(c.Action)}},
+		{Key: propertyTopicClient, Value: fields},
 	})
 }
 
@@ -69,11 +81,15 @@ func ParseTopicClient(properties amqp.Raw) TopicClient {
 	m, _ := v.(amqp.Map)
 	v, _ = m.Get(propertyTopicClient)
 	list, _ := v.(amqp.List)
-	var fields [4]string
+	var fields [5]string
 	for i := range min(len(list), len(fields)) {
 		fields[i], _ = list[i].(string)
 	}
-	return TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3])}
+	c := TopicClient{fields[0], Identifier(fields[1]), Identifier(fields[2]), Action(fields[3]), Identifier(fields[4])}
+	if c.Action == Find && c.Attempt != "" {
+		c.Action = Withdraw
+	}
+	return c
 }
 
 // maxIdentifier bounds the container ids and subscription names that brokers keep, in bytes.

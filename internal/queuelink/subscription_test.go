@@ -43,3 +43,17 @@ func TestReplacementDenialIsRecognized(t *testing.T) {
 		}
 	}
 }
+
+// A broker of an earlier release reads four fields, and must see an action that changes nothing.
+func TestWithdrawalIsSentAsFind(t *testing.T) {
+	c := TopicClient{Container: "app", Name: "sub", Action: Withdraw, Attempt: "1"}
+	properties := c.Properties("user")
+	if got := ParseTopicClient(properties); got != c {
+		t.Errorf("parsed %+v, want %+v", got, c)
+	}
+	v, _ := properties.Value()
+	fields, _ := v.(amqp.Map).Get(propertyTopicClient)
+	if got := fields.(amqp.List)[3]; got != "find" {
+		t.Errorf("the action is sent as %q, want find", got)
+	}
+}

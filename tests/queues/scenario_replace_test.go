@@ -189,3 +189,53 @@ func TestReplacementOutlivesTheTopicTemplate(t *testing.T) {
 		expectSubscriptionCount(t, b, "old", 0)
 	})
 }
+
+// Another client creates the shared subscription after the search of an attach that is then refused.
+func TestRefusedAttachKeepsAnotherClientsSubscription(t *testing.T) {
+	t.Parallel()
+	shared := sharedSubscriber("sub", true)
+	simulated(t, "invalid selector", func(t *simulation) {
+		a := interior(t, "A", topicSection("news"))
+		b := interior(t, "B", topicSection("news"), topicSection("atB")).join(a)
+		c := interior(t, "C").join(a)
+		start(a, b, c)
+		awaitTopic(t, c.clients, "atB")
+		awaitTopic(t, a.clients, "atB")
+		s := c.connect(t)
+
+		t.Cleanup(t.network.Delay(simnet.Between("A", "C"), 100*time.Millisecond))
+		failing := startSubscribing(s, "news", shared, withSelector("n = = 1"))
+		time.Sleep(130 * time.Millisecond)
+		a.connect(t).receiver("news", shared).suspend()
+		a.connect(t).sender(named, "news").put(durable("1"))
+		b.connect(t).sender(named, "news").put(durable("2"))
+		failing.await("the answer", func() bool { return failing.answer != nil })
+		expectRefusedWith(failing, amqp.ErrCondInvalidField)
+		if got := a.connect(t).receiver("news", shared).drain(10); len(got) != 2 {
+			t.Errorf("received %v, want 2 messages", bodies(got))
+		}
+	})
+	for _, creator := range []string{"the other client", "the refused attach"} {
+		simulated(t, "quota, created by "+creator, func(t *simulation) {
+			a := interior(t, "A", topicSection("news"))
+			b := interior(t, "B", section("broker", attributes{"name": "broker", "maxQueues": 1}), topicSection("news"), topicSection("filler")).join(a)
+			direct := a.listen(attributes{"role": "broker"})
+			start(a, b)
+			awaitTopic(t, a.clients, "filler")
+			b.connect(t).receiver("filler", subscriber).expectAttached()
+			atA := a.agent(t)
+
+			t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
+			failing := startSubscribing(a.connect(t), "news", shared)
+			time.Sleep(100 * time.Millisecond)
+			if creator == "the refused attach" {
+				atA.awaitSubscriptions("news", attributes{"count": 1})
+			}
+			dial(t, direct).session().receiver("news", shared).suspend()
+			dial(t, direct).session().sender(named, "news").put(durable("kept"))
+			failing.await("the answer", func() bool { return failing.answer != nil })
+			expectRefusedWith(failing, amqp.ErrCondResourceLimitExceeded)
+			dial(t, direct).session().receiver("news", shared).expectOnly("kept")
+		})
+	}
+}
