@@ -154,7 +154,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	l.n.senders[&l.sender] = l
 	l.n.producers++
 	l.reportsFull = l.forClient && isAnonymousSender(a)
-	l.reportFull(k)
+	l.watchLimit(k)
 	if l.waypoint {
 		l.n.waypoints.producers++
 	}

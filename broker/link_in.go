@@ -34,6 +34,8 @@ type inLink struct {
 
 	withheld []pendingAccept // accepts delayed by flow control until the link's credit is revoked
 
+	watcherPosition int // its index in n.limitWatchers plus one; 0 = not listed
+
 	partial *partialMessage // nil between deliveries
 	state   amqp.Raw        // delivery state of the message that is arriving
 
@@ -143,6 +145,7 @@ func (l *inLink) budget() *queue.Budget {
 // countReceived counts one delivery against the link's credit. It schedules a flow if the peer has exceeded its credit.
 func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
+	l.watchLimit(k)
 	if l.e.Overdrawn() {
 		l.s.c.markDirty(k)
 		l.e.FlowDue()
@@ -252,6 +255,7 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 	l.budget().Detach(&l.sender)
 	if n := l.n; n != nil {
 		delete(n.senders, &l.sender)
+		l.unwatchLimit()
 		n.producers--
 		if l.waypoint {
 			n.waypoints.producers--

@@ -17,7 +17,7 @@ type node struct {
 	deferred             bool       // in core.deferredNodes
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	atHardLimit          bool       // as last reported to the broker links of anonymous senders
+	atHardLimit          bool       // as last reported to limitWatchers
 	flowStopped          bool       // flow control has stopped the senders
 	hasDetachedConsumers bool       // readyConsumers may contain detached links
 	hasUnclaimedOffers   bool       // a consumer has detached or was paused, so offered messages may have no consumer
@@ -37,6 +37,7 @@ type node struct {
 	budget        queue.Budget
 	parked        parkedMessages
 	senders       map[*queue.Sender]*inLink // exactly the attached links that send to the queue
+	limitWatchers []*inLink                 // see inLink.watchLimit
 	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
 	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 

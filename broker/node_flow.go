@@ -14,17 +14,13 @@ func (n *node) balanceCredit(k *core) {
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
 	room := n.room() - int64(len(n.parked.messages))
-	if full := n.budget.HardLimit && room <= 0; full != n.atHardLimit {
-		n.atHardLimit = full
-		for _, l := range n.senders {
-			l.reportFull(k)
-		}
-	}
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], room, stopped, k.elapsed)
+	n.setAtHardLimit(k, n.budget.HardLimit && room <= 0)
 	for _, s := range k.creditChanges {
 		l := n.senders[s]
 		l.sendCredit(k, s.Credit() == 0)
 		if s.Credit() == 0 {
+			l.watchLimit(k)
 			l.sendWithheld(k)
 		}
 	}

@@ -48,11 +48,45 @@ func (l *inLink) mayWait(n *node) bool {
 	return l.inCredit && !(l.sender.Refusable && n.hasHardLimit())
 }
 
-// reportFull tells the router of an anonymous sender whether the link's queue is at its hard limit (QUEUE 3.5).
-func (l *inLink) reportFull(k *core) {
-	if !l.reportsFull {
+// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard limit, now or later, and once more
+// when the queue has space again. Other links are not notified, so idle senders add no cost to a message (QUEUE 3.5).
+func (l *inLink) watchLimit(k *core) {
+	if l.reportsFull && l.watcherPosition == 0 {
+		l.n.limitWatchers = append(l.n.limitWatchers, l)
+		l.watcherPosition = len(l.n.limitWatchers)
+		l.reportFull(k)
+	}
+}
+
+// unwatchLimit undoes watchLimit. The last of the queue's limitWatchers takes the link's position.
+func (l *inLink) unwatchLimit() {
+	if l.watcherPosition == 0 {
 		return
 	}
+	watchers := l.n.limitWatchers
+	last := len(watchers) - 1
+	watchers[l.watcherPosition-1] = watchers[last]
+	watchers[last].watcherPosition = l.watcherPosition
+	l.n.limitWatchers = slices.Delete(watchers, last, last+1)
+	l.watcherPosition = 0
+}
+
+// setAtHardLimit reports a change to the limitWatchers. A link without credit stays among them, because no message can renew its watch.
+func (n *node) setAtHardLimit(k *core, full bool) {
+	if full == n.atHardLimit {
+		return
+	}
+	n.atHardLimit = full
+	for _, l := range slices.Backward(n.limitWatchers) {
+		l.reportFull(k)
+		if !full && l.sender.Credit() > 0 {
+			l.unwatchLimit()
+		}
+	}
+}
+
+// reportFull tells the router of an anonymous sender whether the link's queue is at its hard limit.
+func (l *inLink) reportFull(k *core) {
 	changed := queuelink.SetFull(l.e, l.n.atHardLimit)
 	if changed {
 		l.s.c.markDirty(k)
@@ -63,6 +97,9 @@ func (l *inLink) reportFull(k *core) {
 // limit policy.
 func (l *inLink) setRefusable(k *core, refusable bool) {
 	n := l.n
+	if refusable && !l.sender.Refusable { // messages may wait at the other shards until this one is known to be full
+		l.watchLimit(k)
+	}
 	l.sender.Refusable = refusable
 	if !refusable || !n.hasHardLimit() {
 		return

@@ -30,6 +30,8 @@ type brokerLink struct {
 	full       atomic.Bool // from the broker
 	othersFull atomic.Bool // from the client's router, at a relay
 
+	hasSiblings atomic.Bool // the binding has other broker links, which depend on full
+
 	// Owned by the core.
 	binding *queueBinding
 	link    *Link

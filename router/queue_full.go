@@ -11,7 +11,7 @@ import (
 // A shard with a hard limit may refuse an anonymous sender's message only if no other shard has space (QUEUE 3.5). A lack of credit
 // does not show that, so each broker reports when it is full, and the client's router tells each broker when all the others are.
 
-// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change.
+// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change if another link needs it.
 func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	var x *brokerLink
 	var flag *atomic.Bool
@@ -27,6 +27,9 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	}
 	if full := queuelink.IsFull(f); full != flag.Load() {
 		flag.Store(full)
+		if !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
+			return
+		}
 		binding := x.binding
 		b.post(event{kind: eventCall, call: func(*core) { binding.passFull() }})
 	}
@@ -36,6 +39,9 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 func (b *queueBinding) passFull() {
 	if b.closed { // its links are retired one by one, which says nothing about the space at their shards
 		return
+	}
+	for _, x := range b.links { // before full is read, so that either this call or noteFull passes on a concurrent change
+		x.hasSiblings.Store(len(b.links) > 1)
 	}
 	for _, x := range b.links {
 		switch {

@@ -1,6 +1,8 @@
 package queues
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -111,5 +113,66 @@ func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestIdleSendersAddNoTrafficAtTheHardLimit(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const senders, messages, maxBytesEach = 500, 50, 1000
+		var bytes atomic.Int64
+		t.network.Observe(func(b []byte) { bytes.Add(int64(len(b))) })
+		a := interior(t, "A", hardLimitSection(senders))
+		c := interior(t, "C").join(a)
+		start(a, c)
+		awaitQueue(t, c.clients, "q")
+		client := c.connect(t)
+		var s *sender
+		for i := range senders {
+			s = client.sender(anonymous, "q", func(a *amqp.Attach) { a.Name = fmt.Sprint("s", i) })
+			s.put(number(i))
+		}
+		s.send(number(0)).expectOutcome(amqp.CodeRejected)
+		consumer := client.receiver("q")
+		exchange := func() {
+			consumer.grant(1)
+			accept(consumer.receive(1)...)
+			time.Sleep(10 * time.Millisecond)
+			s.put(number(0))
+			time.Sleep(10 * time.Millisecond)
+		}
+		exchange() // it ends the report to every sender
+		before := bytes.Load()
+		for range messages {
+			exchange()
+		}
+		if each := (bytes.Load() - before) / messages; each > maxBytesEach {
+			t.Errorf("a message took %d bytes on the network, want at most %d", each, maxBytesEach)
+		}
+	})
+}
+
+// The shards become full again while a sender is idle, so that neither reports it to that sender.
+func TestHardLimitAppliesToASenderThatWasIdle(t *testing.T) {
+	for _, pause := range []time.Duration{0, 3 * time.Second} {
+		t.Run(pause.String(), func(t *testing.T) {
+			withHardLimitShards(t, func(t *simulation, idle *sender, large *router) {
+				for i := range smallShard + largeShard {
+					idle.put(number(i))
+				}
+				consumer := large.connect(t).receiver("q")
+				for range smallShard + largeShard {
+					consumer.grant(1)
+					accept(consumer.receive(1)...)
+				}
+				time.Sleep(100 * time.Millisecond)
+				busy := large.connect(t).sender(anonymous, "q")
+				for i := range smallShard + largeShard {
+					busy.put(number(i))
+				}
+				time.Sleep(pause)
+				idle.send(number(0)).expectOutcome(amqp.CodeRejected)
+			})
+		})
 	}
 }
