@@ -197,6 +197,8 @@ func (b *queueBinding) reconcile() {
 	case q == nil && b.template: // as with a link route, links that are attached stay (RT L4)
 		if len(b.links) == 0 {
 			b.fail(errNoRoute)
+		} else if b.isSubscriber() {
+			b.confirmSubscription(nil)
 		}
 	case b.isSubscriber():
 		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted", b.name)})
@@ -259,6 +261,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 			b.attachBrokerLink(host, b.brokerAttach(host))
 		}
 	}
+	b.passFull() // the hosts can change while the links do not
 	b.replyIfUnavailable()
 }
 
@@ -382,7 +385,11 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		source = b.sourceInForce(b.requested)
 	}
 	if b.topic {
-		user = b.client.topicClient(source, "").Properties(b.client.conn.quotaUser())
+		client := b.client.topicClient(source, "")
+		if b.subscribing != nil {
+			client.Attempt = b.subscribing.attempt
+		}
+		user = client.Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}

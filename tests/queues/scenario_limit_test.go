@@ -1,7 +1,10 @@
 package queues
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -10,17 +13,18 @@ import (
 
 const smallShard, largeShard = 5, 40
 
+func hardLimitSection(maxCount int) string {
+	return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
+}
+
 // withHardLimitShards runs a test with an anonymous sender to a queue of two shards, at the router of the small shard and at a router
 // whose broker links are relayed.
 func withHardLimitShards(t *testing.T, test func(t *simulation, s *sender, large *router)) {
 	t.Parallel()
-	shard := func(maxCount int) string {
-		return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
-	}
 	for _, at := range []string{"A", "C"} {
 		simulated(t, at, func(t *simulation) {
-			a := interior(t, "A", shard(smallShard), queueSection("atA"))
-			b := interior(t, "B", shard(largeShard), queueSection("atB")).join(a)
+			a := interior(t, "A", hardLimitSection(smallShard), queueSection("atA"))
+			b := interior(t, "B", hardLimitSection(largeShard), queueSection("atB")).join(a)
 			c := interior(t, "C").join(a)
 			start(a, b, c)
 			access := map[string]*router{"A": a, "C": c}[at]
@@ -77,4 +81,98 @@ func TestFullShardLosesNoPresettledMessage(t *testing.T) {
 			accept(consumer.receive(1)...)
 		}
 	})
+}
+
+func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
+	t.Parallel()
+	for _, small := range []string{"A", "B"} {
+		for _, at := range []string{"A", "C"} {
+			simulated(t, "small shard at "+small+", sender at "+at, func(t *simulation) {
+				maxCount := map[string]int{"A": 1000, "B": 1000}
+				maxCount[small] = smallShard
+				a := interior(t, "A", hardLimitSection(maxCount["A"]), queueSection("atA"))
+				b := interior(t, "B", hardLimitSection(maxCount["B"]), queueSection("atB")).join(a)
+				c := interior(t, "C").join(a)
+				start(a, b, c)
+				access := map[string]*router{"A": a, "C": c}[at]
+				awaitQueue(t, access.clients, "atA")
+				awaitQueue(t, access.clients, "atB")
+				s := access.connect(t).sender(anonymous, "q")
+				const count = 100
+				for i := range count {
+					s.send(number(i), presettled)
+				}
+				time.Sleep(time.Second)
+				s.conn.close()
+				time.Sleep(time.Second)
+
+				consumer := a.connect(t).receiver("q")
+				for range count {
+					consumer.grant(1)
+					accept(consumer.receive(1)...)
+				}
+			})
+		}
+	}
+}
+
+func TestIdleSendersAddNoTrafficAtTheHardLimit(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const senders, messages, maxBytesEach = 500, 50, 1000
+		var bytes atomic.Int64
+		t.network.Observe(func(b []byte) { bytes.Add(int64(len(b))) })
+		a := interior(t, "A", hardLimitSection(senders))
+		c := interior(t, "C").join(a)
+		start(a, c)
+		awaitQueue(t, c.clients, "q")
+		client := c.connect(t)
+		var s *sender
+		for i := range senders {
+			s = client.sender(anonymous, "q", func(a *amqp.Attach) { a.Name = fmt.Sprint("s", i) })
+			s.put(number(i))
+		}
+		s.send(number(0)).expectOutcome(amqp.CodeRejected)
+		consumer := client.receiver("q")
+		exchange := func() {
+			consumer.grant(1)
+			accept(consumer.receive(1)...)
+			time.Sleep(10 * time.Millisecond)
+			s.put(number(0))
+			time.Sleep(10 * time.Millisecond)
+		}
+		exchange() // it ends the report to every sender
+		before := bytes.Load()
+		for range messages {
+			exchange()
+		}
+		if each := (bytes.Load() - before) / messages; each > maxBytesEach {
+			t.Errorf("a message took %d bytes on the network, want at most %d", each, maxBytesEach)
+		}
+	})
+}
+
+// The shards become full again while a sender is idle, so that neither reports it to that sender.
+func TestHardLimitAppliesToASenderThatWasIdle(t *testing.T) {
+	for _, pause := range []time.Duration{0, 3 * time.Second} {
+		t.Run(pause.String(), func(t *testing.T) {
+			withHardLimitShards(t, func(t *simulation, idle *sender, large *router) {
+				for i := range smallShard + largeShard {
+					idle.put(number(i))
+				}
+				consumer := large.connect(t).receiver("q")
+				for range smallShard + largeShard {
+					consumer.grant(1)
+					accept(consumer.receive(1)...)
+				}
+				time.Sleep(100 * time.Millisecond)
+				busy := large.connect(t).sender(anonymous, "q")
+				for i := range smallShard + largeShard {
+					busy.put(number(i))
+				}
+				time.Sleep(pause)
+				idle.send(number(0)).expectOutcome(amqp.CodeRejected)
+			})
+		})
+	}
 }

@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -80,7 +81,7 @@ func TestRefusedUnsubscribeRefusesTheAttach(t *testing.T) {
 		atA, atB := a.agent(t), b.agent(t)
 
 		t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
-		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "new", "sub")
+		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "new", durableSubscriber("sub"))
 		atB.awaitSubscriptions("new", attributes{"count": 1})
 		dialAs(t, direct, "app").session().receiver("old", durableSubscriber("sub")).expectAttached()
 		replacing.await("the answer", func() bool { return replacing.answer != nil })
@@ -90,11 +91,15 @@ func TestRefusedUnsubscribeRefusesTheAttach(t *testing.T) {
 	})
 }
 
-// startSubscribing sends the attach of a durable subscriber, and does not wait for the answer.
-func startSubscribing(s *session, topic, name string) *receiver {
+// startSubscribing sends the attach of a subscriber, and does not wait for the answer.
+func startSubscribing(s *session, topic string, options ...linkOption) *receiver {
 	attach := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(topic)}, Target: &amqp.Target{}}
-	durableSubscriber(name)(attach)
-	return &receiver{locked(s.conn, func() *link { return s.sendAttach(topic, attach) })}
+	for _, option := range options {
+		option(attach)
+	}
+	r := &receiver{}
+	s.conn.do(func() { r.link = s.sendAttach(topic, attach) })
+	return r
 }
 
 func TestOutageOfAnotherBrokerHidesNoRefusal(t *testing.T) {
@@ -127,7 +132,7 @@ func TestNextAttachCompletesAnInterruptedReplacement(t *testing.T) {
 			name := fmt.Sprint("sub", i)
 			dialAs(t, c.clients, "app").session().receiver("old", durableSubscriber(name)).suspend()
 			s := dialAs(t, c.clients, "app").session()
-			startSubscribing(s, "new", name)
+			startSubscribing(s, "new", durableSubscriber(name))
 			time.Sleep(time.Duration(i) * 500 * time.Microsecond)
 			s.conn.cut()
 			dialAs(t, c.clients, "app").session().receiver("new", durableSubscriber(name)).expectAttached()
@@ -160,4 +165,77 @@ func TestSubscriptionIsInUseWhileItIsStored(t *testing.T) {
 			t.Errorf("the second attach was refused with %v, want %s", err, amqp.ErrCondResourceLocked)
 		}
 	})
+}
+
+// The template of the new topic is removed while the router ends the old subscription.
+func TestReplacementOutlivesTheTopicTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		template := section("topicTemplate", attributes{"prefix": "events"})
+		a := interior(t, "A", topicSection("other"), template)
+		b := interior(t, "B", topicSection("old")).join(a)
+		start(a, b)
+		awaitTopic(t, a.clients, "old")
+		subscribeAt(t, a, "old").suspend()
+		atA := a.agent(t)
+
+		t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
+		replacing := startSubscribing(dialAs(t, a.clients, "app").session(), "events.a", durableSubscriber("sub"))
+		atA.awaitSubscriptions("events.a", attributes{"count": 1})
+		a.sections[slices.Index(a.sections, template)] = ""
+		a.reload()
+		replacing.await("the answer", func() bool { return replacing.answer != nil })
+		replacing.expectAttached()
+		expectSubscriptionCount(t, b, "old", 0)
+	})
+}
+
+// Another client creates the shared subscription after the search of an attach that is then refused.
+func TestRefusedAttachKeepsAnotherClientsSubscription(t *testing.T) {
+	t.Parallel()
+	shared := sharedSubscriber("sub", true)
+	simulated(t, "invalid selector", func(t *simulation) {
+		a := interior(t, "A", topicSection("news"))
+		b := interior(t, "B", topicSection("news"), topicSection("atB")).join(a)
+		c := interior(t, "C").join(a)
+		start(a, b, c)
+		awaitTopic(t, c.clients, "atB")
+		awaitTopic(t, a.clients, "atB")
+		s := c.connect(t)
+
+		t.Cleanup(t.network.Delay(simnet.Between("A", "C"), 100*time.Millisecond))
+		failing := startSubscribing(s, "news", shared, withSelector("n = = 1"))
+		time.Sleep(130 * time.Millisecond)
+		a.connect(t).receiver("news", shared).suspend()
+		a.connect(t).sender(named, "news").put(durable("1"))
+		b.connect(t).sender(named, "news").put(durable("2"))
+		failing.await("the answer", func() bool { return failing.answer != nil })
+		expectRefusedWith(failing, amqp.ErrCondInvalidField)
+		if got := a.connect(t).receiver("news", shared).drain(10); len(got) != 2 {
+			t.Errorf("received %v, want 2 messages", bodies(got))
+		}
+	})
+	for _, creator := range []string{"the other client", "the refused attach"} {
+		simulated(t, "quota, created by "+creator, func(t *simulation) {
+			a := interior(t, "A", topicSection("news"))
+			b := interior(t, "B", section("broker", attributes{"name": "broker", "maxQueues": 1}), topicSection("news"), topicSection("filler")).join(a)
+			direct := a.listen(attributes{"role": "broker"})
+			start(a, b)
+			awaitTopic(t, a.clients, "filler")
+			b.connect(t).receiver("filler", subscriber).expectAttached()
+			atA := a.agent(t)
+
+			t.Cleanup(t.network.Delay(simnet.Between("A", "B"), 500*time.Millisecond))
+			failing := startSubscribing(a.connect(t), "news", shared)
+			time.Sleep(100 * time.Millisecond)
+			if creator == "the refused attach" {
+				atA.awaitSubscriptions("news", attributes{"count": 1})
+			}
+			dial(t, direct).session().receiver("news", shared).suspend()
+			dial(t, direct).session().sender(named, "news").put(durable("kept"))
+			failing.await("the answer", func() bool { return failing.answer != nil })
+			expectRefusedWith(failing, amqp.ErrCondResourceLimitExceeded)
+			dial(t, direct).session().receiver("news", shared).expectOnly("kept")
+		})
+	}
 }
