@@ -37,6 +37,7 @@ class Reconnecting(MessagingHandler):
 
     def on_connection_opened(self, event):
         self.opened[event.connection == self.sender.connection] += 1
+        self.end_if_done()
 
     def on_sendable(self, event):
         while event.sender.credit and len(self.waiting) < AHEAD:
@@ -62,7 +63,11 @@ class Reconnecting(MessagingHandler):
         else:
             self.again.append(number)
         self.on_sendable(event)
-        if len(self.accepted) == self.total and min(self.opened.values()) > self.times:
+        self.end_if_done()
+
+    def end_if_done(self):
+        # The last reconnection may come before or after the last outcome.
+        if len(self.accepted) == self.total and min(self.opened[True], self.opened[False]) > self.times:
             self.limit.cancel()
             self.receiver.connection.close()
             self.sender.connection.close()
