@@ -40,10 +40,10 @@ var knownViolations = []*knownViolation{
 
 	// What routers know about queues and topics.
 	{history.TopicBypassed, afterOutage, rare, "a router takes a topic that it has not heard of, or has forgotten, for an ordinary address"},
-	{history.QueueBypassed, afterOutage, common, "the same for a queue"},
+	{history.QueueBypassed, afterOutage, rare, "the same for a queue"},
 	{history.NoCoordinator, afterOutage, common, "a router that has not heard of a broker has no coordinator"},
 	{history.SubscriptionNotMade, afterOutage, common, "a router that has not heard of a topic confirms subscriptions itself"},
-	{history.SubscriptionNotMade, afterCreate, common, "create returns before the other routers know the topic"},
+	{history.SubscriptionNotMade, afterCreate, rare, "create returns before the other routers know the topic"},
 	{history.UnacceptedLost, afterCreate, rare, "they also release its messages"},
 	{history.FalseDeletion, afterOutage, rare, "a router forgets a name in a long or a second outage, and reports that as a deletion"},
 	{history.NoRoute, afterOutage, rare, "the same for a template, which a reload also deletes for a moment"},
