@@ -55,14 +55,17 @@ func (b *queueBinding) passFull() {
 	}
 }
 
-// hasSpaceBesides reports whether another online host may have space. A host without a broker link counts as having space.
+// hasSpaceBesides reports whether another host may have space. A host without a broker link counts as having space, even in an outage:
+// its restart must not cause the refusal of messages that already wait, which would drop the presettled ones.
 func (b *queueBinding) hasSpaceBesides(host queuelink.Host) bool {
 	q := b.r.queues.lookup(b.name)
 	if q == nil || q.shared() { // the binding is about to close
 		return true
 	}
-	return slices.ContainsFunc(b.r.queues.onlineHosts(q, true), func(other queuelink.Host) bool {
-		return other != host && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == other && x.full.Load() })
+	return slices.ContainsFunc(q.records, func(other queuelink.Record) bool {
+		takesSenders := other.Kind == queuelink.Live || other.Kind == queuelink.Template
+		return takesSenders && other.Host != host &&
+			!slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == other.Host && x.full.Load() })
 	})
 }
 

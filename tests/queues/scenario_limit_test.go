@@ -116,6 +116,36 @@ func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
 	}
 }
 
+// The messages were sent while the large shard had space, and their sender could not learn of a refusal.
+func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const count = 100
+		a := interior(t, "A", hardLimitSection(smallShard), queueSection("atA"))
+		b := interior(t, "B", hardLimitSection(count), queueSection("atB"), storeSection(t)).join(a)
+		c := interior(t, "C").join(a, b)
+		start(a, b, c)
+		awaitQueue(t, c.clients, "atA")
+		awaitQueue(t, c.clients, "atB")
+		s := c.connect(t).sender(anonymous, "q")
+		s.put(durable("first"))
+		time.Sleep(time.Second) // both broker links attach
+		for i := range count - 1 {
+			s.send(durable(fmt.Sprint(i)), presettled)
+		}
+		time.Sleep(time.Second)
+		b.process.Terminate(t)
+		time.Sleep(time.Second)
+		start(b)
+
+		consumer := a.connect(t).receiver("q")
+		for range count {
+			consumer.grant(1)
+			accept(consumer.receive(1)...)
+		}
+	})
+}
+
 func TestIdleSendersAddNoTrafficAtTheHardLimit(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
