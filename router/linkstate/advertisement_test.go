@@ -332,6 +332,28 @@ func TestUnidentifiedAddressUpdateIsConfirmed(t *testing.T) {
 	}
 }
 
+// This router has not seen the restart, so only the live process's update shows that the stored addresses are an exited one's.
+func TestContradictingUpdatePutsAddressesInDoubt(t *testing.T) {
+	for name, tc := range map[string]struct {
+		update Event
+		want   bool
+	}{
+		"another address is added":    {diff("B", 2, []string{"M0live"}, nil), true},
+		"a stored address is deleted": {diff("B", 2, nil, []string{"M0stored"}), true},
+		"other addresses":             {absolute("B", 2, "M0live"), true},
+		"the same change":             {diff("B", 2, []string{"M0stored"}, []string{"M0gone"}), false},
+		"the same addresses":          {absolute("B", 2, "M0stored"), false},
+	} {
+		s := withB(t)
+		s.step(absolute("B", 2, "M0stored"))
+		s.step(tc.update)
+		s.step(hello(1, "B", "A"))
+		if got := slices.Contains(s.ticks(3), "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma"); got != tc.want {
+			t.Errorf("%s: all addresses were requested: %t, want %t", name, got, tc.want)
+		}
+	}
+}
+
 // A router of 1.19 that restarts with the same instance may reach its former sequence number before checkRegression acts.
 func TestLowerAdvertisementPutsAddressesInDoubt(t *testing.T) {
 	s := withB(t)

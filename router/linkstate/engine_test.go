@@ -669,8 +669,13 @@ func TestMobileReceiving(t *testing.T) {
 	})
 	t.Run("a repeated differential is dropped without a request", func(t *testing.T) {
 		s := prepared(t)
-		s.want(diff("B", 1, []string{"M0c"}, nil))
+		s.want(diff("B", 1, []string{"M0b"}, nil))
 		s.want(diff("B", 3, []string{"M0c"}, nil), ask)
+	})
+	t.Run("a differential that contradicts the stored sequence is dropped, and the next request is for all addresses", func(t *testing.T) {
+		s := prepared(t)
+		s.want(diff("B", 1, []string{"M0c"}, nil))
+		s.want(diff("B", 3, []string{"M0c"}, nil), "MAR(id=A pv=1 area=0 have_seq=0) > amqp:/_topo/0/B/qdrouter.ma")
 	})
 	t.Run("an absolute MAU that a differential has overtaken is dropped", func(t *testing.T) {
 		s := prepared(t)

@@ -246,6 +246,9 @@ func (e *Engine) mauReceived(m *MAU) {
 		e.doubtProcess(n)
 		return
 	}
+	if n.unidentified && m.MobileSeq == n.mobileSeq && !n.agreesWith(m) { // two processes have used this sequence number
+		defer n.doubtAddresses(e.now.Add(marRetry)) // after trackOrigin, which would end the doubt
+	}
 	if m.MobileSeq < n.mobileSeq && !n.mobileInDoubt() {
 		return
 	}
@@ -316,7 +319,7 @@ func (e *Engine) trackOrigin(n *node, m *MAU, identified bool) {
 	lastLate := n.restartedAt.Add(e.cfg.RemoteLSMaxAge) // no MAU of the replaced process arrives after that
 	switch {
 	case !e.now.Before(lastLate):
-	case absolute && m.MobileSeq == n.mobileSeq && n.hasExactly(m.Exist):
+	case absolute && m.MobileSeq == n.mobileSeq && n.agreesWith(m):
 		n.confirmed = true
 	case n.confirmed && !absolute: // one more request covers all further changes
 		n.doubtAddresses(lastLate)
@@ -334,14 +337,14 @@ func (n *node) doubtAddresses(at time.Time) {
 
 func (n *node) mobileInDoubt() bool { return !n.confirmAt.IsZero() }
 
-// hasExactly reports whether keys, which are distinct, are the stored addresses of n.
-func (n *node) hasExactly(keys []string) bool {
-	for _, key := range keys {
-		if _, ok := n.mobile[key]; !ok {
-			return false
-		}
+// agreesWith reports whether applying m, whose keys are distinct, would leave the stored addresses of n as they are.
+func (n *node) agreesWith(m *MAU) bool {
+	stored := func(key string) bool { _, ok := n.mobile[key]; return ok }
+	missing := func(key string) bool { return address.Key(key).Synced() && !stored(key) }
+	if m.Exist != nil {
+		return !slices.ContainsFunc(m.Exist, missing) && len(m.Exist) >= len(n.mobile)
 	}
-	return len(keys) == len(n.mobile)
+	return !slices.ContainsFunc(m.Add, missing) && !slices.ContainsFunc(m.Delete, stored)
 }
 
 // flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed if there were any.
