@@ -209,7 +209,7 @@ func errNoSubscription(name string) *amqp.Error {
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
 	switch {
-	case n == nil || n.role != queue.Live || (client.Action == queuelink.Unsubscribe && address.Plain(n.subscription.topic.name) != topic):
+	case n == nil || n.role != queue.Live || (client.Action != queuelink.Find && address.Plain(n.subscription.topic.name) != topic):
 		if k.storeErr != nil {
 			return k.errStoreFailed()
 		}
