@@ -24,11 +24,9 @@ LINT_VENV    := bin/lint
 # npm writes this file when it has installed a directory's packages.
 NPM_STAMP := node_modules/.package-lock.json
 
-ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
-endif
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
-.PHONY: test lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
+.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
 .PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
@@ -125,14 +123,19 @@ help: ## list these targets
 
 ##@ Test
 
-# The system tests are idle half of the time, so linting and the unit tests run alongside them.
+# The system tests are idle half of the time, so everything that needs no real clock runs alongside them. The concurrent unit tests
+# follow: on two busy cores, Raft leaders under the race detector lose their lease.
 test: clients lint-tools ## run everything that a change must pass: lint, system and unit
-	@nice -n 19 $(MAKE) --no-print-directory lint & background=$$!; \
-	  $(MAKE) --no-print-directory --keep-going --jobs 2 SIDE_BY_SIDE=yes system unit; status=$$?; wait $$background && exit $$status
+	@nice -n 19 $(MAKE) --no-print-directory lint unit-sequential compile-tests & background=$$!; \
+	  $(MAKE) --no-print-directory system; status=$$?; wait $$background && exit $$status
+	@$(MAKE) --no-print-directory unit-concurrent
 
 # These packages are pure and their tests share nothing between goroutines, so the race detector would only slow them down.
 SEQUENTIAL := ./broker/queue ./broker/replica ./broker/selector ./config ./router/linkstate
 CONCURRENT  = $$($(GO) list ./... | grep -v '^qdrouter/tests' | grep -vxF $(SEQUENTIAL:./%=-e qdrouter/%))
+
+compile-tests:
+	@$(GO) list -race -test -export $(CONCURRENT) >/dev/null
 
 lint: lint-go lint-scripts ## lint Go, and the newer Python, JavaScript and shell files
 
@@ -148,9 +151,13 @@ lint-scripts: lint-tools
 	@$(LINT)/run.sh
 
 # Fuzz targets run their seed corpora here. "make lint" runs go vet.
-unit: ## test every package outside tests/, with the race detector where there are goroutines
+unit: unit-sequential unit-concurrent ## test every package outside tests/, with the race detector where there are goroutines
+
+unit-sequential:
+	$(GO) test -vet=off -timeout 15m $(SEQUENTIAL)
+
+unit-concurrent:
 	$(GO) test -vet=off -race -timeout 15m $(CONCURRENT)
-	$(GO) test -vet=off $(SEQUENTIAL)
 
 # A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
 system: clients build ## test the programs as processes, with real clients

@@ -68,15 +68,7 @@ func (f *testCluster) sendUntil(what string, size int, done func(accepted int64)
 			})
 		})
 	}
-	// The time that it takes to fill a disk depends on the machine, so the deadline applies to a wait without progress.
-	for finished := false; !finished; {
-		before := accepted.Load()
-		until(f.t, what, func() bool {
-			now := accepted.Load()
-			finished = done(now)
-			return finished || now > before
-		})
-	}
+	until(f.t, what, func() bool { return done(accepted.Load()) })
 	return accepted.Load()
 }
 
