@@ -36,7 +36,7 @@ type Link struct {
 	inSettled    bool
 	inID         Serial
 
-	FlowProperties Raw // a map that is sent with each of our flows; maintained by the owner
+	FlowProperties *Raw // a map for each of our flows, or nil; maintained by the owner. The pointer keeps Link comparable.
 
 	// Sending half.
 	deliveryCount Serial

@@ -281,7 +281,9 @@ func (s *Session) sendFlow(l *Link) {
 	}
 	if l != nil {
 		f.Handle = Some(l.handle)
-		f.Properties = l.FlowProperties
+		if l.FlowProperties != nil {
+			f.Properties = *l.FlowProperties
+		}
 		if l.Role == RoleSender {
 			f.DeliveryCount = Some(uint32(l.deliveryCount))
 			f.LinkCredit = Some(l.Credit())

@@ -49,10 +49,10 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 		},
 		Moved: func(queue string) { s.agent.QueueMoved(name, queue) },
 	}
-	if s.opts.BeforeWrite != nil {
+	if s.opts.Disk != nil {
 		o.Fault = func(step store.Step) error {
 			if step == store.StepWrite {
-				s.opts.BeforeWrite()
+				s.opts.Disk.BeforeWrite()
 			}
 			return nil
 		}

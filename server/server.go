@@ -29,8 +29,14 @@ type Options struct {
 	Logs      *logging.Registry // configured by New; if nil, New creates one
 
 	// A test can simulate the network and the disk.
-	Network     Network // carries all connections of the server; nil = TCP
-	BeforeWrite func()  // if not nil, it is called before each commit to a broker's store or Raft log, and may delay it
+	Network Network // carries all connections of the server; nil = TCP
+	Disk    Disk    // may be nil
+}
+
+// A Disk lets a test delay the commits to a broker's store or Raft log.
+type Disk interface {
+	// BeforeWrite is called before each commit, which waits until it returns.
+	BeforeWrite()
 }
 
 // A Server is one router with its listeners and connectors.

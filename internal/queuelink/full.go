@@ -6,7 +6,7 @@ import "qdrouter/amqp"
 // hard limit. From the client's router, it means that every other online shard is.
 const propertyFull amqp.Symbol = "qd.full"
 
-var fullProperties = amqp.AppendValue(nil, amqp.Map{{Key: propertyFull, Value: true}})
+var fullProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propertyFull, Value: true}})
 
 // SetFull adds the property qd.full to the link's flows, or removes it. If that is a change, it schedules a flow and reports true.
 func SetFull(l *amqp.Link, full bool) (changed bool) {
@@ -15,7 +15,7 @@ func SetFull(l *amqp.Link, full bool) (changed bool) {
 	}
 	l.FlowProperties = nil
 	if full {
-		l.FlowProperties = fullProperties
+		l.FlowProperties = &fullProperties
 	}
 	l.FlowDue()
 	return true

@@ -139,7 +139,7 @@ func (s *simulation) start(r *router) process {
 	var ctx context.Context
 	ctx, p.stop = context.WithCancel(context.Background())
 	p.stopping = ctx.Done()
-	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, Network: p.host, BeforeWrite: p.awaitDisk})
+	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, Network: p.host, Disk: p})
 	if err != nil {
 		logs.Close()
 		s.Fatalf("router %s does not start: %v", r.id, err)
@@ -180,8 +180,8 @@ func (p *simProcess) loadConfig() (*config.Config, error) {
 	return config.Load(path)
 }
 
-// awaitDisk delays a commit. A stalled disk holds it until the router is killed.
-func (p *simProcess) awaitDisk() {
+// BeforeWrite implements server.Disk. A stalled disk holds the commit until the router is killed.
+func (p *simProcess) BeforeWrite() {
 	time.Sleep(p.sim.diskLatency)
 	if p.stalled.Load() {
 		<-p.stopping
