@@ -221,7 +221,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		}
 		if l.n.subscription.storing {
 			l.linkAccount.close(k)
-			s.attachAfterCommit(k, el, a, l.n)
+			s.answerAfterCommit(k, el, a, l.n, func(a *amqp.Attach) { s.answerAttach(k, el, a, nil) })
 			return nil
 		}
 		address := src.Address

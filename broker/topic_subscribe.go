@@ -198,6 +198,14 @@ func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.
 	return &resumed
 }
 
+// errSubscriptionGone reports that a durable subscription does not exist, unless a failed store may still have it.
+func (k *core) errSubscriptionGone(name string) *amqp.Error {
+	if k.storeErr != nil {
+		return k.errStoreFailed()
+	}
+	return errNoSubscription(name)
+}
+
 func errNoSubscription(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no durable subscription %q", name)}
 }
@@ -210,10 +218,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	n := k.findDurable(client, a.Source)
 	switch {
 	case n == nil || n.role != queue.Live || (client.Action != queuelink.Find && address.Plain(n.subscription.topic.name) != topic):
-		if k.storeErr != nil {
-			return k.errStoreFailed()
-		}
-		return errNoSubscription(client.Name)
+		return k.errSubscriptionGone(client.Name)
 	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
@@ -234,7 +239,10 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return errSubscriptionInUse(client.Name)
 	}
 	n.delete(k)
-	s.attachAfterCommit(k, el, a, n)
+	s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has the name by then is a later one, and stays
+		s.answerAttach(k, el, a, k.errSubscriptionGone(client.Name))
+		s.c.notifyGuardDetach(a.Role)
+	})
 	return nil
 }
 
@@ -260,8 +268,8 @@ type waitingAttach struct {
 	ended bool
 }
 
-// attachAfterCommit handles the attach a again when the pending operations on n are applied.
-func (s *session) attachAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node) {
+// answerAfterCommit calls answer with a copy of the attach a when the pending operations on n are applied, unless the link ends first.
+func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node, answer func(*amqp.Attach)) {
 	w, a := &waitingAttach{s: s}, a.Clone()
 	el.Owner = w
 	b := k.batchFor(n, true)
@@ -271,7 +279,7 @@ func (s *session) attachAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *n
 		}
 		el.Owner = nil
 		s.c.markDirty(k)
-		s.answerAttach(k, el, a, nil)
+		answer(a)
 		if l, ok := el.Owner.(*outLink); ok && !l.detached {
 			l.newCredit = true // the peer may have sent a flow meanwhile
 			l.markReady(k)

@@ -167,6 +167,30 @@ func TestSubscriptionIsInUseWhileItIsStored(t *testing.T) {
 	})
 }
 
+// An attach arrives while an unsubscribe waits for the store. The unsubscribe must not delete the subscription that follows it.
+func TestUnsubscribeDeletesOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = time.Second
+		r := standalone(t, storeSection(t), topicSection("news"))
+		start(r)
+		awaitTopic(t, r.clients, "news")
+		shared := sharedSubscriber("all", true)
+		leaving := r.connect(t).receiver("news", shared)
+		leaving.expectAttached()
+		leaving.conn.do(func() { leaving.conn.write(leaving.session.channel, &amqp.Detach{Handle: leaving.handle, Closed: true}) })
+		time.Sleep(t.diskLatency / 2)
+		joining := r.connect(t).receiver("news", shared)
+		joining.expectAttached()
+		leaving.await("the answer to the unsubscribe", func() bool { return leaving.peerDetach != nil })
+		if err := leaving.peerDetach.Error; err != nil {
+			t.Errorf("the unsubscribe failed: %v", err)
+		}
+		r.connect(t).sender(named, "news").put(durable("after"))
+		joining.expectOnly("after")
+	})
+}
+
 // The template of the new topic is removed while the router ends the old subscription.
 func TestReplacementOutlivesTheTopicTemplate(t *testing.T) {
 	t.Parallel()
