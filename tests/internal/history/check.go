@@ -178,7 +178,7 @@ func (c *checker) checkRollbacks() {
 }
 
 // checkLosses checks that a reader got every message that it is owed. An abandoned reader is owed only the messages that were
-// stored before the last one that it got was sent.
+// stored before the last one that it got was sent. A message that a returning site has stored goes ahead of older ones, and does not count.
 func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 	got := map[*Send]bool{}
 	var latest *Send
@@ -192,7 +192,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		if !receipt.Direct {
 			backed = min(backed, receipt.Arrived)
 		}
-		if !receipt.Direct && (latest == nil || s.Sent > latest.Sent) {
+		if !receipt.Direct && !c.atSiteReturn(s.Sent, s.settled()) && (latest == nil || s.Sent > latest.Sent) {
 			latest = s
 		}
 	}

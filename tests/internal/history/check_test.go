@@ -108,6 +108,12 @@ func TestCheck(t *testing.T) {
 		{"gap before a broker confirmed", topic, Reader{Durable: true, Unbacked: true}, gap, SubscriptionNotMade},
 		{"gap with shards", Destination{Kind: Topic, Sharded: true}, durable, gap, ShardMissed},
 		{"gap at a site's return", topic, durable, func(s *script) { s.fault(Fault{LosesTail: true}); gap(s) }, FormerSiteServed},
+		{"overtaken at a site's return, and left behind", topic, Reader{Durable: true}, func(s *script) {
+			s.send(Accepted)
+			time.Sleep(time.Minute)
+			s.fault(Fault{LosesTail: true})
+			s.receive(s.send(Accepted))
+		}, ""},
 		{"published before the subscription", topic, durable, func(s *script) { s.send(Accepted); s.reader.Confirmed = s.Now() }, ""},
 		{"topic bypassed", topic, durable, func(s *script) {
 			s.reader = s.AddReader(&Reader{Of: s.to})
