@@ -83,10 +83,10 @@ func TestBrokerSoak(t *testing.T) {
 	}
 	for _, id := range n.ids {
 		var late resourceUsage
-		was := early[id]
+		was := early[id] // its files may include the connection of the query
 		rig.Eventually(t, patience, func() bool {
 			late = n.usage(id)
-			return late.links == was.links && late.files == was.files && (rig.Raced() || late.memory <= was.memory+grown)
+			return late.links == was.links && late.files <= was.files && (rig.Raced() || late.memory <= was.memory+grown)
 		}, func() string { return fmt.Sprintf("router %s holds %+v, and held %+v after two rounds", id, late, was) })
 		t.Logf("router %s held %+v, holds %+v", id, was, late)
 	}
