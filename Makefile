@@ -132,7 +132,8 @@ test: clients lint-tools ## run everything that a change must pass: lint, system
 
 # These packages are pure and their tests share nothing between goroutines, so the race detector would only slow them down.
 SEQUENTIAL := ./broker/queue ./broker/replica ./broker/selector ./config ./router/linkstate
-CONCURRENT  = $$($(GO) list ./... | grep -v '^qdrouter/tests' | grep -vxF $(SEQUENTIAL:./%=-e qdrouter/%))
+# The slowest packages come first, so that none of them runs alone at the end.
+CONCURRENT  = ./broker ./server ./router $$($(GO) list ./... | grep -v '^qdrouter/tests' | grep -vxF $(SEQUENTIAL:./%=-e qdrouter/%))
 
 compile-tests:
 	@$(GO) list -race -test -export $(CONCURRENT) >/dev/null
@@ -156,8 +157,9 @@ unit: unit-sequential unit-concurrent ## test every package outside tests/, with
 unit-sequential:
 	$(GO) test -vet=off -timeout 15m $(SEQUENTIAL)
 
+# By default, the race detector makes each process sleep for a second before it exits.
 unit-concurrent:
-	$(GO) test -vet=off -race -timeout 15m $(CONCURRENT)
+	GORACE=atexit_sleep_ms=0 $(GO) test -vet=off -race -timeout 15m $(CONCURRENT)
 
 # A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
 system: clients build ## test the programs as processes, with real clients

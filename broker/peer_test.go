@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 )
 
 // scale returns the number of repetitions for a test: full with QDROUTER_FULL=1, and otherwise short.
@@ -88,27 +89,11 @@ func (p *peer) transfer(t *amqp.Transfer, payload []byte) {
 
 // next reads a frame.
 func (p *peer) next() (amqp.Performative, []byte, error) {
-	var head [8]byte
-	if _, err := io.ReadFull(p.in, head[:]); err != nil {
-		return nil, nil, err
+	f, err := rawpeer.ReadFrame(p.in)
+	if flow, ok := f.Body.(*amqp.Flow); ok && flow.Handle.Set {
+		p.limit = flow.DeliveryCount.V + flow.LinkCredit.V
 	}
-	h, _, err := amqp.ParseFrameHeader(head[:], 1<<20)
-	if err != nil {
-		return nil, nil, err
-	}
-	body := make([]byte, h.Size-8)
-	if _, err := io.ReadFull(p.in, body); err != nil {
-		return nil, nil, err
-	}
-	if h.Type == amqp.FrameSASL {
-		f, _, err := amqp.DecodeSASL(body)
-		return f, nil, err
-	}
-	f, n, err := amqp.DecodePerformative(body)
-	if f, ok := f.(*amqp.Flow); ok && f.Handle.Set {
-		p.limit = f.DeliveryCount.V + f.LinkCredit.V
-	}
-	return f, body[n:], err
+	return f.Body, f.Payload, err
 }
 
 // want reads the next frame, which must be of type P. It skips flow frames unless P is a flow.

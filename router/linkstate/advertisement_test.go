@@ -59,6 +59,16 @@ func (n *network) measure(t *testing.T, d time.Duration) (total, most int) {
 	return n.sent[OpcodeRA], slices.Max(append(slices.Collect(maps.Values(n.crossings)), 0))
 }
 
+// expectCrossings runs the network for d. No router of this release may put one RA on one link more than limit times.
+func (n *network) expectCrossings(t *testing.T, d time.Duration, limit int) (total int) {
+	t.Helper()
+	total, most := n.measure(t, d)
+	if most > limit {
+		t.Errorf("an advertisement crossed one link %d times, want at most %d; %d in all", most, limit, total)
+	}
+	return total
+}
+
 // churn attaches a consumer to a new address ten times a second for d, as request/reply clients do.
 func (r *simRouter) churn(d time.Duration) {
 	for at := time.Duration(0); at < d; at += 100 * ms {
@@ -106,10 +116,7 @@ func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
 		t.Parallel()
 		n := check(t, 200, thisRelease, []int{1, 50, 199})
 		n.cut(n.cables[200], 0)
-		total, most := n.measure(t, period)
-		if most > 1 {
-			t.Errorf("after the loss of a connection, an advertisement crossed one link %d times, want once", most)
-		}
+		total := n.expectCrossings(t, period, 1)
 		n.settled(t, 0)
 		t.Logf("%d advertisements with the loss of a connection", total)
 	})
@@ -132,10 +139,7 @@ func TestDelayDoesNotMultiplyAdvertisements(t *testing.T) {
 				}
 				n.routers[0].churn(4 * time.Second)
 				n.routers[1].churn(4 * time.Second)
-				total, most := n.measure(t, time.Minute)
-				if most > tt.most {
-					t.Errorf("an advertisement crossed one link %d times, want at most %d; %d in all", most, tt.most, total)
-				}
+				n.expectCrossings(t, time.Minute, tt.most)
 				n.settled(t, 0)
 			})
 		}
@@ -151,10 +155,7 @@ func TestLongPauseDoesNotMultiplyAdvertisements(t *testing.T) {
 			n := mesh(t, 24, release)
 			n.routers[0].churn(10 * time.Second)
 			n.routers[4].pause(12 * time.Second)
-			total, most := n.measure(t, 30*time.Second)
-			if most > 3 {
-				t.Errorf("an advertisement crossed one link %d times, want at most 3; %d in all", most, total)
-			}
+			n.expectCrossings(t, 30*time.Second, 3)
 			n.settled(t, 0)
 		})
 	}
@@ -253,10 +254,7 @@ func TestManyDuplicatesDoNotMultiplyAdvertisements(t *testing.T) {
 				r.churn(time.Second)
 			}
 			n.after(time.Second, func() { n.routers[4].pause(2 * time.Second) })
-			total, most := n.measure(t, 5*time.Second)
-			if most > 6 {
-				t.Errorf("an advertisement crossed one link %d times, want at most 6; %d in all", most, total)
-			}
+			n.expectCrossings(t, 5*time.Second, 6)
 		})
 	}
 }

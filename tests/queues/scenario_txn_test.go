@@ -204,7 +204,7 @@ func TestRolledBackSendIsNotDeliveredWithCoordinatorRoute(t *testing.T) {
 func TestTransactionLimitIsPerClient(t *testing.T) {
 	t.Parallel()
 	for name, sections := range map[string][]string{"no-route": nil, "coordinator-route": {coordinatorRoute("")}} {
-		t.Run(name, func(t *testing.T) {
+		simulated(t, name, func(t *simulation) {
 			r := standalone(t, append(sections, queueSection("q"))...)
 			start(r)
 			awaitQueue(t, r.clients, "q")
