@@ -321,11 +321,11 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if l, ok := el.Owner.(linkOwner); ok {
 		l.cleanUp(k, e.yielder())
 	}
-	var failure *amqp.Error
 	if consumed && d.Closed && d.Error == nil {
-		failure = consumer.unsubscribe(k)
+		consumer.unsubscribe(k)
+	} else {
+		el.Detach(d.Closed, nil)
 	}
-	el.Detach(d.Closed, failure)
 	e.chargeLinks()
 }
 

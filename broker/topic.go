@@ -147,7 +147,7 @@ func (n *node) serviceSubscription(k *core) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)
-	if len(n.receivers) > 0 || n.role != queue.Live {
+	if len(n.receivers) > 0 || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
 		s.idleSince = 0
 		s.stopExpiry()
 		return

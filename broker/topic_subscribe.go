@@ -211,7 +211,7 @@ func errNoSubscription(name string) *amqp.Error {
 }
 
 // answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). For Find, it answers
-// a with r and the durable subscription's source, unless the client asks for another topic and may not replace the subscription.
+// a with r and the durable subscription's source, unless the client asks for other settings and may not replace the subscription.
 // For Unsubscribe, it deletes the subscription, and answers once that is stored. For Withdraw, it does the same if the client's attach
 // has created the subscription and no other link has attached to it. An error refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
@@ -222,11 +222,8 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
-		if topic != queuelink.AnyTopic && topic != address.Plain(n.subscription.topic.name) {
-			asked := requestedSubscription(client, a.Source)
-			asked.Topic = topic
-			_, invalid := newFilter(&k.state, a.Source.Filter)
-			if e := cmp.Or(invalid, n.checkReplacement(&asked)); e != nil {
+		if topic != queuelink.AnyTopic {
+			if e := n.checkSuccessor(k, client, a.Source, topic, s.c.userOf(k, a)); e != nil {
 				return e
 			}
 		}
@@ -246,20 +243,61 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	return nil
 }
 
-// unsubscribe deletes the durable subscription of a link that its client has closed. If other consumers use the subscription, it
-// stays; that is an error only if the link attached without a source (see resumeSubscription). It does nothing for a router's
-// client, which unsubscribes by a separate request, because routers close broker links for other reasons too.
-func (l *outLink) unsubscribe(k *core) *amqp.Error {
-	n := l.n
-	if l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live || n.storeFailed(k) {
+// checkSuccessor returns why the durable subscription n cannot give way to the one that a client's source asks for at topic. It returns
+// nil if it can, or is that subscription. The quotas of another topic are checked when the router attaches to it.
+func (n *node) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.Source, topic, user string) *amqp.Error {
+	asked, own := requestedSubscription(client, src), n.subscription.topic
+	asked.Topic = topic
+	if topic == address.Plain(own.name) {
+		asked.Topic = own.name
+	}
+	if asked == n.q.Definition.Subscription {
 		return nil
 	}
-	if len(n.receivers) == 0 {
-		n.delete(k)
-	} else if n.subscription.resumedBy == l.e {
-		return errSubscriptionInUse(n.q.Definition.Subscription.Name)
+	_, invalid := newFilter(&k.state, src.Filter)
+	if e := cmp.Or(invalid, n.checkReplacement(&asked)); e != nil || asked.Topic != own.name || own.node == nil {
+		return e
 	}
-	return nil
+	d := own.node.q.Definition.ForSubscription(n.q.Definition.Name, asked)
+	return n.admitSuccessor(k, &d, user)
+}
+
+// unsubscribe answers a consumer's closing detach, and first deletes its durable subscription and stores that. If other consumers use
+// the subscription, it stays; that is an error only if the link attached without a source (see resumeSubscription). A router's client
+// unsubscribes by a separate request, because routers close broker links for other reasons too.
+func (l *outLink) unsubscribe(k *core) {
+	n := l.n
+	var failure *amqp.Error
+	switch {
+	case l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live:
+	case n.storeFailed(k):
+		failure = k.errStoreFailed()
+	case len(n.receivers) == 0:
+		n.delete(k)
+		l.s.afterCommit(k, n, func(err error) {
+			if err != nil {
+				failure = k.errStoreFailed()
+			}
+			l.e.Detach(true, failure)
+			frameHandler{l.s.c}.chargeLinks()
+		})
+		return
+	case n.subscription.resumedBy == l.e:
+		failure = errSubscriptionInUse(n.q.Definition.Subscription.Name)
+	}
+	l.e.Detach(true, failure)
+}
+
+// afterCommit calls answer with the store's result when the pending operations on n are applied, unless the connection ends first.
+func (s *session) afterCommit(k *core, n *node, answer func(error)) {
+	b := k.batchFor(n, true)
+	b.callbacks = append(b.callbacks, func(err error) {
+		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
+			return
+		}
+		s.c.markDirty(k)
+		answer(err)
+	})
 }
 
 // A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
@@ -272,13 +310,11 @@ type waitingAttach struct {
 func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node, answer func(*amqp.Attach)) {
 	w, a := &waitingAttach{s: s}, a.Clone()
 	el.Owner = w
-	b := k.batchFor(n, true)
-	b.callbacks = append(b.callbacks, func(err error) {
-		if w.ended || s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
+	s.afterCommit(k, n, func(error) {
+		if w.ended {
 			return
 		}
 		el.Owner = nil
-		s.c.markDirty(k)
 		answer(a)
 		if l, ok := el.Owner.(*outLink); ok && !l.detached {
 			l.newCredit = true // the peer may have sent a flow meanwhile

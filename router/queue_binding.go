@@ -395,14 +395,11 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
 }
 
-// replyToAttach replies to the pending attach, if there is one, and fails the link if the reply is too large. far is the reply that
-// a broker link has received, or nil. A relay needs far, and passes on its termini and properties.
-func (b *queueBinding) replyToAttach(far *amqp.Attach) {
-	a, l, r := b.pendingAttach, b.client, b.r
-	if a == nil {
-		return
-	}
-	reply := r.attachReply(a)
+// attachReply returns the reply to the pending attach. far is the reply that a broker link has received, or nil. A relay needs far,
+// and passes on its termini and properties.
+func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
+	a, l := b.pendingAttach, b.client
+	reply := b.r.attachReply(a)
 	reply.OfferedCapabilities = queuelink.OfferedOnLink(a)
 	switch {
 	case b.relay != "":
@@ -420,6 +417,27 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
 	}
 	reply.MaxMessageSize.V = l.maxMessageSize()
+	return reply
+}
+
+// replyFits reports whether the client can take the reply to its pending attach, if there is one.
+func (b *queueBinding) replyFits() bool {
+	if b.pendingAttach == nil {
+		return true
+	}
+	reply := b.attachReply(nil)
+	s := b.client.conn.lock()
+	defer s.unlock()
+	return b.client.l.TakesAnswer(reply)
+}
+
+// replyToAttach sends attachReply if an attach is pending, and fails the link if the reply is too large.
+func (b *queueBinding) replyToAttach(far *amqp.Attach) {
+	a, l, r := b.pendingAttach, b.client, b.r
+	if a == nil {
+		return
+	}
+	reply := b.attachReply(far)
 	fits := true
 	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
 		if s.dead || l.l.Session.Ended() || l.closed {

@@ -50,7 +50,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // once.
 func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
 	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
-		b.findExisting()
+		b.findExisting(hosts)
 	} else {
 		b.useBrokerLinks(slices.DeleteFunc(hosts, b.subscribing.defers))
 	}

@@ -28,10 +28,14 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
 }
 
-// findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach. The
-// binding fails if a broker refuses their replacement, or if the client may not receive from their topics. A failed search is only
+// findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
+// The binding fails if a broker refuses their replacement, or if the client may not receive from their topics. A failed search is only
 // logged, so that an outage of one broker does not keep subscribers from the others.
-func (b *queueBinding) findExisting() {
+func (b *queueBinding) findExisting(hosts []queuelink.Host) {
+	if !b.replyFits() {
+		b.fail(errReplyTooLarge)
+		return
+	}
 	b.askAndWait(b.client.topicClient(b.requested, queuelink.Find), b.r.queues.searchTargets(b.name), func(answers brokerAnswers) {
 		err := answers.failure()
 		if refusesReplacement(err) {
@@ -45,6 +49,9 @@ func (b *queueBinding) findExisting() {
 		p := &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
 		for host, answer := range answers {
 			switch {
+			case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
+				b.fail(answer.err)
+				return
 			case answer.err != nil:
 			case answer.found == nil:
 				p.absent = append(p.absent, host)

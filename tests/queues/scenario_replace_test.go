@@ -3,10 +3,13 @@ package queues
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/internal/rawpeer"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -178,7 +181,9 @@ func TestUnsubscribeDeletesOnce(t *testing.T) {
 		shared := sharedSubscriber("all", true)
 		leaving := r.connect(t).receiver("news", shared)
 		leaving.expectAttached()
-		leaving.conn.do(func() { leaving.conn.write(leaving.session.channel, &amqp.Detach{Handle: leaving.handle, Closed: true}) })
+		leaving.conn.do(func() {
+			leaving.conn.write(leaving.session.channel, &amqp.Detach{Handle: leaving.handle, Closed: true})
+		})
 		time.Sleep(t.diskLatency / 2)
 		joining := r.connect(t).receiver("news", shared)
 		joining.expectAttached()
@@ -260,6 +265,94 @@ func TestRefusedAttachKeepsAnotherClientsSubscription(t *testing.T) {
 			failing.await("the answer", func() bool { return failing.answer != nil })
 			expectRefusedWith(failing, amqp.ErrCondResourceLimitExceeded)
 			dial(t, direct).session().receiver("news", shared).expectOnly("kept")
+		})
+	}
+}
+
+func TestRefusedSelectorChangeKeepsEveryShard(t *testing.T) {
+	t.Parallel()
+	for _, refusal := range []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondResourceLimitExceeded} {
+		simulated(t, string(refusal), func(t *simulation) {
+			a := interior(t, "A", topicSection("news"))
+			b := interior(t, "B", section("broker", attributes{"name": "broker"}), topicSection("news"), topicSection("atB")).join(a)
+			direct := b.listen(attributes{"role": "broker"})
+			start(a, b)
+			awaitTopic(t, a.clients, "atB")
+			subscribeAt(t, a, "news").suspend()
+			a.connect(t).sender(named, "news").put(durable("1"), durable("2"), durable("3"), durable("4"))
+			before := a.agent(t).subscriptions("news", "msgDepth", "selector")
+			if refusal == amqp.ErrCondResourceLocked {
+				dialAs(t, direct, "app").session().receiver("news", durableSubscriber("sub")).expectAttached()
+			} else {
+				b.connect(t).receiver("atB", subscriber).expectAttached()
+				b.process.(*simProcess).Broker("broker").SetLimits(broker.Limits{Queues: 1})
+			}
+			expectRefusedWith(subscribeAt(t, a, "news", withSelector("n = 1")), refusal)
+			if after := a.agent(t).subscriptions("news", "msgDepth", "selector"); fmt.Sprint(after) != fmt.Sprint(before) {
+				t.Errorf("the refused attach has changed the subscription at A from %v to %v", before, after)
+			}
+		})
+	}
+}
+
+func TestAttachWhoseAnswerDoesNotFitReplacesNothing(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		long := strings.Repeat("x", amqp.MinMaxFrameSize)
+		r := standalone(t, topicSection("old"), topicSection(long))
+		start(r)
+		awaitTopic(t, r.clients, "old")
+		awaitTopic(t, r.clients, long)
+		subscribeAt(t, r, "old").suspend()
+		r.connect(t).sender(named, "old").put(durable("kept"))
+
+		socket, err := t.dial(r.clients)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := rawpeer.New(t, socket)
+		p.OpenWith(&amqp.Open{ContainerID: "app", MaxFrameSize: amqp.Some[uint32](amqp.MinMaxFrameSize)})
+		p.Begin(0)
+		a := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(long)}, Target: &amqp.Target{}}
+		durableSubscriber("sub")(a)
+		p.Send(0, a)
+		if err := rawpeer.Take[*amqp.Detach](p).Error; err == nil || err.Condition != amqp.ErrCondFrameSizeTooSmall {
+			t.Fatalf("the attach was refused with %v, want %s", err, amqp.ErrCondFrameSizeTooSmall)
+		}
+		subscribeAt(t, r, "old").expectOnly("kept")
+	})
+}
+
+func TestSubscriptionDoesNotExpireWhileItIsStored(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = 1200 * time.Millisecond
+		r := standalone(t, storeSection(t), section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 1}))
+		start(r)
+		awaitTopic(t, r.clients, "news")
+		l := subscribeAt(t, r, "news")
+		l.expectAttached()
+		l.suspend()
+		r.agent(t).awaitSubscriptions("news", attributes{"count": 0})
+	})
+}
+
+func TestConfirmedUnsubscribeSurvivesACrash(t *testing.T) {
+	t.Parallel()
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, role, func(t *simulation) {
+			t.diskLatency = time.Second
+			r := standalone(t, storeSection(t), topicSection("news"))
+			port := r.listen(attributes{"role": role})
+			start(r)
+			awaitTopic(t, r.clients, "news")
+			l := dialAs(t, port, "app").session().receiver("news", durableSubscriber("sub"))
+			l.expectAttached()
+			l.detach()
+			r.process.Kill()
+			start(r)
+			awaitTopic(t, r.clients, "news")
+			expectSubscriptionCount(t, r, "news", 0)
 		})
 	}
 }
