@@ -30,7 +30,8 @@ type brokerLink struct {
 	full       atomic.Bool // from the broker
 	othersFull atomic.Bool // from the client's router, at a relay
 
-	hasSiblings atomic.Bool // the binding has other broker links, which depend on full
+	hasReported atomic.Bool // a flow has had the property
+	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
 
 	// Owned by the core.
 	binding *queueBinding
@@ -41,6 +42,10 @@ type brokerLink struct {
 	creates bool            // it keeps a temporary node of this router's broker in existence
 	inlet   *temporaryInlet // set while that node exists
 	failure *amqp.Error     // why it ended, unless it was retired first
+
+	// Owned by the core; see othersAreFull.
+	spaceAt    queuelink.Host // the other shard that was last seen to have space; "" = none
+	backlogEnd uint64         // after the loss of that shard, the deliveries that out must have sent before the loss counts
 }
 
 // brokerLinkPrefix starts the names of broker links and control links.

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 
@@ -10,6 +11,8 @@ import (
 
 // A shard with a hard limit may refuse an anonymous sender's message only if no other shard has space (QUEUE 3.5). A lack of credit
 // does not show that, so each broker reports when it is full, and the client's router tells each broker when all the others are.
+// It does so only on a link that has brought a report, which shows that every router on the path knows the property. A router of 1.19
+// aborts when the sender on a routed link sends it a flow (IR 9.10).
 
 // noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change if another link needs it.
 func (l *link) noteFull(f *amqp.Flow, b *batch) {
@@ -27,7 +30,8 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	}
 	if full := queuelink.IsFull(f); full != flag.Load() {
 		flag.Store(full)
-		if !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
+		first := !x.hasReported.Swap(true)
+		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
 			return
 		}
 		binding := x.binding
@@ -41,7 +45,7 @@ func (b *queueBinding) passFull() {
 		return
 	}
 	for _, x := range b.links { // before full is read, so that either this call or noteFull passes on a concurrent change
-		x.hasSiblings.Store(len(b.links) > 1)
+		x.hasSiblings.Store(len(b.links) > 1 || x.spaceAt != "")
 	}
 	for _, x := range b.links {
 		switch {
@@ -50,23 +54,50 @@ func (b *queueBinding) passFull() {
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())
 		case b.anonymous != nil:
-			b.r.setFull(&x.out.link, !b.hasSpaceBesides(x.host))
+			b.r.setFull(&x.out.link, b.othersAreFull(x) && x.hasReported.Load())
 		}
 	}
 }
 
-// hasSpaceBesides reports whether another host may have space. A host without a broker link counts as having space, even in an outage:
-// its restart must not cause the refusal of messages that already wait, which would drop the presettled ones.
-func (b *queueBinding) hasSpaceBesides(host queuelink.Host) bool {
+// othersAreFull reports whether the shard of x may refuse messages, because no other online shard has space. The loss of the shard
+// that had space takes effect only after the presettled messages that wait on x at that time, which a refusal would drop.
+func (b *queueBinding) othersAreFull(x *brokerLink) bool {
 	q := b.r.queues.lookup(b.name)
 	if q == nil || q.shared() { // the binding is about to close
-		return true
+		return false
 	}
-	return slices.ContainsFunc(q.records, func(other queuelink.Record) bool {
-		takesSenders := other.Kind == queuelink.Live || other.Kind == queuelink.Template
-		return takesSenders && other.Host != host &&
-			!slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == other.Host && x.full.Load() })
-	})
+	hosts := b.r.queues.onlineHosts(q, true)
+	for _, host := range hosts {
+		if host != x.host && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.host == host && y.full.Load() }) {
+			x.spaceAt, x.backlogEnd = host, 0
+			return false
+		}
+	}
+	if x.spaceAt != "" && !slices.Contains(hosts, x.spaceAt) {
+		sent, end := x.out.presettledBacklog()
+		x.backlogEnd = cmp.Or(x.backlogEnd, end)
+		if sent < x.backlogEnd {
+			return false
+		}
+	}
+	x.spaceAt = ""
+	return true
+}
+
+// presettledBacklog returns the number of deliveries that the link has sent, and what that number will be after the last presettled
+// one that is queued. end is 0 if there is none.
+func (out *outLink) presettledBacklog() (sent, end uint64) {
+	s := out.conn.lock()
+	defer s.unlock()
+	sent = out.counts.Deliveries
+	next := sent
+	for it := range out.queue.all() {
+		next++
+		if it.settled {
+			end = next
+		}
+	}
+	return sent, end
 }
 
 func (r *core) setFull(l *link, full bool) {

@@ -2,11 +2,14 @@ package queues
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // The tests in this file cover the hard limit of QUEUE 3.5.
@@ -15,6 +18,12 @@ const smallShard, largeShard = 5, 40
 
 func hardLimitSection(maxCount int) string {
 	return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
+}
+
+// depth returns the number of messages in a queue of a simulated router.
+func (r *router) depth(queue string) int {
+	q, _ := r.process.(*simProcess).Broker("broker").Queue(queue)
+	return int(q.Count)
 }
 
 // withHardLimitShards runs a test with an anonymous sender to a queue of two shards, at the router of the small shard and at a router
@@ -116,32 +125,101 @@ func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
 	}
 }
 
-// The messages were sent while the large shard had space, and their sender could not learn of a refusal.
+// The messages were sent while the large shard had space, and their sender could not learn of a refusal. The limit applies again once
+// they have left.
 func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		const count = 100
-		a := interior(t, "A", hardLimitSection(smallShard), queueSection("atA"))
-		b := interior(t, "B", hardLimitSection(count), queueSection("atB"), storeSection(t)).join(a)
-		c := interior(t, "C").join(a, b)
-		start(a, b, c)
-		awaitQueue(t, c.clients, "atA")
-		awaitQueue(t, c.clients, "atB")
-		s := c.connect(t).sender(anonymous, "q")
-		s.put(durable("first"))
-		time.Sleep(time.Second) // both broker links attach
-		for i := range count - 1 {
-			s.send(durable(fmt.Sprint(i)), presettled)
-		}
-		time.Sleep(time.Second)
-		b.process.Terminate(t)
-		time.Sleep(time.Second)
-		start(b)
+	for _, at := range []string{"A", "C"} {
+		simulated(t, at, func(t *simulation) {
+			const count = 100
+			a := interior(t, "A", hardLimitSection(smallShard), queueSection("atA"))
+			b := interior(t, "B", hardLimitSection(count), queueSection("atB"), storeSection(t)).join(a)
+			c := interior(t, "C").join(a, b)
+			start(a, b, c)
+			access := map[string]*router{"A": a, "C": c}[at]
+			awaitQueue(t, access.clients, "atA")
+			awaitQueue(t, access.clients, "atB")
+			s := access.connect(t).sender(anonymous, "q")
+			s.put(durable("first"))
+			time.Sleep(time.Second) // both broker links attach
+			s.conn.do(func() {      // the router spreads the messages of one read over both shards
+				for i := range count - 1 {
+					d := s.prepare(durable(fmt.Sprint(i)), presettled)
+					if !d.tryWriteTransfer(&amqp.Transfer{}, d.payload) {
+						t.Errorf("no credit for message %d", i)
+					}
+				}
+			})
+			time.Sleep(time.Second)
+			stored := b.depth("q")
+			if stored >= count-smallShard {
+				t.Fatalf("the large shard has %d messages, so none waits for the small one", stored)
+			}
+			b.process.Terminate(t)
+			time.Sleep(time.Minute)
 
-		consumer := a.connect(t).receiver("q")
-		for range count {
-			consumer.grant(1)
-			accept(consumer.receive(1)...)
+			consumer := a.connect(t).receiver("q")
+			for range count - stored - smallShard {
+				consumer.grant(1)
+				accept(consumer.receive(1)...)
+			}
+			time.Sleep(time.Second)
+			a.agent(t).await("queue", "q", attributes{"msgDepth": smallShard})
+			s.send(durable("over")).expectOutcome(amqp.CodeRejected)
+		})
+	}
+}
+
+// The followers of a cluster have the queue and are offline, as a shard is in an outage.
+func TestHardLimitInACluster(t *testing.T) {
+	t.Parallel()
+	for _, event := range []string{"none", "kill", "isolation"} {
+		simulated(t, event, func(t *simulation) {
+			c := newCluster(t, []string{hardLimitSection(smallShard)})
+			access := interior(t, "X").join(c.members...)
+			start(append(slices.Clone(c.members), access)...)
+			leader := c.awaitLeader()
+			awaitQueue(t, access.clients, "q")
+			s := access.connect(t).sender(anonymous, "q")
+			for i := range smallShard {
+				s.put(durable(fmt.Sprint(i)))
+			}
+			switch event {
+			case "kill":
+				c.failOver()
+			case "isolation": // the routers know two leaders for a moment
+				t.Cleanup(t.network.Block(simnet.Around(leader.id)))
+			}
+			for range 20 { // the sender stays busy, which keeps its broker links
+				time.Sleep(time.Second)
+				s.send(durable("over"), presettled)
+			}
+			s.send(durable("over")).expectOutcome(amqp.CodeRejected)
+		})
+	}
+}
+
+// A router of 1.19 passes no report on, and aborts when it gets the flow with which a sender would answer one.
+func TestRouterSendsNoLimitPropertyBeforeAReport(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		var flows atomic.Int64
+		t.network.Observe(func(b []byte) { flows.Add(int64(strings.Count(string(b), "qd.full"))) })
+		a := interior(t, "A", hardLimitSection(smallShard))
+		c := interior(t, "C").join(a)
+		start(a, c)
+		awaitQueue(t, c.clients, "q")
+		s := c.connect(t).sender(anonymous, "q")
+		for i := range smallShard - 1 {
+			s.put(number(i))
+		}
+		if n := flows.Load(); n > 0 {
+			t.Errorf("%d flows had the property before the queue was full", n)
+		}
+		s.put(number(0))
+		s.send(number(0)).expectOutcome(amqp.CodeRejected)
+		if flows.Load() == 0 {
+			t.Error("no flow had the property at the limit")
 		}
 	})
 }
