@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -68,6 +69,9 @@ func (a *app) consume(l *receiver, from *history.Reader, c consumption) (emptied
 		if !a.ending() {
 			a.think(c.work)
 		}
+		if c.process == nil && from.Of.Kind == history.Queue && !a.ending() && chance(a.random, 200) {
+			a.crash(r)
+		}
 		l.expectUsable()
 		r.Finished = a.history.Now()
 		if c.process == nil {
@@ -79,6 +83,13 @@ func (a *app) consume(l *receiver, from *history.Reader, c consumption) (emptied
 		l.replenish(c.prefetch)
 	}
 	return false
+}
+
+// crash ends the attempt without a close frame while a message is being processed. The pause lets earlier acknowledgements arrive.
+func (a *app) crash(r *history.Receipt) {
+	time.Sleep(3 * time.Second)
+	r.Crashed = true
+	runtime.Goexit()
 }
 
 // replenish restores the credit once half of the prefetch is processed.

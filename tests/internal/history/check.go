@@ -284,7 +284,7 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			kind = AcknowledgementLost
 		case !r.Redelivered:
 			kind = UnmarkedDuplicate
-		case before.Txn == nil && !failed:
+		case before.Txn == nil && !before.Crashed && !failed:
 			kind = NeedlessDuplicate
 		default:
 			continue

@@ -142,6 +142,7 @@ type Receipt struct {
 	From        *Reader
 	Consumer    string
 	Redelivered bool         // the message was marked as redelivered
+	Crashed     bool         // the consumer crashed during the processing
 	Direct      bool         // the message had not passed through a broker
 	Txn         *Transaction // acknowledges it; nil outside a transaction
 
