@@ -56,6 +56,7 @@ func (h *History) Check() []Violation {
 		c.checkDuplicates(stored)
 		if !r.Of.Sharded {
 			c.checkOrder(r, stored)
+			c.checkLateness(r, stored)
 			c.checkExclusion(r, stored)
 		}
 	}
@@ -319,6 +320,25 @@ func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 			continue
 		}
 		newest[key] = r
+	}
+}
+
+// checkLateness checks that, without a fault, no message overtakes a delayed one that was stored before it and was due before it.
+func (c *checker) checkLateness(reader *Reader, receipts []*Receipt) {
+	if !reader.Ordered {
+		return
+	}
+	var ahead []*Send
+	for _, r := range receipts {
+		s := c.byID[r.ID]
+		if s.Delay == 0 || !s.confirmed() || c.receiptOf[s][0] != r {
+			continue
+		}
+		i := slices.IndexFunc(ahead, func(t *Send) bool { return s.settled() < t.Sent && s.settled()+s.Delay < t.Sent+t.Delay })
+		if i >= 0 && len(c.faultsBetween(s.Sent, r.Arrived)) == 0 {
+			c.add(Late, s.Sent, r.Arrived, fmt.Sprintf("%s has a delay of %v, and %s of %v", s.ID, s.Delay, ahead[i].ID, ahead[i].Delay), s, ahead[i])
+		}
+		ahead = append(ahead, s)
 	}
 }
 

@@ -32,6 +32,7 @@ const (
 	OutOfOrder          Kind = "messages are processed out of order"
 	TwoConsumers        Kind = "two consumers are active at once"
 	Early               Kind = "a delayed message arrives early"
+	Late                Kind = "a delayed message arrives late"
 )
 
 // The kinds that applications and the simulation report.
