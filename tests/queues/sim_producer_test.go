@@ -3,6 +3,7 @@ package queues
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"strings"
 	"time"
 
@@ -62,10 +63,15 @@ func (a *app) sendOne(l *sender, s *history.Send) { a.recordOutcome(s, l.send(a.
 func (a *app) transact(c *controller, work func(*txn, *history.Transaction)) {
 	x := c.declare()
 	record := a.history.AddTransaction(a.name)
+	record.Result = history.Aborted // until the application asks for a commit
 	work(x, record)
+	if chance(a.random, 100) && !a.ending() {
+		time.Sleep(time.Second) // the work reaches the broker
+		runtime.Goexit()        // without a close frame
+	}
 	abort := chance(a.random, 10)
-	if abort {
-		record.Result = history.Aborted
+	if !abort {
+		record.Result = history.Unknown
 	}
 	o := x.discharge(abort)
 	record.Ended = a.history.Now()
