@@ -11,7 +11,7 @@ import (
 	"qdrouter/tests/internal/history"
 )
 
-// quietPeriod is how long a consumer that is ending waits for another message. It is longer than any delivery delay of a workload.
+// quietPeriod is how long a consumer that is ending waits for another message. It is longer than any delivery delay at the end of a run.
 const quietPeriod = 20 * time.Second
 
 // A consumption says how a consumer works.

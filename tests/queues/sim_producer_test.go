@@ -102,6 +102,9 @@ func (p production) next(a *app) *history.Send {
 	}
 	if p.delay > 0 {
 		s.Delay = upTo(a.random, p.delay).Round(time.Millisecond)
+		if a.history.Now() < faultPeriod && chance(a.random, 10) {
+			s.Delay += 50 * time.Second // it outlasts an outage, and ends before the run does
+		}
 	}
 	return s
 }
