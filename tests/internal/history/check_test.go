@@ -99,6 +99,7 @@ func TestCheck(t *testing.T) {
 		{"aborted and delivered", queue, emptied, func(s *script) { s.receive(s.send(Unknown, in(s.transaction(Aborted)))) }, RefusedDelivered},
 		{"never sent", queue, emptied, func(s *script) { s.receive(&Send{ID: "other"}) }, ForeignMessage},
 		{"early", queue, emptied, func(s *script) { s.receive(s.send(Accepted, func(m *Send) { m.Delay = time.Minute })) }, Early},
+		{"late", queue, Reader{Ordered: true}, func(s *script) { swapped(s, func(m *Send) { m.Delay = time.Second }) }, Late},
 		{"queue bypassed", queue, emptied, func(s *script) { s.receive(s.send(Accepted), direct) }, QueueBypassed},
 
 		{"left behind by a subscriber", topic, Reader{}, func(s *script) { s.receive(s.send(Accepted)); s.send(Accepted) }, ""},
@@ -123,6 +124,11 @@ func TestCheck(t *testing.T) {
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
 		{"twice after a failure", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, ""},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
+		{"twice after the consumer's crash", queue, emptied, func(s *script) {
+			m := s.send(Accepted)
+			s.receive(m, func(r *Receipt) { r.Crashed = true })
+			s.receive(m, marked)
+		}, ""},
 		{"twice without any event", queue, emptied, func(s *script) { twice(s, nil, marked) }, NeedlessDuplicate},
 		{"twice, long before a failure", queue, emptied, func(s *script) {
 			m := s.send(Accepted)
