@@ -33,6 +33,8 @@ type queueBinding struct {
 	waypoint bool          // the link is bound to the address table
 	closed   bool
 
+	missingSince time.Time // since when every broker link is refused with not-found; zero = the last one was not
+
 	topic       bool // a topic has served the name
 	search      subscriptionSearch
 	requests    int                  // counts the calls of askAndWait
@@ -50,6 +52,9 @@ const (
 	minBrokerLinkBackoff = 20 * time.Millisecond
 	maxBrokerLinkBackoff = 2 * time.Second
 )
+
+// creatorPatience is how long a link waits for a temporary node to be created again. Its creator may be in its longest backoff.
+const creatorPatience = 2 * maxBrokerLinkBackoff
 
 // servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
 func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
@@ -462,6 +467,11 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 // linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
+	if err.Condition != amqp.ErrCondNotFound {
+		b.missingSince = time.Time{}
+	} else if b.missingSince.IsZero() {
+		b.missingSince = time.Now()
+	}
 	switch {
 	case b.closed:
 	case b.relay != "":
@@ -490,7 +500,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription
 		return b.isSubscriber() && (b.backoff < lockedPatience || b.subscribed)
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && b.pendingAttach == nil && b.anonymous == nil && b.backoff < maxBrokerLinkBackoff
+		return isTemporaryNode(b.name) && b.pendingAttach == nil && b.anonymous == nil && time.Since(b.missingSince) < creatorPatience
 	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
 		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced:
 		return true

@@ -1,0 +1,40 @@
+package router
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// However long an outage was, a link gives the creator of its temporary queue time to create it again (QUEUE 8.3).
+func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		broker := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Broker = RoleRouteContainer, "store" })
+		broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
+		client := g.peer(nil).receiver(queuelink.TemporaryName("x", false, queuelink.NewHost("R", "store")), 1)
+		refuse := func(condition amqp.Symbol, d time.Duration) {
+			broker.onAttach = func(e *end) {
+				e.l.Attach(&amqp.Attach{})
+				e.l.Detach(true, &amqp.Error{Condition: condition})
+			}
+			for end := time.Now().Add(d); time.Now().Before(end); g.run() {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+
+		broker.routerLinks[0].l.Detach(true, &amqp.Error{Condition: queuelink.Unavailable})
+		refuse(queuelink.Unavailable, 10*time.Second)
+		refuse(amqp.ErrCondNotFound, creatorPatience)
+		if client.detach != nil {
+			t.Fatalf("the link was detached early: %v", client.detach.Error)
+		}
+		refuse(amqp.ErrCondNotFound, 2*maxBrokerLinkBackoff)
+		if client.detach == nil || client.detach.Error.Condition != amqp.ErrCondNotFound {
+			t.Errorf("the link to a queue that is gone has the detach %+v, want %s", client.detach, amqp.ErrCondNotFound)
+		}
+	})
+}
