@@ -173,6 +173,10 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
 	}
 	from, forClient := s.c.brokerAddress(k, a)
+	if forClient && a.Properties.IsNull() && (queuelink.IsDurable(a.Source) || queuelink.IsShared(a.Source)) { // QUEUE 7.2
+		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a durable or shared subscription needs a route " +
+			"without routers of Qpid Dispatch 1.19, which remove the client's identity from its link"}
+	}
 	client := s.c.topicClient(k, a)
 	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {
 		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)

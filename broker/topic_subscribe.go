@@ -244,14 +244,14 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 }
 
 // checkSuccessor returns why the durable subscription n cannot give way to the one that a client's source asks for at topic. It returns
-// nil if it can, or is that subscription. The quotas of another topic are checked when the router attaches to it.
+// nil if it can, or is that subscription and can take a consumer. The quotas of another topic are checked when the router attaches to it.
 func (n *node) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.Source, topic, user string) *amqp.Error {
 	asked, own := requestedSubscription(client, src), n.subscription.topic
 	asked.Topic = topic
 	if topic == address.Plain(own.name) {
 		asked.Topic = own.name
 	}
-	if asked == n.q.Definition.Subscription {
+	if asked == n.q.Definition.Subscription && (asked.Shared || len(n.receivers) == 0) {
 		return nil
 	}
 	_, invalid := newFilter(&k.state, src.Filter)

@@ -271,8 +271,15 @@ func TestRefusedAttachKeepsAnotherClientsSubscription(t *testing.T) {
 
 func TestRefusedSelectorChangeKeepsEveryShard(t *testing.T) {
 	t.Parallel()
-	for _, refusal := range []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondResourceLimitExceeded} {
-		simulated(t, string(refusal), func(t *simulation) {
+	for name, tc := range map[string]struct {
+		refusal  amqp.Symbol
+		consumer []linkOption // at B
+	}{
+		"a consumer":                       {amqp.ErrCondResourceLocked, nil},
+		"a consumer with the new selector": {amqp.ErrCondResourceLocked, []linkOption{withSelector("n = 1")}},
+		"a quota":                          {amqp.ErrCondResourceLimitExceeded, nil},
+	} {
+		simulated(t, name, func(t *simulation) {
 			a := interior(t, "A", topicSection("news"))
 			b := interior(t, "B", section("broker", attributes{"name": "broker"}), topicSection("news"), topicSection("atB")).join(a)
 			direct := b.listen(attributes{"role": "broker"})
@@ -281,13 +288,13 @@ func TestRefusedSelectorChangeKeepsEveryShard(t *testing.T) {
 			subscribeAt(t, a, "news").suspend()
 			a.connect(t).sender(named, "news").put(durable("1"), durable("2"), durable("3"), durable("4"))
 			before := a.agent(t).subscriptions("news", "msgDepth", "selector")
-			if refusal == amqp.ErrCondResourceLocked {
-				dialAs(t, direct, "app").session().receiver("news", durableSubscriber("sub")).expectAttached()
+			if tc.refusal == amqp.ErrCondResourceLocked {
+				dialAs(t, direct, "app").session().receiver("news", append(tc.consumer, durableSubscriber("sub"))...).expectAttached()
 			} else {
 				b.connect(t).receiver("atB", subscriber).expectAttached()
 				b.process.(*simProcess).Broker("broker").SetLimits(broker.Limits{Queues: 1})
 			}
-			expectRefusedWith(subscribeAt(t, a, "news", withSelector("n = 1")), refusal)
+			expectRefusedWith(subscribeAt(t, a, "news", withSelector("n = 1")), tc.refusal)
 			if after := a.agent(t).subscriptions("news", "msgDepth", "selector"); fmt.Sprint(after) != fmt.Sprint(before) {
 				t.Errorf("the refused attach has changed the subscription at A from %v to %v", before, after)
 			}
