@@ -42,10 +42,8 @@ type brokerLink struct {
 	creates bool            // it keeps a temporary node of this router's broker in existence
 	inlet   *temporaryInlet // set while that node exists
 	failure *amqp.Error     // why it ended, unless it was retired first
-
-	// Owned by the core; see othersAreFull.
-	spaceAt    queuelink.Host // the other shard that was last seen to have space; "" = none
-	backlogEnd uint64         // after the loss of that shard, the deliveries that out must have sent before the loss counts
+	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
+	grace   *Timer          // runs while spaceAt is offline; see shardGrace
 }
 
 // brokerLinkPrefix starts the names of broker links and control links.
@@ -170,6 +168,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	}
 	b := x.binding
 	x.up, b.backoff = true, 0
+	b.missingSince = time.Time{}
 	if x.creates && b.isSender() {
 		x.inlet = b.r.openInlet(x)
 	}

@@ -1,9 +1,9 @@
 package router
 
 import (
-	"cmp"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -34,8 +34,16 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
 			return
 		}
-		binding := x.binding
-		b.post(event{kind: eventCall, call: func(*core) { binding.passFull() }})
+		b.post(event{kind: eventCall, call: x.fullChanged})
+	}
+}
+
+// fullChanged passes on a change that noteFull has recorded.
+func (x *brokerLink) fullChanged(*core) {
+	if b := x.binding; !b.closed {
+		b.passFull()
+	} else if b.anonymous != nil && !x.ended {
+		x.passOthersFull()
 	}
 }
 
@@ -54,50 +62,59 @@ func (b *queueBinding) passFull() {
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())
 		case b.anonymous != nil:
-			b.r.setFull(&x.out.link, b.othersAreFull(x) && x.hasReported.Load())
+			x.passOthersFull()
 		}
 	}
 }
 
-// othersAreFull reports whether the shard of x may refuse messages, because no other online shard has space. The loss of the shard
-// that had space takes effect only after the presettled messages that wait on x at that time, which a refusal would drop.
-func (b *queueBinding) othersAreFull(x *brokerLink) bool {
+// passOthersFull tells the shard of an anonymous sender's broker link whether it may refuse messages, because no other online shard
+// has space. The link may be retired, with messages that its sender has left behind. The other shards then count as having space.
+func (x *brokerLink) passOthersFull() {
+	b := x.binding
 	q := b.r.queues.lookup(b.name)
 	if q == nil || q.shared() { // the binding is about to close
-		return false
+		return
 	}
 	hosts := b.r.queues.onlineHosts(q, true)
-	for _, host := range hosts {
-		if host != x.host && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.host == host && y.full.Load() }) {
-			x.spaceAt, x.backlogEnd = host, 0
-			return false
-		}
+	i := slices.IndexFunc(hosts, func(host queuelink.Host) bool {
+		return host != x.host && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
+	})
+	switch {
+	case i >= 0:
+		x.setSpaceAt(hosts[i])
+	case x.spaceAt == "" || slices.Contains(hosts, x.spaceAt) || !x.out.queuesPresettled():
+		x.setSpaceAt("")
+	case x.grace == nil:
+		x.grace = b.r.after(shardGrace, func() {
+			x.setSpaceAt("")
+			x.fullChanged(b.r)
+		})
 	}
-	if x.spaceAt != "" && !slices.Contains(hosts, x.spaceAt) {
-		sent, end := x.out.presettledBacklog()
-		x.backlogEnd = cmp.Or(x.backlogEnd, end)
-		if sent < x.backlogEnd {
-			return false
-		}
-	}
-	x.spaceAt = ""
-	return true
+	b.r.setFull(&x.out.link, x.spaceAt == "" && x.hasReported.Load())
 }
 
-// presettledBacklog returns the number of deliveries that the link has sent, and what that number will be after the last presettled
-// one that is queued. end is 0 if there is none.
-func (out *outLink) presettledBacklog() (sent, end uint64) {
+// shardGrace is how long the shard that had space still counts after it has gone offline, if presettled messages wait that a refusal
+// would drop. It is bounded because the shard may never return: it may be the former leader of a cluster.
+const shardGrace = 30 * time.Second
+
+func (x *brokerLink) setSpaceAt(host queuelink.Host) {
+	x.spaceAt = host
+	if x.grace != nil {
+		x.grace.Stop()
+		x.grace = nil
+	}
+}
+
+// queuesPresettled reports whether a presettled message waits in the link's queue.
+func (out *outLink) queuesPresettled() bool {
 	s := out.conn.lock()
 	defer s.unlock()
-	sent = out.counts.Deliveries
-	next := sent
 	for it := range out.queue.all() {
-		next++
 		if it.settled {
-			end = next
+			return true
 		}
 	}
-	return sent, end
+	return false
 }
 
 func (r *core) setFull(l *link, full bool) {

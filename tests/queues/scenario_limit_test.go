@@ -20,12 +20,6 @@ func hardLimitSection(maxCount int) string {
 	return section("queue", attributes{"name": "q", "maxCount": maxCount, "flowStopCount": 0})
 }
 
-// depth returns the number of messages in a queue of a simulated router.
-func (r *router) depth(queue string) int {
-	q, _ := r.process.(*simProcess).Broker("broker").Queue(queue)
-	return int(q.Count)
-}
-
 // withHardLimitShards runs a test with an anonymous sender to a queue of two shards, at the router of the small shard and at a router
 // whose broker links are relayed.
 func withHardLimitShards(t *testing.T, test func(t *simulation, s *sender, large *router)) {
@@ -125,8 +119,8 @@ func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
 	}
 }
 
-// The messages were sent while the large shard had space, and their sender could not learn of a refusal. The limit applies again once
-// they have left.
+// The router reads the messages at once, so some wait for the small shard. They were sent while the large shard had space, and their
+// sender could not learn of a refusal.
 func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 	t.Parallel()
 	for _, at := range []string{"A", "C"} {
@@ -142,29 +136,75 @@ func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 			s := access.connect(t).sender(anonymous, "q")
 			s.put(durable("first"))
 			time.Sleep(time.Second) // both broker links attach
-			s.conn.do(func() {      // the router spreads the messages of one read over both shards
+			s.conn.batch(func() {
 				for i := range count - 1 {
-					d := s.prepare(durable(fmt.Sprint(i)), presettled)
-					if !d.tryWriteTransfer(&amqp.Transfer{}, d.payload) {
-						t.Errorf("no credit for message %d", i)
-					}
+					s.send(durable(fmt.Sprint(i)), presettled)
 				}
 			})
 			time.Sleep(time.Second)
-			stored := b.depth("q")
-			if stored >= count-smallShard {
-				t.Fatalf("the large shard has %d messages, so none waits for the small one", stored)
-			}
 			b.process.Terminate(t)
-			time.Sleep(time.Minute)
+			time.Sleep(15 * time.Second)
+			start(b)
 
 			consumer := a.connect(t).receiver("q")
-			for range count - stored - smallShard {
+			for range count {
 				consumer.grant(1)
 				accept(consumer.receive(1)...)
 			}
-			time.Sleep(time.Second)
-			a.agent(t).await("queue", "q", attributes{"msgDepth": smallShard})
+		})
+	}
+}
+
+// The senders have left before the first report of the limit arrives.
+func TestHardLimitAppliesToSendersThatLeaveAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", hardLimitSection(smallShard))
+		c := interior(t, "C").join(a)
+		start(a, c)
+		awaitQueue(t, c.clients, "q")
+		for range 20 {
+			s := c.connect(t).sender(anonymous, "q")
+			s.awaitCredit()
+			s.conn.batch(func() {
+				for i := range 50 {
+					s.send(number(i), presettled)
+				}
+			})
+			s.conn.close()
+		}
+		time.Sleep(time.Second)
+		consumer := a.connect(t).receiver("q")
+		accept(consumer.drain(smallShard)...)
+		time.Sleep(time.Second)
+		if extra := consumer.drain(100); len(extra) > 0 {
+			t.Errorf("%d messages above the limit were kept", len(extra))
+		}
+	})
+}
+
+// During the handover, a follower's router knows both leaders as online.
+func TestHardLimitOutlastsAnOrderlyStopOfTheLeader(t *testing.T) {
+	t.Parallel()
+	for follower := 1; follower < 3; follower++ {
+		simulated(t, fmt.Sprint(follower), func(t *simulation) {
+			c := newCluster(t, []string{hardLimitSection(smallShard)})
+			start(c.members...)
+			leader := c.awaitLeader()
+			access := c.members[(slices.Index(c.members, leader)+follower)%3]
+			awaitQueue(t, access.clients, "q")
+			s := access.connect(t).sender(anonymous, "q")
+			for i := range smallShard {
+				s.put(durable(fmt.Sprint(i)))
+			}
+			go leader.process.Terminate(t)
+			for range 3000 {
+				time.Sleep(time.Millisecond)
+				if locked(s.conn, s.credit) > 0 {
+					s.send(durable("over"), presettled)
+				}
+			}
+			time.Sleep(15 * time.Second) // the former leader counts as a shard for 30 s
 			s.send(durable("over")).expectOutcome(amqp.CodeRejected)
 		})
 	}
