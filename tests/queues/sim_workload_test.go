@@ -108,10 +108,12 @@ func addRequestReply(r *run) {
 	}
 	r.addConsumers(requests, 1, &r.forwarding, func(a *app, s *session) func(*delivery, *history.Receipt) {
 		blocked := map[string]bool{}
-		return func(d *delivery, _ *history.Receipt) {
+		return func(d *delivery, receipt *history.Receipt) {
+			receipt.Finished = 0 // the reply is part of the processing, and may block
 			if address := d.message.Properties.ReplyTo.V; !blocked[address] {
 				blocked[address] = !reply(a, s, address)
 			}
+			receipt.Finished = a.history.Now()
 			accept(d)
 		}
 	})
