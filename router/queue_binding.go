@@ -33,7 +33,7 @@ type queueBinding struct {
 	waypoint bool          // the link is bound to the address table
 	closed   bool
 
-	missingSince time.Time // since when every broker link is refused with not-found; zero = the last one was not
+	missingSince time.Time // since when every broker link is refused with not-found, without an outage; zero = not so
 
 	topic       bool // a topic has served the name
 	search      subscriptionSearch
@@ -45,6 +45,7 @@ type queueBinding struct {
 
 	relay     queuelink.Host  // set for a relay
 	anonymous *anonymousRoute // set for one address of an anonymous sender
+	leftLinks []*brokerLink   // the links that such a binding had when it closed; see shardLinks
 }
 
 // The range of the exponential backoff between attempts to attach a broker link.
@@ -52,6 +53,10 @@ const (
 	minBrokerLinkBackoff = 20 * time.Millisecond
 	maxBrokerLinkBackoff = 2 * time.Second
 )
+
+func nextBackoff(last time.Duration) time.Duration {
+	return min(max(2*last, minBrokerLinkBackoff), maxBrokerLinkBackoff)
+}
 
 // creatorPatience is how long a link waits for a temporary node to be created again. Its creator may be in its longest backoff.
 const creatorPatience = 2 * maxBrokerLinkBackoff
@@ -251,6 +256,9 @@ func (b *queueBinding) releaseEntry() {
 func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	if b.entry == nil || b.waypoint {
 		b.leaveWaypoint()
+	}
+	if len(hosts) == 0 {
+		b.missingSince = time.Time{}
 	}
 	for _, x := range slices.Clone(b.links) {
 		switch {
@@ -481,7 +489,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	case !b.survives(err):
 		b.fail(err)
 	case b.retry == nil:
-		b.backoff = min(max(2*b.backoff, minBrokerLinkBackoff), maxBrokerLinkBackoff)
+		b.backoff = nextBackoff(b.backoff)
 		b.retry = b.r.after(b.backoff, func() {
 			b.retry = nil
 			b.reconcile()
@@ -545,6 +553,9 @@ func (b *queueBinding) close() {
 	removeFromSet(r.queues.bindings, b.name, b)
 	if b.retry != nil {
 		b.retry.Stop()
+	}
+	if b.anonymous != nil {
+		b.leftLinks = slices.Clone(b.links)
 	}
 	for _, x := range slices.Clone(b.links) {
 		x.retire()

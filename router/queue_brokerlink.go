@@ -234,11 +234,12 @@ func (x *brokerLink) retire() {
 	x.detachWhenIdle(time.Millisecond)
 }
 
-// detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
+// detachWhenIdle detaches the link if it and the binding's leftLinks are idle. Otherwise it checks again after pause, which doubles each
+// time up to a second.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	switch {
 	case x.ended:
-	case x.idle():
+	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, func(y *brokerLink) bool { return !y.ended && !y.idle() }):
 		x.detach()
 	default:
 		x.binding.r.after(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })

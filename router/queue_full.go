@@ -34,42 +34,41 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
 			return
 		}
-		b.post(event{kind: eventCall, call: x.fullChanged})
+		binding := x.binding
+		b.post(event{kind: eventCall, call: func(*core) { binding.passFull() }})
 	}
 }
 
-// fullChanged passes on a change that noteFull has recorded.
-func (x *brokerLink) fullChanged(*core) {
-	if b := x.binding; !b.closed {
-		b.passFull()
-	} else if b.anonymous != nil && !x.ended {
-		x.passOthersFull()
+// shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
+// has messages that an anonymous sender has left behind.
+func (b *queueBinding) shardLinks() []*brokerLink {
+	if b.closed {
+		return slices.DeleteFunc(slices.Clone(b.leftLinks), func(x *brokerLink) bool { return x.ended })
 	}
+	return b.links
 }
 
 // passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
 func (b *queueBinding) passFull() {
-	if b.closed { // its links are retired one by one, which says nothing about the space at their shards
-		return
+	links := b.shardLinks()
+	for _, x := range links { // before full is read, so that either this call or noteFull passes on a concurrent change
+		x.hasSiblings.Store(len(links) > 1 || x.spaceAt != "")
 	}
-	for _, x := range b.links { // before full is read, so that either this call or noteFull passes on a concurrent change
-		x.hasSiblings.Store(len(b.links) > 1 || x.spaceAt != "")
-	}
-	for _, x := range b.links {
+	for _, x := range links {
 		switch {
 		case !x.up || !b.isSender():
 		case b.relay != "":
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())
 		case b.anonymous != nil:
-			x.passOthersFull()
+			x.passOthersFull(links)
 		}
 	}
 }
 
 // passOthersFull tells the shard of an anonymous sender's broker link whether it may refuse messages, because no other online shard
-// has space. The link may be retired, with messages that its sender has left behind. The other shards then count as having space.
-func (x *brokerLink) passOthersFull() {
+// has space. links are the binding's shardLinks.
+func (x *brokerLink) passOthersFull(links []*brokerLink) {
 	b := x.binding
 	q := b.r.queues.lookup(b.name)
 	if q == nil || q.shared() { // the binding is about to close
@@ -77,7 +76,7 @@ func (x *brokerLink) passOthersFull() {
 	}
 	hosts := b.r.queues.onlineHosts(q, true)
 	i := slices.IndexFunc(hosts, func(host queuelink.Host) bool {
-		return host != x.host && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
+		return host != x.host && !slices.ContainsFunc(links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
 	})
 	switch {
 	case i >= 0:
@@ -87,7 +86,7 @@ func (x *brokerLink) passOthersFull() {
 	case x.grace == nil:
 		x.grace = b.r.after(shardGrace, func() {
 			x.setSpaceAt("")
-			x.fullChanged(b.r)
+			b.passFull()
 		})
 	}
 	b.r.setFull(&x.out.link, x.spaceAt == "" && x.hasReported.Load())

@@ -129,14 +129,15 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 
 // A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
 type brokerRequest struct {
-	r       *core
-	client  *link
-	host    queuelink.Host
-	attach  amqp.Attach
-	link    *Link
-	timeout *Timer
-	backoff time.Duration
-	done    func(*amqp.Source, *amqp.Error)
+	r        *core
+	client   *link
+	host     queuelink.Host
+	attach   amqp.Attach
+	link     *Link
+	timeout  *Timer
+	backoff  time.Duration
+	patience time.Duration // see lockedPatience
+	done     func(*amqp.Source, *amqp.Error)
 }
 
 // brokerRequestTimeout bounds the wait for a broker's answer.
@@ -196,13 +197,17 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	if len(topics) == 0 {
 		done(answers)
 	}
+	patience := lockedPatience
+	if asker.Action != queuelink.Find { // each consumer that closes a shared subscription in use waits for this
+		patience /= 2
+	}
 	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		}
-		x := &brokerRequest{r: r, client: client, host: host, backoff: minBrokerLinkBackoff}
+		x := &brokerRequest{r: r, client: client, host: host, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
@@ -251,14 +256,14 @@ func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or
 func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
-// instead, with a delay that doubles up to lockedPatience.
+// instead, with a delay that doubles up to x.patience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
 	x.r.releaseSession(x.link.sess)
-	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < lockedPatience {
+	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < x.patience {
+		x.backoff = nextBackoff(x.backoff)
 		x.r.after(x.backoff, x.send)
-		x.backoff *= 2
 		return
 	}
 	x.done(found, err)

@@ -158,29 +158,43 @@ func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 // The senders have left before the first report of the limit arrives.
 func TestHardLimitAppliesToSendersThatLeaveAtOnce(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		a := interior(t, "A", hardLimitSection(smallShard))
-		c := interior(t, "C").join(a)
-		start(a, c)
-		awaitQueue(t, c.clients, "q")
-		for range 20 {
-			s := c.connect(t).sender(anonymous, "q")
-			s.awaitCredit()
-			s.conn.batch(func() {
-				for i := range 50 {
-					s.send(number(i), presettled)
-				}
-			})
-			s.conn.close()
-		}
-		time.Sleep(time.Second)
-		consumer := a.connect(t).receiver("q")
-		accept(consumer.drain(smallShard)...)
-		time.Sleep(time.Second)
-		if extra := consumer.drain(100); len(extra) > 0 {
-			t.Errorf("%d messages above the limit were kept", len(extra))
-		}
-	})
+	for shards := 1; shards <= 2; shards++ {
+		simulated(t, fmt.Sprint(shards, " shards"), func(t *simulation) {
+			c := interior(t, "C")
+			var hosts []*router
+			for _, id := range []string{"A", "B"}[:shards] {
+				hosts = append(hosts, interior(t, id, hardLimitSection(smallShard), queueSection("at"+id)).join(c))
+			}
+			start(append(hosts, c)...)
+			for _, host := range hosts {
+				awaitQueue(t, c.clients, "at"+host.id)
+			}
+			filler := c.connect(t).sender(anonymous, "q")
+			for i := range shards * smallShard {
+				filler.put(number(i))
+			}
+			for range 20 {
+				s := c.connect(t).sender(anonymous, "q")
+				s.awaitCredit()
+				s.conn.batch(func() {
+					for i := range 50 {
+						s.send(number(i), presettled)
+					}
+				})
+				s.conn.close()
+			}
+			time.Sleep(time.Second)
+			consumer := c.connect(t).receiver("q")
+			for range shards * smallShard {
+				consumer.grant(1)
+				accept(consumer.receive(1)...)
+			}
+			time.Sleep(time.Second)
+			if extra := consumer.drain(100); len(extra) > 0 {
+				t.Errorf("%d messages above the limit were kept", len(extra))
+			}
+		})
+	}
 }
 
 // During the handover, a follower's router knows both leaders as online.

@@ -363,3 +363,17 @@ func TestConfirmedUnsubscribeSurvivesACrash(t *testing.T) {
 		})
 	}
 }
+
+// The router tries again while the detach of the last consumer may be on its way (QUEUE 7.3).
+func TestSubscriberWaitsForItsPredecessorToLeave(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, topicSection("news"))
+		start(r)
+		awaitTopic(t, r.clients, "news")
+		old := subscribeAt(t, r, "news")
+		old.expectAttached()
+		time.AfterFunc(250*time.Millisecond, old.conn.cut)
+		subscribeAt(t, r, "news").expectAttached()
+	})
+}

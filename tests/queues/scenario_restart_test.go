@@ -81,3 +81,29 @@ func TestLateAddressUpdateAfterRestart(t *testing.T) {
 		})
 	}
 }
+
+// The host is lost again while a sender waits for the creator, which is farther away, to create the queue again (QUEUE 8.3).
+func TestSenderKeepsATemporaryQueueThroughTwoRestarts(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		far, near := interior(t, "F"), interior(t, "N")
+		host := interior(t, "H", queueSection("atH")).join(far, near)
+		start(far, near, host)
+		awaitQueue(t, far.clients, "atH")
+		awaitQueue(t, near.clients, "atH")
+		s := near.connect(t).sender(named, far.connect(t).temporary("temporary-queue"))
+		s.put(text("before"))
+		probe := near.connect(t).sender(named, "atH")
+		host.process.Kill()
+		time.Sleep(10 * time.Second)
+		t.Cleanup(t.network.Delay(simnet.Between("F", "H"), 100*time.Millisecond))
+		start(host)
+		probe.putWithRetry(text("reachable"))
+		time.Sleep(50 * time.Millisecond)
+		host.process.Kill()
+		time.Sleep(10 * time.Second)
+		start(host)
+		time.Sleep(15 * time.Second)
+		s.put(text("after"))
+	})
+}
