@@ -234,12 +234,13 @@ func (x *brokerLink) retire() {
 	x.detachWhenIdle(time.Millisecond)
 }
 
-// detachWhenIdle detaches the link if it and the binding's leftLinks are idle. Otherwise it checks again after pause, which doubles each
-// time up to a second.
+// detachWhenIdle detaches the link if it is idle and no other link needs its reports. Otherwise it checks again after pause, which
+// doubles each time up to a second. A shard that has not reported a hard limit by then is taken to have none.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
+	needsReports := func(y *brokerLink) bool { return !y.ended && (pause < time.Second || y.hasReported.Load()) && !y.idle() }
 	switch {
 	case x.ended:
-	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, func(y *brokerLink) bool { return !y.ended && !y.idle() }):
+	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):
 		x.detach()
 	default:
 		x.binding.r.after(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })

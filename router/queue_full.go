@@ -40,7 +40,7 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 }
 
 // shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
-// has messages that an anonymous sender has left behind.
+// has messages that an anonymous sender has left at a hard limit; see detachWhenIdle.
 func (b *queueBinding) shardLinks() []*brokerLink {
 	if b.closed {
 		return slices.DeleteFunc(slices.Clone(b.leftLinks), func(x *brokerLink) bool { return x.ended })
@@ -85,8 +85,10 @@ func (x *brokerLink) passOthersFull(links []*brokerLink) {
 		x.setSpaceAt("")
 	case x.grace == nil:
 		x.grace = b.r.after(shardGrace, func() {
-			x.setSpaceAt("")
-			b.passFull()
+			if !b.closed { // otherwise the messages block no sender
+				x.setSpaceAt("")
+				b.passFull()
+			}
 		})
 	}
 	b.r.setFull(&x.out.link, x.spaceAt == "" && x.hasReported.Load())

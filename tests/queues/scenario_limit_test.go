@@ -133,15 +133,7 @@ func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 			access := map[string]*router{"A": a, "C": c}[at]
 			awaitQueue(t, access.clients, "atA")
 			awaitQueue(t, access.clients, "atB")
-			s := access.connect(t).sender(anonymous, "q")
-			s.put(durable("first"))
-			time.Sleep(time.Second) // both broker links attach
-			s.conn.batch(func() {
-				for i := range count - 1 {
-					s.send(durable(fmt.Sprint(i)), presettled)
-				}
-			})
-			time.Sleep(time.Second)
+			sendBurst(t, access, count)
 			b.process.Terminate(t)
 			time.Sleep(15 * time.Second)
 			start(b)
@@ -337,4 +329,54 @@ func TestHardLimitAppliesToASenderThatWasIdle(t *testing.T) {
 			})
 		})
 	}
+}
+
+// sendBurst sends presettled messages in one write, which the router spreads over all shards, and returns their sender.
+func sendBurst(t *simulation, r *router, count int) *sender {
+	s := r.connect(t).sender(anonymous, "q")
+	s.put(durable("first"))
+	time.Sleep(time.Second) // all broker links attach
+	s.conn.batch(func() {
+		for i := range count - 1 {
+			s.send(durable(fmt.Sprint(i)), presettled)
+		}
+	})
+	time.Sleep(time.Second)
+	return s
+}
+
+// The router no longer follows the shards for a sender that has left, so it cannot tell one long outage from two short ones.
+func TestMessagesOfAClosedSenderOutliveTheOtherShard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const count = 100
+		a := interior(t, "A", hardLimitSection(smallShard))
+		b := interior(t, "B", hardLimitSection(count), queueSection("atB"), storeSection(t)).join(a)
+		start(a, b)
+		awaitQueue(t, a.clients, "atB")
+		s := sendBurst(t, a, count)
+		b.process.Terminate(t)
+		time.Sleep(time.Second)
+		s.conn.close()
+		time.Sleep(time.Minute)
+		start(b)
+
+		consumer := a.connect(t).receiver("q")
+		for range count {
+			consumer.grant(1)
+			accept(consumer.receive(1)...)
+		}
+	})
+}
+
+func TestPausedShardKeepsNoLinkOfAClosedSenderAtAnother(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", section("queue", attributes{"name": "q", "maxCount": smallShard}))
+		b := interior(t, "B", queueSection("q"), queueSection("atB")).join(a)
+		start(a, b)
+		awaitQueue(t, a.clients, "atB")
+		sendBurst(t, a, 100).conn.close()
+		b.agent(t).await("queue", "q", attributes{"producerCount": 0})
+	})
 }
