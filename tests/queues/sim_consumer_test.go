@@ -21,7 +21,8 @@ type consumption struct {
 	stay     time.Duration // the longest time before it leaves in good order; 0 = it stays
 
 	// process handles and acknowledges one message; nil = it is accepted.
-	process func(d *delivery, r *history.Receipt)
+	process    func(d *delivery, r *history.Receipt)
+	transacted bool // process does so in a transaction
 }
 
 // chooseConsumption returns a consumer that keeps up, or one that builds a backlog.
@@ -66,6 +67,9 @@ func (a *app) consume(l *receiver, from *history.Reader, c consumption) (emptied
 		l.expectUsable()
 		d := l.receive(1)[0]
 		r := a.recordReceipt(from, d)
+		if c.transacted {
+			r.Txn = &history.Transaction{Result: history.Aborted} // until one is declared
+		}
 		if !a.ending() {
 			a.think(c.work)
 		}
@@ -100,9 +104,9 @@ func (r *receiver) replenish(prefetch int) {
 	}
 }
 
-// addConsumers adds competing consumers of a queue. prepare, if not nil, attaches what else a consumer needs, and returns its
+// addConsumers adds competing consumers of a queue. prepare, if not nil, attaches what else a consumer needs, and sets its
 // consumption's process function.
-func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare func(*app, *session) func(*delivery, *history.Receipt)) {
+func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare func(*app, *session, *consumption)) {
 	// An acknowledgement that is rolled back returns its message behind the prefetch.
 	ordered := (count == 1 || queue.Exclusive) && prepare == nil
 	reader := r.history.AddReader(&history.Reader{Name: queue.Name, Of: queue, Ordered: ordered, Emptied: true})
@@ -115,7 +119,7 @@ func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prep
 			for emptied := false; !emptied; a.think(5 * time.Second) {
 				for !a.try(func(s *session) {
 					if prepare != nil {
-						c.process = prepare(a, s)
+						prepare(a, s, &c)
 					}
 					l := s.receiver(queue.Name)
 					l.expectAttached()

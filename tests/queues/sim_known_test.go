@@ -85,7 +85,7 @@ func damagesSite(v history.Violation) bool {
 func followsFromDamage(v history.Violation) bool {
 	switch v.Kind {
 	case history.AcceptedLost:
-		return v.Topic
+		return v.Topic || v.AtFormerSite // it stays there until replication resumes
 	case history.ReplicationStopped: // in the other direction
 		return strings.Contains(v.Text, "the other site has not received all of its messages")
 	case history.Stuck:

@@ -70,10 +70,11 @@ func addForwarding(r *run) {
 	input, output := r.declare(at, history.Queue, "input", nil), r.declare(at, history.Queue, "output", nil)
 	r.addProducers(production{to: input})
 	kind := pick(r.random, senderKinds...)
-	r.addConsumers(input, 1+r.random.IntN(2), &r.forwarding, func(a *app, s *session) func(*delivery, *history.Receipt) {
+	r.addConsumers(input, 1+r.random.IntN(2), &r.forwarding, func(a *app, s *session, how *consumption) {
 		c, l := s.controller(), s.sender(kind, output.Name)
 		l.expectAttached()
-		return func(d *delivery, receipt *history.Receipt) {
+		how.transacted = true
+		how.process = func(d *delivery, receipt *history.Receipt) {
 			a.transact(c, func(x *txn, record *history.Transaction) {
 				receipt.Txn = record
 				x.acknowledge(d)
@@ -106,9 +107,9 @@ func addRequestReply(r *run) {
 			}
 		})
 	}
-	r.addConsumers(requests, 1, &r.forwarding, func(a *app, s *session) func(*delivery, *history.Receipt) {
+	r.addConsumers(requests, 1, &r.forwarding, func(a *app, s *session, how *consumption) {
 		blocked := map[string]bool{}
-		return func(d *delivery, receipt *history.Receipt) {
+		how.process = func(d *delivery, receipt *history.Receipt) {
 			receipt.Finished = 0 // the reply is part of the processing, and may block
 			if address := d.message.Properties.ReplyTo.V; !blocked[address] {
 				blocked[address] = !reply(a, s, address)

@@ -88,11 +88,13 @@ func (c *checker) bypassed(s *Send) bool {
 // exempt reports whether a message is left out of the checks of order and repetition. A bypass is reported once, as such. Replication
 // between sites is asynchronous, so the other site may learn late of a send, and never of an acknowledgement.
 func (c *checker) exempt(s *Send) bool {
-	return c.bypassed(s) || slices.ContainsFunc(c.faults, func(f *Fault) bool {
-		inTail := func(from, to Time) bool { return from <= f.Start && f.Start-storeLag <= to }
-		return f.LosesTail && (inTail(s.Sent, s.settled()) ||
-			slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return inTail(r.Started, r.acknowledged()) }))
-	})
+	return c.bypassed(s) || c.inLostTail(s.Sent, s.settled()) ||
+		slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return c.inLostTail(r.Started, r.acknowledged()) })
+}
+
+// inLostTail reports whether a period overlaps the last moments before the loss of a site, whose changes the other site may lack.
+func (c *checker) inLostTail(from, to Time) bool {
+	return slices.ContainsFunc(c.faults, func(f *Fault) bool { return f.LosesTail && from <= f.Start && f.Start-storeLag <= to })
 }
 
 // atSiteReturn reports whether a period overlaps the return of a site that was lost, when it has not yet learned of the promotion.
@@ -215,7 +217,9 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			to = max(to, c.lostBy(s, receipts))
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
-		c.found[len(c.found)-1].Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
+		v := &c.found[len(c.found)-1]
+		v.Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
+		v.AtFormerSite = c.inLostTail(s.Sent, s.settled()) || c.atSiteReturn(s.Sent, s.settled())
 	}
 }
 

@@ -63,6 +63,8 @@ type Violation struct {
 	Topic  bool     // it concerns a topic's messages
 	Fresh  bool     // it concerns a destination that had just been created
 
+	AtFormerSite bool // it concerns a message that a site may have stored just before its loss or at its return
+
 	from, to Time // the cause lies between them
 }
 
