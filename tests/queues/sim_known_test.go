@@ -85,7 +85,7 @@ func damagesSite(v history.Violation) bool {
 func followsFromDamage(v history.Violation) bool {
 	switch v.Kind {
 	case history.AcceptedLost:
-		return v.Topic || v.AtFormerSite // it stays there until replication resumes
+		return v.Topic
 	case history.ReplicationStopped: // in the other direction
 		return strings.Contains(v.Text, "the other site has not received all of its messages")
 	case history.Stuck:
@@ -99,7 +99,7 @@ func followsFromDamage(v history.Violation) bool {
 // classify sorts the violations of a run into the instances of known ones, and the rest.
 func classify(all []history.Violation) (known map[*knownViolation][]history.Violation, unknown []history.Violation) {
 	known = map[*knownViolation][]history.Violation{}
-	damaged := false
+	damaged, stopped := false, false
 	for _, v := range all {
 		i := slices.IndexFunc(knownViolations, func(k *knownViolation) bool { return k.kind == v.Kind && k.when(v) })
 		if i < 0 {
@@ -108,8 +108,12 @@ func classify(all []history.Violation) (known map[*knownViolation][]history.Viol
 		}
 		known[knownViolations[i]] = append(known[knownViolations[i]], v)
 		damaged = damaged || damagesSite(v)
+		stopped = stopped || v.Kind == history.ReplicationStopped
 	}
-	return known, slices.DeleteFunc(unknown, func(v history.Violation) bool { return damaged && followsFromDamage(v) })
+	return known, slices.DeleteFunc(unknown, func(v history.Violation) bool {
+		stranded := stopped && v.Kind == history.AcceptedLost && v.AtFormerSite // until replication resumes
+		return stranded || (damaged && followsFromDamage(v))
+	})
 }
 
 // A tally counts the seeds that found each known violation.

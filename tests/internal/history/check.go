@@ -219,7 +219,7 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
 		v := &c.found[len(c.found)-1]
 		v.Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
-		v.AtFormerSite = c.inLostTail(s.Sent, s.settled()) || c.atSiteReturn(s.Sent, s.settled())
+		v.AtFormerSite = r.Of.Kind == Queue && (c.inLostTail(s.Sent, s.settled()) || c.atSiteReturn(s.Sent, s.settled()))
 	}
 }
 

@@ -63,7 +63,7 @@ type Violation struct {
 	Topic  bool     // it concerns a topic's messages
 	Fresh  bool     // it concerns a destination that had just been created
 
-	AtFormerSite bool // it concerns a message that a site may have stored just before its loss or at its return
+	AtFormerSite bool // it concerns a queue's message that a site may have stored just before its loss or at its return
 
 	from, to Time // the cause lies between them
 }
