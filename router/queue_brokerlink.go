@@ -235,9 +235,11 @@ func (x *brokerLink) retire() {
 }
 
 // detachWhenIdle detaches the link if it is idle and no other link needs its reports. Otherwise it checks again after pause, which
-// doubles each time up to a second. A shard that has not reported a hard limit by then is taken to have none.
+// doubles each time up to a second. A shard that has attached and has not reported a hard limit by then is taken to have none.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
-	needsReports := func(y *brokerLink) bool { return !y.ended && (pause < time.Second || y.hasReported.Load()) && !y.idle() }
+	needsReports := func(y *brokerLink) bool {
+		return !y.ended && (!y.up || pause < time.Second || y.hasReported.Load()) && !y.idle()
+	}
 	switch {
 	case x.ended:
 	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):

@@ -150,8 +150,12 @@ func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 // The senders have left before the first report of the limit arrives.
 func TestHardLimitAppliesToSendersThatLeaveAtOnce(t *testing.T) {
 	t.Parallel()
-	for shards := 1; shards <= 2; shards++ {
-		simulated(t, fmt.Sprint(shards, " shards"), func(t *simulation) {
+	for name, tc := range map[string]struct {
+		shards int
+		delay  time.Duration // to shard A
+	}{"one shard": {1, 0}, "two shards": {2, 0}, "a slow shard": {2, 1200 * time.Millisecond}} {
+		simulated(t, name, func(t *simulation) {
+			shards := tc.shards
 			c := interior(t, "C")
 			var hosts []*router
 			for _, id := range []string{"A", "B"}[:shards] {
@@ -165,9 +169,14 @@ func TestHardLimitAppliesToSendersThatLeaveAtOnce(t *testing.T) {
 			for i := range shards * smallShard {
 				filler.put(number(i))
 			}
+			endDelay := t.network.Delay(simnet.Between("A", "C"), tc.delay)
 			for range 20 {
 				s := c.connect(t).sender(anonymous, "q")
 				s.awaitCredit()
+				if tc.delay > 0 { // the other shard reports first
+					s.send(number(0), presettled)
+					time.Sleep(20 * time.Millisecond)
+				}
 				s.conn.batch(func() {
 					for i := range 50 {
 						s.send(number(i), presettled)
@@ -175,7 +184,8 @@ func TestHardLimitAppliesToSendersThatLeaveAtOnce(t *testing.T) {
 				})
 				s.conn.close()
 			}
-			time.Sleep(time.Second)
+			time.Sleep(10 * time.Second)
+			endDelay()
 			consumer := c.connect(t).receiver("q")
 			for range shards * smallShard {
 				consumer.grant(1)
