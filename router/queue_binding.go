@@ -508,7 +508,8 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription
 		return b.isSubscriber() && (b.backoff < lockedPatience || b.subscribed)
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && b.pendingAttach == nil && b.anonymous == nil && time.Since(b.missingSince) < creatorPatience
+		return isTemporaryNode(b.name) && b.anonymous == nil && time.Since(b.missingSince) < creatorPatience &&
+			(b.pendingAttach == nil || b.hasLocalCreator())
 	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
 		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced:
 		return true

@@ -83,6 +83,16 @@ func (b *queueBinding) reconcileCreator() {
 	}
 }
 
+// hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
+func (b *queueBinding) hasLocalCreator() bool {
+	for other := range b.r.queues.bindings[b.name] {
+		if other != b && other.creates != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of
 // its address, like the autolink of a waypoint. It serves routers without a directory.
 type temporaryInlet struct {

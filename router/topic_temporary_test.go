@@ -38,3 +38,28 @@ func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
 		}
 	})
 }
+
+// The client has created the queue, whose broker link is lost before the client attaches its receiver.
+func TestCreatorsRouterRefusesNoLinkToALostTemporaryQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		broker := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Broker = RoleRouteContainer, "store" })
+		broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
+		client := g.peer(nil)
+		temporary := &amqp.Target{Dynamic: true, Capabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.TemporaryQueue})}
+		creator := client.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: temporary})
+		g.run()
+
+		broker.routerLinks[0].l.Detach(true, &amqp.Error{Condition: queuelink.Unavailable})
+		broker.onAttach = func(e *end) {
+			e.l.Attach(&amqp.Attach{})
+			e.l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound})
+		}
+		g.run()
+		receiver := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: creator.answer.Target.Address}, Target: &amqp.Target{}})
+		g.run()
+		if receiver.answer == nil || receiver.detach != nil {
+			t.Errorf("the receiver has the answer %v and the detach %+v, want it attached", receiver.answer, receiver.detach)
+		}
+	})
+}
