@@ -552,6 +552,9 @@ func (b *queueBinding) close() {
 	b.closed = true
 	r, l := b.r, b.client
 	removeFromSet(r.queues.bindings, b.name, b)
+	if b.creates != "" {
+		delete(r.queues.created, b.name)
+	}
 	if b.retry != nil {
 		b.retry.Stop()
 	}

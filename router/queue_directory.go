@@ -32,6 +32,7 @@ type queueDirectory struct {
 	controls       map[*controlLink]struct{}
 	topicHosts     map[queuelink.Host]int      // the number of topic records, by host
 	temporaryHosts map[queuelink.Host]struct{} // the hosts that create temporary nodes
+	created        map[string]struct{}         // the temporary nodes that links at this router keep in existence
 	stale          map[queuelink.Host]*Timer   // hosts with stale records, and when these are purged
 
 	// Pending work for the next call of reconcile.
@@ -83,6 +84,7 @@ const (
 
 func (d *queueDirectory) init(r *core) {
 	d.r, d.controls = r, map[*controlLink]struct{}{}
+	d.created = map[string]struct{}{}
 	d.topicHosts, d.temporaryHosts = map[queuelink.Host]int{}, map[queuelink.Host]struct{}{}
 	d.records, d.queues = map[queuelink.Record]*recordState{}, map[string]*queueInfo{}
 	d.bindings, d.stale, d.changed = map[string]map[*queueBinding]struct{}{}, map[queuelink.Host]*Timer{}, map[string]struct{}{}

@@ -65,6 +65,7 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	a.Target.Address = amqp.Some("amqp:/" + name)
 	b := r.newClientBinding(l, a, name)
 	b.creates, b.topic = host, topic
+	r.queues.created[name] = struct{}{}
 	b.reconcile()
 	return true
 }
@@ -85,12 +86,8 @@ func (b *queueBinding) reconcileCreator() {
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
 func (b *queueBinding) hasLocalCreator() bool {
-	for other := range b.r.queues.bindings[b.name] {
-		if other != b && other.creates != "" {
-			return true
-		}
-	}
-	return false
+	_, exists := b.r.queues.created[b.name]
+	return exists && b.creates == ""
 }
 
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of

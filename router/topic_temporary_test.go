@@ -61,5 +61,12 @@ func TestCreatorsRouterRefusesNoLinkToALostTemporaryQueue(t *testing.T) {
 		if receiver.answer == nil || receiver.detach != nil {
 			t.Errorf("the receiver has the answer %v and the detach %+v, want it attached", receiver.answer, receiver.detach)
 		}
+
+		creator.close()
+		late := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: creator.answer.Target.Address}, Target: &amqp.Target{}})
+		g.run()
+		if late.detach == nil {
+			t.Error("a receiver was attached after the creator had left")
+		}
 	})
 }
