@@ -211,15 +211,15 @@ func pause(r *run, n *node, _ *history.Fault) func() {
 	}
 }
 
-// reloadQueues changes a limit of each queue and template of a router, far above their use.
+// reloadQueues changes the size limit of each queue and template of a router, far above their use.
 func reloadQueues(r *run, n *node, f *history.Fault) func() {
 	if r.templates && slices.Contains(r.brokers, n) {
 		f.Kind = templateReload
 	}
-	limit := fmt.Sprint("    maxCount: ", 1_000_000+r.random.IntN(1000), "\n")
+	limit := fmt.Sprint("    maxSize: ", 1<<30+r.random.IntN(1000), "\n")
 	for i, s := range n.sections {
 		if strings.HasPrefix(s, "queue") || strings.HasPrefix(s, "topic") {
-			lines := slices.DeleteFunc(strings.SplitAfter(s, "\n"), func(line string) bool { return strings.Contains(line, "maxCount") })
+			lines := slices.DeleteFunc(strings.SplitAfter(s, "\n"), func(line string) bool { return strings.Contains(line, "maxSize") })
 			n.sections[i] = strings.Join(slices.Insert(lines, 1, limit), "")
 		}
 	}
