@@ -60,6 +60,7 @@ func New(o Options) (*Broker, error) {
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
 	k.records = map[string]*node{}
+	k.configured, k.inherited = map[string]*Template{}, map[string]*Template{}
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum
@@ -95,6 +96,7 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
 	b.core.memoryBatch, b.core.storeBatch = &batch{}, &batch{}
 	b.core.workQuantum = tuning.WorkQuantum
+	b.core.configured = map[string]*Template{}
 	return b
 }
 

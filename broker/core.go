@@ -5,7 +5,6 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
-	"qdrouter/internal/queuelink"
 )
 
 // core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock. The invariants
@@ -25,8 +24,7 @@ type core struct {
 	handovers       []*node          // queues that are being handed over to their replicas
 	recorder        replica.Recorder
 	bridges         []*bridge
-	uplink          *conn // the connection to the hosting router; nil = none
-	templates       queuelink.Templates[*Template]
+	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	clients         txnClients
 	lastTag         uint64 // the last delivery tag used
@@ -38,6 +36,7 @@ type core struct {
 	quotas          quotas
 	topics          topicIndex
 
+	templateSet
 	discardReads discardReads
 
 	startTime      time.Time

@@ -120,6 +120,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		if err == nil {
+			err = n.checkKind(a, forClient)
+		}
+		if err == nil {
 			l.logPeer, err = s.c.admitToLog(n, a, forClient)
 		}
 		if err == nil {
@@ -203,6 +206,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	}
 	defer l.linkAccount.closeIfRefused(k, &refusal)
 	if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, ""); err != nil {
+		return err
+	}
+	if err = l.n.checkKind(a, forClient); err != nil && !src.Dynamic {
 		return err
 	}
 	l.createdQueue, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)

@@ -64,10 +64,22 @@ func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error)
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the temporary queue or topic %q no longer exists", name)}
 	}
 	t, templated := k.templates.Match(address.Plain(name))
-	if n := k.lookup(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
+	if n := k.lookup(name); (n == nil || !(n.q.Definition.Waypoint || n.isListedByName(k))) && (!templated || t.Unlisted) {
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
 	return k.findOrCreate(name, creator)
+}
+
+// checkKind returns why the link that a attaches cannot use n, or nil. A router whose directory is behind may take it for the other kind.
+func (n *node) checkKind(a *amqp.Attach, forClient bool) *amqp.Error {
+	name := n.q.Definition.Name
+	if topic, stated := queuelink.ParseExpectedKind(a.Properties); forClient && stated && topic != (n.topic != nil) {
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q has changed between a queue and a topic", name)}
+	}
+	if a.Role == amqp.RoleReceiver && n.topic == nil && queuelink.NeedsTopic(a.Source) {
+		return queuelink.NotATopic(name)
+	}
+	return nil
 }
 
 // asTemporary returns a copy of e with the condition queuelink.Unavailable, so that the client's router keeps the link and tries

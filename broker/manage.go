@@ -3,24 +3,11 @@ package broker
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
-
-// SetTemplates replaces the templates by which queues are created on first use. A prefix matches whole words, and the longest match
-// wins.
-func (b *Broker) SetTemplates(t []Template) {
-	k := b.lock()
-	defer k.unlock()
-	k.templates, k.quotas.stale = queuelink.Templates[*Template]{}, true
-	for _, template := range slices.Backward(t) { // of equal prefixes, the first one wins
-		k.templates.Set(template.Prefix, &template)
-	}
-}
 
 // execute calls f with the lock held, waits until the operations that it has proposed are applied, and returns f's error or the
 // store's. It fails without calling f if the broker is closed or runs elsewhere. After diskTimeout it returns an error, but the
@@ -147,6 +134,8 @@ func (b *Broker) Update(d queue.Definition) error {
 		switch {
 		case n.subscription != nil:
 			return false, fmt.Errorf("cannot update %q: a subscription has the settings of its topic", d.Name)
+		case n.isAnchor:
+			return false, fmt.Errorf("cannot update %q: it stands for a template, whose section has the settings", d.Name)
 		case d.Topic.Enabled != was.Topic.Enabled || (d.Role != queue.Live && d.Role != was.Role):
 			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}

@@ -19,6 +19,16 @@ func (b *Broker) AppliedSections() string {
 	return ""
 }
 
+// AppliedSectionsIn is [Broker.AppliedSections] for the definitions in the store of a cluster's follower.
+func AppliedSectionsIn(stored []queue.Definition) string {
+	for i := range stored {
+		if d := &stored[i]; d.Name == appliedName && isRecord(d) {
+			return d.Feed.Origin
+		}
+	}
+	return ""
+}
+
 // SetAppliedSections stores the caller's record of the configuration that it has applied, and waits for the commit. The broker does
 // not interpret the record. A broker without a store keeps none.
 func (b *Broker) SetAppliedSections(record string) error {

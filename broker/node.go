@@ -17,6 +17,7 @@ type node struct {
 	deferred             bool       // in core.deferredNodes
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	isAnchor             bool       // it stands for a replicated template
 	atHardLimit          bool       // as last reported to limitWatchers
 	flowStopped          bool       // flow control has stopped the senders
 	hasDetachedConsumers bool       // readyConsumers may contain detached links
@@ -75,6 +76,12 @@ func (n *node) service(k *core) {
 	}
 	if n.role != n.q.Definition.Role {
 		n.applyRoleChange(k)
+	}
+	if n.role == queue.Copy && !n.q.Gone() {
+		n.followParent(k)
+	}
+	if n.isAnchor && !n.q.Gone() {
+		n.serviceAnchor(k)
 	}
 	n.unpark(k)
 	if stopped := n.mustStopSenders(k); stopped != n.flowStopped {

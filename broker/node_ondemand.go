@@ -22,14 +22,6 @@ const queueOverhead = 2048
 // emptyQueueSize returns the bytes of memory that are charged for an empty queue of that name.
 func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
 
-// AddTemplate adds a template, or replaces the one with the same prefix.
-func (b *Broker) AddTemplate(t Template) {
-	k := b.lock()
-	defer k.unlock()
-	k.templates.Set(t.Prefix, &t)
-	k.quotas.stale = true
-}
-
 // createOnDemand creates a queue for a client and charges it to the creator's user, or returns the refusal. t is nil for a dynamic
 // queue. creator is nil for a dead-letter or expiry queue, which is charged to t and is exempt from the limits, because its
 // messages would be lost.
@@ -136,7 +128,7 @@ func (k *core) classifyQueues() {
 	clear(q.templates)
 	for name, n := range k.nodes {
 		d := n.onDemand
-		candidate := n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint
+		candidate := n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint && !n.isAnchor
 		if candidate && n.subscription != nil {
 			n.unclassified = false
 			n.startMetering(k, fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), nil)

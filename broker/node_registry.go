@@ -11,14 +11,6 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A Template defines the queues that are created on first use for the addresses that match Prefix.
-type Template struct {
-	Prefix     string
-	Definition queue.Definition // Name is left out
-	MaxQueues  int              // how many queues it may create; 0 = no limit
-	Unlisted   bool             // routers do not advertise it
-}
-
 // addNode creates and registers the node of a queue, in place of any with the same name. It also sets up the queue's replication
 // log or bridge, if it has that role.
 func (k *core) addNode(q *queue.Queue) *node {
@@ -35,6 +27,9 @@ func (k *core) addNode(q *queue.Queue) *node {
 	k.topics.add(n)
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
 		k.aliases[plain] = n
+	}
+	if n.isAnchor = isAnchor(q.Definition); n.isAnchor {
+		n.inheritTemplate(k)
 	}
 	switch n.role {
 	case queue.Log:
@@ -56,6 +51,9 @@ func (k *core) removeNode(n *node) {
 	}
 	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
 		delete(k.aliases, plain)
+	}
+	if n.isAnchor {
+		n.inheritTemplate(k)
 	}
 	if i := slices.Index(k.replicationLogs, n); i >= 0 {
 		k.replicationLogs = slices.Delete(k.replicationLogs, i, i+1)
@@ -80,6 +78,8 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 	case n == nil:
 	case n.storeFailed(k):
 		return nil, k.errStoreFailed()
+	case n.isAnchor:
+		return nil, errNotAllowed("%q stands for a template, and takes no links or messages", name)
 	case n.subscription != nil && creator != nil:
 		return nil, errNotAllowed("%q is the queue of a subscription: attach to its topic instead", name)
 	case n.topic != nil && creator == nil:
@@ -90,6 +90,9 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 	t, ok := k.templates.Match(address.Plain(name))
 	if !ok || strings.Contains(name, subscriptionMark) {
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
+	}
+	if e := k.checkTemplateSite(t); e != nil && creator != nil {
+		return nil, e
 	}
 	d := t.Definition
 	d.Name = name
@@ -128,6 +131,9 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	if err != nil {
 		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: err.Error()}
 	}
+	if first := k.firstSequence(d); first != 0 {
+		ops = q.Advance(ops, first)
+	}
 	n := k.addNode(q)
 	n.unclassified = false
 	k.proposeOps(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
@@ -141,6 +147,9 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 func (n *node) delete(k *core) {
 	if n.topic != nil {
 		n.deleteSubscriptions(k)
+	}
+	if n.isListedByName(k) {
+		k.opts.Moved(n.q.Definition.Name)
 	}
 	k.proposeOps(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
@@ -210,7 +219,7 @@ func (n *node) applyLifetimePolicy(k *core) {
 	case queue.WithoutLinksOrMessages:
 		over = links == 0 && n.q.Stats().Count == 0
 	}
-	if over {
+	if over || (links == 0 && n.isLeftover(k) && n.q.Stats().Count == 0 && n.pendingBatches == 0) {
 		n.delete(k)
 	}
 }

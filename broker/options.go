@@ -47,7 +47,7 @@ type Options struct {
 	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not block or call the broker.
 	Flow func(queue string, stopped bool)
 	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or
-	// promoted here. It must not block or call the broker.
+	// promoted here. It is also called when a template's anchor has changed, and when a queue with [Listing.ByName] is deleted. It must not block or call the broker.
 	Moved func(queue string)
 }
 

@@ -7,8 +7,8 @@ import (
 )
 
 // The broker keeps its own records as queues without messages that have the role queue.Counting, because every release can store and
-// replicate those: the commit journal, the applied sections, and the counters of bridges. Their nodes are in core.records, where no
-// client, template or management request looks.
+// replicate those: the store's id, the commit journal, the applied sections, the templates, and the counters of bridges. Their nodes are
+// in core.records, where no client, template or management request looks.
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
 
@@ -23,7 +23,7 @@ func (k *core) registryOf(q *queue.Queue) map[string]*node {
 // checkName returns why a new queue or topic cannot have its name, or nil. One that an earlier release has stored under a reserved name
 // stays usable, and such a topic can have new subscriptions.
 func checkName(d *queue.Definition) *amqp.Error {
-	if isRecord(d) || d.Subscription.Topic != "" {
+	if isRecord(d) || isAnchor(d) || d.Subscription.Topic != "" {
 		return nil
 	}
 	if prefix := queuelink.ReservedPrefix(d.Name); prefix != "" {

@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"qdrouter/broker/queue"
 )
@@ -118,53 +119,79 @@ func (b *Broker) ResumeBridge(name string) error {
 	})
 }
 
-// Promote makes a replica live, or all replicas of a bridge. While the bridge is running, the source hands the queues
-// over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote
-// returns. Without force, incomplete and stale replicas are left as they are, and the error names them.
+// Promote makes a replica live with its family, or all replicas of a bridge. While the bridge is running, the source hands the queues
+// over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote returns. Without
+// force, incomplete and stale replicas are left as they are with their families, and the error names them.
 func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	err = b.executeOnQueue(name, func(k *core, n *node) error {
-		copies := append(n.subscriptionReplicas(), n) // a topic comes last, so its subscriptions miss no message
-		if n.bridge != nil {
-			copies = nil
-			for _, q := range k.state.All() {
-				if d := q.Definition; d.Role == queue.Copy && d.Feed.Bridge == name {
-					copies = append(copies, k.nodes[d.Name])
-				}
-			}
-		} else if n.role == queue.Former && !force {
-			return fmt.Errorf("the queue %q has moved to another site: if that site is lost permanently, --force makes the queue live here with its old contents", name)
-		} else if !n.role.Elsewhere() {
-			return fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
+		copies, err := n.toPromote(k, force)
+		if err != nil {
+			return err
 		}
 		for _, b := range k.bridges {
 			defer b.sendRequest(k) // one request covers all the replicas
 		}
-		var left error
+		held := map[*node]bool{}
 		for _, c := range copies {
-			d, state, feed := c.q.Definition, k.replicaState(c.q), k.bridgeOf(c.q)
-			switch {
-			case force || state == ReplicaOrphaned:
-				c.promote(k)
-			case state == ReplicaStale:
-				left = errors.Join(left, fmt.Errorf("the replica %q is stale, because its queue is no longer replicated to it: --force promotes it as it is", d.Name))
-			case d.Until != 0:
-				left = errors.Join(left, fmt.Errorf("the replica %q is incomplete: --force promotes it as it is", d.Name))
-			case feed.stats.State == BridgeRunning:
-				begun++
-				k.proposeOps(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
-				feed.nextRequest.addHandover(d.Name, c.q.Next())
-			default:
-				c.promote(k)
+			if why := c.checkPromotion(k); why != nil && !force {
+				err, held[c.root(k)] = errors.Join(err, why), true
 			}
 		}
-		return left
+		for _, c := range slices.DeleteFunc(copies, func(c *node) bool { return held[c.root(k)] }) {
+			if feed := k.bridgeOf(c.q); !force && k.replicaState(c.q) != ReplicaOrphaned && feed.stats.State == BridgeRunning {
+				begun++
+				c.claim(k, feed)
+			} else {
+				c.promote(k, false)
+			}
+		}
+		return err
 	})
 	return begun, err
 }
 
-// promote makes a replica live at once. The source is notified when it can be reached.
-func (n *node) promote(k *core) {
-	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
+// toPromote returns the queues that a promotion of n, a replica or a bridge, is about.
+func (n *node) toPromote(k *core, force bool) (copies []*node, err error) {
+	name := n.q.Definition.Name
+	switch root := n.root(k); {
+	case n.bridge != nil:
+	case n.role == queue.Former && !force:
+		return nil, fmt.Errorf("the queue %q has moved to another site: if that site is lost permanently, --force makes the queue live here with its old contents", name)
+	case !n.role.Elsewhere():
+		return nil, fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
+	case root != n:
+		return nil, fmt.Errorf("the queue %q moves only with its topic or template: promote %q", name, root.q.Definition.Name)
+	default:
+		return n.family(k), nil
+	}
+	for _, q := range k.state.All() {
+		if d := q.Definition; d.Role == queue.Copy && d.Feed.Bridge == name {
+			copies = append(copies, k.nodes[d.Name])
+		}
+	}
+	return copies, nil
+}
+
+// checkPromotion returns why a replica can be promoted only by force, or nil.
+func (n *node) checkPromotion(k *core) error {
+	switch d, state := n.q.Definition, k.replicaState(n.q); {
+	case state == ReplicaStale:
+		return fmt.Errorf("the replica %q is stale, because its queue is no longer replicated to it: --force promotes it as it is", d.Name)
+	case d.Until != 0:
+		return fmt.Errorf("the replica %q is incomplete: --force promotes it as it is", d.Name)
+	}
+	return nil
+}
+
+// claim adds the handover of a replica's queue to the next request of its bridge.
+func (n *node) claim(k *core, feed *bridge) {
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Claim(ops, true) })
+	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
+}
+
+// promote makes a replica live at once. The source is notified when it can be reached. hasAll means that it has handed the queue over.
+func (n *node) promote(k *core, hasAll bool) {
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, hasAll), queue.Live) })
 	if feed := k.bridgeOf(n.q); feed != nil {
 		feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 	}

@@ -57,7 +57,8 @@ const (
 func newBridge(k *core, n *node) *bridge {
 	b := &bridge{n: n, buffered: map[queue.Seq]receivedEvent{}}
 	b.stats.State = BridgeConnecting
-	b.follower = replica.Follower{State: &k.state, Bridge: n.q, Touch: func(q *queue.Queue) { k.joinReplicationBatch(q) },
+	b.follower = replica.Follower{State: &k.state, Bridge: n.q, Families: families{k, n.q.Definition.Name},
+		Touch: func(q *queue.Queue) { k.joinReplicationBatch(q) },
 		Ours: func(origin string) bool {
 			return slices.ContainsFunc(k.replicationLogs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},

@@ -7,14 +7,19 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// startHandover starts to hand the queue over to its replica. The handover completes once the deliveries in flight to and from its
+// startHandover starts to hand the queue and its family over to their replicas. The handover completes once the deliveries in flight to and from its
 // clients are settled, so that none of them is duplicated.
 func (n *node) startHandover(k *core, requester string) {
-	if n.q.Definition.Role == queue.Live && n.handoverDeadline == 0 {
-		k.opts.Logf("queue %q: handing it over to another site, at the request of %s", n.q.Definition.Name, requester)
-		n.handoverDeadline = k.elapsed + handoverTimeout
-		k.handovers = append(k.handovers, n)
-		n.schedule(k)
+	if n.q.Definition.Role != queue.Live || n.handoverDeadline != 0 {
+		return
+	}
+	for _, m := range n.family(k) {
+		if m.handoverDeadline == 0 {
+			k.opts.Logf("queue %q: handing it over to another site, at the request of %s", m.q.Definition.Name, requester)
+			m.handoverDeadline = k.elapsed + handoverTimeout
+			k.handovers = append(k.handovers, m)
+			m.schedule(k)
+		}
 	}
 }
 
@@ -64,5 +69,11 @@ func (n *node) applyRoleChange(k *core) {
 		}
 	}
 	n.detachSubscribers(k)
+	for _, c := range n.children(k) {
+		c.followParent(k)
+		if c.role != c.q.Definition.Role { // before the topic takes a message
+			c.applyRoleChange(k)
+		}
+	}
 	k.opts.Moved(n.q.Definition.Name)
 }

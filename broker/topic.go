@@ -49,14 +49,15 @@ func keyOf(s *queue.Subscription) subscriptionKey {
 type topicIndex struct {
 	byName     map[string]*topic
 	named      map[subscriptionKey]*node
-	lastShared uint64  // the last queue.Message.Shared
-	matched    []*node // reusable buffer for the result of node.match
+	ending     map[subscriptionKey]*node // the durable subscriptions whose deletion is not stored yet
+	lastShared uint64                    // the last queue.Message.Shared
+	matched    []*node                   // reusable buffer for the result of node.match
 }
 
 // ensure returns the topic of that name, and adds one without a node if there is none.
 func (x *topicIndex) ensure(name string) *topic {
 	if x.byName == nil {
-		x.byName, x.named = map[string]*topic{}, map[subscriptionKey]*node{}
+		x.byName, x.named, x.ending = map[string]*topic{}, map[subscriptionKey]*node{}, map[subscriptionKey]*node{}
 	}
 	t := x.byName[name]
 	if t == nil {
@@ -242,20 +243,6 @@ func (n *node) detachSubscribers(k *core) {
 			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}
-}
-
-// subscriptionReplicas returns the subscriptions that have the same role as the topic n, and so are promoted with it. It returns
-// nil if n is not a topic.
-func (n *node) subscriptionReplicas() (replicas []*node) {
-	if n.topic == nil {
-		return nil
-	}
-	for _, s := range n.topic.subscriptions {
-		if s.role == n.role {
-			replicas = append(replicas, s)
-		}
-	}
-	return replicas
 }
 
 // TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.

@@ -95,7 +95,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 	}
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
-		if old.q.Definition.Subscription == s && old.role == queue.Live && (s.Shared || len(old.receivers) == 0) {
+		if old.takesConsumerOf(&s) {
 			if old.subscription.createdBy != client.Attempt {
 				old.subscription.createdBy = ""
 			}
@@ -126,6 +126,11 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { made.subscription.storing = false })
 	}
 	return made, nil
+}
+
+// takesConsumerOf reports whether the subscription n is s, and can take another consumer.
+func (n *node) takesConsumerOf(s *queue.Subscription) bool {
+	return n.q.Definition.Subscription == *s && n.role == queue.Live && (s.Shared || len(n.receivers) == 0)
 }
 
 // checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
@@ -216,7 +221,19 @@ func errNoSubscription(name string) *amqp.Error {
 // has created the subscription and no other link has attached to it. An error refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.findDurable(client, a.Source)
-	switch {
+	answerWhenStored := func(n *node) *amqp.Error {
+		s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has the name by then is a later one, and stays
+			s.answerAttach(k, el, a, k.errSubscriptionGone(client.Name))
+			s.c.notifyGuardDetach(a.Role)
+		})
+		return nil
+	}
+	asked := requestedSubscription(client, a.Source)
+	switch ending, t := k.topics.ending[keyOf(&asked)], k.lookup(topic); {
+	case n == nil && ending != nil:
+		return answerWhenStored(ending)
+	case client.Action != queuelink.Find && ((n != nil && n.role != queue.Live) || (t != nil && t.role != queue.Live)):
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", client.Name)}
 	case n == nil || n.role != queue.Live || (client.Action != queuelink.Find && address.Plain(n.subscription.topic.name) != topic):
 		return k.errSubscriptionGone(client.Name)
 	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
@@ -235,12 +252,21 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	case len(n.receivers) > 0:
 		return errSubscriptionInUse(client.Name)
 	}
+	n.endSubscription(k)
+	return answerWhenStored(n)
+}
+
+// endSubscription deletes a durable subscription. Until that is stored, no answer says that it does not exist.
+func (n *node) endSubscription(k *core) {
+	key := keyOf(&n.q.Definition.Subscription)
 	n.delete(k)
-	s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has the name by then is a later one, and stays
-		s.answerAttach(k, el, a, k.errSubscriptionGone(client.Name))
-		s.c.notifyGuardDetach(a.Role)
+	k.topics.ending[key] = n
+	b := k.batchFor(n, true)
+	b.callbacks = append(b.callbacks, func(error) {
+		if k.topics.ending[key] == n {
+			delete(k.topics.ending, key)
+		}
 	})
-	return nil
 }
 
 // checkSuccessor returns why the durable subscription n cannot give way to the one that a client's source asks for at topic. It returns
@@ -251,7 +277,7 @@ func (n *node) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.S
 	if topic == address.Plain(own.name) {
 		asked.Topic = own.name
 	}
-	if asked == n.q.Definition.Subscription && (asked.Shared || len(n.receivers) == 0) {
+	if n.takesConsumerOf(&asked) {
 		return nil
 	}
 	_, invalid := newFilter(&k.state, src.Filter)
@@ -273,7 +299,7 @@ func (l *outLink) unsubscribe(k *core) {
 	case n.storeFailed(k):
 		failure = k.errStoreFailed()
 	case len(n.receivers) == 0:
-		n.delete(k)
+		n.endSubscription(k)
 		l.s.afterCommit(k, n, func(err error) {
 			if err != nil {
 				failure = k.errStoreFailed()

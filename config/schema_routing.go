@@ -27,6 +27,8 @@ var routingTypes = []EntityType{
 				Description: "forwarding priority of messages to these addresses, 0 to 9. It overrides the priority in the message header"},
 			{Name: "enableFallback", Type: Boolean, Wire: "boolean", Default: false, Create: true,
 				Description: "whether messages are sent to the address's fallback destination when it has no other consumer"},
+			{Name: "brokered", Type: Boolean, Wire: "boolean", Create: true, New: true,
+				Description: "whether the addresses are embedded queues or topics. Their clients then wait until a broker has reported the name, even at a router that has never been connected"},
 		},
 		Unlisted: []Attribute{
 			{Name: "fallback", Type: Boolean, Wire: "boolean",

@@ -27,6 +27,8 @@ type LinkRoute struct {
 	// If these are set, the route serves only the named replication bridge of the named embedded broker.
 	Broker, Bridge string
 
+	Embedded bool // it leads to an embedded broker, and ignores external containers of the same id
+
 	Active bool // a connection to its container is open
 }
 
@@ -249,6 +251,9 @@ func (lr *linkRoute) row() LinkRoute {
 
 // opened and closed are the callbacks of the route's watch.
 func (lr *linkRoute) opened(c *router.Conn) {
+	if lr.Embedded && !c.Embedded() {
+		return
+	}
 	lr.conns = append(lr.conns, c)
 	lr.log("Link Route Activated", c)
 	lr.target.addConn(c)

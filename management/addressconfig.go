@@ -20,6 +20,7 @@ var addressConfigColumns = columns[router.AddressConfig]{
 	"priority":       func(c *router.AddressConfig) any { return int32(c.Priority) },
 	"fallback":       func(c *router.AddressConfig) any { return c.Fallback },
 	"enableFallback": func(c *router.AddressConfig) any { return c.Fallback },
+	"brokered":       func(c *router.AddressConfig) any { return c.Brokered },
 }
 
 func addressConfigRows(a *Agent, _ Asker) table {
@@ -76,6 +77,6 @@ func AddressConfig(e *config.Entity) (router.AddressConfig, error) {
 	}
 	return router.AddressConfig{
 		Name: e.Str("name"), Prefix: s.Prefix, Pattern: s.Pattern, Distribution: distribution,
-		IngressPhase: s.IngressPhase, EgressPhase: s.EgressPhase, Priority: s.Priority, Fallback: s.Fallback,
+		IngressPhase: s.IngressPhase, EgressPhase: s.EgressPhase, Priority: s.Priority, Fallback: s.Fallback, Brokered: e.Bool("brokered"),
 	}, nil
 }

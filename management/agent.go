@@ -71,23 +71,27 @@ type Agent struct {
 	roleChanges chan roleChange // queues whose replication role has changed
 
 	backups backupSessions
+	held    heldReplies
 
 	reloadMu                     sync.Mutex     // taken before mu; guards file
 	startupConfig, currentConfig *config.Config // the startup configuration, and the one that was loaded last
 
-	mu              watchedMutex // guards the fields below; held while a request is handled
-	entities        store
-	indexes         map[*entityKind]*objectIndex // indexes of core objects, built on first use
-	fromFile        fileObjects
-	waypoints       map[string]*waypoint     // by queue name
-	ownedRoutes     map[string][]string      // identities of link routes, by the identity of their template, source or bridge
-	drainingBrokers map[string]bool          // brokers to delete once their queues have drained
-	awaitedDrains   map[<-chan struct{}]bool // the results of Broker.Gone that cleanUpAfterDrain waits for
-	listedAsConfig  map[string]*entityKind   // by identity: core objects created by request that 1.19 would also list as configuration
-	memberOps       map[string]memberOps     // by cluster name
-	router          *entity
-	nextNumber      map[string]int64 // next identity number, by type name
-	cursors         cursorSet
+	mu               watchedMutex // guards the fields below; held while a request is handled
+	entities         store
+	indexes          map[*entityKind]*objectIndex // indexes of core objects, built on first use
+	fromFile         fileObjects
+	waypoints        map[string]*waypoint     // by queue name
+	ownedRoutes      map[string][]string      // identities of link routes, by the identity of their template, source or bridge
+	lists            map[string]*brokerList   // by broker name
+	deletedTemplates []string                 // identities, until updateLists
+	reloading        bool                     // updateLists waits for the end of the reload
+	drainingBrokers  map[string]bool          // brokers to delete once their queues have drained
+	awaitedDrains    map[<-chan struct{}]bool // the results of Broker.Gone that cleanUpAfterDrain waits for
+	listedAsConfig   map[string]*entityKind   // by identity: core objects created by request that 1.19 would also list as configuration
+	memberOps        map[string]memberOps     // by cluster name
+	router           *entity
+	nextNumber       map[string]int64 // next identity number, by type name
+	cursors          cursorSet
 }
 
 // New starts an agent with the entities of the configuration and subscribes it to its addresses. The caller is responsible for
@@ -121,7 +125,8 @@ func New(o Options) (*Agent, error) {
 		cursors:        cursorSet{},
 
 		waypoints: map[string]*waypoint{}, ownedRoutes: map[string][]string{}, drainingBrokers: map[string]bool{},
-		awaitedDrains: map[<-chan struct{}]bool{}, mu: newWatchedMutex(),
+		awaitedDrains: map[<-chan struct{}]bool{}, lists: map[string]*brokerList{}, mu: newWatchedMutex(),
+		held: heldReplies{queue: make(chan heldReply, maxHeldReplies), byConnection: map[uint64]int{}},
 	}
 	a.directory = noDirectory{}
 	if d, ok := o.Core.(queueDirectory); ok {
@@ -143,6 +148,7 @@ func New(o Options) (*Agent, error) {
 		a.core.Subscribe("$management", true, a.receive),
 	}
 	a.goroutines.Go(a.run)
+	a.goroutines.Go(a.sendHeldReplies)
 	return a, nil
 }
 
@@ -316,7 +322,9 @@ func (a *Agent) serve(r queuedRequest) {
 		}
 		return
 	}
-	a.reply(&req, &resp, memory)
+	if !a.holdReply(&req, &resp, memory) {
+		a.reply(&req, &resp, memory)
+	}
 }
 
 // replyThrottled waits for the throttle and then replies. If the agent stops first, no reply is sent.

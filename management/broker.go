@@ -14,7 +14,10 @@ func createBroker(a *Agent, e *entity) error {
 }
 
 // updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.
-func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
+func updateBroker(a *Agent, e *entity) error {
+	a.listOf(e.config.Str("name")).outdated = true
+	return a.configureBroker(e.config)
+}
 
 // deleteBroker closes a broker and deletes its waypoints and link routes. Its data stays on disk and is loaded if the broker is
 // created again. It refuses if the broker is part of a cluster, or has messages or a durable subscription that are not stored on
@@ -43,7 +46,10 @@ func deleteBroker(a *Agent, e *entity) error {
 		a.deleteRoutes(name + "/" + b.Definition.Name)
 	}
 	a.mu.unwatch()
-	return a.server.DeleteBroker(name)
+	err := a.server.DeleteBroker(name)
+	delete(a.lists, name)
+	a.directory.RemoveBroker(name)
+	return err
 }
 
 // refreshBroker adds the broker's state and statistics to attrs, unless the broker is still being created.
@@ -117,10 +123,10 @@ func (a *Agent) brokerSection(name string) (*config.Entity, error) {
 }
 
 // reconfigureBroker calls configureBroker with the stored section of the named broker. It fails if there is no such broker.
-func (a *Agent) reconfigureBroker(name string, without *entity) error {
+func (a *Agent) reconfigureBroker(name string) error {
 	owner, err := a.brokerSection(name)
 	if err != nil {
 		return err
 	}
-	return a.configureBroker(owner, without)
+	return a.configureBroker(owner)
 }

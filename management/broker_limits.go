@@ -7,13 +7,13 @@ import (
 	"qdrouter/config"
 )
 
-// configureBroker gives the broker of section its limits and all its templates except without, which is being deleted or is nil.
+// configureBroker gives the broker of section its limits and all its templates.
 // Dynamic and template queues that it creates from now on have the defaults of its section.
-func (a *Agent) configureBroker(section *config.Entity, without *entity) error {
+func (a *Agent) configureBroker(section *config.Entity) error {
 	name := section.Str("name")
 	var templates []broker.Template
 	for e := range a.entities.list.All() {
-		if !e.config.IsTemplate() || e == without || e.config.Str("broker") != name {
+		if !e.config.IsTemplate() || e.config.Str("broker") != name {
 			continue
 		}
 		t, err := templateOf(e.config, section)

@@ -30,10 +30,18 @@ type appliedSections struct {
 
 // appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
 func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
-	if json.Unmarshal([]byte(b.AppliedSections()), &r) != nil || r.Digests == nil {
+	if r = parseAppliedSections(b.AppliedSections()); r.Digests == nil {
 		return appliedSections{Digests: map[string]string{}}, false
 	}
 	return r, true
+}
+
+// parseAppliedSections decodes a record. It returns the zero value for any other text.
+func parseAppliedSections(text string) (r appliedSections) {
+	if json.Unmarshal([]byte(text), &r) != nil {
+		return appliedSections{}
+	}
+	return r
 }
 
 func (a *Agent) storeAppliedSections(name string, r appliedSections) {
@@ -295,11 +303,6 @@ func (a *Agent) LoadQueues() error {
 		}
 		a.setLimits(e.config)
 	}
-	for e := range a.entities.list.All() { // before their link routes, as the router reviews its address table for each
-		if e.config.IsTemplate() && e.config.Bool("linkRoute") {
-			a.advertiseTemplate(e.config, true)
-		}
-	}
 	for _, e := range slices.Collect(a.entities.list.All()) {
 		if e.config.IsTemplate() {
 			if err := createTemplate(a, e); err != nil {
@@ -312,6 +315,7 @@ func (a *Agent) LoadQueues() error {
 		a.applyFile(b.Str("name"))
 		a.restoreWaypoints(b.Str("name"))
 	}
+	a.updateLists()
 	return nil
 }
 

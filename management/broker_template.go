@@ -6,30 +6,31 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/directory"
 )
 
-// addTemplateRoutes advertises a template and creates its link routes, which serve the clients of routers that have no queue
-// directory. It does nothing if the template's linkRoute attribute is false.
+// addTemplateRoutes creates a template's link routes, which serve the clients of routers that have no queue directory. It keeps those of
+// an earlier version of the template, and does nothing if its linkRoute attribute is false.
 func (a *Agent) addTemplateRoutes(e *entity) error {
-	if !e.config.Bool("linkRoute") {
+	if !e.config.Bool("linkRoute") || a.ownedRoutes[e.identity] != nil {
 		return nil
 	}
-	a.advertiseTemplate(e.config, true)
-	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
+	broker, key := e.config.Str("broker"), templateKey(e.config)
+	if list := a.listOf(broker); !list.fromTemplate[key] { // so that this router's clients wait for updateLists, and do not take the routes
+		list.fromTemplate[key] = true
+		a.directory.ListName(broker, key, &directory.Entry{Role: directory.Standby, Topic: e.kind.Name == "topicTemplate"})
+	}
+	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: broker}})
 }
 
-// advertiseTemplate enters a template in the directory if has is set, and withdraws it otherwise. The order of the updates ensures
-// that a topic template never appears as one for queues.
-func (a *Agent) advertiseTemplate(e *config.Entity, has bool) {
-	broker, prefix, topics := e.Str("broker"), e.Str("prefix"), e.Type.Name == "topicTemplate"
-	if topics && has {
-		a.advertiseTopic(broker, prefix, queuelink.TopicTemplate, true)
+// deleteUnusedTemplateRoutes deletes the link routes of the deleted templates, unless they were created again.
+func (a *Agent) deleteUnusedTemplateRoutes() {
+	for _, identity := range a.deletedTemplates {
+		if e := a.entity(identity); e == nil || !e.config.Bool("linkRoute") {
+			a.deleteRoutes(identity)
+		}
 	}
-	a.directory.AdvertiseTemplate(broker, prefix, has)
-	if topics && !has {
-		a.advertiseTopic(broker, prefix, queuelink.TopicTemplate, false)
-	}
+	a.deletedTemplates = nil
 }
 
 // addRoutes creates a link route in each direction with the attributes in route, owned by the entity with the given identity. After
@@ -54,8 +55,8 @@ func (a *Agent) deleteRoutes(identity string) {
 	delete(a.ownedRoutes, identity)
 }
 
-// createTemplate validates a queue or topic template, calls addTemplateRoutes, and adds the template to its broker. After an error,
-// nothing has changed.
+// createTemplate validates a queue or topic template, calls addTemplateRoutes, and adds the template to its broker. updateLists completes
+// that, or undoes it after an error.
 func createTemplate(a *Agent, e *entity) error {
 	name := e.config.Str("broker")
 	owner, err := a.brokerSection(name)
@@ -74,32 +75,19 @@ func createTemplate(a *Agent, e *entity) error {
 	if err := a.server.Broker(name).CheckSettings(&t.Definition); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
+	a.listOf(name).outdated = true
 	if err := a.addTemplateRoutes(e); err != nil {
-		a.withdrawTemplate(e)
 		return err
 	}
 	a.server.Broker(name).AddTemplate(t)
 	return nil
 }
 
-// withdrawTemplate withdraws a template from the directory, unless another template of its broker has the same record.
-func (a *Agent) withdrawTemplate(e *entity) {
-	prefix := queuelink.TemplatePrefix(e.config.Str("prefix"))
-	for other := range a.entities.list.All() {
-		c := other.config
-		if other != e && c.Type == e.config.Type && c.Bool("linkRoute") && c.Str("broker") == e.config.Str("broker") &&
-			queuelink.TemplatePrefix(c.Str("prefix")) == prefix {
-			return
-		}
-	}
-	a.advertiseTemplate(e.config, false)
-}
-
-// deleteTemplate deletes a template's link routes, withdraws it from the directory, and reconfigures its broker without it.
+// deleteTemplate leaves the removal of a template to updateLists, because a reload may create it again with other settings.
 func deleteTemplate(a *Agent, e *entity) error {
-	a.deleteRoutes(e.identity)
-	a.withdrawTemplate(e)
-	return a.reconfigureBroker(e.config.Str("broker"), e)
+	a.deletedTemplates = append(a.deletedTemplates, e.identity)
+	a.listOf(e.config.Str("broker")).outdated = true
+	return nil
 }
 
 // templateOf converts the template section e to a broker.Template. owner is the section of its broker. Invalid settings are a bad

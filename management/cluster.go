@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
@@ -200,11 +202,12 @@ func (a *Agent) BrokerOpened(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.unwatch()
-	if err := a.reconfigureBroker(name, nil); err != nil {
+	if err := a.reconfigureBroker(name); err != nil {
 		a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 	}
 	a.applyFile(name)
 	a.restoreWaypoints(name)
+	a.updateLists()
 }
 
 // queuesInFile returns the broker's queue and topic sections in the configuration that was loaded last.
@@ -217,12 +220,19 @@ func (a *Agent) queuesInFile(broker string) []*config.Entity {
 func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.server.Broker(name).Where() == nil {
+	b := a.server.Broker(name)
+	if b.Where() == nil {
 		return // this member has become the leader in the meantime
 	}
-	needed := map[string]bool{}
-	for _, e := range a.queuesInFile(name) {
-		needed[e.Str("name")] = e.Bool("waypoint")
+	a.describeBroker(name, b)
+	if list := a.listOf(name); list.opened != nil {
+		list.opened, list.outdated = nil, true
+	}
+	defer a.updateLists()
+	needed, applied := map[string]bool{}, parseAppliedSections(broker.AppliedSectionsIn(queues))
+	for _, e := range a.queuesInFile(name) { // a durable queue that was applied and is not in the store was deleted by a request
+		d, err := a.definitionOf(e)
+		needed[e.Str("name")] = e.Bool("waypoint") && !(err == nil && d.Durable && applied.Digests[d.Name] == digestOf(*d))
 	}
 	for _, d := range queues {
 		needed[d.Name] = servesAddress(&d)
@@ -238,4 +248,9 @@ func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 			a.deleteWaypoint(name, queue)
 		}
 	}
+	keys := maps.Clone(a.listOf(name).fromTemplate)
+	for queue, listed := range needed {
+		keys[nameKey(queue)] = listed
+	}
+	a.directory.KeepNames(name, keys)
 }

@@ -52,6 +52,7 @@ func (a *Agent) Handle(req Request) Response {
 	} else if !hadBroker {
 		a.removeDefaultBroker()
 	}
+	a.updateLists()
 	a.logResponse(&req, &resp)
 	return resp
 }

@@ -237,6 +237,14 @@ func newKinds() []*entityKind {
 			rows: subscriptionRows, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readSelected, opDelete: deleteSubscription},
 		},
+		"knownBroker": {
+			rows: knownBrokerRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, "FORGET": forgetBroker},
+		},
+		"nameConflict": {
+			rows: nameConflictRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},
+		},
 		"console": {
 			coreOps: map[string]coreOp{opQuery: forbidden, opRead: forbidden, opCreate: forbidden, opUpdate: forbidden, opDelete: forbidden},
 		},

@@ -94,6 +94,7 @@ func createLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 		Name: req.text("name"), Prefix: scalarText(body["prefix"]), Pattern: scalarText(body["pattern"]),
 		Direction: k.Attribute("direction").Tag(body[direction]), Connection: scalarText(body["connection"]), ContainerID: scalarText(body["containerId"]),
 		AddExternalPrefix: scalarText(body["addExternalPrefix"]), DelExternalPrefix: scalarText(body["delExternalPrefix"]),
+		Embedded: req.forQueue,
 	}
 	if wanted.Name == "" {
 		wanted.Name = scalarText(body["name"])

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"maps"
 	"strings"
 	"time"
@@ -210,7 +211,7 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, there := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); there {
 		return nil, badRequest("The queue '%s' already exists", q.Definition.Name)
 	}
-	if err := a.checkDiscardLoops(e); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
 	if err := a.declareQueue(e); err != nil {
@@ -237,6 +238,11 @@ func (a *Agent) requestedEntity(k *entityKind, req *Request) (*config.Entity, er
 	}
 	attrs["name"] = name
 	delete(attrs, "type")
+	if isQueueOrTopic(k.Name) {
+		if err := takeForce(req, attrs); err != nil {
+			return nil, err
+		}
+	}
 	if err := config.CheckCreate(k.EntityType, attrs); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
@@ -353,8 +359,8 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 		a.followBroker(q.broker, d.Name)
 		return badRequest("%s", oneLine(err))
 	}
-	if !d.Waypoint && q.Definition.Waypoint {
-		a.deleteWaypoint(q.broker, d.Name)
+	if !d.Waypoint {
+		a.followBroker(q.broker, d.Name)
 	}
 	return nil
 }

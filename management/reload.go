@@ -99,6 +99,8 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.entities.unremoved = nil
 	var r Reload
 	r.addDone(slices.Concat(logs, vhosts)...)
+	a.reloading = true
+	release := a.directory.HoldRemovals()
 	a.reloadBrokers(&r, brokers, opened)
 	a.reloadEntities(&r, entities)
 	a.reloadObjects(&r, objects)
@@ -107,6 +109,9 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	}
 	a.mu.unwatch()
 	a.reloadQueues(&r, stored)
+	a.reloading = false
+	a.updateLists()
+	release()
 	a.removeBrokers(&r, brokers)
 	a.currentConfig = file
 	r.Left = append(r.Left, a.needRestart(file)...)

@@ -137,7 +137,8 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 			r.addDone(c)
 		}
 		a.entities.replaceConfig(e, &changed)
-		if err := a.configureBroker(&changed, nil); err != nil {
+		a.listOf(changed.Str("name")).outdated = true
+		if err := a.configureBroker(&changed); err != nil {
 			a.reportFailure(r, c, err)
 		}
 	}
@@ -241,6 +242,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 			return err
 		}
 		a.deleteRoutes(c.key)
+		a.listOf(c.before.Str("broker")).outdated = true
 		r.addDone(c)
 		return nil
 	}

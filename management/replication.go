@@ -154,6 +154,7 @@ func (a *Agent) applyReplication(e *config.Entity) error {
 	} else if _, taken := b.Queue(d.Name); taken {
 		return badRequest("The queue '%s' already exists", d.Name)
 	}
+	a.listOf(name).outdated = true
 	a.deleteRoutes(name + "/" + d.Name) // attached links stay
 	err = a.routeDefinition(name, d)    // first, because this step can be undone without the disk
 	if err == nil {
@@ -247,6 +248,7 @@ func deleteReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	a.deleteRoutes(owner + "/" + name)
+	a.listOf(owner).outdated = true
 	a.forgetRemoval(owner + "/" + name)
 	return nil, nil
 }
@@ -365,16 +367,29 @@ func (a *Agent) QueueMoved(broker, queue string) {
 	}
 }
 
-// applyRoleChange adds or removes the waypoint of the queue that m names, or of all queues, to match its role. It takes a.mu.
+// applyRoleChange updates the waypoint and directory entry of the queue or template that m names, or of all. It takes a.mu.
 func (a *Agent) applyRoleChange(m roleChange) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	rows := queueRows(a, Asker{}).(*snapshot[queueRow]).rows
-	if m.queue != "" {
-		rows = queuesByIdentity(a, []string{m.broker + "/" + m.queue}).(*snapshot[queueRow]).rows
-	}
-	for _, q := range rows {
-		a.syncWaypoint(q.broker, &q.Definition)
+	defer a.updateLists()
+	b := a.server.Broker(m.broker)
+	switch {
+	case m.queue == "":
+		for _, q := range queueRows(a, Asker{}).(*snapshot[queueRow]).rows {
+			a.syncWaypoint(q.broker, &q.Definition)
+		}
+		for _, l := range a.lists {
+			l.outdated = true
+		}
+	case b == nil:
+	case broker.IsTemplateAnchor(m.queue):
+		a.listOf(m.broker).outdated = true
+	default:
+		if q, exists := b.QueueAt(m.queue); exists {
+			a.syncWaypoint(m.broker, &q.Definition)
+		} else if key := nameKey(m.queue); a.listOf(m.broker).fromTemplate[key] && b.Where() == nil {
+			a.withdrawName(m.broker, key)
+		}
 	}
 }
 

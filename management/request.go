@@ -18,6 +18,7 @@ type Request struct {
 	From          Asker
 
 	forQueue bool // the agent issued the request on behalf of an embedded queue
+	force    bool // a CREATE may give a name a second meaning
 
 	requester *access.Requester  // nil until Handle, unless the request came with one
 	send      func(reply []byte) // sends the reply to a restricted requester; nil means Core.Send

@@ -16,6 +16,7 @@ type routerView struct {
 	id, mode, version, metadata string
 	workers                     int64
 	evictedEvents               uint64 // events evicted from the history
+	stateFile, stateFileError   string
 }
 
 var routerColumns = columns[routerView]{
@@ -71,6 +72,8 @@ var routerColumns = columns[routerView]{
 	"connectionsFailed":  func(r *routerView) any { return r.ConnectionsFailed },
 	"recentFailures":     func(r *routerView) any { return recentFailures(r.Recent) },
 	"eventsForgotten":    func(r *routerView) any { return r.evictedEvents },
+	"stateFile":          func(r *routerView) any { return orNull(r.stateFile) },
+	"stateFileError":     func(r *routerView) any { return orNull(r.stateFileError) },
 }
 
 // recentFailures converts the recent refusals and failures to a list of maps, newest first.
@@ -105,15 +108,21 @@ func routerRows(a *Agent, _ Asker) table {
 	settings := a.router.config
 	stats := a.core.Stats()
 	_, forgotten := a.core.Events()
+	var stateFile, stateFileError string
+	if s, ok := a.server.(interface{ StateFile() (path, problem string) }); ok {
+		stateFile, stateFileError = s.StateFile()
+	}
 	return &snapshot[routerView]{[]routerView{{
-		RouterStats:   stats,
-		Failures:      a.core.Failures(),
-		id:            a.routerID,
-		mode:          settings.Str("mode"),
-		version:       a.version,
-		metadata:      settings.Str("metadata"),
-		workers:       settings.Int("workerThreads"),
-		evictedEvents: forgotten,
+		RouterStats:    stats,
+		Failures:       a.core.Failures(),
+		id:             a.routerID,
+		mode:           settings.Str("mode"),
+		version:        a.version,
+		metadata:       settings.Str("metadata"),
+		workers:        settings.Int("workerThreads"),
+		evictedEvents:  forgotten,
+		stateFile:      stateFile,
+		stateFileError: stateFileError,
 	}}, routerColumns}
 }
 

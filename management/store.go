@@ -179,6 +179,11 @@ func (a *Agent) create(req *Request) (any, error) {
 			return nil, badRequest("'%s' is %s, the placeholder that management shows for secrets; give the real value", key, config.Mask)
 		}
 	}
+	if t.Name == "queueTemplate" || t.Name == "topicTemplate" {
+		if err := takeForce(req, attrs); err != nil {
+			return nil, err
+		}
+	}
 	if err := config.CheckCreate(t, attrs); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
@@ -192,6 +197,11 @@ func (a *Agent) create(req *Request) (any, error) {
 	}
 	if c.HasBroker() {
 		if _, err := a.assignBroker(c); err != nil {
+			return nil, err
+		}
+	}
+	if c.IsTemplate() {
+		if err := a.checkMeaning(req, c); err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -149,7 +150,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
 		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
 	}
-	if err := a.checkDiscardLoops(e); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()

@@ -1,39 +1,15 @@
 package management
 
 import (
+	"maps"
 	"slices"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/directory"
 )
-
-// queueDirectory is the optional part of a [Core] that advertises this router's queues to the network.
-type queueDirectory interface {
-	AdvertiseQueue(broker, name string, kind queuelink.Kind)
-	AdvertiseTemplate(broker, prefix string, has bool)
-}
-
-// topicDirectory is the optional part of a [Core] that marks this router's topics in the queue directory.
-type topicDirectory interface {
-	AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool)
-}
-
-// advertiseTopic adds a topic record to the directory if has is set, and withdraws it otherwise. It does nothing if the directory
-// does not support topics.
-func (a *Agent) advertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
-	if d, ok := a.directory.(topicDirectory); ok {
-		d.AdvertiseTopic(broker, name, kind, has)
-	}
-}
-
-// noDirectory is the queueDirectory for a Core that has none. Clients then reach queues through their waypoints.
-type noDirectory struct{}
-
-func (noDirectory) AdvertiseQueue(string, string, queuelink.Kind) {}
-func (noDirectory) AdvertiseTemplate(string, string, bool)        {}
 
 // A waypoint is an address whose messages pass through the queues with its name, on one or more brokers.
 type waypoint struct {
@@ -43,8 +19,8 @@ type waypoint struct {
 
 // addWaypoint routes messages for the address with a queue's name into the queue, and from the queue to the address's receivers. It
 // advertises the queue, and creates an address object and two autoLinks, as requests would. An existing address section with
-// distinct phases is used as it is. A topic gets no autoLink for receivers. A draining queue gets none for new messages, and
-// cleanUpAfterDrain is started for it. On error the waypoint is deleted.
+// distinct phases is used as it is. A topic gets no autoLink for receivers, and none for publishes if those go to another
+// broker. A draining queue gets none for new messages, and cleanUpAfterDrain is started for it. On error the waypoint is deleted.
 func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 	name := d.Name
 	w := a.waypoints[name]
@@ -67,11 +43,18 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		}
 		w.address = made
 	}
+	takesMessages := !isDraining(d) && !(d.Topic.Enabled && a.directory.StandingOf(broker, nameKey(name)).Secondary)
+	if !takesMessages {
+		a.deleteAutoLink(broker, name, "out")
+	}
+	if d.Topic.Enabled { // a cluster's follower may have had a queue of the name
+		a.deleteAutoLink(broker, name, "in")
+	}
 	for _, link := range []struct {
 		direction string
 		phase     int
 	}{{"out", c.IngressPhase}, {"in", c.EgressPhase}} {
-		if links[link.direction] != "" || (link.direction == "out" && isDraining(d)) || (link.direction == "in" && d.Topic.Enabled) {
+		if links[link.direction] != "" || (link.direction == "out" && !takesMessages) || (link.direction == "in" && d.Topic.Enabled) {
 			continue
 		}
 		made, err := a.createInternal("router.config.autoLink", "queue/"+broker+"/"+name+"/"+link.direction, amqp.Map{
@@ -92,32 +75,8 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 
 // deleteWaypoint undoes addWaypoint. Messages in flight to the queue still arrive.
 func (a *Agent) deleteWaypoint(broker, name string) {
-	a.directory.AdvertiseQueue(broker, name, 0)
-	a.advertiseTopic(broker, name, queuelink.Topic, false)
+	a.withdrawName(broker, nameKey(name))
 	a.deleteAutoLinks(broker, name)
-}
-
-// advertiseQueue enters a queue or topic in the directory, by which clients of every router reach it, as live, draining or standby.
-// It withdraws one that is not a waypoint or whose role serves no clients.
-func (a *Agent) advertiseQueue(broker string, d *queue.Definition) {
-	var kind queuelink.Kind
-	switch {
-	case !d.Waypoint:
-	case d.Role.Elsewhere():
-		kind = queuelink.Standby
-	case d.Role != queue.Live:
-	case isDraining(d):
-		kind = queuelink.Draining
-	default:
-		kind = queuelink.Live
-	}
-	if d.Topic.Enabled && kind != 0 {
-		a.advertiseTopic(broker, d.Name, queuelink.Topic, true)
-	}
-	a.directory.AdvertiseQueue(broker, d.Name, kind)
-	if d.Topic.Enabled && kind == 0 {
-		a.advertiseTopic(broker, d.Name, queuelink.Topic, false)
-	}
 }
 
 // syncWaypoint updates a queue's waypoint and directory record to match its definition. It logs a failure.
@@ -144,6 +103,14 @@ func (a *Agent) followBroker(broker, name string) (exists bool) {
 		a.deleteWaypoint(broker, name)
 	}
 	return exists
+}
+
+// deleteAutoLink deletes a broker's autoLink of one direction for the named queue, if it has that.
+func (a *Agent) deleteAutoLink(broker, name, direction string) {
+	if w := a.waypoints[name]; w != nil && w.autoLinks[broker][direction] != "" {
+		a.deleteInternal("router.config.autoLink", w.autoLinks[broker][direction])
+		delete(w.autoLinks[broker], direction)
+	}
 }
 
 // deleteAutoLinks deletes a broker's autoLinks for the named queue. If no other broker shares the waypoint, it also deletes the
@@ -176,10 +143,7 @@ func (a *Agent) drainQueue(q *queueRow) error {
 	d := q.Definition
 	d.Lifetime = queue.WithoutMessages
 	a.advertiseQueue(q.broker, &d)
-	if w := a.waypoints[d.Name]; w != nil && w.autoLinks[q.broker]["out"] != "" {
-		a.deleteInternal("router.config.autoLink", w.autoLinks[q.broker]["out"])
-		delete(w.autoLinks[q.broker], "out")
-	}
+	a.deleteAutoLink(q.broker, d.Name, "out")
 	if err := a.server.Broker(q.broker).Update(d); err != nil {
 		a.followBroker(q.broker, d.Name)
 		return internalError("%s", oneLine(err))
@@ -222,17 +186,32 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 	})
 }
 
-// restoreWaypoints creates the replication link routes of the named broker, and syncs the waypoints of its queues. It logs
-// failures.
+// restoreWaypoints creates the replication link routes of the named broker, and makes its waypoints and names match its queues. It logs
+// failures. updateLists must follow.
 func (a *Agent) restoreWaypoints(name string) {
 	if err := a.routeReplication(name); err != nil {
 		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
 	}
-	for _, q := range a.server.Broker(name).Queues() {
+	b, list := a.server.Broker(name), a.listOf(name)
+	list.outdated = true
+	if b.Where() != nil {
+		return
+	}
+	list.opened = b
+	keys := map[directory.Key]bool{}
+	maps.Copy(keys, list.fromTemplate)
+	for _, q := range b.Queues() {
 		if q.Definition.Waypoint {
+			keys[nameKey(q.Definition.Name)] = true
 			a.syncWaypoint(name, &q.Definition)
 		}
 	}
+	for queue, w := range a.waypoints { // from the time as a cluster's follower
+		if w.autoLinks[name] != nil && !keys[nameKey(queue)] {
+			a.deleteAutoLinks(name, queue)
+		}
+	}
+	a.directory.KeepNames(name, keys)
 }
 
 // hasDrainingQueues reports whether a broker has queues that will be deleted once they are empty.

@@ -13,6 +13,7 @@ type AddressConfig struct {
 	EgressPhase  int
 	Priority     int // 0..9, -1 = none
 	Fallback     bool
+	Brokered     bool // clients wait for an embedded queue or topic, instead of using an ordinary address
 }
 
 // Waypoint reports whether the phases are those of a waypoint.
@@ -83,6 +84,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 		cfg.ID = r.NextIdentity()
 		kept.ID = cfg.ID
 		r.configs.Add(kept.ID, kept.Name, &kept)
+		r.queues.countBrokered(&kept, 1)
 	})
 	return cfg, err
 }
@@ -97,6 +99,7 @@ func (r *Router) DeleteAddressConfig(id uint64) error {
 		if cfg, ok := r.configs.Remove(id); ok {
 			pattern, _ := address.ParsePattern(cfg.Prefix, cfg.Pattern)
 			r.patterns.Remove(pattern)
+			r.queues.countBrokered(cfg, -1)
 			err = nil
 		}
 	})

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"crypto/rand"
 	"strings"
 
@@ -39,7 +40,7 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 	}
 	var denied *denial
-	if c.remote.Load().restricted() {
+	if c.remote.Load().restricted() && !c.isListLink(a) {
 		denied = e.out.admitLink(k, a)
 	}
 	e.in.b.post(event{kind: eventAttach, link: k, attach: a, denied: denied})
@@ -54,6 +55,10 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, denied *denial) {
 		} else {
 			r.refuseAndUnlock(s, l, a, denied.err, denied.setting)
 		}
+		return
+	}
+	if l.conn.isListLink(a) {
+		r.queues.acceptListLink(l, a)
 		return
 	}
 	p := l.conn.attachPeer()
@@ -126,6 +131,7 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
 		}
 		if l.out != nil {
 			l.out.requestedSource = queueSourceOptions(a.Source)
+			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key))
 		}
 	}
 	var at *addressEntry
@@ -170,7 +176,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 	s.ensureOutputBuffer()
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if at != nil && l.conn.servesClients() {
-		s.noteBrokerless(l, at, reply)
+		s.noteBrokerless(l, reply, r.keepsNoTerminus(l, at))
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
 		reply.OfferedCapabilities = directoryCapability
@@ -379,6 +385,9 @@ func (r *Router) logAttach(l *link, a *amqp.Attach) {
 func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
 		return Debug // the client's link is logged instead
+	}
+	if l.carriesLists {
+		return Debug
 	}
 	if l.neighbour != nil {
 		if peerErr != nil && l.kind == linkControl {

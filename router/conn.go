@@ -83,6 +83,7 @@ type remotePeer struct {
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
+	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 }
 
 // peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.
@@ -124,7 +125,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 		MaxFrameSize:        max(o.MaxFrameSize, 512),
 		ChannelMax:          uint16(c.o.MaxSessions - 1),
 		IdleTimeout:         uint32(min(o.IdleTimeout.Milliseconds()/2, math.MaxUint32)), // RT 1.1, CFG L10
-		OfferedCapabilities: openCapabilities,
+		OfferedCapabilities: offeredCapabilities(o.Role),
 		DesiredCapabilities: openCapabilities,
 		Properties:          r.openProperties(&c.o),
 		SessionFrames:       o.MaxSessionFrames,
@@ -136,6 +137,16 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 }
 
 var openCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming}))
+
+// offeredCapabilities returns the capabilities of the router's open on a connection with a role.
+func offeredCapabilities(role Role) amqp.Raw {
+	if role.OfRouters() {
+		return routerCapabilities
+	}
+	return openCapabilities
+}
+
+var routerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming, capLists}))
 
 // openProperties returns the properties of the router's open frame, in the order of RT E2.
 func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
@@ -151,6 +162,9 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 		m = append(m, amqp.MapEntry{Key: amqp.Symbol("qd.annotations-version"), Value: int32(1)})
 		if size := r.directorySize(); size != 0 {
 			m = append(m, amqp.MapEntry{Key: propDirectorySize, Value: size})
+		}
+		if r.core.queues.hasLists.Load() {
+			m = append(m, amqp.MapEntry{Key: capLists, Value: true})
 		}
 	}
 	failover := o.Failover
@@ -248,6 +262,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	o = o.Clone()
 	c.out.eng.Remote = o
 	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
+	peer.lists = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)
 	}

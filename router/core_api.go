@@ -178,6 +178,7 @@ func (r *core) connOpened(c *Conn) {
 		r.queues.brokerChanged(c, true)
 	}
 	if c.o.Role.OfRouters() {
+		r.queues.neighbourOpened(c)
 		r.joinNeighbour(c)
 	}
 	for _, w := range r.open.watchesFor(c) {
@@ -195,10 +196,11 @@ func (r *core) connClosed(c *Conn) {
 	delete(r.open.routers, c)
 	removeFromSet(r.open.connsByLabel, c.Label(), c.o.ID)
 	removeFromSet(r.open.connsByContainer, c.ContainerID(), c.o.ID)
+	r.queues.endExchange(c)
 	if r.edge != nil {
 		r.edge.removeUplink(c)
-	} else if c.reportedToEdge.records != nil {
-		r.queues.originLost(recordOrigin{kind: originEdge, conn: c})
+	} else if c.o.Role == RoleEdge {
+		r.queues.edgeLost(c)
 	}
 	if c.o.Broker != "" {
 		r.queues.brokerChanged(c, false)

@@ -49,7 +49,7 @@ type diagnosis struct {
 	mu        sync.Mutex // guards the fields below; taken by the two Blocked methods
 	senders   map[*addressEntry]*inLink
 	byAddress map[*addressEntry]*Blocked // results of diagnoseConsumers
-	nouns     map[string]string          // results of noun
+	names     map[string]nameStatus      // results of describe
 
 	refusals    map[addressEnd]*Blocked
 	inUse       map[addressEnd]bool // a client of this router is attached there
@@ -64,7 +64,7 @@ type addressEnd struct {
 }
 
 func (r *Router) newDiagnosis(now int64) *diagnosis {
-	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, nouns: map[string]string{}}
+	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, names: map[string]nameStatus{}}
 }
 
 // Blocked returns why messages wait on the link, or nil if none do.
@@ -98,7 +98,7 @@ func (i *AddressInfo) Blocked() *Blocked {
 			return b
 		}
 	}
-	return cmp.Or(q.brokerOutage(a), q.recentRefusal(a))
+	return cmp.Or(q.brokerOutage(a), q.describe(a).blocked, q.recentRefusal(a))
 }
 
 // brokerOutage returns the outage of the address's broker, or nil.
@@ -192,23 +192,22 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 
 // queueUnavailable explains a queue or topic to which a client has no broker link.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
-	return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
+	return cmp.Or(q.brokerOutage(a), q.describe(a).blocked, &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The %[1]s %[2]s is unavailable: its broker is stopped or unreachable, or the %[1]s is draining or a replica", q.noun(a), a.key.Text())})
 }
 
 // noun returns "topic" or "queue" for an address that an embedded broker serves.
-func (q *diagnosis) noun(a *addressEntry) string {
+func (q *diagnosis) noun(a *addressEntry) string { return cmp.Or(q.describe(a).noun, "queue") }
+
+// describe returns what the queue directory says about an address.
+func (q *diagnosis) describe(a *addressEntry) nameStatus {
 	name := a.key.Text()
-	if q.nouns[name] == "" {
-		noun := "queue"
-		q.r.callCore(func(r *core) {
-			if info := r.queues.lookup(name); isTemporaryTopic(name) || (info != nil && info.isTopic()) {
-				noun = "topic"
-			}
-		})
-		q.nouns[name] = noun
+	status, ok := q.names[name]
+	if d := &q.r.core.queues; !ok && d.inUse.Load() && d.mayServe(name) {
+		q.r.callCore(func(r *core) { status = r.queues.statusOf(name) })
+		q.names[name] = status
 	}
-	return q.nouns[name]
+	return status
 }
 
 // blockedNoConsumer explains an address that has no consumer, or none that is reachable.

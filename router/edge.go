@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 )
 
 // An edge router takes no part in the routing protocol. One of its connections to interior routers is active (the uplink), and the
@@ -107,6 +108,7 @@ func (e *edge) activate() {
 	if e.active().ContainerID() == e.stale.lostRouter { // the same router: it either never died or has restarted, so it has no stale state
 		clear(e.stale.addresses)
 	}
+	r.queues.beginExchange(e.active(), directory.Uplink)
 	e.activatedAt = r.now()
 	e.missingLinks = 0
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
@@ -170,7 +172,7 @@ func (e *edge) deactivate() {
 		e.heartbeatTimer.Stop()
 	}
 	e.relay, e.heartbeatLink, e.heartbeatTimer, e.directory = nil, nil, nil, nil
-	e.r.queues.originLost(recordOrigin{kind: originUplink})
+	e.r.queues.uplinkLost()
 	for a, p := range e.proxies {
 		p.reset()
 		delete(e.proxies, a)

@@ -1,12 +1,10 @@
 package router
 
 import (
-	"slices"
 	"sync"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/queuelink"
 )
 
 // A sender takes "accepted" to mean that a queue has stored its message. So the copies that an exchange sends to embedded queues are
@@ -20,11 +18,7 @@ func (d *queueDirectory) queueAt(key address.Key) (embedded, live bool) {
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if q := d.queues[key.Text()]; q != nil && q.hosted() {
-		return true, slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.Live })
-	}
-	_, embedded = d.templates.Match(key.Text())
-	return embedded, false
+	return d.names.Covers(key.Text())
 }
 
 // addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the sender waits for an outcome.

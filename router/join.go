@@ -9,11 +9,12 @@ import (
 	"qdrouter/amqp"
 )
 
-// A router that has just started does not know the queues and topics of the network. It would treat their names as ordinary
-// addresses, and pass a message straight to one local consumer instead of storing it. New clients therefore wait until the router has
-// the queue directory (QUEUE 2.7). A network without embedded queues delays them only for its connectors' first attempts.
+// A router that has just started knows only the queues and topics in its state file. It would treat newer ones as ordinary addresses, and
+// it has no routes to any. New clients therefore wait until it has caught up with its neighbours (QUEUE 2.11). A network without embedded
+// queues delays them only for its connectors' first attempts.
 
-// propDirectorySize is the property of a router's open that states how many names its directory has.
+// propDirectorySize is the property of a router's open that states how many names have live records. Only routers that
+// exchange no lists wait for that number.
 const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
 
 // sizeAwaited is the value of propDirectorySize from a router that expects queues and knows none yet.
@@ -32,8 +33,10 @@ type joinState struct {
 	active    bool            // from StartJoin until the time limit
 	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
 	hasBroker bool            // the router has an embedded broker
+	isolated  bool            // it has connectors to other routers, and has had no neighbour since its start
+	remembers bool            // its state file names a broker of another router, and no neighbour has answered yet
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
-	expected  int32           // the largest directory size that a neighbour has announced
+	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
@@ -45,11 +48,13 @@ type joinState struct {
 
 // StartJoin starts the period in which [Router.AwaitJoin] may block. It must be called before the listeners are bound. connectors
 // has the ConnOptions.Host of each connector to another router. If wait is positive, clients wait up to that long for the first
-// neighbour that knows a queue; otherwise they wait only for the neighbours that are connected.
+// neighbour that knows a queue. Otherwise they wait for a first neighbour only if the router remembers another router's broker.
 func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Duration) {
 	r.callCore(func(r *core) {
 		j := &r.join
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
+		j.isolated = len(connectors) > 0
+		j.remembers, _ = r.queues.names.KnowsOtherBroker()
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
@@ -98,9 +103,10 @@ func (r *Router) directorySize() int32 {
 	return cmp.Or(max(r.core.queues.size.Load(), pending), pending)
 }
 
-// joinNeighbour takes the directory size from the open of another router.
+// joinNeighbour takes what the open of another router says about its directory.
 func (r *core) joinNeighbour(c *Conn) {
 	j := &r.join
+	j.isolated = false
 	if !j.active {
 		return
 	}
@@ -109,8 +115,10 @@ func (r *core) joinNeighbour(c *Conn) {
 	}
 	v, _ := c.remote.Load().properties.Get(propDirectorySize)
 	size, _ := v.(int32)
-	j.expected = max(j.expected, size)
-	if size == sizeAwaited && j.reached == 0 && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+	if !c.exchangesLists() {
+		j.expected, j.remembers = max(j.expected, size), false
+	}
+	if size == sizeAwaited && !r.queues.inUse.Load() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
 		j.required = true
 	}
 	r.updateJoin()
@@ -122,8 +130,22 @@ func (r *core) updateJoin() {
 	if !j.active {
 		return
 	}
-	if j.required { // a neighbour may learn of the queues only after its open
-		j.expected = max(j.expected, min(1, r.queues.foreign))
+	catchingUp := false
+	for c := range r.open.routers {
+		x := r.queues.exchanges[c]
+		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
+		case c.sponsor() != "" || (r.edge != nil && x == nil): // it will send no lists
+		case x == nil || !x.peer.Synchronized():
+			catchingUp = catchingUp || hasLists
+		default:
+			catchingUp = catchingUp || x.peer.AwaitsRoutes()
+			j.remembers, j.required = false, j.required && !x.peer.Informed()
+		}
+	}
+	if j.remembers || j.required {
+		if _, online := r.queues.names.KnowsOtherBroker(); online {
+			j.remembers, j.required = false, false
+		}
 	}
 	if j.expected > j.reached && r.hasExpectedDirectory() {
 		j.reached, j.required = j.expected, false
@@ -131,7 +153,7 @@ func (r *core) updateJoin() {
 	pending := int32(0)
 	if j.expected > j.reached {
 		pending = j.expected
-	} else if j.required {
+	} else if catchingUp || j.required || j.remembers {
 		pending = sizeAwaited
 	}
 	r.setPending(pending)
@@ -146,12 +168,12 @@ func (r *core) setPending(size int32) {
 	}
 }
 
-// hasExpectedDirectory reports whether the directory is as complete as that of the neighbours. A neighbour's count may include names
+// hasExpectedDirectory reports whether the directory is as complete as that of the older neighbours. A neighbour's count may include names
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
 // addresses of the routers that it can reach, unless it is configured to wait.
 func (r *core) hasExpectedDirectory() bool {
 	j, d := &r.join, &r.queues
-	return d.foreign >= j.expected || ((d.size.Load() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll())
+	return (d.size.Load() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll()
 }
 
 // hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
@@ -177,6 +199,8 @@ func (r *core) abandonJoin(limit time.Duration) {
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
 	case j.required:
 		missing = "no other router has reported a queue or topic"
+	case j.remembers:
+		missing = "no other router has connected, so this one knows only the queues and topics from before its start"
 	}
 	if missing != "" {
 		r.logf("ROUTER_CORE", Warning, "Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+

@@ -28,6 +28,8 @@ type link struct {
 	kind       linkKind
 	fallback   bool // of a fallback destination (RT F44, F45)
 
+	carriesLists bool // between two routers' queue directories; set before any credit
+
 	// Owned by the core.
 	binding   *queueBinding // of a client's link to a queue, or of a relayed broker link
 	adoptable bool          // a client's link that moves to a queue if one is created at its address

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/router/linkstate"
 )
 
@@ -118,6 +119,11 @@ type Options struct {
 	// Outages, if not nil, returns the reason for each address, by key, whose broker is unavailable. It is called only to diagnose
 	// blocked messages, outside the core and with no connection locked.
 	Outages func() map[string]*Blocked
+
+	// DirectoryChanged, if not nil, is called when the result of [Router.SaveDirectory] has changed, and StandingChanged when that of
+	// [Router.StandingOf] has. They must not block or call the router.
+	DirectoryChanged func()
+	StandingChanged  func(broker string, key directory.Key)
 }
 
 // ConnOptions describe one connection to the router. They do not change after the connection is created.

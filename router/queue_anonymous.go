@@ -70,7 +70,7 @@ func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *a
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
 func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute {
-	if q := r.queues.lookup(name); q == nil || q.shared() || l.removed {
+	if q := r.queues.lookup(name); q == nil || r.queues.isShared(q) || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
@@ -31,6 +32,7 @@ type queueBinding struct {
 	backoff  time.Duration // the most recent retry delay
 	template bool          // a queue template has served the name
 	waypoint bool          // the link is bound to the address table
+	served   bool          // it is bound to a name whose kind is known; see topic
 	closed   bool
 
 	missingSince time.Time // since when every broker link is refused with not-found, without an outage; zero = not so
@@ -127,7 +129,7 @@ func (r *core) newClientBinding(l *link, a *amqp.Attach, name string) *queueBind
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (d *queueDirectory) adoptLinks(name string) (count int) {
 	q := d.lookup(name)
-	if q == nil {
+	if q == nil || len(q.Holders) == 0 {
 		return 0
 	}
 	var links []*link
@@ -141,7 +143,7 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 			}
 		}
 	}
-	if q.isTopic() {
+	if q.IsTopic() {
 		d.reportBypass(name, links)
 	}
 	for _, l := range links {
@@ -153,7 +155,7 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 		l.binding = b
 		if l.out != nil && l.out.requestedSource != nil {
 			b.requested = l.out.requestedSource
-			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.isTopic()) {
+			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.IsTopic()) {
 				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
 				continue
@@ -194,32 +196,75 @@ func (b *queueBinding) reconcile() {
 	}
 	q := d.lookup(b.name)
 	switch {
-	case q != nil && (q.isTopic() || isTemporaryTopic(b.name)):
-		b.template, b.topic = q.template, true
-		b.reconcileTopic(d.onlineHosts(q, b.isSender()))
-	case q != nil && b.isSubscriber() && !b.template:
-		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("%q is no longer a topic", b.name)})
-	case q != nil && !q.shared():
-		b.template, b.topic = q.template, b.topic && len(b.links) > 0
-		b.useBrokerLinks(d.onlineHosts(q, b.isSender()))
+	case q == nil || len(q.Holders) == 0:
+		b.reconcileUnlisted(q != nil)
+	case q.OtherKind() == nil:
+		b.reconcileListed(q)
+	case b.served || b.resumed:
+		b.reconcileListed(q.AsKind(b.topic))
 	case b.anonymous != nil:
-		b.close()
-	case q == nil && b.template: // as with a link route, links that are attached stay (RT L4)
+		b.useBrokerLinks(nil)
+	default:
+		b.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: describeTwoKinds(b.name, &q.Holders[0], q.OtherKind())})
+	}
+}
+
+// reconcileListed binds the link to the queue or topic q.
+func (b *queueBinding) reconcileListed(q *directory.Name) {
+	d, topic := &b.r.queues, q.IsTopic()
+	switch {
+	case b.topic && !topic && !b.template && b.anonymous == nil:
+		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("%q is no longer a topic", b.name)})
+		return
+	case !topic && b.requested != nil && queuelink.NeedsTopic(b.requested):
+		b.fail(queuelink.NotATopic(b.name))
+		return
+	case d.isShared(q):
+		b.reconcileWithoutBrokerLinks(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
+				"an older router or a multicast address shares the queue's name", b.name)})
+		return
+	case b.topic != topic: // the links were attached for the other kind
+		for _, x := range slices.Clone(b.links) {
+			x.retire()
+		}
+	}
+	b.template, b.topic, b.served = q.Template, topic, true
+	if b.isSubscriber() {
+		b.reconcileSubscriber(q)
+	} else {
+		b.useBrokerLinks(d.onlineHosts(q, b.name, b.isSender()))
+	}
+}
+
+// reconcileUnlisted handles a link whose name no broker lists. awaited means that the configuration says to wait for one.
+func (b *queueBinding) reconcileUnlisted(awaited bool) {
+	switch named := b.anonymous == nil; {
+	case named && b.template: // as with a link route, links that are attached stay (RT L4)
 		if len(b.links) == 0 {
 			b.fail(errNoRoute)
 		} else if b.isSubscriber() {
 			b.confirmSubscription(nil)
 		}
-	case b.isSubscriber():
+	case named && b.topic:
 		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted", b.name)})
-	case !b.isSelective():
-		b.useWaypoint()
-	case q == nil:
-		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", b.name)})
+	case awaited:
+		b.served = false
+		b.useBrokerLinks(nil)
 	default:
-		b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
-			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
-				"an older router or a multicast address shares the queue's name", b.name)})
+		b.reconcileWithoutBrokerLinks(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", b.name)})
+	}
+}
+
+// reconcileWithoutBrokerLinks moves the link to the address table. If it browses or has a selector, it fails with the error instead.
+func (b *queueBinding) reconcileWithoutBrokerLinks(ifSelective *amqp.Error) {
+	switch b.served = false; {
+	case b.anonymous != nil:
+		b.close()
+	case b.isSelective():
+		b.fail(ifSelective)
+	default:
+		b.useWaypoint()
 	}
 }
 
@@ -279,11 +324,11 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 }
 
 // replyIfUnavailable answers the pending attach if there is no broker link: the client need not wait for a queue that is unavailable.
-// A topic's subscriber waits for the hosts that are online.
+// A receiver does wait for a topic, and for a name that may turn out to be one.
 func (b *queueBinding) replyIfUnavailable() {
 	if b.isSubscriber() {
 		b.confirmSubscription(nil)
-	} else if len(b.links) == 0 {
+	} else if len(b.links) == 0 && (b.served || b.isSender()) {
 		b.replyToAttach(nil)
 	}
 }
@@ -391,7 +436,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		if b.anonymous != nil {
 			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
 		}
-		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: user}
+		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: b.withKind(user)}
 	}
 	source := &amqp.Source{}
 	if b.requested != nil {
@@ -405,7 +450,15 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		user = client.Properties(b.client.conn.quotaUser())
 	}
 	source.Address = where
-	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
+	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(user)}
+}
+
+// withKind adds the kind of the name to a broker link's properties. A template may cover a stored queue of the other kind.
+func (b *queueBinding) withKind(properties amqp.Raw) amqp.Raw {
+	if b.template {
+		return properties
+	}
+	return queuelink.WithExpectedKind(properties, b.topic)
 }
 
 // attachReply returns the reply to the pending attach. far is the reply that a broker link has received, or nil. A relay needs far,
@@ -593,7 +646,7 @@ func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	b := r.newBinding(l, to.Queue)
 	l.binding, b.relay, b.pendingAttach = b, to.Host, a.Clone()
-	if next := r.queues.route(to.Host); next == nil || next == l.conn {
+	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
 		b.fail(errNoRoute)
 		return
 	}
@@ -603,7 +656,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
 	}
 	if q := r.queues.lookup(to.Queue); q != nil {
-		b.template = q.template
+		b.template = q.Template
 	}
 	b.leaveWaypoint()
 	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.pendingAttach.Source, Target: b.pendingAttach.Target, Properties: b.pendingAttach.Properties})

@@ -54,11 +54,15 @@ func (l *link) isBrokerLink() bool {
 	return !l.conn.servesClients() && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
 }
 
-// attachBrokerLink sends the attach a towards a host, which must have a route, and adds the new link to the binding. A failure is
+// attachBrokerLink sends the attach a towards a host, and adds the new link to the binding. A failure is
 // passed to linkFailed.
 func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	r := b.r
-	to, cost := r.queues.routeAndCost(host)
+	to, cost := r.queues.routeAndCost(host, b.name)
+	if to == nil {
+		b.linkFailed(errNoRoute)
+		return
+	}
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
 	x.creates = to.o.Broker != "" && isTemporaryNode(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	link, err := r.attachToBroker(to, b.client.sess, a, x)

@@ -1,16 +1,18 @@
 package router
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
-// An edge router keeps a replica of the queue directory, and reports its own brokers to its interior router (QUEUE 2.3). Both
-// directions use links that every edge router has: changes come down on the address tracking link and go up as requests on the
-// lookup link.
+// An edge router gets the directory's records from its interior router, and reports those of its own brokers (QUEUE 2.3). Both directions
+// use links that every edge router has: changes come down on the address tracking link and go up as requests on the lookup link.
 
 // capDirectory is the link capability with which an edge router asks for the directory, and an interior router offers it.
 const capDirectory amqp.Symbol = "qd.queue-directory"
@@ -26,51 +28,132 @@ const (
 // the set is bounded by the directory.
 type pendingRecords map[queuelink.Record]struct{}
 
+// sendingOrder ranks a change of a record, so that a peer never takes a topic for a queue, nor uses a host before it has its other records.
+func sendingOrder(rec queuelink.Record, added bool) int {
+	qualifies := rec.Kind == queuelink.Topic || rec.Kind == queuelink.TopicTemplate || rec.Kind == queuelink.Serves
+	switch {
+	case added && qualifies, !added && rec.Kind.OfHost():
+		return 0
+	case qualifies, rec.Kind.OfHost():
+		return 2
+	}
+	return 1
+}
+
 // takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state: a list
 // of those for which has is true (added), and a list of the others (removed).
 func (due pendingRecords) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
-	for rec := range due {
-		delete(due, rec)
-		taken = append(taken, rec)
-		text := rec.String()
-		if has(rec) {
-			added = append(added, text)
-		} else {
-			removed = append(removed, text)
-		}
-		size += len(text)
-		if size > updateSize {
-			break
+	for rank := range 3 {
+		for rec := range due {
+			if size > updateSize {
+				break
+			}
+			if sendingOrder(rec, true) != rank && sendingOrder(rec, false) != rank {
+				continue
+			}
+			exists := has(rec)
+			if sendingOrder(rec, exists) != rank {
+				continue
+			}
+			delete(due, rec)
+			taken = append(taken, rec)
+			text := rec.String()
+			if exists {
+				added = append(added, text)
+			} else {
+				removed = append(removed, text)
+			}
+			size += len(text)
 		}
 	}
 	return taken, amqp.List{added, removed}
 }
 
-// applyUpdate applies the body of a message with directory changes, as takeUpdate builds it. It ignores any other body, records of
-// this router's own brokers, and records that an edge router may not announce. A record that mayHost refuses is noted as a failure.
-func (d *queueDirectory) applyUpdate(body any, from recordOrigin) {
+// eachRecord calls f for the records in the body of a message, as takeUpdate builds it. It ignores any other body, and the records of this
+// router's own brokers.
+func (d *queueDirectory) eachRecord(body any, f func(rec queuelink.Record, added bool)) {
 	lists, _ := body.(amqp.List)
 	for i, list := range lists[:min(len(lists), 2)] {
 		texts, _ := list.(amqp.List)
 		for _, v := range texts {
 			text, _ := v.(string)
 			rec, ok := queuelink.ParseRecord(text)
-			owner, _ := rec.Host.Names()
-			foreign := from.kind == originEdge && rec.Host != "" && owner != from.conn.ContainerID()
-			switch {
-			case !ok, owner == d.r.opts.ID, foreign: // an edge router may announce only its own brokers
-			case rec.Kind == queuelink.Temporaries && from.kind == originEdge && from.conn.remote.Load().rights != nil:
-				// A restricted edge router must not keep the temporary queues of other routers' clients.
-			case i == 0 && from.kind == originEdge && !from.conn.mayHost(rec):
-				c := from.conn
-				d.r.NoteFailure(Failure{
-					What: LinkRefused, Reason: "an edge router may host only queues that are among the sources of " + c.remote.Load().rights.Group,
-					Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Address: rec.Name,
-				})
-			default:
-				d.setOrigin(rec, from, i == 0)
+			if owner, _ := rec.Host.Names(); ok && owner != d.r.opts.ID && rec.Kind != queuelink.Capable {
+				f(rec, i == 0)
 			}
+		}
+	}
+}
+
+// sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
+func (c *Conn) sponsor() string {
+	if rights := c.remote.Load().rights; rights != nil && c.o.Role == RoleEdge && c.r.opts.Mode != Edge {
+		return c.o.User + " in " + rights.Group
+	}
+	return ""
+}
+
+// applyEdgeUpdate applies the records that an edge router has sent, as far as it may state them (QUEUE 2.10). It notes a refusal as a failure.
+func (d *queueDirectory) applyEdgeUpdate(body any, c *Conn) {
+	from, sponsor, id := recordOrigin{kind: originEdge, conn: c}, c.sponsor(), c.ContainerID()
+	allowance := d.names.AllowanceOf(sponsor, id)
+	d.eachRecord(body, func(rec queuelink.Record, added bool) {
+		owner, broker := rec.Host.Names()
+		f := Failure{What: LinkRefused, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: id, User: c.o.User}
+		switch _, named := directory.KeyOf(rec); {
+		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)):
+			return
+		case sponsor != "" && !named && rec.Kind != queuelink.Online:
+			return // it may not share a name, claim a list, or keep the temporary queues of other routers' clients
+		case !added:
+		case d.r.nodes[id] != nil:
+			f.What, f.Reason = DuplicateRouter, fmt.Sprintf("an edge router has the id of the interior router %s, so its queues are ignored: give it a unique id", id)
+		case !c.mayHost(rec):
+			f.Reason, f.Address = "an edge router may host only queues that are among the sources of "+c.remote.Load().rights.Group, rec.Name
+		case sponsor != "" && !allowance.Take(rec):
+			f.Reason = fmt.Sprintf("an edge router under a policy may have %d brokers, and %d queues, topics and templates whose names take %d MiB",
+				directory.MaxSponsoredBrokers, directory.MaxSponsoredNames, directory.MaxSponsoredNameBytes>>20)
+		}
+		if f.Reason != "" {
+			d.r.NoteFailure(f)
+			return
+		}
+		d.setOrigin(rec, from, added)
+		if key := (sponsoredHost{c, rec.Host}); sponsor != "" && added {
+			d.sponsored[key] = d.sponsored[key]
+		}
+	})
+}
+
+// A sponsoredHost is a broker of a restricted edge router. This router writes and announces its list.
+type sponsoredHost struct {
+	conn *Conn
+	host queuelink.Host
+}
+
+// announceSponsored updates the records that announce the lists of restricted edge routers.
+func (d *queueDirectory) announceSponsored() {
+	for key, old := range d.sponsored {
+		a, _ := d.names.Announcement(directory.Source{Host: key.host, Sponsor: key.conn.sponsor()}.ID())
+		d.sponsored[key] = d.announce(old, a, key.host, recordOrigin{kind: originEdge, conn: key.conn})
+		if a.ID == "" {
+			delete(d.sponsored, key)
+		}
+	}
+}
+
+// edgeLost handles the loss of an edge router's records.
+func (d *queueDirectory) edgeLost(c *Conn) {
+	maps.DeleteFunc(d.sponsored, func(key sponsoredHost, _ queuelink.Record) bool { return key.conn == c })
+	d.originLost(recordOrigin{kind: originEdge, conn: c})
+}
+
+// nodeAdded stops using the records of an edge router that has the id of a new interior router.
+func (d *queueDirectory) nodeAdded(n *node) {
+	for c := range d.r.open.routers {
+		if c.o.Role == RoleEdge && c.ContainerID() == n.id {
+			d.edgeLost(c)
 		}
 	}
 }
@@ -80,8 +163,10 @@ func (d *queueDirectory) applyUpdate(body any, from recordOrigin) {
 func (c *Conn) mayHost(rec queuelink.Record) bool {
 	rights := c.remote.Load().rights
 	switch {
-	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.External:
+	case rights == nil, rec.Kind == queuelink.Online:
 		return true
+	case isTemporaryNode(rec.Name):
+		return false
 	case rec.Kind.OfTemplate(): // test a name that the template matches, with either separator
 		below := rec.Name + "/" + RandomName()
 		return rights.Sources.Has(below, c.o.User) || rights.Sources.Has(strings.ReplaceAll(below, ".", "/"), c.o.User) ||
@@ -95,8 +180,20 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 func (r *core) offerDirectory(c *Conn) {
 	c.reportedToEdge.records = pendingRecords{}
 	for rec := range r.queues.records {
-		c.reportedToEdge.records[rec] = struct{}{}
+		if c.needsRecord(rec) {
+			c.reportedToEdge.records[rec] = struct{}{}
+		}
 	}
+	r.queues.beginExchange(c, directory.Edge)
+}
+
+// needsRecord reports whether the edge router at c must be sent a record. One that gets lists needs no records about their names.
+func (c *Conn) needsRecord(rec queuelink.Record) bool {
+	if !c.exchangesLists() {
+		return rec.Kind != queuelink.Capable && rec.Kind != queuelink.Serves
+	}
+	_, named := directory.KeyOf(rec)
+	return rec.Kind != queuelink.Capable && (!named || isTemporaryNode(rec.Name))
 }
 
 // notifyEdgesOfRecord schedules a record to be sent to the edge routers of this interior router.
@@ -105,7 +202,7 @@ func (r *core) notifyEdgesOfRecord(rec queuelink.Record) {
 		return
 	}
 	for c := range r.open.routers {
-		if t := &c.reportedToEdge; t.records != nil {
+		if t := &c.reportedToEdge; t.records != nil && c.needsRecord(rec) {
 			t.records[rec] = struct{}{}
 			if len(t.records) == 1 {
 				r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
@@ -120,6 +217,9 @@ func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
 	visible := func(rec queuelink.Record) bool {
 		s := r.queues.records[rec]
 		return s != nil && slices.ContainsFunc(s.origins, func(o recordOrigin) bool {
+			if rec.Kind == queuelink.External && !r.queues.decidesSharing(o) {
+				return false
+			}
 			return o.conn != t.out.conn && !(rec.Kind == queuelink.Online && o.node != nil && o.node.unreachable())
 		})
 	}
@@ -140,7 +240,7 @@ func (r *core) receiveRecords(q *Request) bool {
 		return false
 	}
 	if c := r.open.all[q.Connection]; c != nil {
-		r.queues.applyUpdate(m.Body, recordOrigin{kind: originEdge, conn: c})
+		r.queues.applyEdgeUpdate(m.Body, c)
 	}
 	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
 	r.Send(reply.replyTo, reply.encodeReply(true, true))
@@ -152,19 +252,20 @@ func (r *core) receiveRecords(q *Request) bool {
 type edgeDirectory struct {
 	pending  pendingRecords // nil when the interior router has no directory
 	sending  bool
-	received bool // an update has arrived from the interior router
+	whenSent []func() // called when no record is pending or in flight
+	received bool     // an update has arrived from the interior router
 }
 
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
-// records are scheduled to be sent. Otherwise the records of stale hosts are purged.
+// records are scheduled to be sent.
 func (e *edge) startDirectory(a *amqp.Attach) {
 	d := &e.r.queues
-	if !a.OfferedCapabilities.HasSymbol(capDirectory) { // the interior router has no directory and offers only the waypoints
-		for host := range d.stale {
-			d.purge(host, true)
-		}
+	d.changedAll = true
+	d.scheduleReconcile()
+	if d.waypointsOnly = !a.OfferedCapabilities.HasSymbol(capDirectory); d.waypointsOnly {
 		return
 	}
+	d.names.SetRelayed(e.active().exchangesLists())
 	e.directory = &edgeDirectory{pending: pendingRecords{}}
 	for rec, s := range d.records {
 		if s.advertised {
@@ -175,11 +276,18 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 
 // receiveUpdate applies directory changes from the active interior router.
 func (e *edge) receiveUpdate(body any) {
-	e.r.queues.applyUpdate(body, recordOrigin{kind: originUplink})
+	d := &e.r.queues
+	d.eachRecord(body, func(rec queuelink.Record, added bool) { d.setOrigin(rec, recordOrigin{kind: originUplink}, added) })
 	if e.directory != nil {
 		e.directory.received = true
 	}
-	e.r.queues.scheduleReconcile()
+	d.scheduleReconcile()
+}
+
+// uplinkLost handles the loss of the interior router's records.
+func (d *queueDirectory) uplinkLost() {
+	d.waypointsOnly = false
+	d.originLost(recordOrigin{kind: originUplink})
 }
 
 // recordChanged schedules one of this router's records to be sent to the interior router.
@@ -200,6 +308,11 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 func (e *edge) sendRecords(x *edgeDirectory) {
 	x.sending = e.directory == x && len(x.pending) > 0
 	if !x.sending {
+		waiting := x.whenSent
+		x.whenSent = nil
+		for _, f := range waiting {
+			f()
+		}
 		return
 	}
 	taken, body := x.pending.takeUpdate(func(rec queuelink.Record) bool {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
@@ -34,11 +35,10 @@ const (
 // consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
 // queue. The waypoint would consume messages for them.
 func (d *queueDirectory) delaysWaypoint(a *addressEntry) bool {
-	if len(d.queues) == 0 || a.key.Class() != address.Mobile {
+	if !d.isNamed(a) {
 		return false
 	}
-	q := d.queues[a.key.Text()]
-	if _, egress := d.r.waypointPhases(a.key.Text()); q == nil || q.shared() || a.key[1] != egress {
+	if _, egress := d.r.waypointPhases(a.key.Text()); a.key[1] != egress || d.isShared(d.names.Resolve(a.key.Text())) {
 		return false
 	}
 	since := d.r.now() - joiningFor
@@ -48,7 +48,7 @@ func (d *queueDirectory) delaysWaypoint(a *addressEntry) bool {
 
 // destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's ingress address.
 func (d *queueDirectory) destinationsChanged(a *addressEntry) {
-	if len(d.queues) == 0 || a.key.Class() != address.Mobile || d.queues[a.key.Text()] == nil {
+	if !d.isNamed(a) {
 		return
 	}
 	if ingress, _ := d.r.waypointPhases(a.key.Text()); a.key[1] == ingress {
@@ -57,58 +57,113 @@ func (d *queueDirectory) destinationsChanged(a *addressEntry) {
 	}
 }
 
-// checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has
-// destinations other than its shards. Unexplained ones count only after externalGrace, for which it starts or stops a timer.
-func (d *queueDirectory) checkExternal(name string) {
-	q := d.queues[name]
-	if q == nil {
-		return
+// isNamed reports whether a broker lists the address itself, and not only a template for it.
+func (d *queueDirectory) isNamed(a *addressEntry) bool {
+	return d.inUse.Load() && a.key.Class() == address.Mobile && d.names.Lists(directory.Key{Name: a.key.Text()})
+}
+
+// isShared reports whether something other than embedded queues serves the name too. A topic's waypoint cannot keep subscriptions, so a
+// topic never counts as shared.
+func (d *queueDirectory) isShared(q *directory.Name) bool {
+	s := d.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]
+	return s != nil && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, d.decidesSharing)
+}
+
+// decidesSharing reports whether an External record from an origin counts as it is. An older router may have inferred it from a stray
+// consumer, so checkExternal weighs it like one.
+func (d *queueDirectory) decidesSharing(o recordOrigin) bool {
+	switch o.kind {
+	case originNode:
+		return d.records[capableRecord(o.node.id)] != nil
+	case originEdge:
+		return o.conn.exchangesLists()
 	}
+	return true
+}
+
+// An inference is the state of a queue whose ingress address has a destination that nothing explains.
+type inference struct {
+	timer  *Timer // runs for externalGrace while the queue may become shared
+	proven bool   // it has expired
+}
+
+// checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has destinations
+// other than its shards (QUEUE 4.2).
+func (d *queueDirectory) checkExternal(name string) {
 	var certain, local, remote bool
-	ingress, _ := d.r.waypointPhases(name)
-	if a := d.r.table[address.MobileKey(ingress, name)]; a != nil && q.hosted() {
-		certain, local, remote = d.otherDestinations(q, a)
+	q := d.names.Resolve(name)
+	if q != nil && !q.Template && !q.IsTopic() {
+		certain, local, remote = d.otherDestinations(q)
+		if q.IsExclusive() {
+			local, remote = false, false
+		}
+	}
+	x := d.inferences[name]
+	if x == nil && (local || remote) {
+		x = &inference{}
+		d.inferences[name] = x
 	}
 	switch {
+	case x == nil:
 	case !local && !remote:
-		if q.externalTimer != nil {
-			q.externalTimer.Stop()
-		}
-		q.externalTimer, q.graceExpired = nil, false
-	case q.externalTimer == nil:
-		q.externalTimer = d.r.after(externalGrace, func() {
-			q.graceExpired = true
+		x.reset()
+		delete(d.inferences, name)
+	case !x.proven && len(q.Hosts(false)) == 0: // a router that has just started cannot know the queue then
+		x.reset()
+	case x.timer == nil:
+		x.timer = d.r.after(externalGrace, func() {
+			x.proven = true
 			d.checkExternal(name)
 		})
 	}
+	proven := x != nil && x.proven
 	rec := queuelink.Record{Kind: queuelink.External, Name: name}
-	d.setOrigin(rec, recordOrigin{}, certain || (local && q.graceExpired))
-	d.setOrigin(rec, recordOrigin{kind: originInferred}, remote && q.graceExpired)
+	d.setOrigin(rec, recordOrigin{}, certain || (local && proven))
+	d.setOrigin(rec, recordOrigin{kind: originInferred}, remote && proven)
 }
 
-// otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured
-// ones, which are certain, and unexplained ones here and at other routers.
-func (d *queueDirectory) otherDestinations(q *queueInfo, a *addressEntry) (certain, local, remote bool) {
-	hosts := func(from recordOrigin) bool {
-		return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool {
-			return rec.Kind != queuelink.External && slices.Contains(d.records[rec].origins, from)
+func (x *inference) reset() {
+	if x.timer != nil {
+		x.timer.Stop()
+	}
+	*x = inference{}
+}
+
+// otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured ones, which are
+// certain, and unexplained ones here and at older routers. A router of this release moves its clients to the queue, and states its other
+// destinations itself.
+func (d *queueDirectory) otherDestinations(q *directory.Name) (certain, local, remote bool) {
+	if s := d.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]; s != nil {
+		remote = slices.ContainsFunc(s.origins, func(o recordOrigin) bool { return !d.decidesSharing(o) })
+	}
+	ingress, _ := d.r.waypointPhases(q.Name)
+	a := d.r.table[address.MobileKey(ingress, q.Name)]
+	if a == nil {
+		return false, false, remote
+	}
+	isUnexplained := func(from recordOrigin) bool {
+		return !d.decidesSharing(from) && !slices.ContainsFunc(q.Holders, func(h directory.Holder) bool {
+			s := d.records[queuelink.Record{Kind: queuelink.Online, Host: h.Host}]
+			return s != nil && slices.Contains(s.origins, from)
 		})
 	}
-	cfg := d.r.configFor(a.key.Text())
+	cfg := d.r.configFor(q.Name)
 	copies := cfg != nil && cfg.Distribution == Multicast && cfg.IngressPhase != cfg.EgressPhase // each consumer gets every message
 	certain = copies || a.exchange != nil
 	for _, out := range a.outs.appendTo(nil) {
 		switch {
 		case out.waypoint || out.adoptable:
 		case out.conn.o.Role == RoleEdge:
-			local = local || (d.r.edge == nil && !hosts(recordOrigin{kind: originEdge, conn: out.conn}))
+			local = local || (d.r.edge == nil && out.conn.sponsor() == "" && isUnexplained(recordOrigin{kind: originEdge, conn: out.conn}))
 		case out.own != nil:
 			certain = true
-		default:
+		default: // a client with the waypoint capability
 			local = true
 		}
 	}
-	remote = slices.ContainsFunc(a.remotes, func(n *node) bool { return !n.unreachable() && !hosts(recordOrigin{kind: originNode, node: n}) })
+	remote = remote || slices.ContainsFunc(a.remotes, func(n *node) bool {
+		return !n.unreachable() && isUnexplained(recordOrigin{kind: originNode, node: n})
+	})
 	return certain, local, remote
 }
 
@@ -123,7 +178,7 @@ type TemplateRouting interface {
 // sends says whether the peer is the sender.
 func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	routing, ok := d.r.routing.(TemplateRouting)
-	if !ok || d.templates.Len() == 0 {
+	if !ok || !d.names.HasTemplates() {
 		return false
 	}
 	key, ok := routing.Matches(sends, name)
@@ -132,9 +187,5 @@ func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	}
 	_, pattern, _ := key.Route()
 	prefix, ok := queuelink.PrefixOf(pattern)
-	if !ok {
-		return false
-	}
-	_, ok = d.templates.Get(prefix)
-	return ok && d.lookup(name) != nil
+	return ok && d.names.Lists(directory.Key{Name: prefix, Template: true}) && d.lookup(name) != nil
 }

@@ -71,10 +71,10 @@ func (b *queueBinding) passFull() {
 func (x *brokerLink) passOthersFull(links []*brokerLink) {
 	b := x.binding
 	q := b.r.queues.lookup(b.name)
-	if q == nil || q.shared() { // the binding is about to close
+	if q == nil || b.r.queues.isShared(q) { // the binding is about to close
 		return
 	}
-	hosts := b.r.queues.onlineHosts(q, true)
+	hosts := b.r.queues.onlineHosts(q, b.name, true)
 	i := slices.IndexFunc(hosts, func(host queuelink.Host) bool {
 		return host != x.host && !slices.ContainsFunc(links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
 	})

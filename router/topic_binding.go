@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
@@ -22,6 +23,7 @@ type subscriptionSearch uint8
 const (
 	searchNotStarted subscriptionSearch = iota
 	searchRunning
+	searchBlocked // the subscription is new, and waits until all brokers of its topic are online
 	searchDone
 )
 
@@ -46,14 +48,38 @@ func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
 }
 
-// reconcileTopic binds the link to the given online hosts of its topic. For a durable subscriber, it first runs findExisting
-// once.
-func (b *queueBinding) reconcileTopic(hosts []queuelink.Host) {
-	if b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0 {
+// reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a
+// durable subscriber, findExisting runs first.
+func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
+	hosts := b.r.queues.onlineHosts(q, b.name, false)
+	if b.search == searchBlocked && q.Offline(false) == nil {
+		b.search = searchNotStarted
+	}
+	switch {
+	case b.search == searchBlocked, b.pendingAttach != nil && len(b.links) == 0 && q.Offline(true) != nil:
+		b.useBrokerLinks(nil)
+	case b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0:
 		b.findExisting(hosts)
-	} else {
+	default:
 		b.useBrokerLinks(slices.DeleteFunc(hosts, b.subscribing.defers))
 	}
+}
+
+// lookupTopic returns the brokers at which the binding's name is a topic, which may be none.
+func (b *queueBinding) lookupTopic() *directory.Name {
+	if q := b.r.queues.lookup(b.name); q != nil {
+		return q.AsKind(true)
+	}
+	return &directory.Name{}
+}
+
+// lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link: the one that gets the publishes or,
+// for a new durable subscription, any broker of the topic (QUEUE 7.3).
+func (b *queueBinding) lacksBroker() bool {
+	needsAll := b.subscribing != nil && !b.subscribing.existed
+	return b.pendingAttach != nil && slices.ContainsFunc(b.lookupTopic().Used(!needsAll), func(h *directory.Holder) bool {
+		return !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return slices.Contains(h.Online, x.host) })
+	})
 }
 
 // mayReceive reports whether policy lets the client receive from an address, given with its tenant prefix.
@@ -76,7 +102,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	src := queuelink.ResumingSource(a)
 	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
 		found, err := answers.source(), answers.failure()
-		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
+		if _, incomplete := r.queues.names.TopicHosts(); incomplete && err == nil {
 			err = errSubscriptionUnavailable
 		}
 		switch {
@@ -99,33 +125,46 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 // unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and reports whether it did. The detach
 // is answered when the brokers have stored the deletion.
 func (r *core) unsubscribeOnClose(l *link) bool {
-	b := l.binding
-	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
-		return false
-	}
-	r.unbindLink(l, "Link detached", nil)
-	topics := map[queuelink.Host]string{}
-	if q := r.queues.lookup(b.name); q != nil {
-		for _, host := range r.queues.onlineHosts(q, false) {
-			topics[host] = b.name
-		}
-	}
-	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
-		err := answers.failure()
-		if len(answers) == 0 && len(r.queues.topicHosts) > 0 {
-			err = errSubscriptionUnavailable
-		}
-		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
-			err = nil // one of several consumers has left
-		}
+	answer := func(err *amqp.Error) {
 		r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
 			if !s.dead && !l.l.Session.Ended() {
 				l.l.Detach(true, err)
 			}
 		})
+	}
+	b := l.binding
+	if out := l.out; b == nil && l.bound && out != nil && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && r.mayHaveUnknownTopic(out.addr) {
+		r.unbindLink(l, "Link detached", nil)
+		answer(errNeverConnected)
+		return true
+	}
+	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
+		return false
+	}
+	topic, topics := b.lookupTopic(), map[queuelink.Host]string{}
+	for _, host := range topic.Hosts(false) {
+		topics[host] = b.name
+	}
+	for _, x := range b.links { // the topic's template may be gone
+		topics[x.host] = b.name
+	}
+	r.unbindLink(l, "Link detached", nil)
+	if len(topics) == 0 || topic.Offline(false) != nil {
+		answer(errSubscriptionUnavailable)
+		return true
+	}
+	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
+		err := answers.failure()
+		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
+			err = nil // one of several consumers has left
+		}
+		answer(err)
 	})
 	return true
 }
+
+var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +
+	"this router has not connected to its network yet, and does not know whether the address is a topic"}
 
 // A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
 type brokerRequest struct {
@@ -182,10 +221,9 @@ func refusesReplacement(err *amqp.Error) bool {
 // searchTargets returns the reachable hosts of all topics, each with the topic that a client asks for.
 func (d *queueDirectory) searchTargets(topic string) map[queuelink.Host]string {
 	topics := map[queuelink.Host]string{}
-	for host := range d.topicHosts {
-		if d.route(host) != nil {
-			topics[host] = topic
-		}
+	hosts, _ := d.names.TopicHosts()
+	for _, host := range hosts {
+		topics[host] = topic
 	}
 	return topics
 }
@@ -269,7 +307,7 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.done(found, err)
 }
 
-// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.7).
+// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
 func (d *queueDirectory) reportBypass(name string, links []*link) {
 	var delivered uint64
 	for _, l := range links {
@@ -283,24 +321,7 @@ func (d *queueDirectory) reportBypass(name string, links []*link) {
 		return
 	}
 	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
-		"Unless the topic is new, set joinWaitSeconds on this router", delivered)
+		"Unless the topic is new, give this router a stateDir, or an address section with brokered: yes", delivered)
 	d.r.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
 	d.r.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
-}
-
-// isTopic reports whether the name or prefix is that of topics.
-func (q *queueInfo) isTopic() bool {
-	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool {
-		return rec.Kind == queuelink.Topic || rec.Kind == queuelink.TopicTemplate
-	})
-}
-
-// AdvertiseTopic announces, or with has false withdraws, that a name of one of this router's brokers is a topic; kind is Topic or
-// TopicTemplate. The announcement must precede that of [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
-func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
-	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
-	if kind.OfTemplate() {
-		rec.Name = queuelink.TemplatePrefix(name)
-	}
-	r.callCore(func(r *core) { r.queues.setOrigin(rec, recordOrigin{}, has) })
 }

@@ -2,7 +2,9 @@ package router
 
 import (
 	"bytes"
+	"fmt"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -30,13 +32,49 @@ func ignoredRequests(s *amqp.Source) (list []string) {
 	return list
 }
 
-// noteBrokerless records the ignored requests of a client's link. At a multicast address or an exchange, it also removes durability
-// from the router's terminus in the reply.
-func (c *lockedConn) noteBrokerless(l *link, at *addressEntry, reply *amqp.Attach) {
+// refusalWithoutTopic returns why a source that needs a topic cannot attach to an ordinary address, or nil (QUEUE 7.9). A network
+// without brokers refuses none.
+func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error {
+	if !r.queues.inUse.Load() || !queuelink.NeedsTopic(s) {
+		return nil
+	}
+	cfg, entry := r.configFor(key.Text()), r.table[key]
+	kind := "shared"
+	switch configured := cfg != nil || r.opts.DefaultDistribution == Multicast || (entry != nil && (entry.exchange != nil || entry.refs > 0)); {
+	case cfg != nil && cfg.IngressPhase != cfg.EgressPhase: // an external broker is behind it
+		return nil
+	case queuelink.IsShared(s):
+	case configured:
+		return nil
+	default:
+		kind = "durable"
+	}
+	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
+		"there is no topic %q, and a %s subscription needs one: check the name, or create the topic", key.Text(), kind)}
+}
+
+// mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect to its network for the first time.
+func (r *core) mayHaveUnknownTopic(at *addressEntry) bool {
+	if !r.join.isolated || r.queues.inUse.Load() || at.key.Class() != address.Mobile {
+		return false
+	}
+	cfg := r.configFor(at.key.Text())
+	return cfg != nil && cfg.IngressPhase != cfg.EgressPhase
+}
+
+// keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state no durability. Where no broker
+// can be meant, the request is echoed as by 1.19.
+func (r *core) keepsNoTerminus(l *link, at *addressEntry) bool {
+	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (r.queues.inUse.Load() || r.mayHaveUnknownTopic(at)))
+}
+
+// noteBrokerless records the ignored requests of a client's link. With volatile, it also removes durability from the router's terminus
+// in the reply.
+func (c *lockedConn) noteBrokerless(l *link, reply *amqp.Attach, volatile bool) {
 	if l.out != nil {
 		l.out.ignored = ignoredRequests(reply.Source)
 	}
-	if at.dist != Multicast && at.exchange == nil {
+	if !volatile {
 		return
 	}
 	disclaim := func(durable *amqp.Opt[uint32], expiry *amqp.Symbol) {

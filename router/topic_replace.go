@@ -12,6 +12,7 @@ import (
 // before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
 	attempt  string                    // see queuelink.TopicClient
+	existed  bool                      // the broker that gets the topic's publishes has a subscription of the name to the topic
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
@@ -65,6 +66,12 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 				p.replaced[host] = address.Plain(answer.found.Address.V)
 			}
 		}
+		topic := b.lookupTopic()
+		p.existed = slices.ContainsFunc(topic.Hosts(true), func(host queuelink.Host) bool { return slices.Contains(p.present, host) })
+		if !p.existed && b.pendingAttach != nil && topic.Offline(false) != nil {
+			b.search = searchBlocked
+			return
+		}
 		b.subscribing = p
 	})
 }
@@ -82,6 +89,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	case len(b.links) == 0 && (p == nil || len(p.prepared) == 0): // no host is online
 	case p != nil && len(p.replaced) > 0:
 		b.endReplaced(p)
+	case b.lacksBroker():
 	default:
 		b.replyToAttach(far)
 		b.subscribing = nil

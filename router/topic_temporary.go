@@ -2,28 +2,30 @@ package router
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
 // A temporary queue or topic is a node at an embedded broker that ends with the client's link that created it (QUEUE 8). Its name
 // states its first host, so it needs no directory record.
 
-// temporaryInfo returns what the name of a temporary node says about it, or nil for any other name.
-func temporaryInfo(name string) *queueInfo {
-	host, topic, ok := queuelink.ParseTemporaryName(name)
+// temporaryNode returns the hosts of a temporary node, or nil for any other name.
+func (d *queueDirectory) temporaryNode(name string) *directory.Name {
+	first, topic, ok := queuelink.ParseTemporaryName(name)
 	if !ok {
 		return nil
 	}
-	q := &queueInfo{records: []queuelink.Record{{Kind: queuelink.Live, Host: host, Name: name}}}
-	if topic {
-		q.records = append(q.records, queuelink.Record{Kind: queuelink.Topic, Host: host, Name: name})
+	hosts := slices.Collect(maps.Keys(d.movedTemporaries[name]))
+	if len(hosts) == 0 {
+		hosts = append(hosts, first)
 	}
-	return q
+	return directory.Temporary(name, topic, slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return d.route(h) == nil }))
 }
 
 func isTemporaryNode(name string) bool {
@@ -31,16 +33,11 @@ func isTemporaryNode(name string) bool {
 	return ok
 }
 
-func isTemporaryTopic(name string) bool {
-	_, topic, _ := queuelink.ParseTemporaryName(name)
-	return topic
-}
-
 // nearestHost returns the closest online host that creates temporary nodes, or "".
 func (d *queueDirectory) nearestHost() (best queuelink.Host) {
 	var least int32
 	for host := range d.temporaryHosts {
-		if c, cost := d.routeAndCost(host); c != nil && (best == "" || cmp.Or(cmp.Compare(cost, least), cmp.Compare(host, best)) < 0) {
+		if c, cost := d.routeAndCost(host, ""); c != nil && (best == "" || cmp.Or(cmp.Compare(cost, least), cmp.Compare(host, best)) < 0) {
 			best, least = host, cost
 		}
 	}

@@ -227,7 +227,7 @@ func (d *discharge) resolve() {
 	queues := &d.coordinator.r.queues
 	hosts := []queuelink.Host{d.primary.host}
 	if q := queues.lookup(d.primary.queue); q != nil {
-		hosts = append(hosts, queues.onlineHosts(q, false)...)
+		hosts = append(hosts, queues.onlineHosts(q, d.primary.queue, false)...)
 	}
 	for _, host := range hosts {
 		if slices.Contains(d.asked, host) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/directory"
 	"qdrouter/linkroute"
 	"qdrouter/logging"
 	"qdrouter/management"
@@ -27,6 +28,9 @@ type Options struct {
 	Version   string
 	TestHooks bool              // -T (CFG A6)
 	Logs      *logging.Registry // configured by New; if nil, New creates one
+
+	// StateDir is the directory for the state file if the configuration has neither a stateDir nor a dataDir.
+	StateDir string
 
 	// A test can simulate the network and the disk.
 	Network Network // carries all connections of the server; nil = TCP
@@ -58,6 +62,7 @@ type Server struct {
 	brokerLimit atomic.Int64 // the default of a broker's maxMemory
 
 	drain    drainState
+	state    stateFile
 	profiles *profileSet
 	tracer   tracer
 
@@ -93,6 +98,7 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
 	s.drain.requests = make(chan time.Duration, 1)
+	s.state.changed = make(chan struct{}, 1)
 	if s.logs == nil {
 		s.logs, s.ownLogs = logging.New(), true
 	}
@@ -147,6 +153,8 @@ func (s *Server) applyConfig() error {
 		Log:                 routerLog{s.logs},
 		Admit:               s.policy.Admit,
 		Outages:             s.outages,
+		DirectoryChanged:    s.state.directoryChanged,
+		StandingChanged:     func(broker string, key directory.Key) { s.agent.StandingChanged(broker, key) },
 		Net: linkstate.Config{
 			HelloInterval:  time.Duration(rt.Int("helloIntervalSeconds")) * time.Second,
 			HelloMaxAge:    time.Duration(rt.Int("helloMaxAgeSeconds")) * time.Second,
@@ -160,6 +168,7 @@ func (s *Server) applyConfig() error {
 	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
 	s.logRouterStart(rt)
+	s.loadState()
 	if s.agent, err = s.newAgent(); err != nil {
 		return err
 	}
@@ -173,6 +182,7 @@ func (s *Server) applyConfig() error {
 	if err := s.agent.LoadQueues(); err != nil {
 		return err
 	}
+	s.router.BrokersLoaded()
 	for _, e := range s.cfg.Of("tracing") {
 		if err := s.SetTracing(e); err != nil {
 			return err
@@ -244,6 +254,7 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, m := range brokers {
 		s.connectBroker(m)
 	}
+	s.keepState()
 	s.startJoin(connectors, len(brokers) > 0)
 	for i, l := range listeners {
 		err := l.bind(s.ctx)
@@ -299,6 +310,8 @@ func (s *Server) Close() {
 			s.limiter.abortHandshakes()
 		}
 		if s.router != nil {
+			s.router.AnnounceStop()
+			s.closeState()
 			s.router.Close()
 		}
 		s.stop()

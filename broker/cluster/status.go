@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"qdrouter/broker/queue"
 )
 
 // A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
@@ -47,6 +49,9 @@ type Status struct {
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
 }
 
+// isUserData reports whether a definition is more than one of the broker's own records.
+func isUserData(d queue.Definition) bool { return d.Role != queue.Counting }
+
 // Values of Status.State.
 const (
 	Starting = "STARTING" // looking for the other members
@@ -73,7 +78,7 @@ func (m *Member) Status() Status {
 	if opened != nil {
 		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
 	}
-	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues
+	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
 	if node := m.raft.Load(); node != nil {

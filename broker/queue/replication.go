@@ -65,6 +65,12 @@ const (
 // before the new ones.
 const promotionGap = 1 << 40
 
+// EpochLength is the number of sequence numbers in one epoch.
+const EpochLength Seq = promotionGap
+
+// Epoch returns a number that each promotion raises. Of two copies of a queue, the one that was promoted last has the higher.
+func (q *Queue) Epoch() uint32 { return uint32(q.nextSeq / EpochLength) }
+
 // Succeeds reports whether the queue was promoted later than a queue at another site whose next sequence number is next.
 func (q *Queue) Succeeds(next Seq) bool { return q.nextSeq > next+promotionGap/2 }
 
@@ -98,11 +104,14 @@ func (q *Queue) Advance(b []Op, s Seq) []Op {
 }
 
 // SetRole changes the queue's role and appends the operations that record this. A replica that becomes Live skips a range of
-// sequence numbers, to leave space for the messages still in flight from its source.
+// sequence numbers, to leave space for the messages still in flight from its source. A former queue skips two, to get ahead
+// of the replica that had replaced it.
 func (q *Queue) SetRole(b []Op, r Role) []Op {
 	d := *q.Definition
 	if d.Role == Copy && r == Live {
 		b = q.Advance(b, q.nextSeq+promotionGap)
+	} else if d.Role == Former && r == Live {
+		b = q.Advance(b, q.nextSeq+2*promotionGap)
 	}
 	d.Role = r
 	b, _ = q.Set(b, &d)

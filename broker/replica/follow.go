@@ -17,6 +17,9 @@ type Follower struct {
 	Ours func(origin string) bool
 	Told func() bool
 
+	// Families may be nil, if no queue moves with another.
+	Families Families
+
 	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
 
@@ -30,6 +33,33 @@ type Follower struct {
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
 	Unknown uint64 // dequeues of messages that were not in the replica, and records for unknown queues
+}
+
+// Families tells a [Follower] about the queues that move between sites together: a topic with its subscriptions, and the anchor of a
+// template with its queues.
+type Families interface {
+	// HasParent reports whether a queue moves with another. Inherits reports whether that one is live here, by a promotion from this bridge.
+	HasParent(*queue.Definition) bool
+	Inherits(*queue.Definition) bool
+	IsAnchor(*queue.Definition) bool
+	// Yields reports whether this site's anchor becomes a replica of the one that another site has created too. theirs is the next sequence
+	// number of that one, and origin the id of its log.
+	Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool
+}
+
+// isRival reports whether q is an anchor that is live at both sites, because both have the template in their configuration.
+func (f *Follower) isRival(q *queue.Queue) bool {
+	d := q.Definition
+	return f.Families != nil && f.Families.IsAnchor(d) && d.Role == queue.Live && d.Feed.Bridge != f.bridgeName()
+}
+
+// isLatecomer reports whether r defines a member of a family that was promoted here without it. q is the local queue of its name, which
+// this site has created since, or nil.
+func (f *Follower) isLatecomer(q *queue.Queue, r *record) bool {
+	if f.Families == nil || !f.Families.Inherits(r.definition) {
+		return false
+	}
+	return q == nil || (q.Definition.Role == queue.Live && q.Definition.Feed.Bridge == "" && (q.Succeeds(r.seq) || r.definition.Subscription.Topic != ""))
 }
 
 func (f *Follower) bridgeName() string { return f.Bridge.Definition.Name }
@@ -96,7 +126,7 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 		return nil
 	case d.Role == queue.Live && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
 		return fmt.Errorf("the replica at the other site was promoted, and this site has not received the handover request yet")
-	case d.Feed.Bridge == f.bridgeName() && d.Role != queue.Former:
+	case d.Feed.Bridge == f.bridgeName() && d.Role != queue.Former, f.isRival(q), f.isLatecomer(q, r):
 		return nil
 	}
 	switch d.Role {
@@ -108,7 +138,8 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 		if hadAll := theirs.Claims && f.wasReplicaOf(q, theirs); !hadAll && !f.Told() {
 			return fmt.Errorf("the other site has not received all of its messages yet: if the bridge there reports the same, delete the queue here")
 		}
-		if q.Stats().Count > 0 && !f.wasReplicaOf(q, theirs) {
+		merged := f.Families != nil && f.Families.HasParent(theirs) && uint32(r.seq/queue.EpochLength) > q.Epoch() // see adoptLatecomer
+		if q.Stats().Count > 0 && !f.wasReplicaOf(q, theirs) && !merged {
 			return fmt.Errorf("it has messages that the queue which replaced it never had: move or purge them")
 		}
 	default:
@@ -358,6 +389,9 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		return f.ensureCounter(ops, r, feed)
 	}
+	if f.isLatecomer(q, r) && (q != nil || r.flags&flagNew == 0) {
+		return f.adoptLatecomer(ops, q, r, feed)
+	}
 	if q == nil {
 		if theirs.Role == queue.Former {
 			return ops
@@ -384,6 +418,8 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
 		return ops // it was promoted
+	case f.isRival(q) && !f.Families.Yields(q, r.seq, origin):
+		return ops
 	case d.Role == queue.Copy && d.Feed == feed && r.flags&flagNew == 0:
 		d = withSourceSettings(d, theirs)
 		if r.flags&flagContentsFollow != 0 && d.Missing == 0 {
@@ -406,6 +442,19 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		ops, q, _ = f.State.Declare(f.State.Delete(ops, q), &d)
 		f.Touch(q)
 	}
+	return ops
+}
+
+// adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created under the same name. Any
+// older queue that this site lacks, or has created again, was deleted here after the promotion, and is ignored.
+func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
+	if r.flags&flagNew == 0 || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
+		return ops
+	}
+	d := *q.Definition
+	d.Feed = feed
+	f.Touch(q)
+	ops, _ = q.Set(ops, &d)
 	return ops
 }
 

@@ -194,6 +194,7 @@ func (c *command) serverOptions(logs *logging.Registry) server.Options {
 		Version:   versionText(),
 		TestHooks: c.testHooks,
 		Logs:      logs,
+		StateDir:  defaultStateDir(),
 	}
 }
 

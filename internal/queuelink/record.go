@@ -18,13 +18,17 @@ const (
 	Topic         Kind = 'o' // the host's queue of this name is a topic
 	TopicTemplate Kind = 'p' // the host's template with this prefix creates topics
 	Temporaries   Kind = 'm' // the host is online and creates temporary queues and topics; the record has no name
+
+	// Routers that exchange no lists of names ignore these.
+	Serves  Kind = 'v' // the host belongs to the list of names that the record's name states
+	Capable Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
 )
 
 // OfTemplate reports whether the name in such a record is a prefix.
 func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate }
 
 // OfHost reports whether such a record has no name, and holds only while its host is online.
-func (k Kind) OfHost() bool { return k == Online || k == Temporaries }
+func (k Kind) OfHost() bool { return k == Online || k == Temporaries || k == Capable }
 
 // A Record is one statement in the queue directory.
 type Record struct {
@@ -49,11 +53,11 @@ func ParseRecord(s string) (r Record, ok bool) {
 	host, name, ok := strings.Cut(rest[2:], "/")
 	r = Record{Kind(rest[0]), Host(host), name}
 	switch r.Kind {
-	case Online, Temporaries:
+	case Online, Temporaries, Capable:
 		return r, ok && host != "" && name == ""
 	case External:
 		return r, host == "" && name != ""
-	case Live, Draining, Standby, Template, Topic, TopicTemplate:
+	case Live, Draining, Standby, Template, Topic, TopicTemplate, Serves:
 		return r, host != "" && name != ""
 	}
 	return r, false

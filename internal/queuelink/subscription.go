@@ -119,6 +119,18 @@ func IsDurable(s *amqp.Source) bool { return s.Durable.V != 0 }
 // IsShared reports whether a source asks for a subscription that may have several consumers.
 func IsShared(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capShared) }
 
+// NeedsTopic reports whether a source asks for a subscription that only a topic can give: a shared one, or a durable one as JMS asks
+// for it. Other clients also attach durable sources to queues.
+func NeedsTopic(s *amqp.Source) bool {
+	return IsShared(s) || (IsDurable(s) && s.Capabilities.HasSymbol(capTopic))
+}
+
+// NotATopic returns the refusal of such a source at a queue.
+func NotATopic(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+		"%q is a queue, and a durable or shared subscription needs a topic: consume from it as a queue, or use a topic's name", name)}
+}
+
 // IsGlobal reports whether a source asks for a shared subscription that belongs to no container.
 func IsGlobal(s *amqp.Source) bool { return IsShared(s) && s.Capabilities.HasSymbol(capGlobal) }
 

@@ -16,7 +16,7 @@ import (
 const (
 	// faultPeriod is how long a run injects faults, not counting a long outage.
 	faultPeriod = 2 * time.Minute
-	// longOutage is longer than every timer. The longest keeps a queue in the directory for 10 minutes.
+	// longOutage is longer than every timer, except the day after which an in-memory broker is forgotten.
 	longOutage = 12 * time.Minute
 	// calmAfter is the time without faults after which every wait must end.
 	calmAfter = time.Minute
@@ -51,9 +51,6 @@ var faults = []fault{
 	{name: "switchover", orderly: true, needs: twoSite, instant: true, inject: switchSites},
 	{name: "site loss", needs: twoSite, healthy: true, inject: loseSite},
 }
-
-// templateReload is the kind of a reload that changes templates.
-const templateReload = "reload of templates"
 
 // faultState tells the applications about the faults.
 type faultState struct {
@@ -212,10 +209,7 @@ func pause(r *run, n *node, _ *history.Fault) func() {
 }
 
 // reloadQueues changes the size limit of each queue and template of a router, far above their use.
-func reloadQueues(r *run, n *node, f *history.Fault) func() {
-	if r.templates && slices.Contains(r.brokers, n) {
-		f.Kind = templateReload
-	}
+func reloadQueues(r *run, n *node, _ *history.Fault) func() {
 	limit := fmt.Sprint("    maxSize: ", 1<<30+r.random.IntN(1000), "\n")
 	for i, s := range n.sections {
 		if strings.HasPrefix(s, "queue") || strings.HasPrefix(s, "topic") {

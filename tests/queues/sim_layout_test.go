@@ -74,7 +74,7 @@ func (l *layout) connect(from, to *node) {
 func (r *run) chooseLayout() {
 	r.shape = pick(r.random, "hub", "mesh", "chain")
 	r.hosting = pick(r.random, oneBroker, brokerOnEdge, raftCluster, twoSite, twoShards)
-	r.templates = r.hosting != twoSite && chance(r.random, 3)
+	r.templates = chance(r.random, 3)
 	for i := range 3 + r.random.IntN(3) {
 		r.add(interior(r, string(rune('A'+i))))
 	}
@@ -177,16 +177,25 @@ func (r *run) declare(at placement, kind history.DestinationKind, name string, s
 	return &history.Destination{Name: name, Kind: kind, Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
 }
 
-// startRouters starts all routers at once. In some runs the applications start at the same moment, as after a power failure.
+// startRouters starts all routers at once, and lets them find each other. In some runs the power then fails everywhere, and the
+// applications start at the same moment as the routers.
 func (r *run) startRouters() {
-	for _, i := range r.random.Perm(len(r.nodes)) {
-		r.nodes[i].start()
+	startAll := func() {
+		for _, i := range r.random.Perm(len(r.nodes)) {
+			r.nodes[i].start()
+		}
 	}
-	if chance(r.random, 4) {
-		r.endFault(r.beginFault(&history.Fault{Kind: "cold start"}))
+	startAll()
+	time.Sleep(30 * time.Second)
+	if !chance(r.random, 4) {
 		return
 	}
-	time.Sleep(30 * time.Second)
+	f := r.beginFault(&history.Fault{Kind: "cold start"})
+	for _, n := range r.nodes {
+		n.running.Swap(nil).Kill()
+	}
+	startAll()
+	r.endFault(f)
 }
 
 // leader returns the router that answers requests about a cluster's queues, or otherwise the first router with a broker.

@@ -113,7 +113,7 @@ type simProcess struct {
 	router   *router
 	host     *simnet.Host
 	number   int         // of this run
-	data     string      // the data directory
+	data     string      // the directory of the store and of the state file
 	stalled  atomic.Bool // the disk takes no write
 	stop     context.CancelFunc
 	stopping <-chan struct{} // closed by stop
@@ -139,7 +139,7 @@ func (s *simulation) start(r *router) process {
 	var ctx context.Context
 	ctx, p.stop = context.WithCancel(context.Background())
 	p.stopping = ctx.Done()
-	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, Network: p.host, Disk: p})
+	p.Server, err = server.New(cfg, server.Options{Version: "simulated", Logs: logs, StateDir: p.data, Network: p.host, Disk: p})
 	if err != nil {
 		logs.Close()
 		s.Fatalf("router %s does not start: %v", r.id, err)
@@ -233,8 +233,8 @@ func (p *simProcess) Terminate(testing.TB) {
 func (p *simProcess) Kill() {
 	synctest.Wait()
 	abandoned := p.data
+	p.data = filepath.Join(p.sim.scratch, fmt.Sprint(p.router.id, ".", p.number))
 	if _, err := os.Stat(abandoned); err == nil {
-		p.data = filepath.Join(p.sim.scratch, fmt.Sprint(p.router.id, ".", p.number))
 		if err := os.CopyFS(p.data, os.DirFS(abandoned)); err != nil {
 			p.sim.Fatal(err)
 		}

@@ -71,7 +71,6 @@ func (h *History) Check() []Violation {
 func (c *checker) add(kind Kind, from, to Time, text string, messages ...*Send) {
 	v := Violation{Kind: kind, Text: text, from: from, to: to}
 	for _, s := range messages {
-		v.Topic = s.To.Kind == Topic
 		v.Events = append(v.Events, s.String())
 		for _, r := range c.receiptOf[s] {
 			v.Events = append(v.Events, r.String())
@@ -217,9 +216,6 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			to = max(to, c.lostBy(s, receipts))
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
-		v := &c.found[len(c.found)-1]
-		v.Fresh = r.Of.Created != 0 && from < r.Of.Created+Recovery
-		v.AtFormerSite = r.Of.Kind == Queue && (c.inLostTail(s.Sent, s.settled()) || c.atSiteReturn(s.Sent, s.settled()))
 	}
 }
 
@@ -285,6 +281,8 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		switch {
 		case earlierCommit != nil && c.consumed(r):
 			kind = CommittedTwice
+		case c.fromFormerSite(before, r):
+			kind = FormerSiteServed
 		case c.storedAcknowledgement(before) && r.Arrived > before.Finished+storeLag:
 			kind = AcknowledgementLost
 		case !r.Redelivered:
@@ -294,11 +292,19 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		default:
 			continue
 		}
-		if c.atSiteReturn(from, from) || c.atSiteReturn(to, to) {
-			kind = FormerSiteServed
-		}
 		c.add(kind, from, to, s.ID, s)
 	}
+}
+
+// fromFormerSite reports whether a message that was consumed during the loss of a site, and no other fault, arrived again at its return.
+func (c *checker) fromFormerSite(before, again *Receipt) bool {
+	stored := before.acknowledged() + storeLag
+	faults := c.faultsBetween(before.Arrived, stored)
+	if len(faults) != 1 || !faults[0].LosesTail || before.Finished == 0 || !c.consumed(before) {
+		return false
+	}
+	loss := faults[0]
+	return loss.Start+storeLag < before.Arrived && stored < again.Arrived && loss.End <= again.Arrived && again.Arrived <= loss.End+fencingLag
 }
 
 // storedAcknowledgement reports whether nothing could keep a receipt's acknowledgement from being stored.

@@ -60,10 +60,6 @@ type Violation struct {
 	Text   string
 	Events []string // what happened to the messages concerned
 	Faults []*Fault // those that may have caused it
-	Topic  bool     // it concerns a topic's messages
-	Fresh  bool     // it concerns a destination that had just been created
-
-	AtFormerSite bool // it concerns a queue's message that a site may have stored just before its loss or at its return
 
 	from, to Time // the cause lies between them
 }

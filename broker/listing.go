@@ -1,0 +1,101 @@
+package broker
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has what the broker contributes to its list in the queue directory (QUEUE 2.2).
+
+// identityName is the record whose origin is the random id of the store.
+const identityName = queuelink.InternalPrefix + "identity"
+
+// ListHeader returns the store's id and the replication logs for the broker's list. It gives a store an id if it has none, and does not
+// wait until that is stored.
+func (b *Broker) ListHeader() (h directory.Header) {
+	k := b.lock()
+	defer k.unlock()
+	if k.store != nil && k.records[identityName] == nil && !k.closed {
+		k.declareRecord(queue.Definition{Name: identityName, Durable: true, Feed: queue.Feed{Origin: rand.Text()}})
+	}
+	if n := k.records[identityName]; n != nil {
+		h.Store = n.q.Definition.Feed.Origin
+	} else if k.store != nil { // it has failed
+		h.Store = "unknown-" + string(k.host())
+	}
+	for _, n := range k.replicationLogs {
+		h.Logs = append(h.Logs, n.q.Definition.Feed.Origin, n.q.Definition.Name)
+	}
+	for _, g := range k.bridges {
+		h.Follows = append(h.Follows, g.settings().Source)
+	}
+	slices.Sort(h.Logs)
+	slices.Sort(h.Follows)
+	return h
+}
+
+// A Listing is the part of a queue's entry in the directory that its definition does not give.
+type Listing struct {
+	Since   int64
+	Lineage directory.Lineage
+	ByName  bool // a template has created it, and it needs an entry of its own
+}
+
+// ListingOf returns the listing of a queue or topic, or the zero value if there is none.
+func (b *Broker) ListingOf(name string) (l Listing) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	if n == nil {
+		return l
+	}
+	if n.topic != nil {
+		l.Since = n.since()
+	}
+	l.Lineage, l.ByName = n.lineage(), n.isListedByName(k)
+	return l
+}
+
+// A queue's next sequence number also carries two facts, which every release thus stores and replicates. Its high bits are the epoch; see
+// [queue.Queue.Epoch]. If it never has messages, as a topic or a template's record, the low bits are the time of its creation.
+
+// firstSequence returns the sequence number that a new queue skips to, or 0.
+func (k *core) firstSequence(d *queue.Definition) (s queue.Seq) {
+	if (d.Topic.Enabled && d.Lifetime != queue.WithLink) || isAnchor(d) || strings.HasPrefix(d.Name, topicRecordPrefix) {
+		s = queue.Seq(directory.SinceOf(k.now))
+	}
+	if parent := k.parentOf(d); parent != nil { // above the messages of its namesake at a former site
+		s += queue.Seq(parent.q.Epoch()) * queue.EpochLength
+	}
+	return s
+}
+
+// since returns the time of a topic's creation, as [directory.Entry.Since]. It is about 0 if an earlier release has created it.
+func (n *node) since() int64 { return int64(n.q.Last() % queue.EpochLength) }
+
+func (n *node) lineage() directory.Lineage {
+	d := n.q.Definition
+	if d.Events != queue.AllEvents && d.Feed.Bridge == "" {
+		return directory.Lineage{}
+	}
+	return directory.Lineage{Queue: uint32(n.q.ID), Epoch: n.q.Epoch(), From: d.Feed.Origin, FromQueue: uint32(d.Feed.Queue)}
+}
+
+// Demote hands over a queue, topic or template whose replica at another site was promoted in its place, as if that site had asked for it.
+// It does nothing if the queue has been promoted beyond epoch since.
+func (b *Broker) Demote(key directory.Key, epoch uint32) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.lookup(key.Name)
+	if key.Template {
+		n = k.nodes[anchorPrefix+key.Name]
+	}
+	if n != nil && !k.closed && n.q.Epoch() <= epoch {
+		n.startHandover(k, "the queue directory, which has a promoted replica")
+	}
+}

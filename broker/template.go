@@ -1,0 +1,323 @@
+package broker
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// A Template defines the queues that are created on first use for the addresses that match Prefix.
+type Template struct {
+	Prefix     string
+	Definition queue.Definition // Name is left out
+	MaxQueues  int              // how many queues it may create; 0 = no limit
+	Unlisted   bool             // routers do not advertise it
+}
+
+// The broker stores two things about a listed template (QUEUE 2.12):
+//
+//   - A record, which outlives the template for as long as its queues do. Those are then leftovers: routers list them by name, and each
+//     is deleted once it is empty and unused.
+//   - If its queues are replicated, an anchor: a replicated queue without messages, whose Bridge.Source has the template as JSON. The
+//     template is live where its anchor is, so it moves between sites as a queue does.
+const (
+	anchorPrefix      = queuelink.InternalPrefix + "template/"
+	queueRecordPrefix = queuelink.InternalPrefix + "queue-template/"
+	topicRecordPrefix = queuelink.InternalPrefix + "topic-template/"
+
+	// fromSection is the origin in the record of a template that this broker was configured with, and has not inherited from an anchor.
+	fromSection = "section"
+)
+
+// templateSet is a broker's templates.
+type templateSet struct {
+	templates  queuelink.Templates[*Template] // the configured ones, and the inherited ones for other prefixes
+	configured map[string]*Template           // by normal form of the prefix
+	inherited  map[string]*Template           // the same, from anchors
+
+	removed        map[bool]*queuelink.Templates[string] // the names of the records of templates that are gone, by whether they made topics
+	discardTargets map[string]bool                       // the dead-letter and expiry addresses, while there are such templates
+}
+
+func isAnchor(d *queue.Definition) bool {
+	return strings.HasPrefix(d.Name, anchorPrefix) && d.Bridge.Source != "" && d.Role != queue.Bridging
+}
+
+func (t *Template) key() string { return queuelink.TemplatePrefix(t.Prefix) }
+
+func (t *Template) recordName() string {
+	if t.Definition.Topic.Enabled {
+		return topicRecordPrefix + t.key()
+	}
+	return queueRecordPrefix + t.key()
+}
+
+// anchorOf returns the anchor of a template, or nil.
+func (k *core) anchorOf(t *Template) *node {
+	if t.Unlisted || t.Definition.Events != queue.AllEvents {
+		return nil
+	}
+	if n := k.nodes[anchorPrefix+t.key()]; n != nil && n.isAnchor {
+		return n
+	}
+	return nil
+}
+
+// SetTemplates replaces the templates by which queues are created on first use. A prefix matches whole words, and the longest match
+// wins.
+func (b *Broker) SetTemplates(t []Template) {
+	k := b.lock()
+	defer k.unlock()
+	was := k.configured
+	k.configured = map[string]*Template{}
+	for _, template := range slices.Backward(t) { // of equal prefixes, the first one wins
+		k.configured[template.key()] = &template
+		k.selectTemplate(template.key())
+	}
+	for key := range was {
+		k.selectTemplate(key)
+	}
+	if len(was) > 0 { // their queues stay reachable until ReviewTemplates
+		k.findRemovedTemplates()
+	}
+}
+
+// AddTemplate adds a template, or replaces the one with the same prefix.
+func (b *Broker) AddTemplate(t Template) {
+	k := b.lock()
+	defer k.unlock()
+	k.configured[t.key()] = &t
+	k.selectTemplate(t.key())
+}
+
+// selectTemplate puts the template of a prefix in force, or removes it.
+func (k *core) selectTemplate(key string) {
+	k.quotas.stale = true
+	if t := k.configured[key]; t != nil {
+		k.templates.Set(key, t)
+	} else if t := k.inherited[key]; t != nil {
+		k.templates.Set(key, t)
+	} else {
+		k.templates.Remove(key)
+	}
+}
+
+// inheritTemplate reads the template of an anchor that is new, changed or deleted, and has the router list it.
+func (n *node) inheritTemplate(k *core) {
+	d := n.q.Definition
+	key, t := strings.TrimPrefix(d.Name, anchorPrefix), new(Template)
+	was := k.inherited[key]
+	switch err := json.Unmarshal([]byte(d.Bridge.Source), t); {
+	case k.nodes[d.Name] != n:
+		delete(k.inherited, key)
+	case err != nil || t.key() != key:
+		return
+	default:
+		t.Definition.Durable = t.Definition.Durable && d.Durable
+		if was != nil && *was == *t {
+			return
+		}
+		k.inherited[key] = t
+	}
+	k.selectTemplate(key)
+	k.opts.Moved(d.Name)
+}
+
+// serviceAnchor follows the changes of an anchor. It deletes the replica of one that its site has deleted.
+func (n *node) serviceAnchor(k *core) {
+	if k.replicaState(n.q) == ReplicaOrphaned {
+		n.delete(k)
+	} else {
+		n.inheritTemplate(k)
+	}
+}
+
+// AnchorName returns the name of the queue that stands for a replicated template, given the normal form of its prefix.
+func AnchorName(prefix string) string { return anchorPrefix + prefix }
+
+// IsTemplateAnchor reports whether a name that [Options.Moved] reports stands for a template. [Broker.ReviewTemplates] must then be called.
+func IsTemplateAnchor(name string) bool { return strings.HasPrefix(name, anchorPrefix) }
+
+// ReviewTemplates brings the broker's records and anchors up to date with its templates. It returns the directory's entries for the
+// templates, and the queues that templates have created and that must be listed by name. It does not wait for the store.
+func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry, byName []queue.Definition) {
+	k := b.lock()
+	defer k.unlock()
+	if k.closed {
+		return nil, nil
+	}
+	for key := range k.inherited {
+		k.dropAnchorIfUnwanted(key)
+	}
+	templates = map[directory.Key]directory.Entry{}
+	for _, from := range []map[string]*Template{k.inherited, k.configured} {
+		for key := range from {
+			if t, _ := k.templates.Get(key); !t.Unlisted {
+				templates[directory.Key{Name: key, Template: true}] = k.storeTemplate(t)
+			}
+		}
+	}
+	k.findRemovedTemplates()
+	if k.templates.Len() == 0 && k.removed == nil {
+		return templates, nil
+	}
+	needed := map[string]bool{}
+	for _, n := range k.nodes {
+		record := n.removedTemplate(k)
+		needed[record] = true
+		if n.isListedByName(k) {
+			byName = append(byName, *n.q.Definition)
+		}
+		if record != "" {
+			n.schedule(k)
+		}
+	}
+	for name, n := range k.records {
+		if _, _, gone := k.parseRemovedRecord(name); gone && !needed[name] {
+			k.proposeOps(n, n.q.Definition.Durable, func(ops []queue.Op) []queue.Op { return k.state.Delete(ops, n.q) })
+			delete(k.records, name)
+		}
+	}
+	k.findRemovedTemplates()
+	return templates, byName
+}
+
+// dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer replicates.
+func (k *core) dropAnchorIfUnwanted(key string) {
+	n, t := k.nodes[anchorPrefix+key], k.configured[key]
+	if n.role != queue.Live || n.storeFailed(k) {
+		return
+	}
+	record := k.records[k.inherited[key].recordName()]
+	if (t != nil && k.anchorOf(t) == nil) || (t == nil && record != nil && record.q.Definition.Feed.Origin == fromSection) {
+		n.delete(k)
+	}
+}
+
+// storeTemplate creates or updates the record and the anchor of a listed template, and returns its entry in the directory.
+func (k *core) storeTemplate(t *Template) directory.Entry {
+	d, origin := &t.Definition, ""
+	if k.configured[t.key()] == t {
+		origin = fromSection
+	}
+	if n := k.records[t.recordName()]; n == nil { // it fails only with the store, which is reported already
+		k.declareRecord(queue.Definition{Name: t.recordName(), Durable: k.store != nil, Feed: queue.Feed{Origin: origin}})
+	} else if n.q.Definition.Feed.Origin != origin && !n.storeFailed(k) {
+		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = origin })
+	}
+	if origin == fromSection && d.Events == queue.AllEvents && len(k.replicationLogs)+len(k.bridges) > 0 {
+		text, _ := json.Marshal(t) // strings and numbers only
+		if n := k.anchorOf(t); n == nil {
+			k.declare(&queue.Definition{Name: anchorPrefix + t.key(), Durable: k.store != nil, Events: queue.AllEvents, Bridge: queue.Bridge{Source: string(text)}})
+		} else if n.role == queue.Live && n.q.Definition.Bridge.Source != string(text) && !n.storeFailed(k) {
+			k.redefine(n.q, func(d *queue.Definition) { d.Bridge.Source = string(text) })
+		}
+	}
+	e := directory.Entry{Topic: d.Topic.Enabled, Durable: d.Durable, Exclusive: d.SingleActiveConsumer}
+	if n := k.anchorOf(t); n != nil {
+		e.Since, e.Lineage = n.since(), n.lineage()
+		if n.q.Definition.Role != queue.Live {
+			e.Role = directory.Standby
+		}
+	} else if n := k.records[t.recordName()]; n != nil {
+		e.Since = n.since()
+	}
+	return e
+}
+
+// parseRemovedRecord reads the name of a record. gone is true if it is that of a template that is no longer listed.
+func (k *core) parseRemovedRecord(name string) (key string, topics, gone bool) {
+	key, topics = strings.CutPrefix(name, topicRecordPrefix)
+	if !topics {
+		if key, gone = strings.CutPrefix(name, queueRecordPrefix); !gone {
+			return "", false, false
+		}
+	}
+	t, exists := k.templates.Get(key)
+	return key, topics, !exists || t.Unlisted || t.Definition.Topic.Enabled != topics
+}
+
+// findRemovedTemplates computes k.removed and k.discardTargets.
+func (k *core) findRemovedTemplates() {
+	k.removed, k.discardTargets = nil, nil
+	for name := range k.records {
+		key, topics, gone := k.parseRemovedRecord(name)
+		if !gone {
+			continue
+		}
+		if k.removed == nil {
+			k.removed = map[bool]*queuelink.Templates[string]{false: {}, true: {}}
+		}
+		k.removed[topics].Set(key, name)
+	}
+	if k.removed == nil {
+		return
+	}
+	k.discardTargets = map[string]bool{}
+	for _, n := range k.nodes {
+		d := n.q.Definition
+		k.discardTargets[address.Plain(d.DeadLetterAddress)], k.discardTargets[address.Plain(d.ExpiryAddress)] = true, true
+	}
+}
+
+// mayBeOfTemplate reports whether a template may have created the queue or topic. A store does not record that.
+func (n *node) mayBeOfTemplate() bool {
+	d := n.q.Definition
+	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere()) &&
+		(n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
+}
+
+// coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
+func (n *node) coveringTemplate(k *core) *Template {
+	if t, ok := k.templates.Match(address.Plain(n.q.Definition.Name)); ok && !t.Unlisted && t.Definition.Topic.Enabled == (n.topic != nil) {
+		return t
+	}
+	return nil
+}
+
+// removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
+func (n *node) removedTemplate(k *core) string {
+	if k.removed == nil || !n.mayBeOfTemplate() || n.coveringTemplate(k) != nil {
+		return ""
+	}
+	record, _ := k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
+	return record
+}
+
+// isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, or
+// was not promoted with it.
+func (n *node) isListedByName(k *core) bool {
+	d := n.q.Definition
+	if d.Role != queue.Live || !n.mayBeOfTemplate() {
+		return false
+	}
+	t := n.coveringTemplate(k)
+	if t == nil {
+		return n.removedTemplate(k) != ""
+	}
+	anchor := k.anchorOf(t)
+	if anchor != nil && anchor.q.Definition.Role != queue.Live {
+		return true
+	}
+	return d.Feed.Bridge != "" && (anchor == nil || anchor.q.Definition.Feed.Bridge == "")
+}
+
+// isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone.
+func (n *node) isLeftover(k *core) bool {
+	return n.removedTemplate(k) != "" && !k.discardTargets[address.Plain(n.q.Definition.Name)]
+}
+
+// checkTemplateSite returns why a template creates no queue for a client here, or nil.
+func (k *core) checkTemplateSite(t *Template) *amqp.Error {
+	if n := k.anchorOf(t); n != nil && (n.q.Definition.Role != queue.Live || n.handoverDeadline != 0) {
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the template %q is live at another site", t.Prefix)}
+	}
+	return nil
+}

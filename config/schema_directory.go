@@ -1,0 +1,53 @@
+package config
+
+// directoryTypes describes what a router knows of the network's embedded brokers.
+var directoryTypes = []EntityType{
+	{
+		Name:        "knownBroker",
+		Extends:     "operationalEntity",
+		Kind:        KindOperational,
+		HeldBy:      HeldByCore,
+		New:         true,
+		Operations:  []string{"FORGET"},
+		Description: "an embedded broker or cluster of the network whose queues and topics this router remembers. Its name is ROUTER:BROKER. FORGET makes every router forget a broker that is offline, so that its names become ordinary addresses. They count again if the broker returns",
+		Arguments:   map[string][]Attribute{"FORGET": nil},
+		Attributes: []Attribute{
+			{Name: "router", Type: String, Wire: "string", Head: "router",
+				Description: "id of the broker's router. For a cluster, that of its latest leader"},
+			{Name: "broker", Type: String, Wire: "string", Head: "broker",
+				Description: "name of the broker"},
+			{Name: "online", Type: Boolean, Wire: "boolean", Head: "online",
+				Description: "whether this router can reach the broker"},
+			{Name: "offlineSeconds", Type: Integer, Wire: "ulong", Graph: true, Head: "offline", Format: Duration,
+				Description: "time since this router last reached the broker, or since it started. 0 while the broker is online"},
+			{Name: "inMemory", Type: Boolean, Wire: "boolean",
+				Description: "whether the broker is known to have no dataDir"},
+			{Name: "nameCount", Type: Integer, Wire: "ulong", Graph: true, Head: "names", Format: Grouped,
+				Description: "number of its queues, topics and templates"},
+			{Name: "awaitedCount", Type: Integer, Wire: "ulong", Graph: true, Head: "awaited", Format: Grouped,
+				Description: "number of those names whose clients wait until it is online again"},
+			{Name: "listVersion", Type: Integer, Wire: "ulong",
+				Description: "version of the broker's list of names that this router has"},
+		},
+	},
+	{
+		Name:        "nameConflict",
+		Extends:     "operationalEntity",
+		Kind:        KindOperational,
+		HeldBy:      HeldByCore,
+		New:         true,
+		Description: "a name that means different things at two brokers of the network",
+		Attributes: []Attribute{
+			{Name: "conflict", Type: String, Wire: "string", Head: "conflict",
+				Description: "kind: it is a queue at one broker and a topic at the other, and takes no new links; durability: it is durable at broker, and in memory at otherBroker"},
+			{Name: "template", Type: Boolean, Wire: "boolean",
+				Description: "whether the name is the prefix of templates"},
+			{Name: "broker", Type: String, Wire: "string", Head: "broker",
+				Description: "name of the first knownBroker"},
+			{Name: "otherBroker", Type: String, Wire: "string", Head: "other",
+				Description: "name of the second knownBroker"},
+			{Name: "description", Type: String, Wire: "string",
+				Description: "the conflict and its effect, as a sentence"},
+		},
+	},
+}

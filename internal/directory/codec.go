@@ -1,0 +1,225 @@
+package directory
+
+import (
+	"encoding/binary"
+	"errors"
+	"maps"
+
+	"qdrouter/internal/queuelink"
+)
+
+// Messages and the state file are sequences of items. An item is its kind in one byte, the length of its fields, and the fields. Numbers
+// and lengths are unsigned varints, and a text is its length and its bytes. A reader skips unknown kinds and surplus fields.
+
+type itemKind byte
+
+const (
+	itemHave       itemKind = iota + 1 // list id, stamp: the sender's state of a list
+	itemSummaryEnd                     // flag: the sender takes no lists
+	itemBegin                          // header, stamp, time at which it was forgotten, flag: all entries follow, and not only changes
+	itemEntry                          // key, entry
+	itemRemoval                        // key
+	itemCommit                         // the list that itemBegin has started is complete
+	itemOnline                         // list id: it is online for the sender
+	itemEnd                            // the receiver has all that it lacked when the summaries were exchanged
+	itemProbe                          // wave id, list id, version, host
+	itemAnswer                         // wave id, flag: see Confirmation.Older
+	itemLocal                          // only in the file, after itemCommit: flag expired, the uplinks
+)
+
+// The flags of an entry.
+const (
+	flagTopic = 1 << iota
+	flagDurable
+	flagExclusive
+)
+
+func appendItem(b []byte, kind itemKind, fields []byte) []byte {
+	return append(binary.AppendUvarint(append(b, byte(kind)), uint64(len(fields))), fields...)
+}
+
+func appendText[T ~string](b []byte, s T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+func appendTexts(b []byte, texts []string) []byte {
+	b = binary.AppendUvarint(b, uint64(len(texts)))
+	for _, s := range texts {
+		b = appendText(b, s)
+	}
+	return b
+}
+
+func bit(set bool, value byte) byte {
+	if set {
+		return value
+	}
+	return 0
+}
+
+func appendFlag(b []byte, set bool) []byte { return append(b, bit(set, 1)) }
+
+func appendStamp(b []byte, s stamp) []byte {
+	return binary.AppendUvarint(appendFlag(binary.AppendUvarint(b, s.version), s.forgotten), s.digest)
+}
+
+func appendKey(b []byte, key Key) []byte { return appendFlag(appendText(b, key.Name), key.Template) }
+
+// appendEntry appends the fields of an itemEntry.
+func appendEntry(b []byte, key Key, e *Entry) []byte {
+	b = append(appendKey(b, key), byte(e.Role), bit(e.Topic, flagTopic)|bit(e.Durable, flagDurable)|bit(e.Exclusive, flagExclusive))
+	for _, n := range [...]uint64{uint64(e.Since), uint64(e.Queue), uint64(e.Epoch), uint64(e.FromQueue)} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return appendText(b, e.From)
+}
+
+func appendHave(b []byte, id ID, s stamp) []byte {
+	return appendItem(b, itemHave, appendStamp(appendText(nil, id), s))
+}
+
+func appendSummaryEnd(b []byte, takesNoLists bool) []byte {
+	return appendItem(b, itemSummaryEnd, appendFlag(nil, takesNoLists))
+}
+
+func appendOnline(b []byte, id ID) []byte { return appendItem(b, itemOnline, appendText(nil, id)) }
+
+func appendProbe(b []byte, wave string, a Announcement, host queuelink.Host) []byte {
+	return appendItem(b, itemProbe, appendText(binary.AppendUvarint(appendText(appendText(nil, wave), a.ID), a.Version), host))
+}
+
+func appendAnswer(b []byte, wave string, older bool) []byte {
+	return appendItem(b, itemAnswer, appendFlag(appendText(nil, wave), older))
+}
+
+func appendBegin(b []byte, l *list, whole bool) []byte {
+	f := appendText(appendText(appendText(nil, l.ID), l.Host), l.Store)
+	f = appendFlag(append(binary.AppendUvarint(f, l.Term), byte(l.Author)), l.Dispensable)
+	f = appendStamp(appendTexts(appendTexts(f, l.Logs), l.Follows), l.stamp)
+	return appendItem(b, itemBegin, appendFlag(binary.AppendUvarint(f, uint64(l.forgottenAt)), whole))
+}
+
+// pieceSize is the approximate limit of one slice of items.
+const pieceSize = 16 << 10
+
+// encodeEntries returns the items that state a list's entries for the keys of a map, or their absence.
+func encodeEntries[V any](l *list, keys map[Key]V) (pieces [][]byte) {
+	var piece, fields []byte
+	for key := range maps.Keys(keys) {
+		if e, listed := l.entries[key]; listed {
+			fields = appendEntry(fields[:0], key, &e)
+			piece = appendItem(piece, itemEntry, fields)
+		} else {
+			fields = appendKey(fields[:0], key)
+			piece = appendItem(piece, itemRemoval, fields)
+		}
+		if len(piece) >= pieceSize {
+			pieces, piece = append(pieces, piece), nil
+		}
+	}
+	return append(pieces, piece)
+}
+
+// encode returns the items of all entries. All peers and the file share the result, which must not be changed.
+func (l *list) encode() [][]byte {
+	if l.encoded == nil {
+		l.encoded = encodeEntries(l, l.entries)
+	}
+	return l.encoded
+}
+
+var errMalformed = errors.New("an item is malformed")
+
+// eachItem calls f for each item in data, until f fails or reads beyond the item.
+func eachItem(data []byte, f func(itemKind, *reader) error) error {
+	for all := (reader{b: data}); len(all.b) > 0; {
+		kind, fields := itemKind(all.byte()), reader{b: all.bytes()}
+		if all.err != nil {
+			return all.err
+		}
+		if err := f(kind, &fields); err != nil {
+			return err
+		}
+		if fields.err != nil {
+			return fields.err
+		}
+	}
+	return nil
+}
+
+// A reader reads fields. After an error it returns zero values.
+type reader struct {
+	b   []byte
+	err error
+}
+
+func (r *reader) fail() { r.b, r.err = nil, errMalformed }
+
+func (r *reader) byte() (b byte) {
+	if len(r.b) == 0 {
+		r.fail()
+		return 0
+	}
+	b, r.b = r.b[0], r.b[1:]
+	return b
+}
+
+func (r *reader) number() uint64 {
+	n, length := binary.Uvarint(r.b)
+	if length <= 0 {
+		r.fail()
+		return 0
+	}
+	r.b = r.b[length:]
+	return n
+}
+
+func (r *reader) bytes() (b []byte) {
+	n := r.number()
+	if n > uint64(len(r.b)) {
+		r.fail()
+		return nil
+	}
+	b, r.b = r.b[:n], r.b[n:]
+	return b
+}
+
+func (r *reader) flag() bool   { return r.byte() != 0 }
+func (r *reader) text() string { return string(r.bytes()) }
+func (r *reader) stamp() stamp { return stamp{r.number(), r.flag(), r.number()} }
+
+func (r *reader) texts() (texts []string) {
+	for n := r.number(); n > 0 && r.err == nil; n-- {
+		texts = append(texts, r.text())
+	}
+	return texts
+}
+
+func (r *reader) key() Key {
+	key := Key{r.text(), r.flag()}
+	if key.Template && key.Name != queuelink.TemplatePrefix(key.Name) {
+		r.fail()
+	}
+	return key
+}
+
+func (r *reader) entry() (Key, Entry) {
+	key, role, flags := r.key(), Role(r.byte()), r.byte()
+	if role > deleted { // of a later release
+		role = Standby
+	}
+	return key, Entry{
+		Role: role, Topic: flags&flagTopic != 0, Durable: flags&flagDurable != 0, Exclusive: flags&flagExclusive != 0, Since: int64(r.number()),
+		Lineage: Lineage{Queue: uint32(r.number()), Epoch: uint32(r.number()), FromQueue: uint32(r.number()), From: r.text()},
+	}
+}
+
+func (r *reader) begin() *update {
+	return &update{
+		Header: Header{
+			ID: ID(r.text()), Host: queuelink.Host(r.text()), Store: r.text(), Term: r.number(), Author: Author(r.byte()), Dispensable: r.flag(),
+			Logs: r.texts(), Follows: r.texts(),
+		},
+		stamp: r.stamp(), forgottenAt: int64(r.number()), whole: r.flag(), entries: map[Key]*Entry{},
+	}
+}

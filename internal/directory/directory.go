@@ -1,0 +1,274 @@
+package directory
+
+import (
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// Config connects a directory to its router. Times are Unix milliseconds.
+type Config struct {
+	Router string // the router's id
+	Now    func() int64
+	// InUse returns the names and templates that have clients at this router.
+	InUse func() map[Key]bool
+	// HasOlderNeighbour reports whether a router that exchanges no lists is connected.
+	HasOlderNeighbour func() bool
+}
+
+// A Directory is one router's knowledge of the network's queues and topics.
+type Directory struct {
+	Config
+	lists     map[ID]*list
+	named     map[string][]*list // the lists that have an entry for a name
+	templates queuelink.Templates[*templateHolders]
+	contested map[Key]struct{} // the keys that are in several lists
+
+	hosts   map[queuelink.Host]*host
+	serving map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
+	sources map[Source]*source
+	relayed bool // the records of other routers' names do not arrive, because the uplink sends lists instead
+	started bool // this router's brokers have stated their lists
+
+	peers map[*Peer]struct{}
+	waves map[string]*wave
+
+	dirtyHosts   map[queuelink.Host]struct{}
+	dirtySources map[*source]struct{}
+	due, sweepAt int64 // 0 = never
+	changes      Changes
+}
+
+type templateHolders struct {
+	prefix string
+	lists  []*list
+}
+
+// Changes says what has happened since the last call of [Directory.Update].
+type Changes struct {
+	Names map[string]struct{} // these names may resolve differently
+	All   bool                // so may any name
+
+	Lists     bool // the result of [Directory.Save] has changed
+	Forgotten bool // a list was forgotten
+	Confirmed []Confirmation
+}
+
+// New returns an empty directory.
+func New(c Config) *Directory {
+	return &Directory{
+		Config: c, lists: map[ID]*list{}, named: map[string][]*list{}, contested: map[Key]struct{}{},
+		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
+		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
+		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
+	}
+}
+
+// Update draws the conclusions from the calls so far and from the time, and returns what has changed.
+func (d *Directory) Update() Changes {
+	if now := d.Now(); d.due != 0 && now >= d.due {
+		d.runTimers(now)
+	}
+	for len(d.dirtyHosts)+len(d.dirtySources) > 0 {
+		for name := range d.dirtyHosts {
+			delete(d.dirtyHosts, name)
+			d.updateHost(name)
+		}
+		for s := range d.dirtySources {
+			delete(d.dirtySources, s)
+			d.transcribe(s)
+		}
+	}
+	d.advanceWaves()
+	c := d.changes
+	d.changes = Changes{}
+	return c
+}
+
+// Due returns when Update must be called next, or 0 if nothing depends on the time.
+func (d *Directory) Due() int64 { return d.due }
+
+// wakeAt makes sure that runTimers is called at a time, unless that is 0. It returns the time.
+func (d *Directory) wakeAt(at int64) int64 {
+	if at != 0 && (d.due == 0 || at < d.due) {
+		d.due = at
+	}
+	return at
+}
+
+func (d *Directory) runTimers(now int64) {
+	d.due = 0
+	isDue := func(at *int64) bool {
+		if *at == 0 || *at > now {
+			d.wakeAt(*at)
+			return false
+		}
+		*at = 0
+		return true
+	}
+	for _, l := range d.lists {
+		if isDue(&l.restateAt) {
+			l.restated = now
+			d.raise(l)
+		}
+	}
+	for _, s := range d.sources {
+		if isDue(&s.completeAt) {
+			s.complete = true
+			d.dirtySources[s] = struct{}{}
+		}
+	}
+	for id, w := range d.waves {
+		if isDue(&w.endsAt) {
+			delete(d.waves, id)
+		}
+	}
+	if isDue(&d.sweepAt) {
+		d.sweep(now)
+		d.scheduleSweep()
+	}
+}
+
+func (d *Directory) scheduleSweep() {
+	if d.sweepAt == 0 && len(d.lists) > 0 {
+		d.sweepAt = d.wakeAt(d.Now() + sweepInterval)
+	}
+}
+
+// ensure returns the list of a header, and adds an empty one if there is none.
+func (d *Directory) ensure(h Header) *list {
+	l := d.lists[h.ID]
+	if l == nil {
+		l = &list{Header: h, entries: map[Key]Entry{}, offlineSince: d.Now()}
+		d.lists[h.ID] = l
+		d.scheduleSweep()
+	}
+	return l
+}
+
+// setHeader replaces a list's header.
+func (d *Directory) setHeader(l *list, h Header) {
+	d.changes.All = d.changes.All || !l.decidesLike(&h)
+	l.Header = h
+}
+
+// holdersOf returns the lists that have an entry for a key.
+func (d *Directory) holdersOf(key Key) []*list {
+	if !key.Template {
+		return d.named[key.Name]
+	}
+	if t, ok := d.templates.Get(key.Name); ok {
+		return t.lists
+	}
+	return nil
+}
+
+// set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
+func (d *Directory) set(l *list, key Key, e *Entry) bool {
+	if !l.set(key, e) {
+		return false
+	}
+	holders := slices.DeleteFunc(d.holdersOf(key), func(x *list) bool { return x == l })
+	for _, x := range holders {
+		d.reconsider(x, key)
+	}
+	if e != nil {
+		holders = append(holders, l)
+	}
+	switch {
+	case key.Template && len(holders) == 0:
+		d.templates.Remove(key.Name)
+	case key.Template:
+		d.templates.Set(key.Name, &templateHolders{key.Name, holders})
+	case len(holders) == 0:
+		delete(d.named, key.Name)
+	default:
+		d.named[key.Name] = holders
+	}
+	if len(holders) > 1 {
+		d.contested[key] = struct{}{}
+	} else {
+		delete(d.contested, key)
+	}
+	if key.Template {
+		d.changes.All = true
+		return true
+	}
+	if d.changes.Names == nil {
+		d.changes.Names = map[string]struct{}{}
+	}
+	d.changes.Names[key.Name] = struct{}{}
+	return true
+}
+
+// raise gives a list that this router has changed a new version. The clock keeps it above the versions that a restart has lost.
+func (d *Directory) raise(l *list) {
+	l.version = max(l.version+1, l.shown+1, uint64(d.Now()))
+	l.forgotten, l.expired, l.forgottenAt, l.restateAt = false, false, 0, 0
+	d.stamped(l)
+}
+
+// stamped passes a list with a new stamp on to the peers, and to the hosts that announce it.
+func (d *Directory) stamped(l *list) {
+	d.changes.Lists = true
+	for p := range d.peers {
+		p.pending[l.ID] = struct{}{}
+	}
+	for name, h := range d.hosts {
+		if h.announcement.ID == l.ID || name == l.Host {
+			d.dirtyHosts[name] = struct{}{}
+		}
+	}
+}
+
+// remove deletes a list without a trace.
+func (d *Directory) remove(l *list) {
+	for key := range l.entries {
+		d.set(l, key, nil)
+	}
+	delete(d.lists, l.ID)
+	d.changes.Lists = true
+}
+
+// askFor has the peers send a list again if theirs is higher than this router's.
+func (d *Directory) askFor(id ID) {
+	for p := range d.peers {
+		p.asking[id] = struct{}{}
+	}
+}
+
+func (d *Directory) isOnline(id ID) bool { return len(d.serving[id]) > 0 }
+
+// isLocal reports whether a host is a broker of this router, now or formerly.
+func (d *Directory) isLocal(h queuelink.Host) bool {
+	router, _ := h.Names()
+	return router == d.Router
+}
+
+// IsEmpty reports whether the directory has nothing to tell a neighbour or to save.
+func (d *Directory) IsEmpty() bool { return len(d.lists) == 0 }
+
+// KnowsBroker reports whether the directory has a list that is not forgotten.
+func (d *Directory) KnowsBroker() bool {
+	for _, l := range d.lists {
+		if !l.forgotten {
+			return true
+		}
+	}
+	return false
+}
+
+// KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a
+// broker is online.
+func (d *Directory) KnowsOtherBroker() (known, online bool) {
+	own := map[ID]bool{}
+	for name, h := range d.hosts {
+		own[h.announcement.ID] = own[h.announcement.ID] || d.isLocal(name)
+	}
+	for _, l := range d.lists {
+		if !l.forgotten && len(l.entries) > 0 && !own[l.ID] && !d.isLocal(l.Host) {
+			known, online = true, online || d.isOnline(l.ID)
+		}
+	}
+	return known, online
+}

@@ -1,0 +1,167 @@
+package directory
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the only ways in which the names of an offline broker leave the directory (QUEUE 2.5).
+
+const (
+	sweepInterval = 60_000
+	day           = 24 * 3600 * 1000
+
+	// memoryLifetime is how long the list of an in-memory broker stays while it is offline and has no clients.
+	memoryLifetime = day
+	// forgottenLifetime is how long routers remember that a list was forgotten. A router that is away for longer brings it back.
+	forgottenLifetime = 30 * day
+)
+
+// The errors of [Directory.Forget].
+var (
+	ErrUnknown    = errors.New("this router remembers no such broker")
+	ErrOnline     = errors.New("it is online")
+	ErrRestricted = errors.New("the policy of its interior router does not let this edge router forget a broker")
+)
+
+// Forget cancels the present version of an offline broker's list at all routers. Any later version counts again.
+func (d *Directory) Forget(id ID) error {
+	l := d.lists[id]
+	switch {
+	case l == nil || l.forgotten:
+		return ErrUnknown
+	case l.owned || d.isOnline(id):
+		return ErrOnline
+	}
+	for p := range d.peers {
+		if p.takesNoLists {
+			return ErrRestricted
+		}
+	}
+	if l.Author == ByObserver { // other observers have numbered their versions by their own clocks
+		l.version = max(l.version, uint64(d.Now()))
+	}
+	d.forget(l)
+	return nil
+}
+
+func (d *Directory) forget(l *list) {
+	for key := range l.entries {
+		d.setKeepingFence(l, key, nil)
+	}
+	l.forgotten, l.forgottenAt, l.history = true, d.Now(), nil
+	d.changes.Forgotten = true
+	d.stamped(l)
+}
+
+// sweep removes what has outlived its use.
+func (d *Directory) sweep(now int64) {
+	var inUse map[Key]bool
+	hasClients := func(l *list) bool {
+		if inUse == nil {
+			inUse = d.InUse()
+		}
+		for key := range inUse {
+			if _, listed := l.entries[key]; listed {
+				return true
+			}
+		}
+		return false
+	}
+	for _, l := range d.lists {
+		switch offline := now - l.offlineSince; {
+		case l.owned:
+			d.dropFences(l)
+		case l.forgotten:
+			if now-l.forgottenAt >= forgottenLifetime && !d.hasFence(l) {
+				d.remove(l)
+			}
+		case d.isOnline(l.ID) || offline < sweepInterval:
+		case len(l.entries) == 0, d.isSucceeded(l), l.inMemory() && offline >= memoryLifetime && !hasClients(l):
+			d.forget(l)
+			l.expired = true
+		}
+	}
+}
+
+// dropFences removes the entries of deleted queues from an owned list, once the queues that they replaced are no longer live.
+func (d *Directory) dropFences(l *list) {
+	changed := false
+	for key, e := range l.entries {
+		if e.Role == deleted && !d.fencesAnother(l, key) {
+			changed = d.set(l, key, nil)
+		}
+	}
+	if changed {
+		d.raise(l)
+	}
+}
+
+func (d *Directory) hasFence(l *list) bool {
+	for key := range l.entries {
+		if d.fencesAnother(l, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// isSucceeded reports whether an online broker with the host or the store of an offline list has all its names.
+func (d *Directory) isSucceeded(l *list) bool {
+	for _, next := range d.lists {
+		if next == l || next.Author != ByBroker || !d.isOnline(next.ID) || !next.isRelatedTo(l) {
+			continue
+		}
+		covers := true
+		for key := range l.entries {
+			if e, listed := next.entries[key]; !listed || e.Role == deleted {
+				covers = false
+				break
+			}
+		}
+		if covers {
+			return true
+		}
+	}
+	return false
+}
+
+// A Broker describes one list, for management.
+type Broker struct {
+	ID           ID
+	Host         queuelink.Host
+	Online       bool
+	InMemory     bool
+	OfflineSince int64 // at this router, and at the earliest its start; 0 = online
+	Names        int
+	Awaited      int // the names whose clients wait for this broker
+	Version      uint64
+}
+
+// Brokers returns the lists that are not forgotten, sorted by host.
+func (d *Directory) Brokers() (all []Broker) {
+	for _, l := range d.lists {
+		if l.forgotten {
+			continue
+		}
+		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Version: l.version}
+		if !b.Online {
+			b.OfflineSince = l.offlineSince
+		}
+		for key, e := range l.entries {
+			if e.Role == deleted {
+				continue
+			}
+			b.Names++
+			if !b.Online && d.resolveKey(key).awaits(l) {
+				b.Awaited++
+			}
+		}
+		all = append(all, b)
+	}
+	slices.SortFunc(all, func(a, b Broker) int { return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.ID, b.ID)) })
+	return all
+}

@@ -1,0 +1,156 @@
+package directory
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file follows which hosts are reachable, and which list each one serves (QUEUE 2.3).
+
+// An Announcement is the content of a record of kind [queuelink.Serves].
+type Announcement struct {
+	ID      ID
+	Version uint64 // 0 = the host is a cluster's follower
+}
+
+// Record returns the record by which a host makes the announcement.
+func (a Announcement) Record(h queuelink.Host) queuelink.Record {
+	return queuelink.Record{Kind: queuelink.Serves, Host: h, Name: strconv.FormatUint(a.Version, 10) + "/" + string(a.ID)}
+}
+
+func parseAnnouncement(rec queuelink.Record) (Announcement, bool) {
+	number, id, _ := strings.Cut(rec.Name, "/")
+	version, err := strconv.ParseUint(number, 10, 64)
+	return Announcement{ID(id), version}, err == nil && id != ""
+}
+
+// Announcement returns what the host of a list announces. ok is false if there is no such list.
+func (d *Directory) Announcement(id ID) (_ Announcement, ok bool) {
+	l := d.lists[id]
+	if l == nil || l.forgotten {
+		return Announcement{}, false
+	}
+	return Announcement{id, l.version}, true
+}
+
+// A host is the state of one host, while it is reachable or announces a list.
+type host struct {
+	reachable bool
+	announced []Announcement // several, while one replaces another
+
+	// These are the conclusions of updateHost.
+	announcement Announcement
+	serves       []ID
+	current      bool // this router has the list that the host states, so its records about names say nothing new
+}
+
+func (d *Directory) touchHost(name queuelink.Host) *host {
+	h := d.hosts[name]
+	if h == nil {
+		h = &host{}
+		d.hosts[name] = h
+	}
+	d.dirtyHosts[name] = struct{}{}
+	return h
+}
+
+// SetReachable records whether broker links can be attached to a host.
+func (d *Directory) SetReachable(name queuelink.Host, reachable bool) {
+	d.touchHost(name).reachable = reachable
+}
+
+// SetAnnounced records whether a record of kind [queuelink.Serves] exists.
+func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
+	a, ok := parseAnnouncement(rec)
+	if !ok {
+		return
+	}
+	h := d.touchHost(rec.Host)
+	h.announced = slices.DeleteFunc(h.announced, func(x Announcement) bool { return x == a })
+	if exists {
+		h.announced = append(h.announced, a)
+	}
+}
+
+// SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names.
+func (d *Directory) SetRelayed(relayed bool) { d.relayed = relayed }
+
+func (d *Directory) updateHost(name queuelink.Host) {
+	h := d.hosts[name]
+	if h == nil {
+		return
+	}
+	h.announcement = Announcement{}
+	for _, a := range h.announced {
+		if h.announcement.ID == "" || a.Version > h.announcement.Version {
+			h.announcement = a
+		}
+	}
+	observed := Source{Host: name}
+	var serves []ID
+	if h.reachable {
+		serves = []ID{observed.ID()}
+		if h.announcement.ID != "" {
+			serves = append(serves, h.announcement.ID)
+		}
+	}
+	s := d.sources[observed]
+	if !slices.Equal(serves, h.serves) {
+		d.moveHost(name, h.serves, serves)
+		h.serves = serves
+		d.review(s)
+	}
+	l := d.lists[h.announcement.ID]
+	if l != nil && l.forgotten && h.reachable { // it was forgotten behind a partition
+		d.remove(l)
+		d.askFor(l.ID)
+		l = nil
+	}
+	was := h.current
+	h.current = l != nil && h.announcement.Version != 0 && l.version >= h.announcement.Version
+	if old := d.lists[observed.ID()]; h.current && old != nil {
+		d.remove(old)
+	}
+	if was && !h.current {
+		d.review(s)
+		if d.relayed {
+			d.askFor(observed.ID())
+		}
+	}
+	if !h.reachable && len(h.announced) == 0 {
+		delete(d.hosts, name)
+	}
+}
+
+// moveHost changes the lists that are online at a host.
+func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
+	d.changes.All = true
+	for _, id := range to {
+		if !slices.Contains(from, id) {
+			d.serving[id] = append(slices.Clone(d.serving[id]), name)
+		}
+	}
+	for _, id := range from {
+		if slices.Contains(to, id) {
+			continue
+		}
+		d.serving[id] = slices.DeleteFunc(slices.Clone(d.serving[id]), func(h queuelink.Host) bool { return h == name })
+		if d.isOnline(id) {
+			continue
+		}
+		delete(d.serving, id)
+		l := d.lists[id]
+		if l == nil {
+			continue
+		}
+		l.offlineSince = d.Now()
+		for p := range d.peers {
+			if p.has[id].forgotten { // that was ignored while the broker was online
+				p.asking[id] = struct{}{}
+			}
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package directory
+
+import (
+	"cmp"
+	"hash/fnv"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// An ID identifies a list.
+type ID string
+
+// BrokerID returns the ID of the list of a broker that is not clustered. store is the id of its store, or "" if it has none. A copy of
+// a store at another host is another broker.
+func BrokerID(host queuelink.Host, store string) ID { return ID(store + "@" + string(host)) }
+
+// ClusterID returns the ID of the list of a cluster.
+func ClusterID(cluster string) ID { return ID("cluster-" + cluster) }
+
+// A Key is the name of a queue or topic, or the prefix of a template.
+type Key struct {
+	Name     string
+	Template bool
+}
+
+// A Role says which clients a broker serves under a name.
+type Role uint8
+
+// The roles.
+const (
+	Live     Role = iota
+	Draining      // it serves consumers only
+	Standby       // it is a replica, or was handed over to one
+	deleted       // it is gone, and its entry only keeps the queue that it replaced fenced
+)
+
+// An Entry is everything that a broker states about one name.
+type Entry struct {
+	Role      Role
+	Topic     bool
+	Durable   bool  // it survives a restart of its broker
+	Exclusive bool  // it has a single active consumer
+	Since     int64 // orders the brokers of a topic or template: the lowest has had it longest
+	Lineage
+}
+
+// A Lineage relates the copies of a queue that is replicated between sites. It is zero for any other queue.
+type Lineage struct {
+	Queue     uint32 // the queue's number in its store
+	Epoch     uint32 // each promotion raises it
+	FromQueue uint32 // the number of the queue that it was a replica of
+	From      string // the id of the replication log that fed it
+}
+
+func (e *Entry) serves() bool { return e.Role == Live || e.Role == Draining }
+
+// An Author says who has written a list.
+type Author uint8
+
+// The authors.
+const (
+	ByBroker   Author = iota
+	BySponsor         // the interior router of a restricted edge router, from the records that its policy allows
+	ByObserver        // a router that gets only the broker's records; each such router writes its own version
+)
+
+// A Header describes the broker of a list.
+type Header struct {
+	ID     ID
+	Host   queuelink.Host // of a cluster: the leader that stated the list
+	Store  string         // the id of its store; "" = in memory, or unknown
+	Term   uint64         // the Raft term of a cluster's leader
+	Author Author
+
+	// Dispensable means that no client waits for the broker while another one serves the name. It has stopped and lost its contents,
+	// or it may be a cluster's follower.
+	Dispensable bool
+
+	Logs    []string // the ids and addresses of its replication logs
+	Follows []string // the addresses of the logs that its bridges follow
+}
+
+func (h *Header) inMemory() bool { return h.Author == ByBroker && h.Store == "" }
+
+// decidesLike reports whether names resolve the same under both headers.
+func (h *Header) decidesLike(o *Header) bool {
+	return h.Host == o.Host && h.Store == o.Store && h.Dispensable == o.Dispensable && slices.Equal(h.Logs, o.Logs) && slices.Equal(h.Follows, o.Follows)
+}
+
+// A stamp identifies one state of a list. The zero value means no list.
+type stamp struct {
+	version   uint64
+	forgotten bool   // the version is cancelled
+	digest    uint64 // the sum of the entries' hashes
+}
+
+// less orders all stamps, so that routers agree even if two authors have used one version.
+func (s stamp) less(o stamp) bool {
+	return cmp.Or(cmp.Compare(s.version, o.version), compareBool(s.forgotten, o.forgotten), cmp.Compare(s.digest, o.digest)) < 0
+}
+
+// compareBool orders false before true.
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// A list is the names of one broker.
+type list struct {
+	Header
+	stamp
+	forgottenAt int64
+	entries     map[Key]Entry
+	nameBytes   int
+	topics      int      // the number of entries that are topics
+	history     []change // the latest changes, oldest first
+	encoded     [][]byte // the entries as records; nil until needed
+
+	// The rest is this router's own knowledge.
+	expired      bool     // it is forgotten at this router only
+	uplinks      []string // at an edge router: the interior routers that have had it
+	offlineSince int64
+
+	owned     bool   // this router's broker states it
+	shown     uint64 // the highest version of an owned list that another router has shown
+	restateAt int64  // when an owned list is raised above shown; 0 = no need
+	restated  int64  // when that last happened
+}
+
+// A change is one step in the history of a list.
+type change struct {
+	before uint64 // the digest
+	key    Key
+}
+
+// minHistory is the number of changes that even a short list remembers. A longer one remembers an eighth of its length.
+const minHistory = 256
+
+func hashOf(key Key, e *Entry) uint64 {
+	var buffer [128]byte
+	h := fnv.New64a()
+	h.Write(appendEntry(buffer[:0], key, e))
+	x := h.Sum64() // mixed, because sums of FNV hashes of similar texts collide
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// set stores an entry, or removes it if e is nil, and reports whether that changed the list.
+func (l *list) set(key Key, e *Entry) bool {
+	old, had := l.entries[key]
+	if had == (e != nil) && (!had || old == *e) {
+		return false
+	}
+	if keep := max(minHistory, len(l.entries)/8); len(l.history) >= 2*keep {
+		l.history = slices.Clone(l.history[len(l.history)-keep:])
+	}
+	l.history = append(l.history, change{l.digest, key})
+	l.encoded = nil
+	if had {
+		l.digest -= hashOf(key, &old)
+		l.count(key, &old, -1)
+		delete(l.entries, key)
+	}
+	if e != nil {
+		l.digest += hashOf(key, e)
+		l.count(key, e, 1)
+		l.entries[key] = *e
+	}
+	return true
+}
+
+func (l *list) count(key Key, e *Entry, n int) {
+	l.nameBytes += n * len(key.Name)
+	if e.Topic {
+		l.topics += n
+	}
+}
+
+// changedSince returns the keys that have changed since the list had a digest. ok is false if the history does not go back that far.
+func (l *list) changedSince(digest uint64) (keys map[Key]struct{}, ok bool) {
+	keys = map[Key]struct{}{}
+	if digest == l.digest {
+		return keys, true
+	}
+	for _, c := range slices.Backward(l.history) {
+		keys[c.key] = struct{}{}
+		if c.before == digest {
+			return keys, true
+		}
+	}
+	return nil, false
+}
+
+// digestAfter returns the digest that the list would have after the changes, in which nil is a removal. l may be nil.
+func (l *list) digestAfter(changes map[Key]*Entry) (digest uint64) {
+	if l == nil {
+		l = &list{}
+	}
+	digest = l.digest
+	for key, e := range changes {
+		if old, had := l.entries[key]; had {
+			digest -= hashOf(key, &old)
+		}
+		if e != nil {
+			digest += hashOf(key, e)
+		}
+	}
+	return digest
+}

@@ -1,0 +1,96 @@
+package directory
+
+// This file has the lists that this router's brokers state (QUEUE 2.2).
+
+const (
+	// restateInterval limits the traffic between two brokers that state one list by mistake.
+	restateInterval = 1000
+	// deposedPatience is how long a cluster's leader leaves the list of a later term alone. A deposed leader has stepped down by then.
+	deposedPatience = 10_000
+)
+
+// State makes this router the author of a list, and replaces its header and entries in one step.
+func (d *Directory) State(h Header, entries map[Key]Entry) {
+	l := d.ensure(h)
+	l.owned = true
+	d.setHeader(l, h)
+	for key := range l.entries {
+		if _, kept := entries[key]; !kept {
+			d.setKeepingFence(l, key, nil)
+		}
+	}
+	for key, e := range entries {
+		d.setKeepingFence(l, key, &e)
+	}
+	d.raise(l)
+}
+
+// Change changes entries of a list that this router states, in one step. nil removes an entry.
+func (d *Directory) Change(id ID, entries map[Key]*Entry) {
+	l, changed := d.lists[id], false
+	for key, e := range entries {
+		changed = d.setKeepingFence(l, key, e) || changed
+	}
+	if changed {
+		d.raise(l)
+	}
+}
+
+// setKeepingFence is set for a queue that may have replaced one at another site. That one stays fenced when its successor is deleted or
+// created again.
+func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
+	if (e == nil || e.From == "") && d.fencesAnother(l, key) {
+		next := Entry{Role: deleted}
+		if e != nil {
+			next = *e
+		}
+		if old := l.entries[key].Lineage; next.Epoch < old.Epoch {
+			next.Lineage = old
+		}
+		e = &next
+	}
+	return d.set(l, key, e)
+}
+
+// Release ends this router's authorship of a list, which stays as it is. A cluster's next leader continues it.
+func (d *Directory) Release(id ID) {
+	l := d.lists[id]
+	l.owned, l.restateAt = false, 0
+	d.askFor(id)
+}
+
+// Withdraw forgets the list of a broker that was removed from this router.
+func (d *Directory) Withdraw(id ID) {
+	l := d.lists[id]
+	l.owned, l.restateAt, l.version = false, 0, max(l.version, l.shown)
+	d.forget(l)
+}
+
+// Start reports that all brokers of this router have stated their lists. Its other in-memory brokers no longer exist.
+func (d *Directory) Start() {
+	d.started = true
+	for _, l := range d.lists {
+		d.forgetIfFormerlyOwn(l)
+	}
+}
+
+func (d *Directory) forgetIfFormerlyOwn(l *list) {
+	if d.started && !l.owned && !l.forgotten && l.inMemory() && d.isLocal(l.Host) {
+		d.forget(l)
+	}
+}
+
+// defend raises an owned list above a higher one that a peer has sent.
+func (d *Directory) defend(l *list, u *update) {
+	if !l.less(u.stamp) {
+		return
+	}
+	l.shown = max(l.shown, u.version)
+	at := max(d.Now(), l.restated+restateInterval)
+	if u.Term > l.Term {
+		at = d.Now() + deposedPatience
+	}
+	if l.restateAt == 0 {
+		l.restateAt = d.wakeAt(at)
+	}
+}

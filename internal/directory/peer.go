@@ -1,0 +1,306 @@
+package directory
+
+import (
+	"errors"
+	"slices"
+)
+
+// This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered stream of items.
+
+// A Relation is what a peer is to this router.
+type Relation uint8
+
+// The relations.
+const (
+	Interior Relation = iota // both are interior routers
+	Uplink                   // the peer is the interior router of this edge router
+	Edge                     // the peer is an edge router
+)
+
+// A Peer is the exchange of lists on one connection.
+type Peer struct {
+	d        *Directory
+	router   string
+	relation Relation
+	sponsor  string // see Source.Sponsor; not "" if the peer is restricted
+
+	out      [][]byte // items that wait to be sent
+	opened   bool     // this router's summary is in out, or sent
+	caughtUp bool     // so are the lists that the peer lacked, and the end marker
+	pending  map[ID]struct{}
+	asking   map[ID]struct{} // lists whose stamps the peer must be told
+
+	has          map[ID]stamp // the peer's lists, as far as this router knows
+	summarized   bool         // the peer's summary has arrived
+	informed     bool         // it had a list
+	takesNoLists bool
+	incoming     *update
+	ended        bool // the peer's end marker has arrived
+	online       []ID // the lists that were online for the peer then
+}
+
+// An update is a list, or the changes of one, that is being received.
+type update struct {
+	Header
+	stamp
+	forgottenAt int64
+	whole       bool
+	entries     map[Key]*Entry // nil = removed
+}
+
+// AddPeer starts the exchange with a router. sponsor is "" unless it is a restricted edge router.
+func (d *Directory) AddPeer(router string, r Relation, sponsor string) *Peer {
+	p := &Peer{d: d, router: router, relation: r, sponsor: sponsor, pending: map[ID]struct{}{}, asking: map[ID]struct{}{}, has: map[ID]stamp{}}
+	d.peers[p] = struct{}{}
+	return p
+}
+
+// Close ends the exchange. A list that has arrived in part is dropped.
+func (p *Peer) Close() {
+	delete(p.d.peers, p)
+	for _, w := range p.d.waves {
+		delete(w.waiting, p)
+	}
+}
+
+// Speaks reports whether the exchange has anything to say. In a network without brokers it never has.
+func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty() }
+
+// Synchronized reports whether this router has had all the peer's lists.
+func (p *Peer) Synchronized() bool { return p.ended }
+
+// Informed reports whether the peer knew a broker when the exchange began.
+func (p *Peer) Informed() bool { return p.informed }
+
+// AwaitsRoutes reports whether a broker that was online for the peer has not been online for this router yet.
+func (p *Peer) AwaitsRoutes() bool {
+	p.online = slices.DeleteFunc(p.online, func(id ID) bool {
+		l := p.d.lists[id]
+		return l == nil || p.d.isOnline(id) || p.d.isLocal(l.Host)
+	})
+	return len(p.online) > 0
+}
+
+// messageSize is the approximate limit of a message's length in bytes.
+const messageSize = 48 << 10
+
+// HasNext reports whether there is something to send to the peer.
+func (p *Peer) HasNext() bool { return len(p.out) > 0 || p.refill() }
+
+// Next returns the body of the next message to the peer, or nil if there is none now.
+func (p *Peer) Next() (message []byte) {
+	for len(message) < messageSize && p.HasNext() {
+		message = append(message, p.out[0]...)
+		p.out[0], p.out = nil, p.out[1:]
+	}
+	return message
+}
+
+// refill adds the next items to p.out, and reports whether there are any.
+func (p *Peer) refill() bool {
+	if !p.opened {
+		p.opened = true
+		clear(p.asking)
+		for id, l := range p.d.lists {
+			p.out = append(p.out, appendHave(nil, id, l.stamp))
+		}
+		p.out = append(p.out, appendSummaryEnd(nil, p.sponsor != ""))
+		return true
+	}
+	for id := range p.asking {
+		delete(p.asking, id)
+		var s stamp
+		if l := p.d.lists[id]; l != nil {
+			s = l.stamp
+		}
+		p.out = append(p.out, appendHave(nil, id, s))
+	}
+	if len(p.out) > 0 || !p.summarized {
+		return len(p.out) > 0
+	}
+	for id := range p.pending {
+		delete(p.pending, id)
+		if l := p.d.lists[id]; l != nil && p.lacks(l) {
+			p.queueUpdate(l)
+			return true
+		}
+	}
+	if !p.caughtUp {
+		p.caughtUp = true
+		for id := range p.d.serving {
+			if p.d.lists[id] != nil {
+				p.out = append(p.out, appendOnline(nil, id))
+			}
+		}
+		p.out = append(p.out, appendItem(nil, itemEnd, nil))
+	}
+	return len(p.out) > 0
+}
+
+// lacks reports whether a list must be sent to the peer.
+func (p *Peer) lacks(l *list) bool {
+	has, known := p.has[l.ID]
+	switch {
+	case l.expired || p.takesNoLists:
+		return false
+	case l.forgotten:
+	case p.relation == Uplink && !l.owned && !slices.Contains(l.uplinks, p.router): // its uplinks may be in different networks
+		return false
+	case l.Author == ByObserver && p.relation == Edge && !has.forgotten:
+		return has != l.stamp
+	case l.Author == ByObserver && p.relation != Edge: // the peer observes for itself, but may have started too late
+		return !known && !p.caughtUp
+	}
+	return has.less(l.stamp)
+}
+
+// queueUpdate adds a list to p.out: only its changes, if its history goes back to what the peer has.
+func (p *Peer) queueUpdate(l *list) {
+	has, known := p.has[l.ID]
+	var keys map[Key]struct{}
+	if known {
+		keys, known = l.changedSince(has.digest)
+	}
+	p.out = append(p.out, appendBegin(nil, l, !known))
+	if known {
+		p.out = append(p.out, encodeEntries(l, keys)...)
+	} else {
+		p.out = append(p.out, l.encode()...)
+	}
+	p.out = append(p.out, appendItem(nil, itemCommit, nil))
+	p.has[l.ID] = l.stamp
+}
+
+var errOrder = errors.New("an item is out of order")
+
+// Receive handles the body of a message from the peer. After an error the connection must be closed.
+func (p *Peer) Receive(message []byte) error {
+	return eachItem(message, func(kind itemKind, r *reader) (err error) {
+		switch kind {
+		case itemHave:
+			if id, s := ID(r.text()), r.stamp(); r.err == nil {
+				p.receiveHave(id, s)
+			}
+		case itemSummaryEnd:
+			p.summarized, p.takesNoLists = true, r.flag() && p.relation == Uplink
+			for id := range p.d.lists {
+				p.pending[id] = struct{}{}
+			}
+		case itemOnline:
+			if id := ID(r.text()); p.sponsor == "" && !p.ended {
+				p.online = append(p.online, id)
+			}
+		case itemEnd:
+			p.ended = true
+		case itemProbe, itemAnswer:
+			p.receiveWave(kind, r)
+		case itemBegin, itemEntry, itemRemoval, itemCommit:
+			if p.sponsor != "" {
+				return errors.New("a restricted edge router may not send lists")
+			}
+			var complete *update
+			if complete, err = collect(&p.incoming, kind, r); complete != nil {
+				p.merge(complete)
+			}
+		}
+		return err
+	})
+}
+
+// collect adds an item to the update *u, and returns the update once it is complete.
+func collect(u **update, kind itemKind, r *reader) (complete *update, err error) {
+	switch {
+	case (kind == itemBegin) != (*u == nil):
+		return nil, errOrder
+	case kind == itemBegin:
+		*u = r.begin()
+	case kind == itemEntry:
+		key, e := r.entry()
+		(*u).entries[key] = &e
+	case kind == itemRemoval:
+		(*u).entries[r.key()] = nil
+	default:
+		complete, *u = *u, nil
+	}
+	return complete, nil
+}
+
+func (p *Peer) receiveHave(id ID, s stamp) {
+	l := p.d.lists[id]
+	if s == (stamp{}) || (l == nil && p.sponsor != "") {
+		delete(p.has, id)
+	} else {
+		p.has[id] = s
+		p.informed = p.informed || (!s.forgotten && !p.summarized && p.sponsor == "")
+		p.noteUplink(l)
+	}
+	if l != nil {
+		p.pending[id] = struct{}{}
+	}
+}
+
+// noteUplink records that an interior router has had a list, which may be nil.
+func (p *Peer) noteUplink(l *list) {
+	if p.relation == Uplink && l != nil && !slices.Contains(l.uplinks, p.router) {
+		l.uplinks = append(l.uplinks, p.router)
+		p.d.changes.Lists = true
+	}
+}
+
+// merge applies a complete update, if it is better than the list that this router has.
+func (p *Peer) merge(u *update) {
+	d, l := p.d, p.d.lists[u.ID]
+	if p.has[u.ID].less(u.stamp) {
+		p.has[u.ID] = u.stamp
+	}
+	switch {
+	case l != nil && l.owned:
+		d.defend(l, u)
+	case !p.accepts(l, u):
+	case !u.whole && l.digestAfter(u.entries) != u.digest:
+		p.asking[u.ID] = struct{}{}
+	default:
+		l = d.apply(u)
+		p.noteUplink(l)
+		d.forgetIfFormerlyOwn(l)
+	}
+}
+
+// accepts reports whether an update replaces the list l, which is nil if this router has none.
+func (p *Peer) accepts(l *list, u *update) bool {
+	d := p.d
+	switch {
+	case u.forgotten && d.isOnline(u.ID), u.Author != ByBroker && d.isLocal(u.Host) && !u.forgotten:
+		return false
+	case l == nil:
+		return !u.forgotten || d.Now()-u.forgottenAt < forgottenLifetime || len(u.entries) > 0
+	case u.Author == ByObserver && !u.forgotten && !l.forgotten:
+		return p.relation == Uplink
+	}
+	return l.less(u.stamp)
+}
+
+// apply replaces or changes a list by an update from a peer or from the file.
+func (d *Directory) apply(u *update) *list {
+	l := d.ensure(u.Header)
+	d.setHeader(l, u.Header)
+	if u.whole {
+		for key := range l.entries {
+			if u.entries[key] == nil {
+				d.set(l, key, nil)
+			}
+		}
+	}
+	for key, e := range u.entries {
+		d.set(l, key, e)
+	}
+	l.version, l.forgotten, l.forgottenAt, l.expired = u.version, u.forgotten, u.forgottenAt, false
+	d.changes.Forgotten = d.changes.Forgotten || l.forgotten
+	d.stamped(l)
+	for from, s := range d.sources {
+		if l.Author != ByBroker && from.Host == l.Host && from.ID() == l.ID { // this router's own records of the host count too
+			d.review(s)
+		}
+	}
+	return l
+}

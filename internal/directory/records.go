@@ -1,0 +1,320 @@
+package directory
+
+import (
+	"cmp"
+	"net/url"
+	"strings"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file writes lists for brokers that cannot state their own, from their records about names (QUEUE 2.9, 2.10).
+
+// A Source is a host's records as they arrive in one way.
+type Source struct {
+	Host queuelink.Host
+	// Sponsor names the user and group of the restricted edge router that has sent them. It is "" for all other records.
+	Sponsor string
+}
+
+// ID returns the ID of the list that is written from the records. One user's edge router thus cannot change the list of another's.
+func (s Source) ID() ID {
+	if s.Sponsor == "" {
+		return ID("records@" + s.Host)
+	}
+	return ID("edge-" + url.QueryEscape(s.Sponsor) + "@" + string(s.Host))
+}
+
+func (s Source) header() Header {
+	h := Header{ID: s.ID(), Host: s.Host, Author: BySponsor, Dispensable: true}
+	if s.Sponsor == "" {
+		h.Author = ByObserver
+	}
+	return h
+}
+
+// A Presence is what has happened to a record.
+type Presence uint8
+
+// The presences.
+const (
+	Present   Presence = iota
+	Withdrawn          // by its host's own router
+	Removed            // by another router, which may only have given up waiting for the host
+	Lost               // with the connection or route that it came by
+)
+
+// completeAfter is how long a host must be online until its records count as complete.
+const completeAfter = 5000
+
+// kinds is a set of the kinds of records about one key.
+type kinds uint8
+
+const (
+	kindLive kinds = 1 << iota
+	kindDraining
+	kindStandby
+	kindTopic
+)
+
+var kindsOfRecords = map[queuelink.Kind]kinds{
+	queuelink.Live: kindLive, queuelink.Template: kindLive, queuelink.Draining: kindDraining, queuelink.Standby: kindStandby,
+	queuelink.Topic: kindTopic, queuelink.TopicTemplate: kindTopic,
+}
+
+// KeyOf returns the key that a record is about. ok is false if it is not about a host's name.
+func KeyOf(rec queuelink.Record) (_ Key, ok bool) {
+	key := Key{rec.Name, rec.Kind.OfTemplate()}
+	if key.Template {
+		key.Name = queuelink.TemplatePrefix(key.Name)
+	}
+	return key, kindsOfRecords[rec.Kind] != 0
+}
+
+// Records returns the records by which a host tells older routers of an entry, in the order in which they must learn them.
+func Records(host queuelink.Host, key Key, e *Entry) (records []queuelink.Record) {
+	topic, role := queuelink.Topic, map[Role]queuelink.Kind{Live: queuelink.Live, Draining: queuelink.Draining, Standby: queuelink.Standby}[e.Role]
+	if key.Template {
+		if e.Role != Live {
+			return nil
+		}
+		topic, role = queuelink.TopicTemplate, queuelink.Template
+	}
+	if e.Topic {
+		records = append(records, queuelink.Record{Kind: topic, Host: host, Name: key.Name})
+	}
+	return append(records, queuelink.Record{Kind: role, Host: host, Name: key.Name})
+}
+
+// entry returns what the records say. They do not state durability, so the name is taken to have it.
+func (k kinds) entry() Entry {
+	e := Entry{Role: Standby, Topic: k&kindTopic != 0, Durable: true}
+	if k&kindLive != 0 {
+		e.Role = Live
+	} else if k&kindDraining != 0 {
+		e.Role = Draining
+	}
+	return e
+}
+
+// A source is the state of a Source.
+type source struct {
+	Source
+	heard   map[Key]kinds
+	changed map[Key]Presence // since the last transcribe
+	all     bool             // transcribe must look at every record
+	online  bool             // of a sponsored source: its edge router says that the host is online
+
+	completeAt int64
+	complete   bool // completeAt has just passed, so names that have no record must leave the list
+	trusted    bool // it has passed, so a name without a record of kind topic is a queue
+}
+
+// Hear records what has happened to a record about a name or, for a sponsored source, to the record that its host is online.
+func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
+	s := d.sources[from]
+	if s == nil {
+		s = &source{Source: from, heard: map[Key]kinds{}}
+		d.sources[from] = s
+		d.review(s)
+	}
+	d.dirtySources[s] = struct{}{}
+	key, named := KeyOf(rec)
+	if !named {
+		s.online = p == Present
+		d.review(s)
+		return
+	}
+	if p == Present {
+		s.heard[key] |= kindsOfRecords[rec.Kind]
+	} else if s.heard[key] &^= kindsOfRecords[rec.Kind]; s.heard[key] == 0 {
+		delete(s.heard, key)
+	}
+	s.noteChange(key, p)
+}
+
+func (s *source) noteChange(key Key, p Presence) {
+	if s.changed == nil {
+		s.changed = map[Key]Presence{}
+	}
+	s.changed[key] = max(s.changed[key], p)
+}
+
+// review has all records of a source transcribed again, and restarts the wait for their completeness. s may be nil.
+func (d *Directory) review(s *source) {
+	if s != nil {
+		s.all, s.complete, s.completeAt = true, false, 0
+		d.dirtySources[s] = struct{}{}
+	}
+}
+
+// reconsider has an observed entry transcribed again, because another list has changed its entry for the key.
+func (d *Directory) reconsider(l *list, key Key) {
+	if s := d.sources[Source{Host: l.Host}]; l.Author == ByObserver && s != nil && s.heard[key] != 0 && d.announcedBy(s) != nil {
+		s.noteChange(key, Present)
+		d.dirtySources[s] = struct{}{}
+	}
+}
+
+// announcedBy returns the list that the host of an observed source announces, or nil.
+func (d *Directory) announcedBy(s *source) *list {
+	if h := d.hosts[s.Host]; h != nil && s.Sponsor == "" {
+		return d.lists[h.announcement.ID]
+	}
+	return nil
+}
+
+// transcribe applies the changes of a source's records to its list.
+func (d *Directory) transcribe(s *source) {
+	h := d.hosts[s.Host]
+	if h == nil || s.Sponsor != "" {
+		h = &host{reachable: s.online}
+	}
+	changed, all, complete := s.changed, s.all, s.complete
+	s.changed, s.all, s.complete = nil, false, false
+	l := d.lists[s.ID()]
+	if len(s.heard) == 0 && !h.reachable {
+		delete(d.sources, s.Source)
+	}
+	if h.current || (d.relayed && !d.isLocal(s.Host)) || (l != nil && l.forgotten && !h.reachable) {
+		return
+	}
+	if all || complete {
+		for key := range s.heard {
+			s.noteChange(key, Present)
+		}
+		for key, p := range changed {
+			s.noteChange(key, p)
+		}
+		changed, s.changed = s.changed, nil
+	}
+	s.trusted = (s.trusted || complete) && !all
+	entries := map[Key]*Entry{}
+	for key, p := range changed {
+		believed := p == Withdrawn || (p == Removed && (h.reachable || h.announcement.ID != ""))
+		switch heard := s.heard[key]; {
+		case heard != 0 && p == Present, heard&^kindTopic != 0 && (believed || h.reachable):
+			entries[key] = d.entryToList(s, h, key)
+		case believed:
+			entries[key] = nil
+		default:
+			all = true
+		}
+	}
+	if all && h.reachable {
+		s.completeAt = d.wakeAt(d.Now() + completeAfter)
+	} else if complete && l != nil {
+		for key := range l.entries {
+			if s.heard[key] == 0 {
+				entries[key] = nil
+			}
+		}
+	}
+	d.write(s, entries)
+}
+
+// entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless.
+func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
+	var old Entry
+	if l := d.lists[s.ID()]; l != nil {
+		old = l.entries[key]
+	}
+	e := s.heard[key].entry()
+	e.Topic = e.Topic || (old.Topic && !s.trusted) // an older router sends records in any order
+	if stated := d.announcedBy(s); stated != nil {
+		known, listed := stated.entries[key]
+		if listed && known.Role != deleted && (h.announcement.Version == 0 || (known.Role == e.Role && known.Topic == e.Topic)) {
+			return nil
+		}
+	}
+	if s.Sponsor != "" && e.Topic {
+		e.Since = cmp.Or(old.Since, SinceOf(d.Now()))
+	}
+	return &e
+}
+
+// SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since 2020.
+func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-1_577_836_800_000)/10) }
+
+// write changes the list of a source, and creates it if it has something to say.
+func (d *Directory) write(s *source, entries map[Key]*Entry) {
+	l, changed := d.lists[s.ID()], false
+	if s.online && (l == nil || l.forgotten) {
+		l, changed = d.ensure(s.header()), true
+	}
+	for key, e := range entries {
+		if l == nil && e != nil {
+			l = d.ensure(s.header())
+		}
+		changed = (l != nil && d.set(l, key, e)) || changed
+	}
+	if changed {
+		d.raise(l)
+	}
+}
+
+// Supports reports whether a record agrees with an entry of any list.
+func (d *Directory) Supports(rec queuelink.Record) bool {
+	if a, ok := parseAnnouncement(rec); rec.Kind == queuelink.Serves {
+		return ok && d.lists[a.ID] != nil && !d.lists[a.ID].forgotten
+	}
+	key, _ := KeyOf(rec)
+	for _, l := range d.holdersOf(key) {
+		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind] != kindTopic) {
+			return true
+		}
+	}
+	return false
+}
+
+// What one restricted edge router may have in the directory, including its brokers that are offline.
+const (
+	MaxSponsoredBrokers   = 64
+	MaxSponsoredNames     = 100_000
+	MaxSponsoredNameBytes = 8 << 20
+)
+
+// An Allowance is what a restricted edge router may still add to the directory.
+type Allowance struct {
+	d            *Directory
+	sponsor      string
+	brokers      map[ID]bool
+	names, bytes int
+}
+
+// AllowanceOf returns the present allowance of an edge router.
+func (d *Directory) AllowanceOf(sponsor, router string) *Allowance {
+	a := &Allowance{d: d, sponsor: sponsor, brokers: map[ID]bool{}}
+	prefix := Source{queuelink.NewHost(router, ""), sponsor}.ID()
+	for id, l := range d.lists {
+		if strings.HasPrefix(string(id), string(prefix)) && !l.forgotten {
+			a.brokers[id] = true
+			a.names, a.bytes = a.names+len(l.entries), a.bytes+l.nameBytes+len(id)
+		}
+	}
+	return a
+}
+
+// Take reports whether the edge router may add a record, and counts it.
+func (a *Allowance) Take(rec queuelink.Record) bool {
+	id := Source{rec.Host, a.sponsor}.ID()
+	if !a.brokers[id] {
+		if len(a.brokers) >= MaxSponsoredBrokers || a.bytes+len(id) > MaxSponsoredNameBytes {
+			return false
+		}
+		a.brokers[id], a.bytes = true, a.bytes+len(id)
+	}
+	key, named := KeyOf(rec)
+	if l := a.d.lists[id]; l != nil && named {
+		_, listed := l.entries[key]
+		named = !listed
+	}
+	if !named {
+		return true
+	}
+	if a.names >= MaxSponsoredNames || a.bytes+len(key.Name) > MaxSponsoredNameBytes {
+		return false
+	}
+	a.names, a.bytes = a.names+1, a.bytes+len(key.Name)
+	return true
+}

@@ -1,0 +1,319 @@
+package directory
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file decides what a name means, and which brokers its clients use (QUEUE 2.6, 2.7).
+
+// A Holder is one broker that has a name.
+type Holder struct {
+	Entry
+	Host     queuelink.Host
+	Online   []queuelink.Host // where it can be reached; none = it is offline
+	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
+	list     *list
+}
+
+// OfflineSince returns the time since which this router has not reached a holder that is offline.
+func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
+
+// A Name is a queue, topic or template with the brokers that count for it. The broker that has had it longest is first.
+type Name struct {
+	Key
+	Holders []Holder
+}
+
+// Covers reports whether a name is that of a queue or topic, or matches a template. live means that a broker lists the name itself
+// as taking messages. It allocates nothing.
+func (d *Directory) Covers(name string) (covered, live bool) {
+	key := Key{Name: name}
+	for _, l := range d.named[name] {
+		role := l.entries[key].Role
+		covered, live = covered || role != deleted, live || role == Live
+	}
+	return covered || d.matchTemplate(name) != nil, live
+}
+
+// Lists reports whether a broker lists the key itself.
+func (d *Directory) Lists(key Key) bool {
+	return slices.ContainsFunc(d.holdersOf(key), func(l *list) bool { return l.entries[key].Role != deleted })
+}
+
+// HasTemplates reports whether any broker has a template.
+func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
+
+func (d *Directory) matchTemplate(name string) *templateHolders {
+	if d.templates.Len() == 0 {
+		return nil
+	}
+	t, ok := d.templates.Match(name)
+	if !ok || !d.Lists(Key{t.prefix, true}) {
+		return nil
+	}
+	return t
+}
+
+// Resolve returns the queue or topic of a name or else the template that matches it, or nil.
+func (d *Directory) Resolve(name string) *Name {
+	if n := d.resolveKey(Key{Name: name}); n != nil {
+		return n
+	}
+	if t := d.matchTemplate(name); t != nil {
+		return d.resolveKey(Key{t.prefix, true})
+	}
+	return nil
+}
+
+func (d *Directory) resolveKey(key Key) *Name {
+	lists := d.holdersOf(key)
+	var holders []Holder
+	for _, l := range lists {
+		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l}
+		if h.Role == deleted {
+			continue
+		}
+		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return other.fences(l, key) })
+		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
+			h.Role = Standby
+		}
+		holders = append(holders, h)
+	}
+	if len(holders) == 0 {
+		return nil
+	}
+	if len(holders) > 1 {
+		all := slices.Clone(holders)
+		holders = slices.DeleteFunc(holders, func(h Holder) bool {
+			return slices.ContainsFunc(all, func(other Holder) bool { return other.standsIn(&h) })
+		})
+		slices.SortFunc(holders, func(a, b Holder) int {
+			return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(!a.Durable, !b.Durable), cmp.Compare(a.Since, b.Since),
+				cmp.Compare(b.list.Author, a.list.Author), cmp.Compare(a.list.ID, b.list.ID))
+		})
+	}
+	return &Name{key, holders}
+}
+
+// isRelatedTo reports whether two lists are about one host or one store, as after a change of the disk or of the router's id.
+func (l *list) isRelatedTo(o *list) bool {
+	return l.Host == o.Host || (l.Store != "" && l.Store == o.Store)
+}
+
+// standsIn reports whether clients use h and ignore o.
+func (h *Holder) standsIn(o *Holder) bool {
+	online, observed := len(h.Online) > 0, h.list.Author == ByObserver
+	switch {
+	case h.list == o.list:
+		return false
+	case len(o.Online) > 0: // the records of a host are observed only while they are newer than its list
+		return online && observed && slices.Contains(o.Online, h.Host)
+	case h.list.isRelatedTo(o.list):
+		return online || o.list.version < h.list.version
+	}
+	return online && h.serves() && (o.list.Dispensable || observed) // an older router may lead the cluster that stated o
+}
+
+// fences reports whether l's queue of a key was promoted in place of o's, which still says that it is live.
+func (l *list) fences(o *list, key Key) bool {
+	if l == o {
+		return false
+	}
+	a, b := l.entries[key], o.entries[key]
+	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && (a.wasReplicaOf(&b, o) || b.wasReplicaOf(&a, l))
+}
+
+func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
+	return e.FromQueue != 0 && e.FromQueue == source.Queue && slices.Contains(in.Logs, e.From)
+}
+
+func (d *Directory) fencesAnother(l *list, key Key) bool {
+	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holdersOf(key), func(o *list) bool { return l.fences(o, key) })
+}
+
+// outranks reports whether l's template is used instead of o's. Two sites that both have a replicated template in their files are both
+// live until a bridge has connected, and would each create its queues.
+func (l *list) outranks(o *list, key Key) bool {
+	if l == o || !key.Template {
+		return false
+	}
+	a, b := l.entries[key], o.entries[key]
+	if a.Role != Live || b.Role != Live || a.Queue == 0 || b.Queue == 0 || !(l.follows(o) || o.follows(l)) {
+		return false
+	}
+	return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), compareBool(l.follows(o), o.follows(l)), cmp.Compare(a.Since, b.Since), cmp.Compare(l.ID, o.ID)) < 0
+}
+
+func (l *list) follows(o *list) bool {
+	return slices.ContainsFunc(l.Follows, func(address string) bool { return slices.Contains(o.Logs, address) })
+}
+
+// Temporary returns the Name of a temporary node, which no list has. online are the reachable hosts that may have it.
+func Temporary(name string, topic bool, online []queuelink.Host) *Name {
+	return &Name{Key{Name: name}, []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
+}
+
+// IsTopic reports whether the name is that of a topic, or of a template for topics. See also [Name.OtherKind].
+func (n *Name) IsTopic() bool { return len(n.Holders) > 0 && n.Holders[0].Topic }
+
+// IsExclusive reports whether a broker gives the queue's messages to a single active consumer.
+func (n *Name) IsExclusive() bool {
+	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.Exclusive })
+}
+
+// OtherKind returns a broker that serves the name as a queue while the first serves it as a topic, or the reverse. Otherwise it returns nil.
+func (n *Name) OtherKind() *Holder {
+	for i := range n.Holders {
+		if h := &n.Holders[i]; h.serves() && h.Topic != n.IsTopic() {
+			return h
+		}
+	}
+	return nil
+}
+
+// AsKind returns the name with only the brokers at which it is a topic, or with only the others.
+func (n *Name) AsKind(topic bool) *Name {
+	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic })}
+}
+
+// Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use the broker
+// that has had it longest, because only that one is sure to have every subscription.
+func (n *Name) Used(sender bool) (used []*Holder) {
+	for i := range n.Holders {
+		if h := &n.Holders[i]; h.Topic == n.IsTopic() && (h.Role == Live || (h.Role == Draining && !sender)) {
+			used = append(used, h)
+		}
+	}
+	if sender && n.IsTopic() {
+		return used[:min(len(used), 1)]
+	}
+	return used
+}
+
+// Hosts returns the reachable hosts to which a sender or a receiver must be connected.
+func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
+	for _, h := range n.Used(sender) {
+		for _, host := range h.Online {
+			if !slices.Contains(hosts, host) {
+				hosts = append(hosts, host)
+			}
+		}
+	}
+	return hosts
+}
+
+// Offline returns the first broker that a sender or a receiver uses and cannot reach, or nil.
+func (n *Name) Offline(sender bool) *Holder {
+	for _, h := range n.Used(sender) {
+		if len(h.Online) == 0 {
+			return h
+		}
+	}
+	return nil
+}
+
+// awaits reports whether clients of the name wait for the broker of a list, which is offline.
+func (n *Name) awaits(l *list) bool {
+	if n.IsTopic() || len(n.Hosts(false)) == 0 {
+		used := n.Used(false)
+		return slices.ContainsFunc(used, func(h *Holder) bool { return h.list == l }) || (len(used) == 0 && n.Holders[0].list == l)
+	}
+	return false
+}
+
+// TopicHosts returns the reachable hosts that may have subscriptions, and whether a broker that may have some is offline.
+func (d *Directory) TopicHosts() (hosts []queuelink.Host, incomplete bool) {
+	for _, l := range d.lists {
+		online := d.serving[l.ID]
+		if l.topics == 0 || (incomplete && len(online) == 0) {
+			continue
+		}
+		hosts = append(hosts, online...)
+		for key, e := range l.entries {
+			if len(online) > 0 || incomplete {
+				break
+			}
+			incomplete = e.Topic && e.serves() && d.resolveKey(key).awaits(l)
+		}
+	}
+	return hosts, incomplete
+}
+
+// A Standing is what the other lists mean for a name of one broker. The zero value means nothing.
+type Standing struct {
+	Replaced  bool   // see [Holder.Replaced]
+	Epoch     uint32 // of the entry that is replaced
+	Secondary bool   // it is a topic whose publishers use another broker
+}
+
+// StandingOf returns the standing of a list's entry.
+func (d *Directory) StandingOf(id ID, key Key) Standing {
+	if _, contested := d.contested[key]; !contested {
+		return Standing{}
+	}
+	n := d.resolveKey(key)
+	if n == nil {
+		return Standing{}
+	}
+	for i, h := range n.Holders {
+		switch {
+		case h.list.ID != id:
+		case h.Replaced:
+			return Standing{Replaced: true, Epoch: h.Epoch}
+		case h.Topic && h.Role == Live && i > 0:
+			return Standing{Secondary: true}
+		}
+	}
+	return Standing{}
+}
+
+// Contested returns the keys that are in several lists.
+func (d *Directory) Contested() iter.Seq[Key] { return maps.Keys(d.contested) }
+
+// A Conflict is a name that has two meanings.
+type Conflict struct {
+	Key
+	// OfKind means that it is a topic at one broker and a queue at the other. Otherwise it is durable at First and in memory at Second.
+	OfKind        bool
+	First, Second Holder
+}
+
+// Conflicts returns the names that have two meanings, sorted.
+func (d *Directory) Conflicts() (all []Conflict) {
+	for key := range d.contested {
+		n := d.resolveKey(key)
+		if n == nil {
+			continue
+		}
+		first := n.Holders[0]
+		volatile := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.Role == Live && !h.Durable })
+		if other := n.OtherKind(); other != nil {
+			all = append(all, Conflict{key, true, first, *other})
+		} else if volatile > 0 && first.Durable && first.list.Author == ByBroker {
+			all = append(all, Conflict{key, false, first, n.Holders[volatile]})
+		}
+	}
+	slices.SortFunc(all, func(a, b Conflict) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), compareBool(a.Template, b.Template))
+	})
+	return all
+}
+
+// ConflictWith returns the conflict that a new entry at a host would cause, or nil. Its Second is the new entry.
+func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflict {
+	n := d.resolveKey(key)
+	if n == nil {
+		return nil
+	}
+	for _, h := range n.Holders {
+		if h.Host != host && !slices.Contains(h.Online, host) && (h.Topic != e.Topic || (h.Durable && !e.Durable)) {
+			return &Conflict{key, h.Topic != e.Topic, h, Holder{Entry: e, Host: host}}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,104 @@
+package directory
+
+import "qdrouter/internal/queuelink"
+
+// A wave finds out when all reachable routers can use a version of a list (QUEUE 2.8). A router passes the first probe of a wave on to
+// its other peers. It answers that probe when they have answered and it can use the list itself. It answers any later probe at once.
+type wave struct {
+	Announcement
+	parent  *Peer // nil at the router that has started the wave
+	waiting map[*Peer]struct{}
+	older   bool // a router on the way has a neighbour that exchanges no lists
+	endsAt  int64
+}
+
+// A Confirmation is the result of a wave that this router has started.
+type Confirmation struct {
+	Wave string
+	// Older means that the network also has routers that exchange no lists. They, and the routers behind them, may not have the names yet.
+	Older bool
+}
+
+const (
+	waveLifetime = 5000
+	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items that wait for a peer.
+	maxWaves   = 16
+	maxBacklog = 1 << 14
+)
+
+// Confirm starts a wave for the present version of a list. id must be unique. [Changes.Confirmed] has the result, unless the wave times out.
+func (d *Directory) Confirm(id string, list ID) {
+	if a, ok := d.Announcement(list); ok {
+		d.startWave(id, a, d.lists[list].Host, nil)
+	}
+}
+
+func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, parent *Peer) {
+	w := &wave{Announcement: a, parent: parent, waiting: map[*Peer]struct{}{}, older: d.HasOlderNeighbour(), endsAt: d.wakeAt(d.Now() + waveLifetime)}
+	d.waves[id] = w
+	for p := range d.peers {
+		if p != parent {
+			w.waiting[p] = struct{}{}
+			p.queueItem(appendProbe(nil, id, a, host))
+		}
+	}
+}
+
+// queueItem adds an item of a wave to p.out. It drops the item if the peer has stopped reading.
+func (p *Peer) queueItem(item []byte) {
+	if !p.opened {
+		p.refill()
+	}
+	if len(p.out) < maxBacklog {
+		p.out = append(p.out, item)
+	}
+}
+
+func (p *Peer) receiveWave(kind itemKind, r *reader) {
+	d, id := p.d, r.text()
+	w := d.waves[id]
+	if kind == itemAnswer {
+		if older := r.flag(); w != nil && r.err == nil {
+			delete(w.waiting, p)
+			w.older = w.older || older
+		}
+		return
+	}
+	a, host := Announcement{ID(r.text()), r.number()}, queuelink.Host(r.text())
+	known := r.err == nil && len(id) <= 64
+	if p.sponsor != "" { // the network has the list that this router has written for the host
+		a, known = d.Announcement(Source{host, p.sponsor}.ID())
+		known = known && len(id) <= 64 && p.unansweredWaves() < maxWaves
+	}
+	switch {
+	case !known:
+	case w != nil:
+		p.queueItem(appendAnswer(nil, id, false))
+	default:
+		d.startWave(id, a, host, p)
+	}
+}
+
+func (p *Peer) unansweredWaves() (n int) {
+	for _, w := range p.d.waves {
+		if w.parent == p {
+			n++
+		}
+	}
+	return n
+}
+
+// advanceWaves answers the waves that are complete.
+func (d *Directory) advanceWaves() {
+	for id, w := range d.waves {
+		if l := d.lists[w.ID]; len(w.waiting) > 0 || l == nil || l.version < w.Version || !d.isOnline(w.ID) {
+			continue
+		}
+		if w.parent == nil {
+			d.changes.Confirmed = append(d.changes.Confirmed, Confirmation{id, w.older})
+		} else {
+			w.parent.queueItem(appendAnswer(nil, id, w.older))
+		}
+		delete(d.waves, id) // every peer has had or sent its probe
+	}
+}

@@ -1,0 +1,111 @@
+package router
+
+import (
+	"fmt"
+	"time"
+
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/safetext"
+)
+
+// This file has what operators see of the queue directory, and its state file.
+
+// KnownBrokers returns the brokers whose lists this router has.
+func (r *Router) KnownBrokers() (all []directory.Broker) {
+	r.callCore(func(r *core) { all = r.queues.names.Brokers() })
+	return all
+}
+
+// ForgetBroker makes all routers forget the names of a broker that is offline. The error is one of [directory.Directory.Forget].
+func (r *Router) ForgetBroker(id directory.ID) (err error) {
+	r.callCore(func(r *core) { r.queues.change(func() { err = r.queues.names.Forget(id) }) })
+	return err
+}
+
+// BrokerName returns the name by which management selects a broker of the network: ROUTER:BROKER.
+func BrokerName(h queuelink.Host) string {
+	router, broker := h.Names()
+	return router + ":" + broker
+}
+
+// ForgetCommand returns the command that forgets a broker.
+func ForgetCommand(h queuelink.Host) string {
+	return "qdmanage forget --name " + safetext.ShellWord(BrokerName(h))
+}
+
+// NameConflicts returns the names that have two meanings in the network.
+func (r *Router) NameConflicts() (all []directory.Conflict) {
+	r.callCore(func(r *core) { all = r.queues.names.Conflicts() })
+	return all
+}
+
+// ConflictWith returns the conflict that a new name at one of this router's brokers would cause, or nil.
+func (r *Router) ConflictWith(broker string, key directory.Key, e directory.Entry) (c *directory.Conflict) {
+	r.callCore(func(r *core) { c = r.queues.names.ConflictWith(queuelink.NewHost(r.opts.ID, broker), key, e) })
+	return c
+}
+
+// describeTwoKinds explains a name that is a queue at one broker and a topic at another.
+func describeTwoKinds(name string, first, second *directory.Holder) string {
+	if first.Topic {
+		first, second = second, first
+	}
+	return fmt.Sprintf("%q is a queue at %v and a topic at %v, so it takes no new links: delete one of the two", name, first.Host, second.Host)
+}
+
+// A nameStatus is what the directory says about an address, for a diagnosis.
+type nameStatus struct {
+	noun    string   // "queue" or "topic"; "" = neither
+	blocked *Blocked // why its clients wait or are refused; nil = no reason in the directory
+}
+
+func (d *queueDirectory) statusOf(name string) (s nameStatus) {
+	q := d.lookup(name)
+	if q == nil {
+		return s
+	}
+	if s.noun = "queue"; q.IsTopic() {
+		s.noun = "topic"
+	}
+	away := q.Offline(false)
+	switch other := q.OtherKind(); {
+	case len(q.Holders) == 0:
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
+			"No broker has reported a queue or topic %s, and its address section has brokered: yes", name)}
+	case other != nil:
+		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
+	case isTemporaryNode(name):
+	case away != nil && (q.IsTopic() || len(q.Hosts(false)) == 0):
+		who := "Clients"
+		if len(q.Hosts(true)) > 0 {
+			who = "New durable subscriptions"
+		}
+		router, _ := away.Host.Names()
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
+			"The %s %s is unavailable: its broker is stopped or unreachable. %s wait for %v, which router %s has not reached for %s. "+
+				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, d.r.opts.ID,
+			formatDuration((d.now()-away.OfflineSince())*int64(time.Millisecond)), ForgetCommand(away.Host))}
+	case len(q.Used(false)) == 0:
+		router, _ := q.Holders[0].Host.Names()
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
+			"The %[1]s %[2]s is unavailable: it is a replica or a former %[1]s at %[3]v, and live at no broker. To make it live there, "+
+				"run qdreplicate --promote with --force at router %[4]s", s.noun, name, q.Holders[0].Host, router)}
+	}
+	return s
+}
+
+// LoadDirectory gives the router the content of its state file. It must be called before any broker is described.
+func (r *Router) LoadDirectory(file []byte) (err error) {
+	r.callCore(func(r *core) {
+		r.queues.change(func() { err = r.queues.names.Load(file) })
+		r.queues.reconcile()
+	})
+	return err
+}
+
+// SaveDirectory returns what the router's state file must have, which is nil if it needs none. ok is false once the router is closed.
+func (r *Router) SaveDirectory() (s directory.Snapshot, ok bool) {
+	r.callCore(func(r *core) { s, ok = r.queues.names.Save(), true })
+	return s, ok
+}

@@ -1,0 +1,229 @@
+package server
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"qdrouter/config"
+	"qdrouter/internal/format"
+	"qdrouter/internal/safefile"
+	"qdrouter/logging"
+	"qdrouter/router"
+)
+
+// A stateFile keeps the queue directory across a restart (QUEUE 2.11). It is a cache: no problem with it stops the router.
+type stateFile struct {
+	path    string        // "" = the router has no place for it
+	wanted  bool          // the router's mode and id call for one
+	changed chan struct{} // holds a token while the file is behind
+	stop    chan struct{}
+	writer  sync.WaitGroup
+
+	mu      sync.Mutex
+	problem string // why the file is not up to date; "" = it is
+	foreign bool   // it was written by a later release, and must not be replaced
+}
+
+const (
+	attrStateDir = "stateDir"
+
+	// A change is written at once. After a burst of writes they are stateWriteInterval apart, and after a failure stateRetryInterval.
+	stateWriteBurst    = 20
+	stateWriteInterval = time.Second
+	stateRetryInterval = 30 * time.Second
+	maxStateFile       = 1 << 30
+)
+
+// statePath returns the path of a router's state file, or "" if there is no directory for it. Routers share the default directory, so
+// the name there also depends on the configuration file.
+func statePath(cfg *config.Config, defaultDir string) string {
+	rt := cfg.Router()
+	dir, key := rt.Str(attrStateDir), rt.Str("id")
+	for _, b := range cfg.Of("broker") {
+		dir = cmp.Or(dir, b.Str("dataDir"))
+	}
+	if dir == "" {
+		file, _ := filepath.Abs(cfg.Path)
+		dir, key = defaultDir, key+"\n"+file
+	}
+	if dir == "" {
+		return ""
+	}
+	id, sum := url.QueryEscape(rt.Str("id")), sha256.Sum256([]byte(key))
+	return filepath.Join(dir, fmt.Sprintf("%s-%x.directory", id[:min(len(id), 100)], sum[:4]))
+}
+
+// stateProblems returns the errors in the setting stateDir.
+func stateProblems(cfg *config.Config) []*config.Problem {
+	rt := cfg.Router()
+	var text string
+	switch {
+	case !rt.Has(attrStateDir):
+		return nil
+	case router.Mode(rt.Str("mode")) == router.Standalone:
+		text = attrStateDir + " needs mode interior or edge: a standalone router has no other routers' queues to remember"
+	case !rt.IsGiven("id"):
+		text = attrStateDir + " needs an id: a router with a random id cannot find its state file again"
+	default:
+		return nil
+	}
+	return []*config.Problem{rt.Problem(attrStateDir, "ValidationError", text)}
+}
+
+// directoryChanged implements router.Options.DirectoryChanged.
+func (f *stateFile) directoryChanged() {
+	select {
+	case f.changed <- struct{}{}:
+	default:
+	}
+}
+
+// loadState gives the router the directory that it had before its restart.
+func (s *Server) loadState() {
+	f := &s.state
+	if f.wanted = s.mode() != router.Standalone && s.cfg.Router().IsGiven("id"); !f.wanted {
+		return
+	}
+	if f.path = statePath(s.cfg, s.opts.StateDir); f.path == "" {
+		return
+	}
+	if _, err := os.Stat(f.path); err != nil && !errors.Is(err, fs.ErrPermission) {
+		return
+	}
+	content, err := safefile.Read(f.path, maxStateFile)
+	if err == nil {
+		err = s.router.LoadDirectory(content)
+	}
+	if err != nil {
+		f.foreign = errors.Is(err, format.ErrNewer)
+		s.logf(logging.Router, logging.Warning, "The state file %s is ignored: %s. This router learns the network's queues and topics from its neighbours",
+			f.path, systemErrorText(err))
+	}
+}
+
+// keepState writes the state file after each change, until closeState.
+func (s *Server) keepState() {
+	f := &s.state
+	if !f.wanted {
+		return
+	}
+	f.stop = make(chan struct{})
+	f.writer.Go(func() {
+		var paidUntil time.Time // each write takes stateWriteInterval from a budget that the clock refills
+		for f.awaitChange(paidUntil.Add(-stateWriteBurst * stateWriteInterval)) {
+			if now := time.Now(); paidUntil.Before(now) {
+				paidUntil = now
+			}
+			paidUntil = paidUntil.Add(stateWriteInterval)
+			if !s.saveState() {
+				paidUntil = time.Now().Add(stateRetryInterval + stateWriteBurst*stateWriteInterval)
+				f.directoryChanged()
+			}
+		}
+		if len(f.changed) > 0 {
+			s.saveState()
+		}
+	})
+}
+
+// awaitChange waits until a time, and then for a change. It returns false if the router stops first.
+func (f *stateFile) awaitChange(notBefore time.Time) bool {
+	select {
+	case <-time.After(time.Until(notBefore)):
+	case <-f.stop:
+		return false
+	}
+	select {
+	case <-f.changed:
+		return true
+	case <-f.stop:
+		return false
+	}
+}
+
+// closeState writes the last changes and ends keepState. It waits no longer than a healthy disk takes.
+func (s *Server) closeState() {
+	f := &s.state
+	if f.stop == nil {
+		return
+	}
+	close(f.stop)
+	done := make(chan struct{})
+	go func() { f.writer.Wait(); close(done) }()
+	select {
+	case <-done:
+	case <-time.After(5 * time.Second):
+		s.logf(logging.Router, logging.Warning, "The state file %s may be out of date: its disk does not answer", f.path)
+	}
+}
+
+// saveState brings the file up to date, and reports whether it could. It logs each new problem.
+func (s *Server) saveState() bool {
+	f := &s.state
+	snapshot, running := s.router.SaveDirectory()
+	var err error
+	switch {
+	case !running:
+	case snapshot == nil:
+		if f.path != "" && !f.foreign {
+			_ = os.Remove(f.path) // what it has is then forgotten again after a restart
+		}
+	case f.path == "":
+		err = errors.New("it has no directory for a state file")
+	case f.foreign:
+		err = fmt.Errorf("the state file %s was %w", f.path, format.ErrNewer)
+	default:
+		if err = replaceFile(f.path, snapshot.Bytes()); err != nil {
+			err = fmt.Errorf("the state file %s cannot be written: %s", f.path, systemErrorText(err))
+		}
+	}
+	problem := ""
+	if err != nil {
+		problem = err.Error()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if problem != "" && problem != f.problem {
+		s.logf(logging.Router, logging.Warning, "This router will not remember the network's queues and topics after a restart: %s. "+
+			"Set %s in the router section to a writable directory", problem, attrStateDir)
+	}
+	f.problem = problem
+	return err == nil
+}
+
+// replaceFile gives a file new content atomically, and creates its directory if necessary.
+func replaceFile(path string, content []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	temporary := path + ".new"
+	_ = os.Remove(temporary) // left by a crash
+	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(content)
+	if err = cmp.Or(err, file.Sync(), file.Close()); err == nil {
+		err = os.Rename(temporary, path)
+	}
+	if err != nil {
+		_ = os.Remove(temporary)
+	}
+	return err
+}
+
+// StateFile returns the path of the router's state file, or "" if it keeps none, and why that file is not up to date, or "".
+func (s *Server) StateFile() (path, problem string) {
+	f := &s.state
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.path, f.problem
+}
