@@ -41,7 +41,8 @@ type queueDirectory struct {
 
 	bindings map[string]map[*queueBinding]struct{} // by queue name
 	controls map[*controlLink]struct{}
-	created  map[string]struct{} // the temporary nodes that links at this router keep in existence
+	requests map[*brokerRequest]struct{} // those that wait for an answer
+	created  map[string]struct{}         // the temporary nodes that links at this router keep in existence
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -55,7 +56,7 @@ func (d *queueDirectory) init(r *core) {
 	d.recordSet.init()
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
-	d.inferences, d.controls = map[string]*inference{}, map[*controlLink]struct{}{}
+	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]struct{}{}, map[string]struct{}{}
 }
 
@@ -106,6 +107,11 @@ func (d *queueDirectory) reconcile() {
 		for c := range d.controls {
 			if d.route(c.host) == nil {
 				c.fail(errLinkLost)
+			}
+		}
+		for x := range d.requests {
+			if d.route(x.host) == nil {
+				x.finish(nil, errLinkLost)
 			}
 		}
 		for name := range d.bindings {

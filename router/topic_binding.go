@@ -275,6 +275,7 @@ func (x *brokerRequest) send() {
 		return
 	}
 	x.link = link
+	x.r.queues.requests[x] = struct{}{}
 	x.timeout = x.r.after(brokerRequestTimeout, func() {
 		x.finish(nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
 	})
@@ -296,6 +297,7 @@ func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
 // instead, with a delay that doubles up to x.patience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
+	delete(x.r.queues.requests, x)
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
 	x.r.releaseSession(x.link.sess)

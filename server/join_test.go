@@ -19,7 +19,7 @@ func TestJoinWaitIsChecked(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: a router that waits for the directory is not ready, and a waiting client does not keep it from stopping.
+// QUEUE 2.11: a router that waits for the directory is not ready, and a waiting client does not keep it from stopping.
 func TestJoiningRouterIsNotReady(t *testing.T) {
 	r := start(t, section("router", "mode: interior", "id: A", "joinWaitSeconds: 1h")+listenerL)
 	reasons := r.notReadyReasons()

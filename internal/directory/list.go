@@ -118,7 +118,7 @@ type list struct {
 	forgottenAt int64
 	entries     map[Key]Entry
 	nameBytes   int
-	topics      int      // the number of entries that are topics
+	topics      int      // the number of entries that are topics, and not replicas
 	history     []change // the latest changes, oldest first
 	encoded     [][]byte // the entries as records; nil until needed
 
@@ -178,7 +178,7 @@ func (l *list) set(key Key, e *Entry) bool {
 
 func (l *list) count(key Key, e *Entry, n int) {
 	l.nameBytes += n * len(key.Name)
-	if e.Topic {
+	if e.Topic && e.serves() {
 		l.topics += n
 	}
 }

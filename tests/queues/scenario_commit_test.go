@@ -142,7 +142,7 @@ func TestExternalCoordinatorCannotCommitWorkOnEmbeddedQueue(t *testing.T) {
 	s.receiver("q").expectOnly()
 }
 
-// TestClientCannotUseReservedAddresses covers QUEUE 2.6: they would bypass policy, or forge the directory.
+// TestClientCannotUseReservedAddresses covers QUEUE 2.1: they would bypass policy, or forge the directory.
 func TestClientCannotUseReservedAddresses(t *testing.T) {
 	t.Parallel()
 	r := standalone(t, queueSection("q"))

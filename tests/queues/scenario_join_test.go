@@ -31,7 +31,7 @@ func leaveSubscription(t testing.TB, host *router) {
 	s.conn.close()
 }
 
-// QUEUE 2.7: the first clients of a router do not bypass a topic, whichever way the router learns of it.
+// QUEUE 2.11: the first clients of a router do not bypass a topic, whichever way the router learns of it.
 func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
 	t.Parallel()
 	networks := map[string]func(t *simulation, host *router) (running []*router, starting []*router){
@@ -68,7 +68,7 @@ func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: with joinWaitSeconds, a router without connectors waits for the neighbours to connect. So does a router that connects to
+// QUEUE 2.11: with joinWaitSeconds, a router without connectors waits for the neighbours to connect. So does a router that connects to
 // it meanwhile.
 func TestHubWaitsForItsNeighbours(t *testing.T) {
 	t.Parallel()
@@ -86,7 +86,7 @@ func TestHubWaitsForItsNeighbours(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: a router that stays alone admits clients in the end, and says what that means.
+// QUEUE 2.11: a router that stays alone admits clients in the end, and says what that means.
 func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]attributes{"by default": nil, "after joinWaitSeconds": {"joinWaitSeconds": 1}} {
@@ -110,7 +110,7 @@ func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: a router reports that it has served a topic as an ordinary address.
+// QUEUE 2.11: a router reports that it has served a topic as an ordinary address.
 func TestBypassedTopicIsReported(t *testing.T) {
 	t.Parallel()
 	hub := interior(t, "H")

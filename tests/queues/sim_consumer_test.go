@@ -147,12 +147,17 @@ func askForBroker(a *amqp.Attach) { a.DesiredCapabilities = symbols("SHARED-SUBS
 func (l *link) hasBroker() bool { return l.answer.OfferedCapabilities.HasSymbol("SHARED-SUBS") }
 
 // attach attaches a consumer of the subscription, and records the confirmation.
-func (sub *subscription) attach(a *app, s *session) *receiver {
+func (sub *subscription) attach(a *app, s *session) *receiver { return sub.confirm(a, sub.request(s)) }
+
+func (sub *subscription) request(s *session) *receiver {
 	option := durableSubscriber(sub.name)
 	if sub.shared {
 		option = sharedSubscriber(sub.name, true)
 	}
-	l := s.receiver(sub.topic.Name, option, askForBroker)
+	return s.receiver(sub.topic.Name, option, askForBroker)
+}
+
+func (sub *subscription) confirm(a *app, l *receiver) *receiver {
 	l.expectAttached()
 	sub.mu.Lock()
 	defer sub.mu.Unlock()

@@ -64,6 +64,11 @@ func (r *run) calm() bool {
 	return r.active.Load() == 0 && r.history.Now() >= history.Time(r.calmFrom.Load())
 }
 
+// hadFaultSince reports whether a fault may have had effects since a time.
+func (r *run) hadFaultSince(from history.Time) bool {
+	return r.active.Load() > 0 || from <= history.Time(r.calmFrom.Load())-calmAfter+history.Recovery
+}
+
 func (r *run) beginFault(f *history.Fault) *history.Fault {
 	r.active.Add(1)
 	return r.history.AddFault(f)

@@ -223,9 +223,10 @@ func deployTopics(a *app) {
 	for n := 1; !a.ending(); n++ {
 		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic}
 		sub := &subscription{topic: topic, name: fmt.Sprint("audit-", n)}
+		began := a.history.Now()
 		a.manage("CREATE", topic.Name, "exists")
-		topic.Created = a.history.Now()
-		for !a.try(func(s *session) { sub.attach(a, s).suspend() }) {
+		for !subscribeToNewTopic(a, sub, began) {
+			a.think(a.retry)
 		}
 		a.think(5 * time.Second)
 		for !a.tryAt(pick(a.random, a.nodes...), func(s *session) { a.sendOne(s.sender(anonymous, topic.Name), &history.Send{To: topic}) }) {
@@ -234,6 +235,20 @@ func deployTopics(a *app) {
 		}
 		deleteUnderPublisher(a, topic)
 	}
+}
+
+// subscribeToNewTopic subscribes and leaves, and reports whether it could. A router that a fault has kept from hearing of the topic, whose
+// creation began at a time, may refuse that with the reason.
+func subscribeToNewTopic(a *app, sub *subscription, began history.Time) (subscribed bool) {
+	a.try(func(s *session) {
+		l := sub.request(s)
+		if l.refused() && a.hadFaultSince(began) && strings.Contains(l.expectRefusal().Description, "there is no topic") && !a.calm() {
+			return
+		}
+		sub.confirm(a, l).suspend()
+		subscribed = true
+	})
+	return subscribed
 }
 
 // manage repeats a request about a topic until it succeeds, or fails with a text that shows that an earlier attempt did.

@@ -39,7 +39,6 @@ type Destination struct {
 	Kind      DestinationKind
 	Sharded   bool // several brokers have it, so it keeps no order
 	Exclusive bool // it has a single active consumer
-	Created   Time // 0 unless an application has created it
 }
 
 // A DestinationKind says what a destination promises.
