@@ -220,14 +220,11 @@ func (a *Agent) queuesInFile(broker string) []*config.Entity {
 func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	b := a.server.Broker(name)
-	if b.Where() == nil {
+	if a.server.Broker(name).Where() == nil {
 		return // this member has become the leader in the meantime
 	}
-	a.describeBroker(name, b)
-	if list := a.listOf(name); list.opened != nil {
-		list.opened, list.outdated = nil, true
-	}
+	a.noteLostLeadership(name)
+	a.describeBroker(name) // the cluster's id may be new
 	defer a.updateLists()
 	needed, applied := map[string]bool{}, parseAppliedSections(broker.AppliedSectionsIn(queues))
 	for _, e := range a.queuesInFile(name) { // a durable queue that was applied and is not in the store was deleted by a request

@@ -50,7 +50,7 @@ func (noDirectory) ConflictWith(string, directory.Key, directory.Entry) *directo
 
 // A brokerList is the agent's record of one broker's list.
 type brokerList struct {
-	opened       *broker.Broker         // the instance whose queues were restored; a cluster has a new one for each term
+	opened       *broker.Broker         // the instance whose queues were restored; a cluster's leader has a new one for each term
 	fromTemplate map[directory.Key]bool // the listed templates, and their queues that are listed by name
 	outdated     bool                   // its header or templates may have changed
 }
@@ -100,6 +100,7 @@ func (a *Agent) advertiseQueue(name string, d *queue.Definition) {
 
 // listName enters a name in the directory. If a replica at another site was promoted in its place, the broker hands it over.
 func (a *Agent) listName(broker string, key directory.Key, e *directory.Entry) {
+	a.noteLostLeadership(broker)
 	a.directory.ListName(broker, key, e)
 	if e.Queue == 0 {
 		return
@@ -110,8 +111,17 @@ func (a *Agent) listName(broker string, key directory.Key, e *directory.Entry) {
 }
 
 func (a *Agent) withdrawName(broker string, key directory.Key) {
+	a.noteLostLeadership(broker)
 	delete(a.listOf(broker).fromTemplate, key)
 	a.directory.ListName(broker, key, nil)
+}
+
+// noteLostLeadership stops stating the list of a cluster that this router has led. A member without the queues must not change it.
+func (a *Agent) noteLostLeadership(broker string) {
+	if l := a.listOf(broker); l.opened != nil && l.opened != a.server.Broker(broker) {
+		l.opened, l.outdated = nil, true
+		a.describeBroker(broker)
+	}
 }
 
 // updateLists applies the changes to templates and replication since its last call. Those of one request or reload thus take one step.
@@ -135,13 +145,13 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 		a.errorf("Cannot apply the templates of broker %s: %s", name, oneLine(err))
 		return
 	}
-	if a.server.Broker(name) != b { // a leadership term has begun or ended, and its notification follows
-		return
+	var templates map[directory.Key]directory.Entry
+	var byName []queue.Definition
+	if a.server.Broker(name) == b { // otherwise b may lack the templates
+		templates, byName = b.ReviewTemplates()
 	}
-	templates, byName := b.ReviewTemplates()
-	if b.Where() != nil {
-		a.describeBroker(name, b)
-		templates = a.configuredTemplates(name)
+	if a.noteLostLeadership(name); l.opened == nil {
+		templates, byName = a.configuredTemplates(name), nil
 	}
 	was := l.fromTemplate
 	l.fromTemplate = map[directory.Key]bool{}
@@ -157,7 +167,7 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 			a.withdrawName(name, key)
 		}
 	}
-	a.describeBroker(name, b)
+	a.describeBroker(name)
 }
 
 // configuredTemplates returns the entries for the listed templates of a broker, as far as their sections give them.
@@ -172,8 +182,12 @@ func (a *Agent) configuredTemplates(broker string) map[directory.Key]directory.E
 }
 
 // describeBroker gives the directory the header of a broker's list. Of a cluster, only the leader states the list.
-func (a *Agent) describeBroker(name string, b *broker.Broker) {
-	h := b.ListHeader()
+func (a *Agent) describeBroker(name string) {
+	var h directory.Header
+	opened := a.listOf(name).opened
+	if opened != nil {
+		h = opened.ListHeader()
+	}
 	h.ID = directory.BrokerID(queuelink.NewHost(a.routerID, name), h.Store)
 	h.Dispensable = h.Store == "" && !a.startupConfig.Router().IsGiven("id") // it returns under another name
 	if m := a.server.Cluster(name); m != nil {
@@ -183,7 +197,7 @@ func (a *Agent) describeBroker(name string, b *broker.Broker) {
 			h.ID = directory.ClusterID(s.Cluster)
 		}
 	}
-	a.directory.DescribeBroker(name, h, b.Where() == nil && h.ID != "")
+	a.directory.DescribeBroker(name, h, opened != nil && h.ID != "")
 }
 
 // StandingChanged notifies the agent that another broker's list has changed the standing of a name. It does not block.

@@ -15,6 +15,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/directory"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -311,6 +312,11 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 	b.core.links = []router.LinkInfo{{ID: 1, Name: "l", OwningAddr: "M0a", Peer: 2, IngressHistogram: []uint64{5}}}
 	b.core.addresses = []router.AddressInfo{{Key: "M0a", AddressCounts: new(router.AddressCounts), TransitOutstanding: []int64{3}, RemoteHostRouters: []string{"B"}}}
 	b.core.configs = []router.AddressConfig{{ID: 1, Name: "n", Prefix: "p"}}
+	b.directory = b.core.exchanges
+	for broker, e := range map[string]*directory.Entry{"one": {Topic: true}, "other": {}} {
+		b.directory.ListName(broker, directory.Key{Name: "both"}, e)
+		b.directory.DescribeBroker(broker, directory.Header{ID: directory.ID(broker)}, true)
+	}
 	b.core.stats.MemoryUsage = 1
 	b.core.failures.Recent = []router.Failure{{What: router.LinkRefused}}
 	b.core.stats.AddrCount = 3

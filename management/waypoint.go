@@ -170,7 +170,7 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 		defer a.mu.Unlock()
 		delete(a.awaitedDrains, gone)
 		b := a.server.Broker(broker)
-		if b == nil {
+		if b == nil || b.Where() != nil { // the queue is at the cluster's next leader
 			return
 		}
 		if _, again := b.Queue(name); !again {

@@ -83,6 +83,7 @@ type remotePeer struct {
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
+	sponsor           string // see Conn.sponsor
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 }
 
@@ -304,6 +305,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.out.ensureOutputBuffer()
 		c.out.eng.Open()
 	}
+	peer.sponsor = c.sponsorOf(peer)
 	c.remote.Store(peer)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))
 	c.in.b.scheduleFlush(c)

@@ -38,10 +38,13 @@ func TestOpen(t *testing.T) {
 		if o.ContainerID != "R" || o.Hostname.Set || o.MaxFrameSize != amqp.Some(uint32(16384)) || o.ChannelMax != amqp.Some(uint16(32767)) || o.IdleTimeout.Set {
 			t.Errorf("%s: %+v", tt.name, o)
 		}
-		for _, c := range []amqp.Raw{o.OfferedCapabilities, o.DesiredCapabilities} {
-			if !slices.Equal(c.Symbols(), symbols("ANONYMOUS-RELAY", "qd.streaming-links")) {
-				t.Errorf("%s: capabilities %v", tt.name, c.Symbols())
-			}
+		desired := symbols("ANONYMOUS-RELAY", "qd.streaming-links")
+		offered := desired
+		if tt.name == "edge" { // QUEUE 2.4
+			offered = append(slices.Clone(desired), "qd.queue-lists")
+		}
+		if !slices.Equal(o.OfferedCapabilities.Symbols(), offered) || !slices.Equal(o.DesiredCapabilities.Symbols(), desired) {
+			t.Errorf("%s: offers %v and desires %v", tt.name, o.OfferedCapabilities.Symbols(), o.DesiredCapabilities.Symbols())
 		}
 	}
 	small := newRig(t, nil).peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.MaxFrameSize, o.MaxSessions = 100, 10 })

@@ -134,7 +134,7 @@ func (r *core) updateJoin() {
 	for c := range r.open.routers {
 		x := r.queues.exchanges[c]
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
-		case c.sponsor() != "" || (r.edge != nil && x == nil): // it will send no lists
+		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
 		case x == nil || !x.peer.Synchronized():
 			catchingUp = catchingUp || hasLists
 		default:

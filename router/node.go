@@ -123,7 +123,6 @@ func (r *core) addNode(id string, index int) {
 	r.publishAddress(n.addr)
 	r.nodes[id] = n
 	r.publishNodes()
-	r.queues.nodeAdded(n)
 	for _, a := range r.floodAddresses {
 		a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
 		r.publishAddress(a)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
@@ -87,11 +88,18 @@ func (d *queueDirectory) eachRecord(body any, f func(rec queuelink.Record, added
 }
 
 // sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
-func (c *Conn) sponsor() string {
-	if rights := c.remote.Load().rights; rights != nil && c.o.Role == RoleEdge && c.r.opts.Mode != Edge {
-		return c.o.User + " in " + rights.Group
+func (c *Conn) sponsor() string { return c.remote.Load().sponsor }
+
+// sponsorOf computes that value. An edge router that may receive from any address and manage the network is not restricted.
+func (c *Conn) sponsorOf(p *remotePeer) string {
+	if p.rights == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
+		return ""
 	}
-	return ""
+	may := p.rights.Permissions(p.tenant)
+	if may.Change && may.Scope == access.Network && p.rights.Sources.Has(RandomName()+"/"+RandomName()+"."+RandomName(), c.o.User) {
+		return ""
+	}
+	return c.o.User + " in " + p.rights.Group
 }
 
 // applyEdgeUpdate applies the records that an edge router has sent, as far as it may state them (QUEUE 2.10). It notes a refusal as a failure.
@@ -105,9 +113,11 @@ func (d *queueDirectory) applyEdgeUpdate(body any, c *Conn) {
 		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)):
 			return
 		case sponsor != "" && !named && rec.Kind != queuelink.Online:
-			return // it may not share a name, claim a list, or keep the temporary queues of other routers' clients
+			return // it may not share a name or claim a list
+		case rec.Kind == queuelink.Temporaries && c.remote.Load().rights != nil:
+			return // the limits of its group must not apply to the temporary queues of other routers' clients
 		case !added:
-		case d.r.nodes[id] != nil:
+		case d.r.nodes[id] != nil && !d.r.nodes[id].unreachable():
 			f.What, f.Reason = DuplicateRouter, fmt.Sprintf("an edge router has the id of the interior router %s, so its queues are ignored: give it a unique id", id)
 		case !c.mayHost(rec):
 			f.Reason, f.Address = "an edge router may host only queues that are among the sources of "+c.remote.Load().rights.Group, rec.Name
@@ -149,8 +159,8 @@ func (d *queueDirectory) edgeLost(c *Conn) {
 	d.originLost(recordOrigin{kind: originEdge, conn: c})
 }
 
-// nodeAdded stops using the records of an edge router that has the id of a new interior router.
-func (d *queueDirectory) nodeAdded(n *node) {
+// ignoreNamesake stops using the records of an edge router that has the id of an interior router.
+func (d *queueDirectory) ignoreNamesake(n *node) {
 	for c := range d.r.open.routers {
 		if c.o.Role == RoleEdge && c.ContainerID() == n.id {
 			d.edgeLost(c)

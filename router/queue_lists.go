@@ -19,6 +19,9 @@ const capLists amqp.Symbol = "qd.queue-lists"
 // listCredit is the credit window of such a link. It is small, so that a long list does not delay the routing protocol on a slow network.
 const listCredit = 8
 
+// maxListMessage bounds a message on the link from a peer under a policy, in bytes.
+const maxListMessage = 1 << 20
+
 // A listExchange is the exchange of lists on one connection. The core owns it.
 type listExchange struct {
 	d        *queueDirectory
@@ -76,6 +79,9 @@ func (d *queueDirectory) acceptListLink(l *link, a *amqp.Attach) {
 		return
 	}
 	x.receives, l.carriesLists, l.in.capacity = true, true, listCredit
+	if l.in.rights != nil { // the policy's limit is for clients' messages
+		l.in.sizeLimit = maxListMessage
+	}
 	// As a multicast address, the inbox takes messages even when memory is short. The reader waits for the core, which bounds them.
 	inbox := &addressEntry{key: address.NewKey(address.Local, string(capLists)), dist: Multicast, priority: -1, pinned: true}
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { r.callCore(func(*core) { x.receive(q.Message) }) }}}

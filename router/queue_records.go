@@ -257,6 +257,9 @@ func (d *queueDirectory) scheduleStaleSweep() {
 
 // reachabilityChanged calls recordChanged for the hosts that n advertises as online, after n has become reachable or unreachable.
 func (d *queueDirectory) reachabilityChanged(n *node) {
+	if !n.unreachable() {
+		d.ignoreNamesake(n)
+	}
 	for rec, s := range d.records {
 		if rec.Kind == queuelink.Online && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
 			d.recordChanged(rec)

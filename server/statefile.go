@@ -5,10 +5,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +22,7 @@ import (
 // A stateFile keeps the queue directory across a restart (QUEUE 2.11). It is a cache: no problem with it stops the router.
 type stateFile struct {
 	path    string        // "" = the router has no place for it
+	former  string        // where it was found, if the configuration has since gained a better place
 	wanted  bool          // the router's mode and id call for one
 	changed chan struct{} // holds a token while the file is behind
 	stop    chan struct{}
@@ -42,23 +43,22 @@ const (
 	maxStateFile       = 1 << 30
 )
 
-// statePath returns the path of a router's state file, or "" if there is no directory for it. Routers share the default directory, so
-// the name there also depends on the configuration file.
-func statePath(cfg *config.Config, defaultDir string) string {
-	rt := cfg.Router()
-	dir, key := rt.Str(attrStateDir), rt.Str("id")
+// statePaths returns the places for a router's state file, best first. Routers share the default directory, so the name there also depends
+// on the configuration file.
+func statePaths(cfg *config.Config, defaultDir string) (paths []string) {
+	id := cfg.Router().Str("id")
+	add := func(dir, key string) {
+		if name, sum := url.QueryEscape(id), sha256.Sum256([]byte(key)); dir != "" {
+			paths = append(paths, filepath.Join(dir, fmt.Sprintf("%s-%x.directory", name[:min(len(name), 100)], sum[:4])))
+		}
+	}
+	add(cfg.Router().Str(attrStateDir), id)
 	for _, b := range cfg.Of("broker") {
-		dir = cmp.Or(dir, b.Str("dataDir"))
+		add(b.Str("dataDir"), id)
 	}
-	if dir == "" {
-		file, _ := filepath.Abs(cfg.Path)
-		dir, key = defaultDir, key+"\n"+file
-	}
-	if dir == "" {
-		return ""
-	}
-	id, sum := url.QueryEscape(rt.Str("id")), sha256.Sum256([]byte(key))
-	return filepath.Join(dir, fmt.Sprintf("%s-%x.directory", id[:min(len(id), 100)], sum[:4]))
+	file, _ := filepath.Abs(cfg.Path)
+	add(defaultDir, id+"\n"+file)
+	return paths
 }
 
 // stateProblems returns the errors in the setting stateDir.
@@ -92,20 +92,25 @@ func (s *Server) loadState() {
 	if f.wanted = s.mode() != router.Standalone && s.cfg.Router().IsGiven("id"); !f.wanted {
 		return
 	}
-	if f.path = statePath(s.cfg, s.opts.StateDir); f.path == "" {
+	paths := statePaths(s.cfg, s.opts.StateDir)
+	if len(paths) == 0 {
 		return
 	}
-	if _, err := os.Stat(f.path); err != nil && !errors.Is(err, fs.ErrPermission) {
+	f.path = paths[0]
+	i := slices.IndexFunc(paths, func(path string) bool { _, err := os.Stat(path); return err == nil })
+	if i < 0 {
 		return
 	}
-	content, err := safefile.Read(f.path, maxStateFile)
+	content, err := safefile.Read(paths[i], maxStateFile)
 	if err == nil {
 		err = s.router.LoadDirectory(content)
 	}
 	if err != nil {
-		f.foreign = errors.Is(err, format.ErrNewer)
+		f.foreign = i == 0 && errors.Is(err, format.ErrNewer)
 		s.logf(logging.Router, logging.Warning, "The state file %s is ignored: %s. This router learns the network's queues and topics from its neighbours",
-			f.path, systemErrorText(err))
+			paths[i], systemErrorText(err))
+	} else if i > 0 {
+		f.former = paths[i]
 	}
 }
 
@@ -183,6 +188,9 @@ func (s *Server) saveState() bool {
 	default:
 		if err = replaceFile(f.path, snapshot.Bytes()); err != nil {
 			err = fmt.Errorf("the state file %s cannot be written: %s", f.path, systemErrorText(err))
+		} else if f.former != "" {
+			_ = os.Remove(f.former) // it is not read while f.path exists
+			f.former = ""
 		}
 	}
 	problem := ""
