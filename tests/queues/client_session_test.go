@@ -65,6 +65,9 @@ func (s *session) handle(p amqp.Performative, payload []byte) error {
 				l.answer, s.remote[p.Handle] = p, l
 				if l.role == amqp.RoleReceiver {
 					l.deliveryCount, l.limit = p.InitialDeliveryCount.V, p.InitialDeliveryCount.V
+					if l.autoAccept { // see requestReceiver
+						l.writeFlow(10000, false)
+					}
 				}
 				return nil
 			}

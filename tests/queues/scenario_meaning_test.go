@@ -1,0 +1,217 @@
+package queues
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
+)
+
+// QUEUE 4.2: a consumer at a router that does not know an offline queue draws no messages from the routers that know it.
+func TestStrayConsumerDoesNotBypassAQueue(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H", section("address", attributes{"prefix": "orders", "waypoint": "yes"}))
+		home, spoke := interior(t, "A", storeSection(t), queueSection("orders")).join(hub), interior(t, "B").join(hub)
+		start(hub, home)
+		hub.awaitOnline(home)
+		s := hub.connect(t)
+		producer, chooser := s.sender(named, "orders"), s.receiver("orders", withSelector("n = 1"))
+		producer.put(durable("first"))
+		home.process.Kill()
+		heal := t.cutOff(spoke)
+		start(spoke)
+		worker := spoke.connect(t).requestReceiver("orders")
+		time.Sleep(time.Second)
+		heal()
+		time.Sleep(20 * time.Second)
+		producer.expectNoCredit()
+
+		start(home)
+		worker.expect("first")
+		worker.detach()
+		producer.put(numbered(2)...)
+		chooser.fetch("1")
+	})
+}
+
+// QUEUE 2.6: CREATE refuses to give a name a second meaning, unless it is forced.
+func TestCreateRefusesASecondMeaning(t *testing.T) {
+	t.Parallel()
+	for conflict, c := range map[string]struct{ entityType, refusal string }{
+		"kind":       {"topic", "cannot also be a topic"},
+		"durability": {"queue", "force=true"},
+	} {
+		simulated(t, conflict, func(t *simulation) {
+			n := startStar(t)
+			attached := n.site.connect(t).sender(named, "orders")
+			attached.awaitCredit()
+			manager := n.spoke.agent(t)
+			_, err := manager.create(c.entityType, "orders", nil)
+			t.expectError(err, c.refusal)
+			n.spoke.publish("orders", "first")
+			n.home.expectQueued("orders", "first")
+			n.home.expectQueued("orders")
+
+			manager.mustCreate(c.entityType, "orders", attributes{"force": true})
+			n.site.agent(t).await("nameConflict", "orders", attributes{"conflict": conflict, "broker": "A:broker", "otherBroker": "B:broker"})
+			if conflict == "kind" {
+				s := n.site.connect(t)
+				for _, l := range []*link{s.receiver("orders").link, s.sender(named, "orders").link} {
+					t.expectError(l.expectRefusal(), "is a queue at")
+				}
+				s.sender(anonymous, "orders").send(text("ambiguous")).expectOutcome(amqp.CodeReleased)
+			}
+			manager.must("DELETE", c.entityType, "orders", nil)
+			time.Sleep(3 * time.Second)
+			attached.put(durable("second"))
+			n.site.expectQueued("orders", "second")
+			if rows := n.site.query(t, "nameConflict", "name"); len(rows) > 0 {
+				t.Errorf("conflicts after the deletion: %v", rows)
+			}
+		})
+	}
+}
+
+// QUEUE 2.2: the followers of a cluster do not keep a deleted topic alive.
+func TestClusterTopicBecomesAQueue(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		pause        time.Duration // between DELETE and CREATE
+		followerDies bool
+	}{"at once": {0, false}, "after a pause": {2 * time.Second, false}, "while a follower fails": {2 * time.Minute, true}} {
+		simulated(t, name, func(t *simulation) {
+			cluster := newCluster(t, []string{topicSection("orders")})
+			start(cluster.members...)
+			leader := cluster.awaitLeader()
+			manager, running := leader.agent(t), slices.Clone(cluster.members)
+			time.Sleep(3 * time.Second)
+			if c.followerDies {
+				follower := slices.IndexFunc(running, func(r *router) bool { return r != leader })
+				t.network.Block(simnet.Around(running[follower].id))
+				running[follower].process.Kill()
+				running = slices.Delete(running, follower, follower+1)
+			}
+			manager.must("DELETE", "topic", "orders", nil)
+			time.Sleep(c.pause)
+			manager.mustCreate("queue", "orders", nil)
+			for _, r := range running {
+				r.publish("orders", r.id)
+				r.consume("orders", []linkOption{withCapability("queue")}, r.id)
+			}
+			manager.await("queue", "orders", attributes{"msgDepth": 0})
+		})
+	}
+}
+
+// QUEUE 7.1: the deletion of a topic detaches its publishers and subscribers.
+func TestDeletedTopicDetachesItsClients(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startStar(t)
+		var links []*link
+		for _, r := range append(n.others(), n.home) {
+			s := r.connect(t)
+			publisher := s.sender(named, "news")
+			publisher.awaitCredit()
+			links = append(links, publisher.link, s.receiver("news", durableSubscriber("all")).link)
+		}
+		n.home.agent(t).must("DELETE", "topic", "news", nil)
+		for _, l := range links {
+			if reason := l.awaitDetach(); !strings.Contains(reason, "deleted") {
+				t.Errorf("the %s was detached with %q, want the deletion", l.role, reason)
+			}
+		}
+	})
+}
+
+// QUEUE 7.9: a subscription that only a topic can provide is refused elsewhere.
+func TestSubscriptionNeedsATopic(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		multicast := section("address", attributes{"prefix": "events", "distribution": "multicast"})
+		home := interior(t, "A", queueSection("orders"), topicSection("news"), multicast)
+		site := edge(t, "E", multicast).join(home)
+		start(home, site)
+		site.awaitOnline(home)
+		for _, r := range []*router{home, site} {
+			s := r.connect(t)
+			for _, address := range []string{"orders", "unknown"} {
+				t.expectError(s.receiver(address, durableSubscriber(address)).expectRefusal(), "subscription needs")
+			}
+			for _, address := range []string{"orders", "unknown", "events"} {
+				t.expectError(s.receiver(address, sharedSubscriber(address, false)).expectRefusal(), "subscription needs")
+			}
+			s.receiver("news", sharedSubscriber("news", false)).expectAttached()
+			shovel := s.receiver("unknown", func(a *amqp.Attach) { a.Source.Durable = amqp.Some[uint32](2) })
+			shovel.expectAttached()
+			if shovel.answer.Source.Durable.V != 0 {
+				t.Errorf("router %s promises durability at an ordinary address", r.id)
+			}
+		}
+	})
+}
+
+// QUEUE 7.1, 7.3: a confirmed subscription gets every later message, however many brokers have the topic.
+func TestSubscriptionWhileOneBrokerOfATopicIsDown(t *testing.T) {
+	t.Parallel()
+	for down, name := range []string{"primary", "secondary"} {
+		simulated(t, name, func(t *simulation) {
+			t.skipToPresent()
+			hub := interior(t, "H")
+			hosts := []*router{
+				interior(t, "A", storeSection(t), topicSection("news")).join(hub), interior(t, "B", storeSection(t), topicSection("news")).join(hub),
+			}
+			start(hub)
+			for _, r := range hosts {
+				start(r)
+				hub.awaitOnline(r)
+			}
+			hosts[down].process.Kill()
+			time.Sleep(10 * time.Second)
+			l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+			if l.within(20*time.Second, l.isAnswered) {
+				t.Fatal("a new durable subscription was answered while a broker of its topic was offline")
+			}
+			start(hosts[down])
+			l.await("the peer's attach", l.isAnswered)
+			l.expectAttached()
+			l.conn.close()
+			hosts[0].publish("news", "A")
+			hosts[1].publish("news", "B")
+			hub.expectArchived("news", "A", "B")
+		})
+	}
+}
+
+// QUEUE 7.1: every router has the topic in memory. One that restarts accepts no publish that a connected subscriber misses.
+func TestRestartedTopicShardLosesNoPublish(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(*simulation, process){
+		"stopped": func(t *simulation, p process) { p.Terminate(t) },
+		"killed":  func(_ *simulation, p process) { p.Kill() },
+	} {
+		simulated(t, name, func(t *simulation) {
+			t.skipToPresent()
+			a := interior(t, "A", topicSection("news"))
+			b := interior(t, "B", topicSection("news")).join(a)
+			c := interior(t, "C", topicSection("news")).join(a, b)
+			start(a, b, c)
+			b.awaitOnline(a, c)
+			screen := b.connect(t).receiver("news", durableSubscriber("screen"))
+			screen.acceptAll()
+			stop(t, a.process)
+			time.Sleep(3 * time.Second)
+			start(a)
+			publisher := a.connect(t).sender(named, "news")
+			for _, m := range numbered(40) {
+				publisher.putWithRetry(m)
+				time.Sleep(200 * time.Millisecond)
+			}
+			screen.check(screen.unread(), numbers(0, 40))
+		})
+	}
+}
