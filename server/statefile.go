@@ -107,8 +107,8 @@ func (s *Server) loadState() {
 	}
 	if err != nil {
 		f.foreign = i == 0 && errors.Is(err, format.ErrNewer)
-		s.logf(logging.Router, logging.Warning, "The state file %s is ignored: %s. This router learns the network's queues and topics from its neighbours",
-			paths[i], systemErrorText(err))
+		s.logf(logging.Router, logging.Warning, "The state file %s is ignored: %v. This router learns the network's queues and topics from its neighbours",
+			paths[i], err)
 	} else if i > 0 {
 		f.former = paths[i]
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"maps"
+	"math"
 
 	"qdrouter/internal/queuelink"
 )
@@ -186,7 +187,14 @@ func (r *reader) bytes() (b []byte) {
 
 func (r *reader) flag() bool   { return r.byte() != 0 }
 func (r *reader) text() string { return string(r.bytes()) }
-func (r *reader) stamp() stamp { return stamp{r.number(), r.flag(), r.number()} }
+
+func (r *reader) stamp() stamp {
+	s := stamp{r.number(), r.flag(), r.number()}
+	if s.version > math.MaxInt64 { // its broker could not get above it
+		r.fail()
+	}
+	return s
+}
 
 func (r *reader) texts() (texts []string) {
 	for n := r.number(); n > 0 && r.err == nil; n-- {

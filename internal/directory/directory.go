@@ -20,9 +20,9 @@ type Config struct {
 type Directory struct {
 	Config
 	lists     map[ID]*list
-	named     map[string][]*list // the lists that have an entry for a name
-	templates queuelink.Templates[*templateHolders]
-	contested map[Key]struct{} // the keys that are in several lists
+	holders   map[Key][]*list          // the lists that have an entry for a key
+	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
+	contested map[Key]struct{}         // the keys that are in several lists
 
 	hosts   map[queuelink.Host]*host
 	serving map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
@@ -39,11 +39,6 @@ type Directory struct {
 	changes      Changes
 }
 
-type templateHolders struct {
-	prefix string
-	lists  []*list
-}
-
 // Changes says what has happened since the last call of [Directory.Update].
 type Changes struct {
 	Names map[string]struct{} // these names may resolve differently
@@ -57,7 +52,7 @@ type Changes struct {
 // New returns an empty directory.
 func New(c Config) *Directory {
 	return &Directory{
-		Config: c, lists: map[ID]*list{}, named: map[string][]*list{}, contested: map[Key]struct{}{},
+		Config: c, lists: map[ID]*list{}, holders: map[Key][]*list{}, contested: map[Key]struct{}{},
 		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
@@ -152,38 +147,20 @@ func (d *Directory) setHeader(l *list, h Header) {
 	l.Header = h
 }
 
-// holdersOf returns the lists that have an entry for a key.
-func (d *Directory) holdersOf(key Key) []*list {
-	if !key.Template {
-		return d.named[key.Name]
-	}
-	if t, ok := d.templates.Get(key.Name); ok {
-		return t.lists
-	}
-	return nil
-}
-
 // set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
 func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	if !l.set(key, e) {
 		return false
 	}
-	holders := slices.DeleteFunc(d.holdersOf(key), func(x *list) bool { return x == l })
+	holders := slices.DeleteFunc(d.holders[key], func(x *list) bool { return x == l })
 	for _, x := range holders {
 		d.reconsider(x, key)
 	}
 	if e != nil {
 		holders = append(holders, l)
 	}
-	switch {
-	case key.Template && len(holders) == 0:
-		d.templates.Remove(key.Name)
-	case key.Template:
-		d.templates.Set(key.Name, &templateHolders{key.Name, holders})
-	case len(holders) == 0:
-		delete(d.named, key.Name)
-	default:
-		d.named[key.Name] = holders
+	if d.holders[key] = holders; len(holders) == 0 {
+		delete(d.holders, key)
 	}
 	if len(holders) > 1 {
 		d.contested[key] = struct{}{}
@@ -191,6 +168,11 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 		delete(d.contested, key)
 	}
 	if key.Template {
+		if d.Lists(key) {
+			d.templates.Set(key.Name, key)
+		} else {
+			d.templates.Remove(key.Name)
+		}
 		d.changes.All = true
 		return true
 	}

@@ -83,6 +83,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	if h == nil {
 		return
 	}
+	announced := h.announcement.ID
 	h.announcement = Announcement{}
 	for _, a := range h.announced {
 		if h.announcement.ID == "" || a.Version > h.announcement.Version {
@@ -97,11 +98,12 @@ func (d *Directory) updateHost(name queuelink.Host) {
 			serves = append(serves, h.announcement.ID)
 		}
 	}
-	s := d.sources[observed]
-	if !slices.Equal(serves, h.serves) {
-		d.moveHost(name, h.serves, serves)
+	if moved := !slices.Equal(serves, h.serves); moved || announced != h.announcement.ID {
+		if moved {
+			d.moveHost(name, h.serves, serves)
+		}
 		h.serves = serves
-		d.review(s)
+		d.review(observed)
 	}
 	l := d.lists[h.announcement.ID]
 	if l != nil && l.forgotten && h.reachable { // it was forgotten behind a partition
@@ -115,7 +117,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		d.remove(old)
 	}
 	if was && !h.current {
-		d.review(s)
+		d.review(observed)
 		if d.relayed {
 			d.askFor(observed.ID())
 		}

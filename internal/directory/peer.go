@@ -297,9 +297,9 @@ func (d *Directory) apply(u *update) *list {
 	l.version, l.forgotten, l.forgottenAt, l.expired = u.version, u.forgotten, u.forgottenAt, false
 	d.changes.Forgotten = d.changes.Forgotten || l.forgotten
 	d.stamped(l)
-	for from, s := range d.sources {
+	for from := range d.sources {
 		if l.Author != ByBroker && from.Host == l.Host && from.ID() == l.ID { // this router's own records of the host count too
-			d.review(s)
+			d.review(from)
 		}
 	}
 	return l

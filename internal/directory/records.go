@@ -105,6 +105,10 @@ type source struct {
 	all     bool             // transcribe must look at every record
 	online  bool             // of a sponsored source: its edge router says that the host is online
 
+	// follower is set if the host follows a cluster whose list is known. No broker has the names that only its records have, so they
+	// are not remembered.
+	follower bool
+
 	completeAt int64
 	complete   bool // completeAt has just passed, so names that have no record must leave the list
 	trusted    bool // it has passed, so a name without a record of kind topic is a queue
@@ -112,17 +116,11 @@ type source struct {
 
 // Hear records what has happened to a record about a name or, for a sponsored source, to the record that its host is online.
 func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
-	s := d.sources[from]
-	if s == nil {
-		s = &source{Source: from, heard: map[Key]kinds{}}
-		d.sources[from] = s
-		d.review(s)
-	}
-	d.dirtySources[s] = struct{}{}
+	s := d.source(from)
 	key, named := KeyOf(rec)
 	if !named {
 		s.online = p == Present
-		d.review(s)
+		d.review(from)
 		return
 	}
 	if p == Present {
@@ -140,12 +138,21 @@ func (s *source) noteChange(key Key, p Presence) {
 	s.changed[key] = max(s.changed[key], p)
 }
 
-// review has all records of a source transcribed again, and restarts the wait for their completeness. s may be nil.
-func (d *Directory) review(s *source) {
-	if s != nil {
-		s.all, s.complete, s.completeAt = true, false, 0
-		d.dirtySources[s] = struct{}{}
+// source returns the state of a source, which Update then transcribes.
+func (d *Directory) source(from Source) *source {
+	s := d.sources[from]
+	if s == nil {
+		s = &source{Source: from, heard: map[Key]kinds{}, all: true}
+		d.sources[from] = s
 	}
+	d.dirtySources[s] = struct{}{}
+	return s
+}
+
+// review has all records of a source transcribed again, and restarts the wait for their completeness.
+func (d *Directory) review(from Source) {
+	s := d.source(from)
+	s.all, s.complete, s.completeAt = true, false, 0
 }
 
 // reconsider has an observed entry transcribed again, because another list has changed its entry for the key.
@@ -173,7 +180,10 @@ func (d *Directory) transcribe(s *source) {
 	changed, all, complete := s.changed, s.all, s.complete
 	s.changed, s.all, s.complete = nil, false, false
 	l := d.lists[s.ID()]
-	if len(s.heard) == 0 && !h.reachable {
+	wasFollower := s.follower
+	stated := d.announcedBy(s)
+	s.follower = stated != nil && !stated.forgotten && h.announcement.Version == 0
+	if len(s.heard) == 0 && !h.reachable && !s.follower {
 		delete(d.sources, s.Source)
 	}
 	if h.current || (d.relayed && !d.isLocal(s.Host)) || (l != nil && l.forgotten && !h.reachable) {
@@ -191,7 +201,7 @@ func (d *Directory) transcribe(s *source) {
 	s.trusted = (s.trusted || complete) && !all
 	entries := map[Key]*Entry{}
 	for key, p := range changed {
-		believed := p == Withdrawn || (p == Removed && (h.reachable || h.announcement.ID != ""))
+		believed := p == Withdrawn || (wasFollower && p != Present) || (p == Removed && (h.reachable || h.announcement.ID != ""))
 		switch heard := s.heard[key]; {
 		case heard != 0 && p == Present, heard&^kindTopic != 0 && (believed || h.reachable):
 			entries[key] = d.entryToList(s, h, key)
@@ -201,7 +211,7 @@ func (d *Directory) transcribe(s *source) {
 			all = true
 		}
 	}
-	if all && h.reachable {
+	if all && (h.reachable || s.follower) {
 		s.completeAt = d.wakeAt(d.Now() + completeAfter)
 	} else if complete && l != nil {
 		for key := range l.entries {
@@ -233,8 +243,8 @@ func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
 	return &e
 }
 
-// SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since 2020.
-func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-1_577_836_800_000)/10) }
+// SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since 2000.
+func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-946_684_800_000)/10) }
 
 // write changes the list of a source, and creates it if it has something to say.
 func (d *Directory) write(s *source, entries map[Key]*Entry) {
@@ -259,7 +269,7 @@ func (d *Directory) Supports(rec queuelink.Record) bool {
 		return ok && d.lists[a.ID] != nil && !d.lists[a.ID].forgotten
 	}
 	key, _ := KeyOf(rec)
-	for _, l := range d.holdersOf(key) {
+	for _, l := range d.holders[key] {
 		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind] != kindTopic) {
 			return true
 		}

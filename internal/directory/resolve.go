@@ -33,30 +33,29 @@ type Name struct {
 // as taking messages. It allocates nothing.
 func (d *Directory) Covers(name string) (covered, live bool) {
 	key := Key{Name: name}
-	for _, l := range d.named[name] {
+	for _, l := range d.holders[key] {
 		role := l.entries[key].Role
 		covered, live = covered || role != deleted, live || role == Live
 	}
-	return covered || d.matchTemplate(name) != nil, live
+	if !covered {
+		_, covered = d.matchTemplate(name)
+	}
+	return covered, live
 }
 
 // Lists reports whether a broker lists the key itself.
 func (d *Directory) Lists(key Key) bool {
-	return slices.ContainsFunc(d.holdersOf(key), func(l *list) bool { return l.entries[key].Role != deleted })
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool { return l.entries[key].Role != deleted })
 }
 
 // HasTemplates reports whether any broker has a template.
 func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
 
-func (d *Directory) matchTemplate(name string) *templateHolders {
+func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
 	if d.templates.Len() == 0 {
-		return nil
+		return Key{}, false
 	}
-	t, ok := d.templates.Match(name)
-	if !ok || !d.Lists(Key{t.prefix, true}) {
-		return nil
-	}
-	return t
+	return d.templates.Match(name)
 }
 
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
@@ -64,14 +63,14 @@ func (d *Directory) Resolve(name string) *Name {
 	if n := d.resolveKey(Key{Name: name}); n != nil {
 		return n
 	}
-	if t := d.matchTemplate(name); t != nil {
-		return d.resolveKey(Key{t.prefix, true})
+	if key, ok := d.matchTemplate(name); ok {
+		return d.resolveKey(key)
 	}
 	return nil
 }
 
 func (d *Directory) resolveKey(key Key) *Name {
-	lists := d.holdersOf(key)
+	lists := d.holders[key]
 	var holders []Holder
 	for _, l := range lists {
 		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l}
@@ -133,7 +132,7 @@ func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
 }
 
 func (d *Directory) fencesAnother(l *list, key Key) bool {
-	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holdersOf(key), func(o *list) bool { return l.fences(o, key) })
+	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holders[key], func(o *list) bool { return l.fences(o, key) })
 }
 
 // outranks reports whether l's template is used instead of o's. Two sites that both have a replicated template in their files are both

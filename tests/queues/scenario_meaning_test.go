@@ -160,7 +160,6 @@ func TestSubscriptionWhileOneBrokerOfATopicIsDown(t *testing.T) {
 	t.Parallel()
 	for down, name := range []string{"primary", "secondary"} {
 		simulated(t, name, func(t *simulation) {
-			t.skipToPresent()
 			hub := interior(t, "H")
 			hosts := []*router{
 				interior(t, "A", storeSection(t), topicSection("news")).join(hub), interior(t, "B", storeSection(t), topicSection("news")).join(hub),
@@ -195,7 +194,6 @@ func TestRestartedTopicShardLosesNoPublish(t *testing.T) {
 		"killed":  func(_ *simulation, p process) { p.Kill() },
 	} {
 		simulated(t, name, func(t *simulation) {
-			t.skipToPresent()
 			a := interior(t, "A", topicSection("news"))
 			b := interior(t, "B", topicSection("news")).join(a)
 			c := interior(t, "C", topicSection("news")).join(a, b)

@@ -11,11 +11,6 @@ import (
 
 // This file has the steps that the scenarios of the queue directory share.
 
-// skipToPresent advances the clock, which starts in 2000, to a time at which the directory can tell the age of a topic.
-func (*simulation) skipToPresent() {
-	time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
-}
-
 // cutOff ends a router's connections to other routers, and prevents new ones until heal is called.
 func (t *simulation) cutOff(r *router) (heal func()) {
 	paths := func(from, to string) bool {

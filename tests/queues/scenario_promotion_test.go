@@ -20,7 +20,6 @@ func replicatedSection(kind, name string) string {
 
 // startSitePair starts the sites with further sections, and waits for the first replicas.
 func startSitePair(t *simulation, atFirst, atSecond []string) sitePair {
-	t.skipToPresent()
 	hub := interior(t, "H")
 	p := sitePair{
 		t, hub, interior(t, "A", append(atFirst, replicatedSection("queue", "orders"), replicatedSection("topic", "news"))...).join(hub),
