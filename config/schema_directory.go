@@ -50,4 +50,18 @@ var directoryTypes = []EntityType{
 				Description: "the conflict and its effect, as a sentence"},
 		},
 	},
+	{
+		Name:        "nameStatus",
+		Extends:     "operationalEntity",
+		Kind:        KindOperational,
+		HeldBy:      HeldByCore,
+		New:         true,
+		Description: "what this router knows about the name of a queue or topic, whether or not it has clients. READ it by name, which may also be one that matches a template. QUERY lists nothing",
+		Attributes: []Attribute{
+			{Name: "kind", Type: String, Wire: "string",
+				Description: "queue or topic"},
+			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true,
+				Description: "why clients of the name wait or are refused, in the form of the blockedReason of router.address. Null if the name is available"},
+		},
+	},
 }

@@ -9,6 +9,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router"
 )
 
 // This file keeps the lists of this router's brokers in the queue directory up to date (QUEUE 2.2).
@@ -27,6 +28,7 @@ type queueDirectory interface {
 	KnownBrokers() []directory.Broker
 	ForgetBroker(directory.ID) error
 	NameConflicts() []directory.Conflict
+	NameStatus(name string) (noun string, blocked *router.Blocked)
 	ConflictWith(broker string, key directory.Key, e directory.Entry) *directory.Conflict
 }
 
@@ -44,6 +46,7 @@ func (noDirectory) ConfirmNames(string, time.Duration) <-chan directory.Confirma
 func (noDirectory) KnownBrokers() []directory.Broker                                 { return nil }
 func (noDirectory) ForgetBroker(directory.ID) error                                  { return directory.ErrUnknown }
 func (noDirectory) NameConflicts() []directory.Conflict                              { return nil }
+func (noDirectory) NameStatus(string) (string, *router.Blocked)                      { return "", nil }
 func (noDirectory) ConflictWith(string, directory.Key, directory.Entry) *directory.Conflict {
 	return nil
 }

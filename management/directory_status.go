@@ -12,9 +12,13 @@ import (
 	"qdrouter/router"
 )
 
-// This file has the entities that show the network's queue directory: knownBroker and nameConflict.
+// This file has the entities that show the network's queue directory: knownBroker, nameConflict and nameStatus.
 
-var longKnownBroker, longNameConflict = config.LongName("knownBroker"), config.LongName("nameConflict")
+var (
+	longKnownBroker  = config.LongName("knownBroker")
+	longNameConflict = config.LongName("nameConflict")
+	longNameStatus   = config.LongName("nameStatus")
+)
 
 type knownBrokerRow struct {
 	directory.Broker
@@ -86,6 +90,34 @@ var nameConflictColumns = columns[directory.Conflict]{
 
 func nameConflictRows(a *Agent, _ Asker) table {
 	return &snapshot[directory.Conflict]{a.directory.NameConflicts(), nameConflictColumns}
+}
+
+type nameStatusRow struct {
+	name, noun string
+	blocked    *router.Blocked
+}
+
+var nameStatusColumns = columns[nameStatusRow]{
+	"name":          func(s *nameStatusRow) any { return s.name },
+	"identity":      func(s *nameStatusRow) any { return s.name },
+	"type":          func(*nameStatusRow) any { return longNameStatus },
+	"kind":          func(s *nameStatusRow) any { return s.noun },
+	"blockedReason": func(s *nameStatusRow) any { return blockedReason(s.blocked) },
+}
+
+// nameStatusRows lists nothing, because a template covers any number of names.
+func nameStatusRows(*Agent, Asker) table { return &snapshot[nameStatusRow]{columns: nameStatusColumns} }
+
+func readNameStatus(a *Agent, k *entityKind, req *Request) (any, error) {
+	key, err := selectorKey(req)
+	if err != nil {
+		return nil, err
+	}
+	s := nameStatusRow{name: req.text(key)}
+	if s.noun, s.blocked = a.directory.NameStatus(s.name); s.noun == "" {
+		return nil, notFound("This router knows no queue, topic or template for '%s'", s.name)
+	}
+	return columnMap(k, &snapshot[nameStatusRow]{[]nameStatusRow{s}, nameStatusColumns}, 0), nil
 }
 
 // nounOf returns the entity type that a broker has under a key.

@@ -245,6 +245,10 @@ func newKinds() []*entityKind {
 			rows: nameConflictRows, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},
 		},
+		"nameStatus": {
+			rows: nameStatusRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readNameStatus},
+		},
 		"console": {
 			coreOps: map[string]coreOp{opQuery: forbidden, opRead: forbidden, opCreate: forbidden, opUpdate: forbidden, opDelete: forbidden},
 		},

@@ -54,6 +54,14 @@ func describeTwoKinds(name string, first, second *directory.Holder) string {
 	return fmt.Sprintf("%q is a queue at %v and a topic at %v, so it takes no new links: delete one of the two", name, first.Host, second.Host)
 }
 
+// NameStatus returns "queue" or "topic" for a name that the directory covers, or else "", and why its clients wait or are refused, or
+// nil. The name needs no client and no entry in the address table.
+func (r *Router) NameStatus(name string) (noun string, blocked *Blocked) {
+	var s nameStatus
+	r.callCore(func(r *core) { s = r.queues.statusOf(name) })
+	return s.noun, s.blocked
+}
+
 // A nameStatus is what the directory says about an address, for a diagnosis.
 type nameStatus struct {
 	noun    string   // "queue" or "topic"; "" = neither
