@@ -8,6 +8,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/safetext"
 	"qdrouter/internal/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
@@ -165,7 +167,9 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 	case "CREATE":
 		return t.requestEach(in, notes, "created", func(attributes client.Map) (any, error) {
 			s := t.selectorFor(attributes)
-			return agent.Create(ctx, s.Type, s.Name, attributes)
+			reply, err := agent.Create(ctx, s.Type, s.Name, attributes)
+			noteWarning(reply, notes)
+			return reply, err
 		})
 	case "UPDATE":
 		return t.requestEach(in, notes, "updated", func(attributes client.Map) (any, error) {
@@ -185,6 +189,13 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 		return t.formatJSON(agent.Get(ctx, operation, ""))
 	}
 	return t.runCustom(ctx, agent)
+}
+
+// noteWarning repeats the warning in the reply to a CREATE, which is easy to miss among the attributes.
+func noteWarning(reply any, notes io.Writer) {
+	if entity, _ := reply.(client.Map); entity.Text("warning") != "" {
+		fmt.Fprintf(notes, "Warning: created %s, but %s\n", safetext.Escape(cmp.Or(entity.Text("name"), entity.Text("identity"))), safetext.Escape(entity.Text("warning")))
+	}
 }
 
 // formatJSON formats the body of a reply as JSON. It passes a non-nil err through.

@@ -291,3 +291,25 @@ func TestLongType(t *testing.T) {
 		}
 	}
 }
+
+func TestCreateTakesForce(t *testing.T) {
+	for _, entityType := range []string{"queue", "topic", "queueTemplate", "topicTemplate"} {
+		for _, argument := range []string{"force=true", "force=yes"} {
+			r := &router{replies: created(entity())}
+			if _, _, err := r.run(t, Options{Type: entityType, Name: "x"}, "", "create", argument); err != nil {
+				t.Fatalf("%s %s: %v", entityType, argument, err)
+			}
+			if _, sent := r.requests[0].Body.(client.Map).Get("force"); !sent {
+				t.Errorf("%s %s: the request is %v", entityType, argument, r.requests[0])
+			}
+		}
+	}
+}
+
+func TestCreateRepeatsAWarning(t *testing.T) {
+	r := &router{replies: created(entity("name", "a"), entity("name", "b", "warning", "a router is slow"))}
+	out, notes, err := r.run(t, Options{Type: "queue", Stdin: true}, `[{"name": "a"}, {"name": "b"}]`, "create")
+	if want := "Warning: created b, but a router is slow\n"; err != nil || notes != want || !strings.Contains(out, `"warning"`) {
+		t.Errorf("%v, output %s, notes %q; want the warning in the output, and the notes %q", err, out, notes, want)
+	}
+}

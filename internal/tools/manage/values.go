@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"slices"
 	"strings"
 
 	"qdrouter/config"
@@ -38,6 +39,9 @@ func parseAttributes(args []string, typeName string) (client.Map, error) {
 	return attributes, nil
 }
 
+// forceTypes are the types whose CREATE takes the argument force among its attributes (QUEUE 2.6).
+var forceTypes = []string{"queue", "topic", "queueTemplate", "topicTemplate"}
+
 func parseAttributeValue(name, text, typeName string) (any, error) {
 	switch text {
 	case "true":
@@ -53,6 +57,9 @@ func parseAttributeValue(name, text, typeName string) (any, error) {
 		return nil, client.Failf("ValidationError", "No such entity type '%s'", typeName)
 	}
 	attribute := entityType.Lookup(name)
+	if attribute == nil && name == "force" && slices.Contains(forceTypes, entityType.Name) {
+		return text, nil
+	}
 	if attribute == nil {
 		return nil, client.Failf("ValidationError", "Unknown attribute '%s' for '%s'", name, entityType.LongName)
 	}
