@@ -20,6 +20,10 @@ func (x *healthCheck) checkAddresses() {
 		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures)
 		found := x.limitedList("addresses have problems", "qdstat --all-routers --clients")
 		for _, name := range names {
+			if x.net.addresses[name].twoKinds {
+				reported[name], x.applies = true, false
+				continue
+			}
 			d := x.net.diagnose(name)
 			if r, ok := d.worstReason(); ok {
 				reported[name] = true

@@ -19,6 +19,8 @@ type reason struct {
 	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
 	severity severity
 	option   string // the -r or -d option that selects the router
+	awaited  string // the knownBroker that the address waits for; text then ends with the command that forgets it
+	next     string // replaces the suggestion for the code
 	relay    bool   // the connection leads to another router, which knows the real cause
 	keepOpen bool   // closing the connection would affect other clients, or would not help
 }
@@ -58,6 +60,9 @@ func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connect
 // sentence returns the reason with its cause, the place where it was found, and its hint.
 func (r reason) sentence() string {
 	text := r.text
+	if r.awaited != "" {
+		return text // a full stop would become part of the command
+	}
 	if r.connection != "" {
 		text += fmt.Sprintf(" (router %s, connection %s)", r.router, r.connection)
 	} else if r.router != "" && !strings.Contains(r.text, "router "+r.router) {
@@ -70,7 +75,7 @@ func (r reason) sentence() string {
 func (r reason) explanation() string { return strings.TrimSpace(r.cause + " " + r.hint) }
 
 // nextStep returns the command to suggest, or "" if there is none. Advice follows it as a comment, so the whole line can be pasted
-// into a shell. The only command that changes anything closes the connection of a stuck client.
+// into a shell. The only commands that change anything close the connection of a stuck client, or forget a broker.
 func (r reason) nextStep() string {
 	show := func(report, advice string) string {
 		command := "qdstat " + r.option + " " + report
@@ -79,8 +84,8 @@ func (r reason) nextStep() string {
 		}
 		return command
 	}
-	if r.relay || r.option == "" {
-		return ""
+	if r.relay || r.option == "" || r.next != "" {
+		return r.next
 	}
 	switch r.code {
 	case "unsettled", "no-credit", "not-reading", "draining":
@@ -128,7 +133,11 @@ func (r reason) nextStep() string {
 
 // blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.
 func (s *routerState) blockedReason(r row) (reason, bool) {
-	m, ok := r.get("blockedReason").(client.Map)
+	return s.parseReason(r.get("blockedReason"))
+}
+
+func (s *routerState) parseReason(blockedReason any) (reason, bool) {
+	m, ok := blockedReason.(client.Map)
 	if !ok {
 		return reason{}, false
 	}
@@ -137,6 +146,9 @@ func (s *routerState) blockedReason(r row) (reason, bool) {
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
+	}
+	if why.awaited = s.awaitedBroker(why); why.awaited != "" {
+		why.next = s.forgetStep(why.awaited)
 	}
 	return why, true
 }

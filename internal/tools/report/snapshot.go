@@ -28,6 +28,7 @@ type routerState struct {
 	routing  routingConfig
 
 	self, connectors, brokers, clusters, members, sources *rows
+	knownBrokers                                          *rows
 	templates, topicTemplates                             templateSet
 }
 
@@ -40,6 +41,7 @@ type addressState struct {
 	waypoint map[*routerState]string // the container id of an autolink for the address, by router
 	reasons  []reason                // reported by the routers
 	refusals []refusal
+	twoKinds bool // --doctor has reported that it is both a queue and a topic
 
 	toBroker, fromBroker bool // the directions of the autolinks that routers created for an embedded queue or topic
 }
@@ -151,7 +153,7 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 	s.connectors = query("connector")
 	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
 	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "name", "address", "direction", "containerId")
-	s.sources = query("replicationSource")
+	s.sources, s.knownBrokers = query("replicationSource"), query("knownBroker")
 	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
 	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason")

@@ -33,6 +33,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 		address = cmp.Or(routing.Plain(address), address) // as routers read the address of a link
 	}
 	n.sampleQueues(n.address(address))
+	n.addNameStatus(address)
 	d := n.diagnose(address)
 	d.addHint()
 	if opts.JSON {
@@ -91,7 +92,9 @@ func (d *diagnosis) rankReasons() {
 	seen := map[string]bool{}
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		key := r.code + " " + r.router + " " + r.connection
-		if r.connection == "" {
+		if r.awaited != "" {
+			key = "awaited " + r.awaited // each router has its own text
+		} else if r.connection == "" {
 			key = r.text
 		}
 		known := seen[key]

@@ -1,0 +1,147 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/config"
+	"qdrouter/internal/safetext"
+	"qdrouter/management/client"
+)
+
+// This file has what --why and --doctor report about the queue directory (QUEUE 2).
+
+// addNameStatus adds the reasons that the routers' directories have for an address. Links and address tables report them only while a
+// client is attached.
+func (n *snapshot) addNameStatus(address string) {
+	var found []reason
+	for _, s := range n.routers {
+		if s.older || s.lacks["nameStatus"] {
+			continue
+		}
+		body, err := s.agent.Read(s.ctx, client.Selector{Type: config.LongName("nameStatus"), Name: address})
+		if err != nil {
+			continue // it is an ordinary address, or the user may not ask
+		}
+		status, _ := body.(client.Map)
+		blocked, _ := status.Get("blockedReason")
+		if why, ok := s.parseReason(blocked); ok {
+			if why.code == "refused" {
+				why.next = s.conflictStep("delete the queue or the topic")
+			}
+			found = append(found, why)
+		}
+	}
+	a := n.address(address)
+	a.reasons = append(found, a.reasons...)
+}
+
+// awaitedBroker returns the name of the offline broker that a router's reason suggests forgetting, or "".
+func (s *routerState) awaitedBroker(why reason) string {
+	if why.code != "broker-down" {
+		return ""
+	}
+	for b := range s.knownBrokers.all() {
+		if name := b.text("name"); !b.isTrue("online") && strings.HasSuffix(why.text, " "+forgetArguments(name)) {
+			return name
+		}
+	}
+	return ""
+}
+
+func forgetArguments(broker string) string { return "forget --name " + safetext.ShellWord(broker) }
+
+// forgetStep returns the suggestion to forget a broker by a request to this router.
+func (s *routerState) forgetStep(broker string) string {
+	return "qdmanage " + s.targetOption() + " " + forgetArguments(broker) +
+		"   # only if the broker is gone permanently: its queues and topics become ordinary addresses"
+}
+
+func (s *routerState) conflictStep(advice string) string {
+	return "qdmanage " + s.targetOption() + " query --type nameConflict   # " + advice
+}
+
+// sharesDirectory reports whether the router knows a broker, in a network of several routers.
+func (x *healthCheck) sharesDirectory(s *routerState) bool {
+	return len(x.net.routers) > 1 && s.knownBrokers.Len() > 0
+}
+
+// checkAwaitedBrokers reports the offline brokers that clients have to wait for. The first router that knows one reports it for all.
+func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
+	x.applies = x.applies || x.sharesDirectory(s)
+	for b := range s.knownBrokers.all() {
+		if b.number("awaitedCount") == 0 {
+			continue
+		}
+		first, seconds := x.net.firstToAwait(b.text("name"))
+		if first != s {
+			continue
+		}
+		next := s.forgetStep(b.text("name"))
+		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
+			next = "qdstat " + member.targetOption() + " --cluster"
+		}
+		x.fail(s.router, fmt.Sprintf("Broker %s of router %s has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
+			b.text("broker"), b.text("router"), formatAge(seconds), b.number("awaitedCount")), next)
+	}
+	return nil
+}
+
+// firstToAwait returns the first router at which names wait for a broker, and the longest time for which any router has not reached it.
+func (n *snapshot) firstToAwait(broker string) (first *routerState, seconds int64) {
+	for _, s := range slices.Backward(n.routers) {
+		for b := range s.knownBrokers.all() {
+			if b.text("name") == broker && b.number("awaitedCount") > 0 {
+				first, seconds = s, max(seconds, b.number("offlineSeconds"))
+			}
+		}
+	}
+	return first, seconds
+}
+
+// leaderlessMember returns a router that runs a broker of this name in a cluster without a leader, or nil. Such a broker is offline, but
+// not gone.
+func (n *snapshot) leaderlessMember(broker string) *routerState {
+	for _, s := range n.routers {
+		for c := range s.clusters.all() {
+			if c.text("broker") == broker && !n.hasLeader(c) {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// checkNameConflicts reports the names that have two meanings. All routers describe a conflict alike, so it is listed once.
+func (x *healthCheck) checkNameConflicts(s *routerState) error {
+	if s.knownBrokers.Len() == 0 {
+		return nil
+	}
+	x.applies = x.applies || x.sharesDirectory(s)
+	conflicts, err := s.queryIfAllowed("nameConflict")
+	if err != nil {
+		return err
+	}
+	for c := range conflicts.all() {
+		if c.text("conflict") == "kind" {
+			if a := x.net.addresses[c.text("name")]; a != nil && !c.isTrue("template") {
+				a.twoKinds = true
+			}
+			x.fail(s.router, "The name "+c.text("description"), s.conflictStep("delete or rename one of the two, also in its configuration file"))
+		} else {
+			x.warn(s.router, c.text("description"), s.conflictStep("make it durable at "+safetext.ShellWord(c.text("otherBroker"))+", which needs a dataDir, or delete it there"))
+		}
+	}
+	return nil
+}
+
+// checkStateFile reports a router that cannot keep the directory across a restart.
+func (x *healthCheck) checkStateFile(s *routerState) error {
+	x.applies = x.applies || (x.sharesDirectory(s) && s.self.first().text("stateFile") != "")
+	if problem := s.self.first().text("stateFileError"); problem != "" {
+		x.warn(s.router, fmt.Sprintf("Router %s will not remember the network's queues and topics after a restart: %s", s.router, problem),
+			"set stateDir in its router section to a writable directory")
+	}
+	return nil
+}

@@ -1,0 +1,48 @@
+package report
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/management/client"
+)
+
+func routerWith(t *testing.T, operations, tables string) *fakeRouter {
+	t.Helper()
+	v, err := client.ParseJSON([]byte(`{"operations": {"GET-MGMT-NODES": []` + operations + `},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["E", "edge", []]]},
+		"router.address": {"attributeNames": ["name", "blockedReason"], "results": []}, ` + tables + `}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &fakeRouter{tables: v.(client.Map)}
+}
+
+const offlineBroker = `"knownBroker": {"attributeNames": ["name", "router", "broker", "online", "offlineSeconds", "awaitedCount"],
+	"results": [["A:my broker", "A", "my broker", false, 30, 2], ["B:idle", "B", "idle", false, 30, 0]]}`
+
+func TestDoctorSuggestsAStepForAnAwaitedBroker(t *testing.T) {
+	for want, tables := range map[string]string{
+		"next: qdmanage -d E forget --name 'A:my broker'   #": offlineBroker,
+		"at least 30s, so clients wait for 2 of its queues, topics and templates\n        next: qdstat -d E --cluster": offlineBroker +
+			`, "brokerCluster": {"attributeNames": ["name", "broker", "status"], "results": [["c", "my broker", "STALLED"]]}`,
+	} {
+		var out strings.Builder
+		healthy, err := Doctor(t.Context(), routerWith(t, "", tables).open, "$management", Options{Now: time.Now}, &out)
+		if got := out.String(); err != nil || healthy || !strings.Contains(got, want) || strings.Contains(got, "idle") {
+			t.Errorf("healthy: %v, %v\n%s\nwant %q", healthy, err, got, want)
+		}
+	}
+}
+
+// A name that is live at no broker has no awaited broker to forget, and needs no client to be explained.
+func TestWhyExplainsAFormerQueue(t *testing.T) {
+	const text = "The queue q is unavailable: it is a replica or a former queue at router A"
+	f := routerWith(t, `, "READ": {"blockedReason": {"code": "broker-down", "router": "A", "text": "`+text+`"}}`, offlineBroker)
+	var out strings.Builder
+	err := Why(t.Context(), f.open, "$management", "q", Options{Now: time.Now}, &out)
+	if got := out.String(); err != nil || !strings.HasPrefix(got, "q: "+text+".\n") || strings.Contains(got, "forget") {
+		t.Errorf("%v\n%s", err, got)
+	}
+}

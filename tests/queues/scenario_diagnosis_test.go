@@ -1,0 +1,105 @@
+package queues
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"qdrouter/tests/internal/rig"
+)
+
+// awaitTool waits until a tool's output at a router matches a regular expression, and returns the output. The words of the command are
+// separated by spaces.
+func (r *router) awaitTool(command, want string) (out string) {
+	r.t.Helper()
+	words := strings.Fields(command)
+	rig.Eventually(r.t, patience, func() bool {
+		text, _ := exec.Command(rig.Program(words[0]), append(words[1:], "-b", fmt.Sprint("127.0.0.1:", r.clients))...).CombinedOutput()
+		out = string(text)
+		return regexp.MustCompile(want).MatchString(out)
+	}, func() string { return fmt.Sprintf("%s at router %s prints\n%s\nwant %s", command, r.id, out, want) })
+	return out
+}
+
+func expectOnce(t *testing.T, out string, phrases ...string) {
+	t.Helper()
+	for _, phrase := range phrases {
+		if n := strings.Count(out, phrase); n != 1 {
+			t.Errorf("%q appears %d times, want once:\n%s", phrase, n, out)
+		}
+	}
+}
+
+// QUEUE 2.5: the tools name the broker that a name waits for, with or without clients, and the command that forgets it.
+func TestToolsNameTheAwaitedBroker(t *testing.T) {
+	t.Parallel()
+	hub := interior(t, "H")
+	host := interior(t, "A", storeSection(t), queueSection("orders"), topicSection("news"), section("queueTemplate", attributes{"prefix": "jobs"})).join(hub)
+	leaf := edge(t, "E").join(hub)
+	start(hub, host, leaf)
+	leaf.awaitTool("qdmanage query --type knownBroker", `"nameCount": 3`)
+	hub.awaitTool("qdstat --doctor", "(?m)^ok +no queue or topic waits")
+	host.process.Kill()
+
+	explained := func() {
+		t.Helper()
+		for _, r := range []*router{hub, leaf} {
+			for _, name := range []string{"orders", "news", "jobs.1"} {
+				out := r.awaitTool("qdstat --why "+name, `^`+name+`: The \w+ `+name+` is unavailable.* router A, .* for \d+ s\. .* qdmanage forget --name A:broker\n`+
+					`Next: qdmanage -b \S+ -r H forget --name A:broker   #`)
+				expectOnce(t, out, "is unavailable")
+			}
+		}
+	}
+	explained()
+	for _, r := range []*router{hub, leaf} {
+		s := r.connect(t)
+		startSubscribing(s, "news", durableSubscriber("all"))
+		s.sendAttach("orders", senderAttach())
+		s.sendAttach("jobs.1", senderAttach())
+	}
+	explained()
+
+	out := leaf.awaitTool("qdstat --doctor", `FAIL +Broker broker of router A has been offline for at least .* 3 of .*\n +next: qdmanage -b \S+ -r H forget --name A:broker `)
+	expectOnce(t, out, "has been offline")
+	leaf.awaitTool("qdmanage forget --name A:broker", `"forgottenNames": 3`)
+	hub.awaitTool("qdmanage query --type knownBroker", `^\[\]`)
+	if out := hub.awaitTool("qdstat --why news", "^news: "); strings.Contains(out, "forget") {
+		t.Errorf("the name still waits:\n%s", out)
+	}
+}
+
+// QUEUE 2.6: force creates conflicts, and the tools report each of them once.
+func TestToolsReportNameConflicts(t *testing.T) {
+	t.Parallel()
+	first := interior(t, "A", storeSection(t), queueSection("orders"), queueSection("news"), section("queueTemplate", attributes{"prefix": "jobs"}))
+	second := interior(t, "B", section("broker", attributes{"name": "memory"})).join(first)
+	start(first, second)
+	second.awaitTool("qdmanage query --type knownBroker", `"nameCount": 3`)
+	for _, entity := range []string{"queue --name orders", "topic --name news", "topicTemplate --name jobs prefix=jobs"} {
+		second.awaitTool("qdmanage create --type "+entity, "already exists")
+		second.awaitTool("qdmanage create --type "+entity+" force=true", `"identity"`)
+	}
+	out := first.awaitTool("qdstat --doctor", `FAIL +The name 'news' is a queue at .*router A and a topic at .*router B.*\n +next: qdmanage .* nameConflict`)
+	expectOnce(t, out, "The name 'news'", "FAIL    The name 'jobs'", "warn    The queue 'orders' is durable")
+	if strings.Contains(strings.ToLower(out), "address news is blocked") {
+		t.Errorf("the conflict is reported again for its address:\n%s", out)
+	}
+	for _, name := range []string{"news", "jobs.1"} {
+		out = second.awaitTool("qdstat --why "+name, `^\S+ The name .* is a queue at .*router A and a topic at .*router B.*\nNext: qdmanage .* nameConflict`)
+		expectOnce(t, out, "takes no new links")
+	}
+}
+
+// QUEUE 2.11: --doctor warns about a state file that cannot be written.
+func TestDoctorReportsAnUnwritableStateFile(t *testing.T) {
+	t.Parallel()
+	host := interior(t, "A", queueSection("orders"))
+	other := interior(t, "B").join(host)
+	other.settings = attributes{"stateDir": filepath.Join(other.path, "below-a-file")}
+	start(host, other)
+	host.awaitTool("qdstat --doctor", `warn +Router B will not remember .* cannot be written.*\n +next: set stateDir`)
+}
