@@ -290,6 +290,7 @@ var operationTexts = []struct{ name, text string }{
 	{"STOP", "stop a member of a brokerCluster until its router is restarted"},
 	{"STOP-ALL", "stop all members of this member's brokerCluster, leaving the same messages in all their stores"},
 	{"RECOVER", "after the permanent loss of a majority, form a new brokerCluster from this router's member and its data alone"},
+	{"FORGET", "make every router forget the queues and topics of an offline broker; returns forgottenNames"},
 	{"BACKUP", "start a [backup](../backup.md) of a broker's durable queues; returns backupId"},
 	{"BACKUP-READ", "return the next bytes of the backup file in data, which may be empty; done is true at the end"},
 	{"BACKUP-CANCEL", "cancel an unfinished backup"},
