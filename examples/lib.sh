@@ -10,6 +10,7 @@ bin=${QDROUTER_BIN:-$root/bin}
 python=$root/examples/python
 work=$(mktemp -d)
 pids=
+export STATE_DIRECTORY="$work" # or the routers would remember the queues of an earlier demo
 
 end() {
     # SIGKILL: RabbitMQ would take its time, and nothing here outlives the demo.

@@ -140,3 +140,29 @@ func TestDemoPortTaken(t *testing.T) {
 		t.Errorf("%v\n%s\nwant %s", err, out, want)
 	}
 }
+
+// The routers of a demo keep their state files in its temporary directory, so that the next demo knows nothing of its queues.
+func TestDemoLeavesNoStateFile(t *testing.T) {
+	t.Parallel()
+	state := t.TempDir()
+	cmd := exec.Command("sh", "-ec", `here=$1; . "$here/../lib.sh"; sh -c 'test "$STATE_DIRECTORY" = "$0"' "$work"`, "sh", filepath.Join(rig.Root(), "examples", "cluster"))
+	cmd.Env = append(os.Environ(), "STATE_DIRECTORY="+state)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("a demo's routers do not get its temporary directory: %v\n%s", err, out)
+	}
+}
+
+// The routers of tests write no state file in the user's directory, and find theirs after a restart.
+func TestRestartedTestRouterFindsItsStateFile(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A-B", netOptions{processes: true, perRouter: map[string]string{"A": confSection("queue", "name: q")}})
+	path := fmt.Sprint(n.query("B", "router", "stateFile")[0]["stateFile"])
+	if !strings.HasPrefix(path, os.TempDir()) {
+		t.Errorf("the state file is %s, want a temporary one", path)
+	}
+	n.stop("B")
+	n.start("B")
+	if again := n.query("B", "router", "stateFile")[0]["stateFile"]; again != path {
+		t.Errorf("after a restart, the state file is %s, want %s", again, path)
+	}
+}

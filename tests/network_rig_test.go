@@ -52,6 +52,7 @@ type netNode struct {
 	edge        bool // it is an edge router
 	servesEdges bool // edge routers connect to it
 	proc        *rig.Router
+	dir         string // identifies its state file across restarts
 
 	mu    sync.Mutex
 	addrs map[string]string // HOST:PORT by listener, nil while it is down
@@ -173,8 +174,11 @@ func (n *network) isProcess(d *netNode) bool {
 func (n *network) start(id string) {
 	n.t.Helper()
 	node := n.nodes[id]
+	if node.dir == "" {
+		node.dir = n.t.TempDir()
+	}
 	if n.isProcess(node) {
-		r := rig.StartText(n.t, node.conf)
+		r := rig.StartIn(n.t, node.dir, node.conf)
 		addrs := map[string]string{"clients": r.Addr(n.t)}
 		for _, name := range node.listeners() {
 			addrs[name] = fmt.Sprintf("127.0.0.1:%d", r.Port(n.t, name))
@@ -192,7 +196,7 @@ func (n *network) start(id string) {
 	if err := logs.Configure(logging.Default, logging.Settings{OutputFile: &file}); err != nil {
 		n.t.Fatal(err)
 	}
-	srv, err := server.New(cfg, server.Options{Version: rig.Version, Logs: logs})
+	srv, err := server.New(cfg, server.Options{Version: rig.Version, Logs: logs, StateDir: node.dir})
 	if err != nil {
 		n.t.Fatal(err)
 	}

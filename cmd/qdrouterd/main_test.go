@@ -32,6 +32,7 @@ func TestMain(m *testing.M) {
 	}
 	binary = filepath.Join(dir, "qdrouterd")
 	etc = filepath.Join(dir, "etc")
+	os.Setenv("STATE_DIRECTORY", filepath.Join(dir, "state"))
 	build := exec.Command("go", "build", "-ldflags", "-X main.version=1.2.3-test -X main.sysconfdir="+etc, "-o", binary, ".")
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)

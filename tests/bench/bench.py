@@ -12,7 +12,7 @@ Each row: messages/s, the routers' own CPU microseconds per message (all routers
 latency percentiles in microseconds, peak resident memory of the largest router in MiB; medians over the runs.
 A row ends with the ratio to the first router named.
 """
-import argparse, http.server, json, os, shlex, signal, socket, statistics, subprocess, sys, tempfile, threading, time
+import argparse, glob, http.server, json, os, shlex, signal, socket, statistics, subprocess, sys, tempfile, threading, time
 
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../bin/amqpload')
 TICK = os.sysconf('SC_CLK_TCK')
@@ -57,7 +57,8 @@ class Net:
                 f.write(conf('R%d' % i, mode, self.ports[i], ir[i] if i + 1 < n else None, [ir[i - 1]] if i else [],
                              extra=extra, tls=tls, ws=ws, uplink='edge' if edge else 'inter-router'))
             log = open(os.path.join(self.dir, 'R%d.log' % i), 'w')
-            self.procs.append(subprocess.Popen(shlex.split(command.format(conf=path)), stdout=log, stderr=log, cwd=self.dir))
+            self.procs.append(subprocess.Popen(shlex.split(command.format(conf=path)), stdout=log, stderr=log, cwd=self.dir,
+                                               env={**os.environ, 'STATE_DIRECTORY': self.dir}))
             self.wait(self.ports[i])
         if n > 1:
             time.sleep(4)
@@ -86,6 +87,8 @@ class Net:
         for p in self.procs:
             try: p.wait(5)
             except subprocess.TimeoutExpired: p.kill(); p.wait()
+        for state in glob.glob(os.path.join(self.dir, '*.directory')):
+            os.remove(state)
 
 
 # name: (routers in the chain, address, load arguments, message count); "down" and "up" are messages to an edge

@@ -24,7 +24,8 @@ def free_port():
 
 def start(name, args):
     log = open(os.path.join(DIR, name + '.log'), 'a')
-    p = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
+    env = {**os.environ, 'STATE_DIRECTORY': DIR}
+    p = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True, env=env)
     running.append(p)
     return p
 

@@ -74,7 +74,7 @@ done`)
 	r.shell.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { // from a make that may be running this test
 		return strings.HasPrefix(v, "MAKE") || strings.HasPrefix(v, "MFLAGS")
 	})
-	r.shell.Env = append(append(r.shell.Env, "PATH="+bin+":"+os.Getenv("PATH")), env...)
+	r.shell.Env = append(append(r.shell.Env, "PATH="+bin+":"+os.Getenv("PATH"), "STATE_DIRECTORY="+r.dir), env...)
 	if err := r.shell.Start(); err != nil {
 		t.Fatal(err)
 	}

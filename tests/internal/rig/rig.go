@@ -58,7 +58,7 @@ func Main(m *testing.M) int {
 			os.RemoveAll(dir)
 		}
 	}()
-	return m.Run()
+	return RunWithOwnState(m)
 }
 
 // copyPrograms copies the programs of "make build" to dir. The README's test runs "make build", which may replace the originals.

@@ -84,7 +84,13 @@ func Start(t testing.TB, c Config) *Router {
 // StartText is like [Start], but takes a whole configuration file, which must have a listener named "clients".
 func StartText(t testing.TB, conf string) *Router {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "qdrouterd.conf")
+	return StartIn(t, t.TempDir(), conf)
+}
+
+// StartIn is like [StartText], but writes the configuration in dir. A router that is restarted there finds its state file.
+func StartIn(t testing.TB, dir, conf string) *Router {
+	t.Helper()
+	path := filepath.Join(dir, "qdrouterd.conf")
 	if err := os.WriteFile(path, []byte(conf), 0o644); err != nil {
 		t.Fatal(err)
 	}
