@@ -160,7 +160,7 @@ func (s *checkerSite) startFeatures() {
 			return err == nil
 		})
 	}
-	for _, at := range s.all { // a router that is cut off answers a subscriber before the subscription exists (docs/topics.md)
+	for _, at := range s.all { // a router that is cut off during the CREATE has not heard of the topic
 		s.await("every router to reach the topic", func() bool {
 			_, err := s.qdmanage(at, "send", "-t", "2", checkedTopic, "probe")
 			return err == nil

@@ -349,14 +349,25 @@ type machine struct {
 	process      *exec.Cmd
 	exited       chan struct{} // closed when the process has exited
 	program      string
-	mayResync    bool // it was damaged or removed
-	spaceResyncs int  // see lackedSpaceForSnapshot
+	sections     string // of its configuration, except the router section
+	mayResync    bool   // it was damaged or removed
+	spaceResyncs int    // see lackedSpaceForSnapshot
 }
 
 func (m *machine) id() string      { return fmt.Sprint("m", m.n) }
 func (m *machine) log() string     { return filepath.Join(os.Getenv("QDROUTER_LOGS"), m.id()+".log") }
 func (m *machine) address() string { return fmt.Sprint("10.9.0.", m.n) }
 func (m *machine) clock() string   { return m.dir + ".clock" }
+
+// routerSection returns the router section for the machine's next start. A router without a state file, as after the loss of its disk,
+// does not know the topic and queues of the feature load, so it waits for its first connection (QUEUE 2.11).
+func (s *checkerSite) routerSection(m *machine) string {
+	wait := ""
+	if state, _ := filepath.Glob(m.dir + "/*.directory"); len(state) == 0 && s.features != nil {
+		wait = " joinWaitSeconds: 600\n"
+	}
+	return fmt.Sprintf("router {\n mode: interior\n id: m%d\n%s}\n", m.n, wait)
+}
 
 func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 	s := &checkerSite{t: t, rand: r, dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
@@ -388,26 +399,16 @@ func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 			mkdir %[3]s && mount -t tmpfs -o size=%[4]s none %[3]s`, m.n, m.address(), m.dir, diskSize))
 		valid.Subject.CommonName = m.address()
 		cert, key := ca.Issue(t, valid).Write(t, s.dir, fmt.Sprint("m", m.n))
-		conf := fmt.Sprintf("router {\n mode: interior\n id: m%d\n}\n", m.n) +
-			"listener {\n host: 0.0.0.0\n port: 5672\n}\nlistener {\n host: 0.0.0.0\n port: 5671\n role: inter-router\n}\n"
+		conf := "listener {\n host: 0.0.0.0\n port: 5672\n}\nlistener {\n host: 0.0.0.0\n port: 5671\n role: inter-router\n}\n"
 		for _, other := range s.all[:i] {
 			conf += fmt.Sprintf("connector {\n host: %s\n port: 5671\n role: inter-router\n}\n", other.address())
 		}
-		// The faults also start routers that are cut off or have lost their disk. Those cannot learn the destinations that were
-		// created by request (docs/topics.md).
-		for _, name := range []string{checkedTopic, delayQueue, groupQueue} {
-			conf += fmt.Sprintf("address {\n prefix: %s\n waypoint: yes\n}\n", name)
-		}
-		if m.n == 4 {
-			conf += "address {\n prefix: q\n waypoint: yes\n}\n"
-		} else {
+		if m.n != 4 {
 			conf += fmt.Sprintf("sslProfile {\n name: p\n caCertFile: %s/ca.pem\n certFile: %s\n privateKeyFile: %s\n}\n", s.dir, cert, key) +
 				fmt.Sprintf("broker {\n name: b1\n dataDir: %s\n}\nqueue {\n name: q\n}\nqueue {\n name: %s\n maxSize: 0\n}\n", m.dir, bulkQueue) +
 				"brokerCluster {\n name: c1\n sslProfile: p\n members: m1=10.9.0.1:5770, m2=10.9.0.2:5770, m3=10.9.0.3:5770\n}\n"
 		}
-		if err := os.WriteFile(m.dir+".conf", []byte(conf), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		m.sections = conf
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -445,8 +446,11 @@ func (s *checkerSite) start(m *machine) {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
+	if err := os.WriteFile(m.dir+".conf", []byte(s.routerSection(m)+m.sections), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
 	m.process = exec.Command("ip", "netns", "exec", m.id(), m.program, "-c", m.dir+".conf")
-	m.process.Env = append(os.Environ(), "QDROUTER_CLOCK="+m.clock())
+	m.process.Env = append(os.Environ(), "QDROUTER_CLOCK="+m.clock(), "STATE_DIRECTORY="+m.dir)
 	m.process.Stdout, m.process.Stderr = log, log
 	if err := m.process.Start(); err != nil {
 		s.t.Fatal(err)
