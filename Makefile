@@ -113,6 +113,7 @@ CA_CERTS ?= $(or $(wildcard /usr/share/ca-certificates/mozilla),$(wildcard /etc/
 image: dist ## build a container image with buildah; CA_CERTS names its root certificates
 	@[ -e "$(CA_CERTS)" ] || { echo "Install the package ca-certificates, or set CA_CERTS to a PEM file or a directory of them."; exit 1; }
 	find -L "$(CA_CERTS)" -type f -print0 | sort -z | xargs -0 awk 1 >dist/ca-certificates.crt && chmod 644 dist/ca-certificates.crt
+	mkdir -p dist/empty && chmod 755 dist/empty
 	buildah build --tag qdrouter:$(VERSION) --file packaging/Containerfile .
 
 clean: ## remove build output and installed test tools

@@ -129,6 +129,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/qpid-dispatch, readOnly: true}
+            - {name: state, mountPath: /var/lib/qdrouterd}  # the image's STATE_DIRECTORY, for mode interior or edge
       volumes:
         - name: config
           configMap: {name: qdrouter}
+        - name: state
+          emptyDir: {}

@@ -50,6 +50,10 @@ service:
 # How long a terminating router may take to move its clients and leadership to the others.
 drainTimeoutSeconds: 30
 
+# How long a starting router of a network keeps clients waiting until another has reported the queues and topics. With 0, it waits
+# only for the routers that it reaches at once. Set it only if the network has queues: otherwise every start takes that long.
+joinWaitSeconds: 0
+
 # Lets Kubernetes evict only one of several routers at a time.
 disruptionBudget:
   enabled: true

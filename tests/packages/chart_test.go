@@ -49,6 +49,7 @@ func TestKubernetes(t *testing.T) {
 	run("manifests are valid", checkManifests)
 	run("bad values are refused", checkBadValues)
 	run("default release", checkDefaultRelease)
+	run("a new pod knows the queues", checkNewPod)
 	run("cluster", checkClusterRelease)
 	run("one replica grows into a cluster", checkGrowth)
 }
@@ -57,7 +58,7 @@ func checkManifests(t *testing.T, m machine) {
 	const apply = "kubectl apply --validate=strict --warnings-as-errors --dry-run=server -f "
 	m.run(apply + "packaging/kubernetes.yaml")
 	for _, values := range []string{
-		"", "--set replicas=2", "--set queues.persistent=true,queues.storageClassName=fast", "--set 'config=router {}',replicas=2",
+		"", "--set replicas=2", "--set replicas=2,joinWaitSeconds=60", "--set queues.persistent=true,queues.storageClassName=fast", "--set 'config=router {}',replicas=2",
 		"--set replicas=5,queues.persistent=true,network.secretName=n,users.secretName=u,tls.secretName=t,tls.plaintext=false",
 		`--set-json 'extraPorts=[{"name":"ws","port":8443}],networkPolicy.clients=[{"podSelector":{}}],podAnnotations={"a":"b: c"}'`,
 		`--set-json 'extraVolumes=[{"name":"x","secret":{"secretName":"x"}}],extraVolumeMounts=[{"name":"x","mountPath":"/x"}]'`,
@@ -72,6 +73,7 @@ func checkBadValues(t *testing.T, m machine) {
 		"tls.plaintext=false":               "needs tls.secretName",
 		"config=x,users.secretName=u":       "config replaces the whole configuration",
 		"queues.persistant=true":            "persistant",
+		"config=x,joinWaitSeconds=5":        "joinWaitSeconds cannot apply",
 		"drainTimeoutSeconds=0":             "drainTimeoutSeconds",
 	} {
 		if out, err := m.try("helm template packaging/helm --set " + values); err == nil || !strings.Contains(out, want) {
@@ -96,6 +98,27 @@ func checkDefaultRelease(t *testing.T, m machine) {
 			t.Errorf("GET /%s: status %d, want %d", page, got, want)
 		}
 	}
+}
+
+// Every pod can write its state file. The first pod, which the other connects to, knows a queue as soon as it has been replaced.
+func checkNewPod(t *testing.T, m machine) {
+	m.run("helm install pair packaging/helm --set replicas=2")
+	pods := newPods(t, m, "pair")
+	for _, p := range pods {
+		p.start(t)
+		p.waitReady(t)
+	}
+	m.run(pods[1].tool("qdmanage", 5673, "create --type queue --name orders"))
+	for _, p := range pods {
+		m.waitOutput("ls "+p.root+"/var/lib/qdrouter-state", `\.directory$`)
+	}
+	m.waitOutput(pods[0].tool("qdstat", 5673, "--doctor")+" && echo healthy", "healthy$")
+
+	pods[0].router.Terminate(t)
+	m.run("rm " + pods[0].root + "/var/lib/qdrouter-state/*; sleep 3") // the other pod's connector backs off
+	pods[0].start(t)
+	pods[0].waitReady(t)
+	m.run(pods[0].tool("qdmanage", 5673, "read --type nameStatus --name orders"))
 }
 
 // The release of the guide forms a network and a cluster, with TLS and logins. Its messages survive a restart of each pod.
@@ -215,6 +238,9 @@ func newPods(t *testing.T, m machine, release string) (pods []*pod) {
 	}
 	files := map[string]map[string][]byte{} // by volume and name
 	for _, v := range spec.Volumes {
+		if v.Secret == nil && v.ConfigMap == nil { // an emptyDir
+			continue
+		}
 		if v.Secret != nil {
 			var secret struct{ Data map[string][]byte }
 			get("secret/"+v.Secret.SecretName, &secret)

@@ -42,6 +42,8 @@ func TestImage(t *testing.T) {
 	root := m.run("buildah mount router")
 	m.waitOutput("cd "+root+"; find . -type f -printf '%f\\n' | sort | xargs", `^ca-certificates.crt qdcluster qdmanage qdreplicate qdrouterd qdstat qdusers$`)
 	m.waitOutput("grep -c 'BEGIN CERTIFICATE' "+root+"/etc/ssl/certs/ca-certificates.crt", `^\d{3}$`)
+	m.waitOutput("cd "+root+"; stat -c '%u %a' var/lib var/lib/qdrouterd", "^0 755\n65532 755$")
+	m.waitOutput("buildah inspect --format '{{.OCIv1.Config.Env}}' router", "STATE_DIRECTORY=/var/lib/qdrouterd")
 	program, err := elf.Open(root + "/qdrouterd")
 	if err != nil {
 		t.Fatal(err)

@@ -75,11 +75,17 @@ func TestLifeOfAPackage(t *testing.T) {
 			m.checkUpgrade(p.upgrade)
 			m.waitOutput("qdmanage browse --name orders", `"kept"`)
 
+			// A router of a network keeps its state file in the unit's StateDirectory.
+			m.run("cp " + conf + " /tmp/conf; printf 'router {\\n mode: interior\\n id: A\\n}\\nqueue {\\n name: q\\n}\\n' >" + conf + "; systemctl restart qdrouterd")
+			m.waitOutput("ls /var/lib/qdrouterd", `A-\w+\.directory`)
+			m.run("cp /tmp/conf " + conf + "; systemctl restart qdrouterd")
+
 			m.run(p.tool + " remove qdrouter; test ! -e /usr/sbin/qdrouterd; grep news " + conf)
 			m.waitOutput("systemctl is-active qdrouterd", "^inactive$")
 			if p.tool == "apt" {
 				m.checkUpgrade(guideCommand(t, "apt install"))
 				m.run("apt purge qdrouter")
+				m.waitOutput("find /var/lib/qdrouterd -name '*.directory'", "^$")
 				m.waitOutput("find /etc /usr -name '*qdrouter*' -o -name 'qpid*'", "^$")
 			}
 			m.run(`test -n "$(ls /var/lib/qdrouterd)"`)

@@ -13,6 +13,9 @@ router {
     mode: {{ if $networked }}interior{{ else }}standalone{{ end }}
     drainOnSigterm: yes
     drainTimeoutSeconds: {{ int .Values.drainTimeoutSeconds }}
+    {{- if and $networked .Values.joinWaitSeconds }}
+    joinWaitSeconds: {{ int .Values.joinWaitSeconds }}
+    {{- end }}
     {{- if .Values.users.secretName }}
     usersFile: /etc/qdrouter/users/users
     {{- end }}
@@ -78,7 +81,8 @@ listener {
     authenticatePeer: yes
     saslMechanisms: EXTERNAL
 }
-{{- range until $ordinal }}
+{{- /* A new pod has no state file. Its clients wait for the queues of the routers that it connects to, so the first pod needs a connector too. */}}
+{{- range until $ordinal | default (list 1) }}
 connector {
     name: to-{{ $name }}-{{ . }}
     role: inter-router

@@ -33,6 +33,9 @@
 {{- if and (not .Values.tls.plaintext) (not .Values.tls.secretName) }}
 {{- fail "tls.plaintext=false needs tls.secretName, or clients have no port" }}
 {{- end }}
+{{- if and .Values.config .Values.joinWaitSeconds }}
+{{- fail "config replaces the whole configuration, so joinWaitSeconds cannot apply: set it in the router section" }}
+{{- end }}
 {{- if and .Values.config (or .Values.extraConfig .Values.tls.secretName .Values.users.secretName .Values.network.secretName) }}
 {{- fail "config replaces the whole configuration, so extraConfig, tls, users and network cannot apply: use extraConfig instead, or mount the secrets with extraVolumes" }}
 {{- end }}

@@ -48,6 +48,8 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: STATE_DIRECTORY  # for a router without a dataDir
+              value: {{ if .Values.queues.persistent }}/var/lib/qdrouterd{{ else }}/var/lib/qdrouter-state{{ end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
@@ -91,6 +93,8 @@ spec:
             {{- end }}
             {{- if .Values.queues.persistent }}
             - {name: data, mountPath: /var/lib/qdrouterd}
+            {{- else }}
+            - {name: router-state, mountPath: /var/lib/qdrouter-state}
             {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
@@ -98,6 +102,10 @@ spec:
       volumes:  # mode 288 is 0440
         - name: config
           configMap: {name: {{ .Release.Name | quote }}}
+        {{- if not .Values.queues.persistent }}
+        - name: router-state
+          emptyDir: {}
+        {{- end }}
         {{- if $networked }}
         - name: network
           secret: {secretName: {{ .Values.network.secretName | default (printf "%s-network" .Release.Name) | quote }}, defaultMode: 288}
