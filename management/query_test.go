@@ -317,6 +317,9 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 		b.directory.ListName(broker, directory.Key{Name: "both"}, e)
 		b.directory.DescribeBroker(broker, directory.Header{ID: directory.ID(broker)}, true)
 	}
+	b.kindOf("nameStatus").rows = func(*Agent, Asker) table {
+		return &snapshot[nameStatusRow]{[]nameStatusRow{{blocked: &router.Blocked{}}}, nameStatusColumns}
+	}
 	b.core.stats.MemoryUsage = 1
 	b.core.failures.Recent = []router.Failure{{What: router.LinkRefused}}
 	b.core.stats.AddrCount = 3
