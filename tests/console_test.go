@@ -330,7 +330,7 @@ queue {
 	c.fill("name", "headlines")
 	c.fill("prefix", "news")
 	c.fill("distribution", "multicast")
-	c.click("5 more settings")
+	c.click("6 more settings")
 	c.fill("priority", "high")
 	c.click("Create")
 	c.waitFor("the router's error at the field", `document.querySelector(".field.refused [name=priority]") && /priority.*high|high.*priority/.test(document.querySelector(".field.refused [role=alert]").innerText)`)

@@ -48,7 +48,7 @@ func TestToolsNameTheAwaitedBroker(t *testing.T) {
 		t.Helper()
 		for _, r := range []*router{hub, leaf} {
 			for _, name := range []string{"orders", "news", "jobs.1"} {
-				out := r.awaitTool("qdstat --why "+name, `^`+name+`: The \w+ `+name+` is unavailable.* router A, .* for \d+ s\. .* qdmanage forget --name A:broker\n`+
+				out := r.awaitTool("qdstat --why "+name, `^`+name+`: Router A is unreachable\. The \w+ `+name+` is unavailable.* router A, .* for \d+ s\. .* qdmanage forget --name A:broker\n`+
 					`Next: qdmanage -b \S+ -r H forget --name A:broker   #`)
 				expectOnce(t, out, "is unavailable")
 			}

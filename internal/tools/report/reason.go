@@ -61,7 +61,7 @@ func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connect
 func (r reason) sentence() string {
 	text := r.text
 	if r.awaited != "" {
-		return text // a full stop would become part of the command
+		return strings.TrimSpace(r.cause + " " + text) // a full stop would become part of the command
 	}
 	if r.connection != "" {
 		text += fmt.Sprintf(" (router %s, connection %s)", r.router, r.connection)

@@ -9,12 +9,17 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// addHint adds a likely explanation to the first reason, if that says that the other end of the address is missing.
+// addHint adds a likely explanation to the first reason, if that says that a broker or the other end of the address is missing.
 func (d *diagnosis) addHint() {
 	if len(d.reasons) == 0 {
 		return
 	}
 	r := &d.reasons[0]
+	for _, m := range d.net.missing {
+		if !m.forbidden && strings.HasPrefix(r.awaited, m.id+":") {
+			r.cause = fmt.Sprintf("Router %s is unreachable.", m.id)
+		}
+	}
 	if !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
 		return
 	}
