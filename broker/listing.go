@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"crypto/rand"
 	"slices"
 	"strings"
@@ -42,6 +43,7 @@ func (b *Broker) ListHeader() (h directory.Header) {
 // A Listing is the part of a queue's entry in the directory that its definition does not give.
 type Listing struct {
 	Since   int64
+	Use     directory.Use
 	Lineage directory.Lineage
 	ByName  bool // a template has created it, and it needs an entry of its own
 }
@@ -54,11 +56,34 @@ func (b *Broker) ListingOf(name string) (l Listing) {
 	if n == nil {
 		return l
 	}
-	if n.topic != nil {
-		l.Since = n.since()
+	n.checkShadow(k)
+	l.Use, l.Lineage, l.ByName = n.use(), n.lineage(), n.isListedByName(k)
+	if n.topic == nil {
+		return l
 	}
-	l.Lineage, l.ByName = n.lineage(), n.isListedByName(k)
+	creator := k.records[n.removedTemplate(k)]
+	if t := n.creatingTemplate(k); t != nil {
+		creator = cmp.Or(k.anchorOf(t), k.records[t.recordName()])
+	}
+	l.Since = cmp.Or(creator, n).since()
 	return l
+}
+
+func (n *node) use() directory.Use {
+	if n.topic != nil && n.topic.subscribed {
+		return directory.Subscribed
+	}
+	return directory.Unused
+}
+
+// reportFirstSubscription has the router update the use of a topic, and of its template.
+func (n *node) reportFirstSubscription(k *core) {
+	if n.q.Definition.Waypoint || n.shadowed || n.isListedByName(k) {
+		k.opts.Moved(n.q.Definition.Name)
+	}
+	if t := n.creatingTemplate(k); t != nil && k.noteSubscribed(t) {
+		k.opts.Moved(AnchorName(t.key()))
+	}
 }
 
 // A queue's next sequence number also carries two facts, which every release thus stores and replicates. Its high bits are the epoch; see

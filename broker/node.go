@@ -18,6 +18,8 @@ type node struct {
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	isAnchor             bool       // it stands for a replicated template
+	shadowed             bool       // see checkShadow
+	hadContent           bool       // of a shadowed node: the last result of hasContent
 	atHardLimit          bool       // as last reported to limitWatchers
 	flowStopped          bool       // flow control has stopped the senders
 	hasDetachedConsumers bool       // readyConsumers may contain detached links

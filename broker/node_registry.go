@@ -205,6 +205,7 @@ func (n *node) applyLifetimePolicy(k *core) {
 	if n.q.Gone() || n.storeFailed(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
 	}
+	n.followContent(k)
 	links := n.producers + len(n.receivers)
 	if n.topic != nil {
 		links += len(n.topic.subscriptions) + len(n.parked.messages)

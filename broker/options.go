@@ -49,6 +49,10 @@ type Options struct {
 	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or
 	// promoted here. It is also called when a template's anchor has changed, and when a queue with [Listing.ByName] is deleted. It must not block or call the broker.
 	Moved func(queue string)
+
+	// Shadowed, if not nil, reports whether other brokers' names hide a queue or topic that the template with a prefix has created. It is
+	// called under the broker's lock.
+	Shadowed func(name, prefix string) bool
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

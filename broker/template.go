@@ -43,6 +43,7 @@ type templateSet struct {
 	inherited  map[string]*Template           // the same, from anchors
 
 	removed        map[bool]*queuelink.Templates[string] // the names of the records of templates that are gone, by whether they made topics
+	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
 	discardTargets map[string]bool                       // the dead-letter and expiry addresses, while there are such templates
 }
 
@@ -172,7 +173,10 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	for _, n := range k.nodes {
 		record := n.removedTemplate(k)
 		needed[record] = true
-		if n.isListedByName(k) {
+		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {
+			k.noteSubscribed(t)
+		}
+		if n.checkShadow(k); n.isListedByName(k) {
 			byName = append(byName, *n.q.Definition)
 		}
 		if record != "" {
@@ -183,10 +187,27 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		if _, _, gone := k.parseRemovedRecord(name); gone && !needed[name] {
 			k.proposeOps(n, n.q.Definition.Durable, func(ops []queue.Op) []queue.Op { return k.state.Delete(ops, n.q) })
 			delete(k.records, name)
+			delete(k.subscribed, name)
 		}
 	}
 	k.findRemovedTemplates()
+	for key, e := range templates {
+		if e.Topic && k.subscribed[topicRecordPrefix+key.Name] {
+			e.Use = directory.Subscribed
+			templates[key] = e
+		}
+	}
 	return templates, byName
+}
+
+// noteSubscribed notes that a topic of the template has a subscription, and reports whether it is the first.
+func (k *core) noteSubscribed(t *Template) (first bool) {
+	if k.subscribed == nil {
+		k.subscribed = map[string]bool{}
+	}
+	first = !k.subscribed[t.recordName()]
+	k.subscribed[t.recordName()] = true
+	return first
 }
 
 // dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer replicates.
@@ -282,6 +303,14 @@ func (n *node) coveringTemplate(k *core) *Template {
 	return nil
 }
 
+// creatingTemplate is coveringTemplate for a queue or topic that the template may have created. It returns nil for any other.
+func (n *node) creatingTemplate(k *core) *Template {
+	if !n.mayBeOfTemplate() {
+		return nil
+	}
+	return n.coveringTemplate(k)
+}
+
 // removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
 func (n *node) removedTemplate(k *core) string {
 	if k.removed == nil || !n.mayBeOfTemplate() || n.coveringTemplate(k) != nil {
@@ -291,8 +320,8 @@ func (n *node) removedTemplate(k *core) string {
 	return record
 }
 
-// isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, or
-// was not promoted with it.
+// isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
+// shadowed, or was not promoted with it.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
 	if d.Role != queue.Live || !n.mayBeOfTemplate() {
@@ -302,11 +331,37 @@ func (n *node) isListedByName(k *core) bool {
 	if t == nil {
 		return n.removedTemplate(k) != ""
 	}
+	if n.shadowed && n.hadContent {
+		return true
+	}
 	anchor := k.anchorOf(t)
 	if anchor != nil && anchor.q.Definition.Role != queue.Live {
 		return true
 	}
 	return d.Feed.Bridge != "" && (anchor == nil || anchor.q.Definition.Feed.Bridge == "")
+}
+
+// checkShadow asks whether other brokers' names hide a template's queue or topic. It is then listed by name while it has content.
+func (n *node) checkShadow(k *core) {
+	t := n.creatingTemplate(k)
+	n.shadowed = t != nil && k.opts.Shadowed != nil && k.opts.Shadowed(address.Plain(n.q.Definition.Name), t.key())
+	n.hadContent = n.shadowed && n.hasContent()
+}
+
+// followContent has the router list or withdraw a shadowed queue or topic that has got its first content or lost its last.
+func (n *node) followContent(k *core) {
+	if n.shadowed && n.hadContent != n.hasContent() {
+		n.hadContent = !n.hadContent
+		k.opts.Moved(n.q.Definition.Name)
+	}
+}
+
+// hasContent reports whether a queue has messages, or a topic subscriptions.
+func (n *node) hasContent() bool {
+	if n.topic != nil {
+		return len(n.topic.subscriptions) > 0
+	}
+	return n.q.Stats().Count > 0
 }
 
 // isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone.

@@ -20,6 +20,7 @@ type topic struct {
 	subscriptions []*node
 	stopped       int    // subscriptions whose flow control has stopped publishers
 	published     uint64 // messages
+	subscribed    bool   // it has had a subscription since the broker was opened
 }
 
 // A subscription is the extra state of a node whose queue is a subscription.
@@ -77,7 +78,7 @@ func (x *topicIndex) add(n *node) {
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
 		n.subscription = &subscription{topic: t, index: len(t.subscriptions)}
-		t.subscriptions = append(t.subscriptions, n)
+		t.subscriptions, t.subscribed = append(t.subscriptions, n), true
 		if s.Selector != "" {
 			n.subscription.selector, _ = selector.Parse(s.Selector) // it was checked when the client subscribed
 		}

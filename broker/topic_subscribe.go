@@ -116,9 +116,13 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 		}
 		old.delete(k)
 	}
+	first := !n.topic.subscribed
 	made, e := k.createOnDemand(&d, nil, creator)
 	if e != nil {
 		return nil, e
+	}
+	if first {
+		n.reportFirstSubscription(k)
 	}
 	made.subscription.createdBy = client.Attempt
 	if d.Durable && k.store != nil {

@@ -97,7 +97,7 @@ func (a *Agent) advertiseQueue(name string, d *queue.Definition) {
 		a.listOf(name).fromTemplate[key] = true
 	}
 	e := entryOf(d)
-	e.Since, e.Lineage = listing.Since, listing.Lineage
+	e.Since, e.Use, e.Lineage, e.OfTemplate = listing.Since, listing.Use, listing.Lineage, !d.Waypoint
 	a.listName(name, key, &e)
 }
 

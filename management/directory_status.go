@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
@@ -154,18 +155,32 @@ func (a *Agent) checkMeaning(req *Request, e *config.Entity) error {
 	if c == nil || !listed || req.force {
 		return nil
 	}
-	existing := fmt.Sprintf("The %s '%s' already exists at %v", nounOf(key, &c.First), key.Name, c.First.Host)
+	existing := fmt.Sprintf("The %s '%s' already exists at %v", nounOf(c.Key, &c.First), c.Name, c.First.Host)
 	if len(c.First.Online) == 0 && !req.requester.Confined() {
 		existing += fmt.Sprintf(", which is offline (if it is gone permanently, run: %s)", router.ForgetCommand(c.First.Host))
 	}
-	if c.OfKind {
+	switch {
+	case c.Key != key:
+		return badRequest("%s, and its topics have had subscriptions. A topic there that '%s' covers would lose its publishes: "+
+			"if there is none, give force=true", existing, key.Name)
+	case !c.OfKind && d.Durable:
+		return badRequest("%s, in memory. It would still take messages, and lose them at a restart: delete it first, or give force=true", existing)
+	case c.OfKind:
 		return badRequest("%s. A name cannot also be a %s: choose another name, or delete that one first", existing, e.Type.Name)
 	}
 	return badRequest("%s, and clients of every router can use it. A shard in memory beside it would lose accepted messages at a restart: "+
 		"to add one anyway, give force=true", existing)
 }
 
-// takeForce removes the argument force from the attributes of a CREATE, and notes it in the request.
+// checkNewRoute is checkMeaning for an UPDATE, which gives the name to the network if it sets waypoint.
+func (a *Agent) checkNewRoute(req *Request, was *queue.Definition, e *config.Entity) error {
+	if was.Waypoint {
+		return nil
+	}
+	return a.checkMeaning(req, e)
+}
+
+// takeForce removes the argument force from the attributes of a request, and notes it in the request.
 func takeForce(req *Request, attrs map[string]any) error {
 	value, given := attrs["force"]
 	if !given {

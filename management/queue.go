@@ -314,6 +314,9 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	owner := a.entities.byIdentity["broker/"+q.broker].config
 	delete(changes, "type")
 	delete(changes, "identity")
+	if err := takeForce(req, changes); err != nil {
+		return nil, err
+	}
 	was := config.QueueEntity(&q.Definition, owner)
 	if err := config.CheckUpdate(was, changes); err != nil {
 		return nil, badRequest("%s", oneLine(err))
@@ -329,7 +332,7 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.checkDiscardLoops(e); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
 		return nil, err
 	}
 	if err := a.changeQueue(b, q, e, owner); err != nil {

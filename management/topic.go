@@ -173,6 +173,9 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	owner := a.entity("broker/" + t.broker).config
 	delete(changes, "type")
 	delete(changes, "identity")
+	if err := takeForce(req, changes); err != nil {
+		return nil, err
+	}
 	attrs := config.TopicAttributes(&t.Definition, owner)
 	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
 	if err != nil {
@@ -186,7 +189,7 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.checkDiscardLoops(e); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkNewRoute(req, &t.Definition, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()

@@ -32,6 +32,8 @@ type queueDirectory struct {
 
 	// waypointsOnly is set at an edge router whose interior router has no directory, and so offers only the queues' waypoints.
 	waypointsOnly bool
+	// mayHaveUnbound is set while links to the directory's names may be attached to ordinary addresses, although no name has changed.
+	mayHaveUnbound bool
 
 	recordSet
 	hostedBrokers
@@ -117,13 +119,14 @@ func (d *queueDirectory) reconcile() {
 		for name := range d.bindings {
 			names[name] = struct{}{}
 		}
-		if d.names.HasTemplates() {
+		if d.names.HasTemplates() || d.mayHaveUnbound {
 			for key := range d.r.table {
-				if key.Class() == address.Mobile && !d.names.Lists(directory.Key{Name: key.Text()}) {
+				if key.Class() == address.Mobile && (d.mayHaveUnbound || !d.names.Lists(directory.Key{Name: key.Text()})) {
 					names[key.Text()] = struct{}{}
 				}
 			}
 		}
+		d.mayHaveUnbound = d.waypointsOnly
 	}
 	d.reconcileNames(slices.Collect(maps.Keys(names)))
 	for _, x := range d.exchanges {

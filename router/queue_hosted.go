@@ -223,8 +223,21 @@ func (r *Router) StandingOf(broker string, key directory.Key) (s directory.Stand
 	return s
 }
 
-// updateStandings calls Options.StandingChanged for this router's names whose standing has changed.
+// Shadows is [directory.Directory.Shadows]. It does not wait for the core.
+func (r *Router) Shadows(name, prefix string) bool {
+	d := &r.core.queues
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.names.Shadows(name, prefix)
+}
+
+// updateStandings calls Options.StandingChanged for this router's names whose standing has changed, and for the names that may
+// have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
 func (d *queueDirectory) updateStandings(c *directory.Changes) {
+	notify := d.r.opts.StandingChanged
+	if notify == nil {
+		notify = func(string, directory.Key) {}
+	}
 	for broker, b := range d.hosted {
 		check := func(key directory.Key) {
 			var s directory.Standing
@@ -238,12 +251,16 @@ func (d *queueDirectory) updateStandings(c *directory.Changes) {
 			if d.standings[name] = s; s == (directory.Standing{}) {
 				delete(d.standings, name)
 			}
-			if notify := d.r.opts.StandingChanged; notify != nil {
-				notify(broker, key)
-			}
+			notify(broker, key)
 		}
 		for name := range c.Names {
 			check(directory.Key{Name: name})
+			if b.states && d.names.MayShadow(name, b.ID) {
+				notify(broker, directory.Key{Name: name})
+			}
+		}
+		if b.states && c.Templates {
+			notify(broker, directory.Key{Template: true})
 		}
 		if !c.All {
 			continue

@@ -33,6 +33,9 @@ const (
 	flagTopic = 1 << iota
 	flagDurable
 	flagExclusive
+	flagOfTemplate
+	flagSubscribed
+	flagPrimary
 )
 
 func appendItem(b []byte, kind itemKind, fields []byte) []byte {
@@ -68,7 +71,8 @@ func appendKey(b []byte, key Key) []byte { return appendFlag(appendText(b, key.N
 
 // appendEntry appends the fields of an itemEntry.
 func appendEntry(b []byte, key Key, e *Entry) []byte {
-	b = append(appendKey(b, key), byte(e.Role), bit(e.Topic, flagTopic)|bit(e.Durable, flagDurable)|bit(e.Exclusive, flagExclusive))
+	b = append(appendKey(b, key), byte(e.Role), bit(e.Topic, flagTopic)|bit(e.Durable, flagDurable)|bit(e.Exclusive, flagExclusive)|
+		bit(e.OfTemplate, flagOfTemplate)|bit(e.Use == Subscribed, flagSubscribed)|bit(e.Use == Primary, flagPrimary))
 	for _, n := range [...]uint64{uint64(e.Since), uint64(e.Queue), uint64(e.Epoch), uint64(e.FromQueue)} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -218,6 +222,7 @@ func (r *reader) entry() (Key, Entry) {
 	}
 	return key, Entry{
 		Role: role, Topic: flags&flagTopic != 0, Durable: flags&flagDurable != 0, Exclusive: flags&flagExclusive != 0, Since: int64(r.number()),
+		OfTemplate: flags&flagOfTemplate != 0, Use: max(Use(bit(flags&flagSubscribed != 0, byte(Subscribed))), Use(bit(flags&flagPrimary != 0, byte(Primary)))),
 		Lineage: Lineage{Queue: uint32(r.number()), Epoch: uint32(r.number()), FromQueue: uint32(r.number()), From: r.text()},
 	}
 }

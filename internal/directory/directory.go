@@ -44,6 +44,7 @@ type Changes struct {
 	Names map[string]struct{} // these names may resolve differently
 	All   bool                // so may any name
 
+	Templates bool // a template has changed
 	Lists     bool // the result of [Directory.Save] has changed
 	Forgotten bool // a list was forgotten
 	Confirmed []Confirmation
@@ -64,6 +65,16 @@ func (d *Directory) Update() Changes {
 	if now := d.Now(); d.due != 0 && now >= d.due {
 		d.runTimers(now)
 	}
+	d.updateHostsAndSources()
+	d.markPrimaries()
+	d.updateHostsAndSources()
+	d.advanceWaves()
+	c := d.changes
+	d.changes = Changes{}
+	return c
+}
+
+func (d *Directory) updateHostsAndSources() {
 	for len(d.dirtyHosts)+len(d.dirtySources) > 0 {
 		for name := range d.dirtyHosts {
 			delete(d.dirtyHosts, name)
@@ -74,10 +85,6 @@ func (d *Directory) Update() Changes {
 			d.transcribe(s)
 		}
 	}
-	d.advanceWaves()
-	c := d.changes
-	d.changes = Changes{}
-	return c
 }
 
 // Due returns when Update must be called next, or 0 if nothing depends on the time.
@@ -173,7 +180,7 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 		} else {
 			d.templates.Remove(key.Name)
 		}
-		d.changes.All = true
+		d.changes.All, d.changes.Templates = true, true
 		return true
 	}
 	if d.changes.Names == nil {

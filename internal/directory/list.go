@@ -42,6 +42,9 @@ type Entry struct {
 	Durable   bool  // it survives a restart of its broker
 	Exclusive bool  // it has a single active consumer
 	Since     int64 // orders the brokers of a topic or template: the lowest has had it longest
+	Use       Use
+	// OfTemplate means that a template has created it. Since is then that of the template.
+	OfTemplate bool
 	Lineage
 }
 
@@ -119,6 +122,7 @@ type list struct {
 	entries     map[Key]Entry
 	nameBytes   int
 	topics      int      // the number of entries that are topics, and not replicas
+	templates   int      // the number of entries that are templates
 	history     []change // the latest changes, oldest first
 	encoded     [][]byte // the entries as records; nil until needed
 
@@ -180,6 +184,9 @@ func (l *list) count(key Key, e *Entry, n int) {
 	l.nameBytes += n * len(key.Name)
 	if e.Topic && e.serves() {
 		l.topics += n
+	}
+	if key.Template {
+		l.templates += n
 	}
 }
 

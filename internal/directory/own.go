@@ -14,13 +14,13 @@ func (d *Directory) State(h Header, entries map[Key]Entry) {
 	l := d.ensure(h)
 	l.owned = true
 	d.setHeader(l, h)
+	for key, e := range entries { // first, so that a removed template passes its use on to its topics
+		d.setKeepingFence(l, key, &e)
+	}
 	for key := range l.entries {
 		if _, kept := entries[key]; !kept {
 			d.setKeepingFence(l, key, nil)
 		}
-	}
-	for key, e := range entries {
-		d.setKeepingFence(l, key, &e)
 	}
 	d.raise(l)
 }
@@ -39,6 +39,10 @@ func (d *Directory) Change(id ID, entries map[Key]*Entry) {
 // setKeepingFence is set for a queue that may have replaced one at another site. That one stays fenced when its successor is deleted or
 // created again.
 func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
+	if e != nil {
+		next := d.inheritUse(l, key, *e)
+		e = &next
+	}
 	if (e == nil || e.From == "") && d.fencesAnother(l, key) {
 		next := Entry{Role: deleted}
 		if e != nil {

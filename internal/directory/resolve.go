@@ -23,7 +23,7 @@ type Holder struct {
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
 func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 
-// A Name is a queue, topic or template with the brokers that count for it. The broker that has had it longest is first.
+// A Name is a queue, topic or template with the brokers that count for it. A topic's primary is first.
 type Name struct {
 	Key
 	Holders []Holder
@@ -48,19 +48,9 @@ func (d *Directory) Lists(key Key) bool {
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool { return l.entries[key].Role != deleted })
 }
 
-// HasTemplates reports whether any broker has a template.
-func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
-
-func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
-	if d.templates.Len() == 0 {
-		return Key{}, false
-	}
-	return d.templates.Match(name)
-}
-
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
 func (d *Directory) Resolve(name string) *Name {
-	if n := d.resolveKey(Key{Name: name}); n != nil {
+	if n := d.resolveWithTemplate(Key{Name: name}); n != nil {
 		return n
 	}
 	if key, ok := d.matchTemplate(name); ok {
@@ -77,7 +67,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 		if h.Role == deleted {
 			continue
 		}
-		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return other.fences(l, key) })
+		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return d.fences(other, l, key) })
 		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
 			h.Role = Standby
 		}
@@ -86,17 +76,23 @@ func (d *Directory) resolveKey(key Key) *Name {
 	if len(holders) == 0 {
 		return nil
 	}
-	if len(holders) > 1 {
-		all := slices.Clone(holders)
-		holders = slices.DeleteFunc(holders, func(h Holder) bool {
-			return slices.ContainsFunc(all, func(other Holder) bool { return other.standsIn(&h) })
-		})
-		slices.SortFunc(holders, func(a, b Holder) int {
-			return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(!a.Durable, !b.Durable), cmp.Compare(a.Since, b.Since),
-				cmp.Compare(b.list.Author, a.list.Author), cmp.Compare(a.list.ID, b.list.ID))
-		})
+	return &Name{key, rankHolders(holders)}
+}
+
+// rankHolders removes the holders that others stand in for, and sorts the rest.
+func rankHolders(holders []Holder) []Holder {
+	if len(holders) < 2 {
+		return holders
 	}
-	return &Name{key, holders}
+	all := slices.Clone(holders)
+	holders = slices.DeleteFunc(holders, func(h Holder) bool {
+		return slices.ContainsFunc(all, func(other Holder) bool { return other.standsIn(&h) })
+	})
+	slices.SortFunc(holders, func(a, b Holder) int {
+		return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(a.Use != Primary, b.Use != Primary), compareBool(!a.Durable, !b.Durable),
+			cmp.Compare(a.Since, b.Since), cmp.Compare(b.list.Author, a.list.Author), cmp.Compare(a.list.ID, b.list.ID))
+	})
+	return holders
 }
 
 // isRelatedTo reports whether two lists are about one host or one store, as after a change of the disk or of the router's id.
@@ -114,17 +110,30 @@ func (h *Holder) standsIn(o *Holder) bool {
 		return online && observed && slices.Contains(o.Online, h.Host)
 	case h.list.isRelatedTo(o.list):
 		return online || o.list.version < h.list.version
+	case o.Topic && o.list.Author == BySponsor && h.list.Author == ByBroker: // o is no follower of h, and may have other subscriptions
+		return false
 	}
 	return online && h.serves() && (o.list.Dispensable || observed) // an older router may lead the cluster that stated o
 }
 
 // fences reports whether l's queue of a key was promoted in place of o's, which still says that it is live.
-func (l *list) fences(o *list, key Key) bool {
-	if l == o {
-		return false
-	}
+func (d *Directory) fences(l, o *list, key Key) bool {
 	a, b := l.entries[key], o.entries[key]
-	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && (a.wasReplicaOf(&b, o) || b.wasReplicaOf(&a, l))
+	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && slices.Contains(d.copiesOf(l, key), o)
+}
+
+// copiesOf returns the lists whose queue of a key is related to l's by replication, through any number of sites.
+func (d *Directory) copiesOf(l *list, key Key) []*list {
+	copies := []*list{l}
+	for i := 0; i < len(copies); i++ {
+		a := copies[i].entries[key]
+		for _, o := range d.holders[key] {
+			if b := o.entries[key]; (a.wasReplicaOf(&b, o) || b.wasReplicaOf(&a, copies[i])) && !slices.Contains(copies, o) {
+				copies = append(copies, o)
+			}
+		}
+	}
+	return copies
 }
 
 func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
@@ -132,7 +141,7 @@ func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
 }
 
 func (d *Directory) fencesAnother(l *list, key Key) bool {
-	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holders[key], func(o *list) bool { return l.fences(o, key) })
+	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holders[key], func(o *list) bool { return d.fences(l, o, key) })
 }
 
 // outranks reports whether l's template is used instead of o's. Two sites that both have a replicated template in their files are both
@@ -180,8 +189,8 @@ func (n *Name) AsKind(topic bool) *Name {
 	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic })}
 }
 
-// Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use the broker
-// that has had it longest, because only that one is sure to have every subscription.
+// Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use its primary,
+// because only that one is sure to have every subscription.
 func (n *Name) Used(sender bool) (used []*Holder) {
 	for i := range n.Holders {
 		if h := &n.Holders[i]; h.Topic == n.IsTopic() && (h.Role == Live || (h.Role == Draining && !sender)) {
@@ -289,12 +298,12 @@ func (d *Directory) Conflicts() (all []Conflict) {
 		if n == nil {
 			continue
 		}
-		first := n.Holders[0]
+		durable := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.serves() && h.Durable && h.list.Author == ByBroker })
 		volatile := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.Role == Live && !h.Durable })
 		if other := n.OtherKind(); other != nil {
-			all = append(all, Conflict{key, true, first, *other})
-		} else if volatile > 0 && first.Durable && first.list.Author == ByBroker {
-			all = append(all, Conflict{key, false, first, n.Holders[volatile]})
+			all = append(all, Conflict{key, true, n.Holders[0], *other})
+		} else if volatile >= 0 && durable >= 0 {
+			all = append(all, Conflict{key, false, n.Holders[durable], n.Holders[volatile]})
 		}
 	}
 	slices.SortFunc(all, func(a, b Conflict) int {
@@ -303,16 +312,28 @@ func (d *Directory) Conflicts() (all []Conflict) {
 	return all
 }
 
-// ConflictWith returns the conflict that a new entry at a host would cause, or nil. Its Second is the new entry.
+// ConflictWith returns the conflict that a new entry at a host would cause, or nil. Its Second is the new entry, whichever of the two is
+// durable. Its key is that of a template if the new entry would take names from one whose topics have had subscriptions.
 func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflict {
 	n := d.resolveKey(key)
+	if match, ok := d.matchTemplate(key.Name); n == nil && ok {
+		n = d.resolveKey(match)
+	}
 	if n == nil {
 		return nil
 	}
 	for _, h := range n.Holders {
-		if h.Host != host && !slices.Contains(h.Online, host) && (h.Topic != e.Topic || (h.Durable && !e.Durable)) {
-			return &Conflict{key, h.Topic != e.Topic, h, Holder{Entry: e, Host: host}}
+		differs := h.Topic != e.Topic || (h.Durable && !e.Durable) || (!h.Durable && e.Durable && h.Role == Live && len(h.Online) > 0)
+		if n.Key != key {
+			differs = h.Use != Unused
+		}
+		if differs && !h.isAt(host) {
+			return &Conflict{n.Key, h.Topic != e.Topic, h, Holder{Entry: e, Host: host}}
 		}
 	}
 	return nil
+}
+
+func (h *Holder) isAt(host queuelink.Host) bool {
+	return h.Host == host || slices.Contains(h.Online, host)
 }

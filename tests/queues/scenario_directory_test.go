@@ -235,7 +235,7 @@ func TestProblemWithTheStateFile(t *testing.T) {
 		warning string
 	}{
 		"damaged": {func(path string) error { return os.Truncate(path, 40) }, "is ignored: its checksum is wrong"},
-		"empty":   {func(path string) error { return os.Truncate(path, 0) }, "is ignored: It is not a state file"},
+		"empty":   {func(path string) error { return os.Truncate(path, 0) }, "is ignored: it is not a state file"},
 		"unwritable": {func(path string) error {
 			if err := os.RemoveAll(filepath.Dir(path)); err != nil {
 				return err

@@ -253,3 +253,33 @@ func TestTemplateMovesBetweenSites(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 2.7: the first site stays fenced when its successor has handed over to a third site.
+func TestFenceReachesAcrossThreeSites(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		source := func(id string) string { return section("replicationSource", attributes{"name": "events-of-" + id}) }
+		bridge := func(id string) string {
+			return section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + id})
+		}
+		hub := interior(t, "H")
+		first := interior(t, "A", storeSection(t), source("A"), replicatedSection("queue", "orders")).join(hub)
+		second := interior(t, "B", storeSection(t), source("B"), bridge("A")).join(hub)
+		third := interior(t, "C", storeSection(t), source("C"), bridge("B")).join(hub)
+		start(hub, first, second)
+		hub.awaitOnline(first, second)
+		hub.publish("orders", "consumed")
+		second.awaitReplica("orders", 1)
+		sitePair{t, hub, first, second}.failOver()
+		hub.expectQueued("orders", "consumed")
+		start(third)
+		third.awaitReplica("orders", 0)
+		third.promoteAll(false)
+		second.process.Terminate(t)
+
+		start(first)
+		hub.awaitOnline(first)
+		hub.publish("orders", "new")
+		hub.expectQueued("orders", "new")
+	})
+}

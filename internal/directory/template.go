@@ -1,0 +1,63 @@
+package directory
+
+import "slices"
+
+// This file relates names to the templates that match them (QUEUE 2.6, 2.12).
+
+// HasTemplates reports whether any broker has a template.
+func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
+
+func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
+	if d.templates.Len() == 0 {
+		return Key{}, false
+	}
+	return d.templates.Match(name)
+}
+
+// resolveWithTemplate is resolveKey with two rules for what a template has created and is not replicated. If no broker has declared the
+// name, it adds the brokers whose template matches it now: they may have it too, without listing it. And a queue that is listed only
+// because it has lost its template to another broker drains.
+func (d *Directory) resolveWithTemplate(key Key) *Name {
+	n := d.resolveKey(key)
+	isLeft := func(h Holder) bool { return h.OfTemplate && h.Queue == 0 }
+	if n == nil || !slices.ContainsFunc(n.Holders, isLeft) {
+		return n
+	}
+	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
+		for _, h := range d.resolveKey(match).Holders {
+			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() {
+				n.Holders = append(n.Holders, h)
+			}
+		}
+	}
+	if slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) && !h.Topic && h.Role == Live }) {
+		for i, h := range n.Holders {
+			if isLeft(h) && !h.Topic {
+				n.Holders[i].Role = max(h.Role, Draining)
+			}
+		}
+	}
+	n.Holders = rankHolders(n.Holders)
+	return n
+}
+
+// Shadows reports whether routers would overlook a queue or topic that the template with a prefix has created, unless its broker lists it by
+// name. That is so if another broker has declared the name, or has a longer template for it.
+func (d *Directory) Shadows(name, prefix string) bool {
+	key := Key{Name: name}
+	if match, _ := d.matchTemplate(name); len(match.Name) > len(prefix) {
+		return true
+	}
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool { e := l.entries[key]; return e.Role != deleted && !e.OfTemplate })
+}
+
+// MayShadow reports whether a change to a name can concern a queue or topic that one of a list's templates has created.
+func (d *Directory) MayShadow(name string, id ID) bool {
+	l := d.lists[id]
+	if l == nil || l.templates == 0 {
+		return false
+	}
+	e, listed := l.entries[Key{Name: name}]
+	_, matches := d.matchTemplate(name)
+	return matches && (!listed || e.OfTemplate)
+}
