@@ -12,7 +12,7 @@ var queueTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "UPDATE", "DELETE", "PURGE", "MOVE", "REPLAY", "BROWSE", "RESUME-FLOW", "PROMOTE"},
-		Description: "a message queue. Messages sent to the address with the queue's name are stored until a consumer receives them. CREATE refuses a name that is a topic at another broker, or that is durable there and would be in memory here, unless it has the argument force=true",
+		Description: "a message queue. Messages sent to the address with the queue's name are stored until a consumer receives them. CREATE refuses a name that is a topic at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "broker", Type: String, Wire: "string", Create: true, Head: "broker",
 				Description: "name of the broker that hosts the queue. Required if the router has several brokers"},
@@ -115,7 +115,7 @@ var templateTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "DELETE"},
-		Description: "settings for queues that are created on demand, when a client first attaches to a matching name. CREATE refuses a prefix that is a topicTemplate at another broker, or that is durable there and would be in memory here, unless it has the argument force=true",
+		Description: "settings for queues that are created on demand, when a client first attaches to a matching name. CREATE refuses a prefix that is a topicTemplate at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "prefix", Type: String, Required: true, Create: true,
 				Description: "prefix of the queue names that the template applies to"},

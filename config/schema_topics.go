@@ -20,7 +20,7 @@ var topicTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "UPDATE", "DELETE", "PROMOTE"},
-		Description: "a publish-subscribe address. Each subscription is a queue that gets a copy of every matching message, and has the topic's queue settings. CREATE refuses a name that is a queue at another broker, or that is durable there and would be in memory here, unless it has the argument force=true",
+		Description: "a publish-subscribe address. Each subscription is a queue that gets a copy of every matching message, and has the topic's queue settings. CREATE refuses a name that is a queue at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "broker", Type: String, Wire: "string", Create: true, Head: "broker",
 				Description: "name of the broker that hosts the topic. Required if the router has several brokers"},
@@ -58,7 +58,7 @@ var topicTypes = []EntityType{
 		New:         true,
 		Section:     true,
 		Operations:  []string{"CREATE", "DELETE"},
-		Description: "settings for topics that are created on demand. Such a topic exists as long as it has a publisher or a subscription. CREATE refuses a prefix that is a queueTemplate at another broker, or that is durable there and would be in memory here, unless it has the argument force=true",
+		Description: "settings for topics that are created on demand. Such a topic exists as long as it has a publisher or a subscription. CREATE refuses a prefix that is a queueTemplate at another broker, that would be durable at one and in memory at the other, or that another broker's topicTemplate with subscriptions covers, unless it has the argument force=true",
 		Attributes: slices.Concat([]Attribute{
 			{Name: "prefix", Type: String, Required: true, Create: true,
 				Description: "prefix of the topic names that the template applies to"},
