@@ -129,10 +129,10 @@ func (d *queueDirectory) applyEdgeUpdate(body any, c *Conn) {
 			d.r.NoteFailure(f)
 			return
 		}
-		d.setOrigin(rec, from, added)
-		if key := (sponsoredHost{c, rec.Host}); sponsor != "" && added {
-			d.sponsored[key] = d.sponsored[key]
+		if sponsor != "" && added {
+			d.sponsorHost(sponsoredHost{c, rec.Host})
 		}
+		d.setOrigin(rec, from, added)
 	})
 }
 
@@ -142,12 +142,24 @@ type sponsoredHost struct {
 	host queuelink.Host
 }
 
+// sponsorHost starts to announce a host's list. After a reconnection that list exists already, and may not change.
+func (d *queueDirectory) sponsorHost(key sponsoredHost) {
+	if _, known := d.sponsored[key]; !known {
+		d.announceSponsoredHost(key)
+	}
+}
+
+// announceSponsoredHost updates the record that announces a host's list, and reports whether there is such a list.
+func (d *queueDirectory) announceSponsoredHost(key sponsoredHost) bool {
+	a, exists := d.names.Announcement(directory.Source{Host: key.host, Sponsor: key.conn.sponsor()}.ID())
+	d.sponsored[key] = d.announce(d.sponsored[key], a, key.host, recordOrigin{kind: originEdge, conn: key.conn})
+	return exists
+}
+
 // announceSponsored updates the records that announce the lists of restricted edge routers.
 func (d *queueDirectory) announceSponsored() {
-	for key, old := range d.sponsored {
-		a, _ := d.names.Announcement(directory.Source{Host: key.host, Sponsor: key.conn.sponsor()}.ID())
-		d.sponsored[key] = d.announce(old, a, key.host, recordOrigin{kind: originEdge, conn: key.conn})
-		if a.ID == "" {
+	for key := range d.sponsored {
+		if !d.announceSponsoredHost(key) {
 			delete(d.sponsored, key)
 		}
 	}

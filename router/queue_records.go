@@ -192,7 +192,9 @@ func (d *queueDirectory) originLost(from recordOrigin) {
 		passedOn := (named && !isTemporaryNode(rec.Name)) || (rec.Kind == queuelink.Serves && from.kind == originEdge)
 		if passedOn && d.r.edge == nil && (len(s.origins) == 1 || from.kind == originEdge) {
 			d.setOrigin(rec, recordOrigin{kind: originStale}, true)
-			d.stale[rec.Host] = d.stale[rec.Host]
+			if _, known := d.stale[rec.Host]; !known {
+				d.stale[rec.Host] = nil
+			}
 		}
 		d.changeOrigin(rec, from, directory.Lost)
 	}

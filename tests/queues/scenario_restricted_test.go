@@ -75,3 +75,23 @@ func TestRestrictedEdgeCannotShareOrForget(t *testing.T) {
 		hub.expectWaiting("orders")
 	})
 }
+
+// QUEUE 2.10: the broker of a restricted edge router is online again after an outage in which its names have not changed.
+func TestRestrictedEdgeReconnects(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		site := edge(t, "E", storeSection(t), queueSection("site/jobs"))
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		hub.publish("site/jobs", "before")
+		time.Sleep(10 * time.Second)
+		heal := t.cutOff(site)
+		time.Sleep(time.Second)
+		heal()
+		time.Sleep(time.Minute)
+		hub.publish("site/jobs", "after")
+		site.expectQueued("site/jobs", "before", "after")
+	})
+}
