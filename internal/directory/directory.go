@@ -122,7 +122,7 @@ func (d *Directory) runTimers(now int64) {
 	}
 	for id, w := range d.waves {
 		if isDue(&w.endsAt) {
-			delete(d.waves, id)
+			d.endWave(id)
 		}
 	}
 	if isDue(&d.sweepAt) {

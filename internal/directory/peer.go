@@ -37,6 +37,11 @@ type Peer struct {
 	incoming     *update
 	ended        bool // the peer's end marker has arrived
 	online       []ID // the lists that were online for the peer then
+
+	openWaves int    // the peer's waves that this router has not answered
+	probe     string // of a restricted peer: the wave whose answer is being timed, or ""
+	probedAt  int64
+	slow      bool // the last timed answer was overdue
 }
 
 // An update is a list, or the changes of one, that is being received.
@@ -182,6 +187,9 @@ func (p *Peer) Receive(message []byte) error {
 				p.receiveHave(id, s)
 			}
 		case itemSummaryEnd:
+			if p.summarized {
+				return errOrder
+			}
 			p.summarized, p.takesNoLists = true, r.flag() && p.relation == Uplink
 			for id := range p.d.lists {
 				p.pending[id] = struct{}{}
@@ -254,6 +262,7 @@ func (p *Peer) merge(u *update) {
 		p.has[u.ID] = u.stamp
 	}
 	switch {
+	case u.version > d.highestVersion():
 	case l != nil && l.owned:
 		d.defend(l, u)
 	case !p.accepts(l, u):
@@ -265,6 +274,10 @@ func (p *Peer) merge(u *update) {
 		d.forgetIfFormerlyOwn(l)
 	}
 }
+
+// highestVersion returns the limit for the versions that peers send. It rises with the clock and stays far below the limit of the encoding, so
+// a list's author can always overtake a version that was accepted.
+func (d *Directory) highestVersion() uint64 { return 1<<62 + uint64(d.Now())<<10 }
 
 // accepts reports whether an update replaces the list l, which is nil if this router has none.
 func (p *Peer) accepts(l *list, u *update) bool {

@@ -207,3 +207,31 @@ func FuzzReceive(f *testing.F) {
 		}
 	})
 }
+
+// Each end of a summary costs a pass over all lists.
+func TestSummaryEndsOnce(t *testing.T) {
+	p := newNetwork(t).add("H").AddPeer("E", Edge, "alice")
+	if first, second := p.Receive(appendSummaryEnd(nil, false)), p.Receive(appendSummaryEnd(nil, false)); first != nil || second == nil {
+		t.Errorf("the errors are %v and %v, want only the second", first, second)
+	}
+}
+
+// QUEUE 2.2
+func TestAuthorOvertakesAnyAcceptedVersion(t *testing.T) {
+	for _, version := range []uint64{1 << 62, newNetwork(t).add("R").highestVersion(), 1<<63 - 2, 1<<63 - 1} {
+		for receiver := range 2 {
+			n := newNetwork(t)
+			r := n.chain("A", "B")
+			r[0].put(named("x"), queue)
+			p := r[receiver].AddPeer("P", Interior, "")
+			empty := &list{Header: r[0].header, stamp: stamp{version: version}}
+			if err := p.Receive(appendItem(appendBegin(nil, empty, true), itemCommit, nil)); err != nil {
+				t.Fatal(err)
+			}
+			n.wait(2 * restateInterval)
+			r[0].put(named("y"), queue)
+			n.expect("x", "queue A / A", r...)
+			n.expect("y", "queue A / A", r...)
+		}
+	}
+}

@@ -21,6 +21,8 @@ type Confirmation struct {
 
 const (
 	waveLifetime = 5000
+	// answerPatience is the time after which the answer of a restricted edge router is overdue. It is less than a CREATE waits.
+	answerPatience = 2500
 	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items that wait for a peer.
 	maxWaves   = 16
 	maxBacklog = 1 << 14
@@ -37,12 +39,27 @@ func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, pa
 	w := &wave{Announcement: a, parent: parent, waiting: map[*Peer]struct{}{}, older: d.HasOlderNeighbour(), endsAt: d.wakeAt(d.Now() + waveLifetime)}
 	d.waves[id] = w
 	for p := range d.peers {
-		if p != parent {
-			w.waiting[p] = struct{}{}
-			p.queueItem(appendProbe(nil, id, a, host))
+		if p == parent {
+			p.openWaves++
+			continue
 		}
+		if p.timeProbe(id); !p.slow {
+			w.waiting[p] = struct{}{}
+		}
+		p.queueItem(appendProbe(nil, id, a, host))
 	}
 }
+
+// timeProbe notes a probe to a restricted edge router. After an overdue answer, waves do not wait for that router until it answers in time.
+func (p *Peer) timeProbe(wave string) {
+	if p.sponsor == "" || (p.probe != "" && !p.isOverdue()) {
+		return
+	}
+	p.slow = p.slow || p.probe != ""
+	p.probe, p.probedAt = wave, p.d.Now()
+}
+
+func (p *Peer) isOverdue() bool { return p.d.Now()-p.probedAt >= answerPatience }
 
 // queueItem adds an item of a wave to p.out. It drops the item if the peer has stopped reading.
 func (p *Peer) queueItem(item []byte) {
@@ -58,6 +75,9 @@ func (p *Peer) receiveWave(kind itemKind, r *reader) {
 	d, id := p.d, r.text()
 	w := d.waves[id]
 	if kind == itemAnswer {
+		if id != "" && id == p.probe {
+			p.probe, p.slow = "", p.isOverdue()
+		}
 		if older := r.flag(); w != nil && r.err == nil {
 			delete(w.waiting, p)
 			w.older = w.older || older
@@ -68,7 +88,7 @@ func (p *Peer) receiveWave(kind itemKind, r *reader) {
 	known := r.err == nil && len(id) <= 64
 	if p.sponsor != "" { // the network has the list that this router has written for the host
 		a, known = d.Announcement(Source{host, p.sponsor}.ID())
-		known = known && len(id) <= 64 && p.unansweredWaves() < maxWaves
+		known = known && len(id) <= 64 && p.openWaves < maxWaves
 	}
 	switch {
 	case !known:
@@ -79,13 +99,11 @@ func (p *Peer) receiveWave(kind itemKind, r *reader) {
 	}
 }
 
-func (p *Peer) unansweredWaves() (n int) {
-	for _, w := range p.d.waves {
-		if w.parent == p {
-			n++
-		}
+func (d *Directory) endWave(id string) {
+	if parent := d.waves[id].parent; parent != nil {
+		parent.openWaves--
 	}
-	return n
+	delete(d.waves, id)
 }
 
 // advanceWaves answers the waves that are complete.
@@ -99,6 +117,6 @@ func (d *Directory) advanceWaves() {
 		} else {
 			w.parent.queueItem(appendAnswer(nil, id, w.older))
 		}
-		delete(d.waves, id) // every peer has had or sent its probe
+		d.endWave(id) // every peer has had or sent its probe
 	}
 }

@@ -1,8 +1,11 @@
 package directory
 
 import (
+	"fmt"
 	"slices"
 	"testing"
+
+	"qdrouter/internal/queuelink"
 )
 
 // QUEUE 2.8
@@ -42,5 +45,52 @@ func TestWave(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// QUEUE 2.10
+func TestWaveSkipsASilentRestrictedPeer(t *testing.T) {
+	for sponsor, skipped := range map[string]bool{"alice": true, "": false} {
+		n := newNetwork(t)
+		h, e := n.add("H").put(named("x"), queue), n.add("E")
+		e.edge = true
+		w := n.dial(e, h)
+		w.peers[1].sponsor = sponsor
+		confirms := func(wave string, held bool) bool {
+			w.held = held
+			h.Confirm(wave, h.header.ID)
+			n.settle()
+			return slices.Contains(h.confirmed, Confirmation{Wave: wave})
+		}
+		if confirms("first", true) {
+			t.Errorf("sponsor %q: the first wave did not wait", sponsor)
+		}
+		n.wait(answerPatience)
+		if got := confirms("second", true); got != skipped {
+			t.Errorf("sponsor %q: the second wave has ended: %v", sponsor, got)
+		}
+		if !confirms("answered", false) || confirms("last", true) {
+			t.Errorf("sponsor %q: waves must wait again for a peer that has answered in time", sponsor)
+		}
+	}
+}
+
+// QUEUE 2.10
+func TestRestrictedPeerHasALimitedNumberOfWaves(t *testing.T) {
+	n := newNetwork(t)
+	h := n.add("H")
+	h.Hear(Source{oldHost, "alice"}, record(queuelink.Online, ""), Present)
+	h.update()
+	p := h.AddPeer("O", Edge, "alice")
+	for range 2 {
+		for i := range 2 * maxWaves {
+			if err := p.Receive(appendProbe(nil, fmt.Sprint(i), Announcement{}, oldHost)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if len(h.waves) != maxWaves {
+			t.Errorf("there are %d waves, want %d", len(h.waves), maxWaves)
+		}
+		n.wait(waveLifetime)
 	}
 }
