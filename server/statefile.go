@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/format"
 	"qdrouter/internal/safefile"
 	"qdrouter/logging"
@@ -101,7 +102,7 @@ func (s *Server) loadState() {
 	if i < 0 {
 		return
 	}
-	content, err := safefile.Read(paths[i], maxStateFile)
+	content, err := readStateFile(paths[i])
 	if err == nil {
 		err = s.router.LoadDirectory(content)
 	}
@@ -112,6 +113,18 @@ func (s *Server) loadState() {
 	} else if i > 0 {
 		f.former = paths[i]
 	}
+}
+
+// readStateFile returns the content of a state file. Of any other file it reads only the first bytes.
+func readStateFile(path string) ([]byte, error) {
+	start, err := safefile.ReadStart(path, directory.MinFileSize)
+	if err == nil {
+		err = directory.CheckFileStart(start)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return safefile.Read(path, maxStateFile)
 }
 
 // keepState writes the state file after each change, until closeState.

@@ -36,11 +36,22 @@ func (s Snapshot) Bytes() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
+// MinFileSize is the length in bytes of a state file without lists.
+const MinFileSize = len(fileMagic) + 1 + crc32.Size
+
+// CheckFileStart returns an error if a file's first [MinFileSize] bytes show that it is not a state file.
+func CheckFileStart(start []byte) error {
+	if len(start) < MinFileSize || !bytes.HasPrefix(start, []byte(fileMagic)) {
+		return errors.New("it is not a state file of a router")
+	}
+	return nil
+}
+
 // Load adds the lists of a state file to an empty directory. The error for the file of a later release matches [format.ErrNewer].
 func (d *Directory) Load(file []byte) error {
 	end := len(file) - crc32.Size
-	if end <= len(fileMagic) || !bytes.HasPrefix(file, []byte(fileMagic)) {
-		return errors.New("it is not a state file of a router")
+	if err := CheckFileStart(file); err != nil {
+		return err
 	}
 	if crc32.ChecksumIEEE(file[:end]) != binary.BigEndian.Uint32(file[end:]) {
 		return errors.New("its checksum is wrong")

@@ -31,6 +31,15 @@ const readTimeout = time.Second
 // Read returns the contents of a regular file of at most limit bytes. It follows symbolic links, and reads /dev/null as an
 // empty file. The error is an *fs.PathError.
 func Read(path string, limit int64) ([]byte, error) {
+	return readRegular(path, func(f *os.File) ([]byte, error) { return readAll(f, limit) })
+}
+
+// ReadStart is Read for the first n bytes of a file of any size. It returns fewer if the file is shorter.
+func ReadStart(path string, n int) ([]byte, error) {
+	return readRegular(path, func(f *os.File) ([]byte, error) { return io.ReadAll(io.LimitReader(f, int64(n))) })
+}
+
+func readRegular(path string, read func(*os.File) ([]byte, error)) ([]byte, error) {
 	if err := Check(path); err != nil { // before the open, which has side effects on some devices
 		return nil, err
 	}
@@ -47,7 +56,7 @@ func Read(path string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	_ = f.SetReadDeadline(time.Now().Add(readTimeout)) // fails for files that never wait
-	return readAll(f, limit)
+	return read(f)
 }
 
 // ReadArgument is Read for a file that is named on the command line. It may also be a pipe or a terminal, as in
