@@ -54,14 +54,15 @@ func (t *table) add(cells ...string) {
 }
 
 // escapeInvisible escapes control and format characters as in a quoted string. Clients choose their names, and must not be able to
-// control the terminal, reorder a line or forge rows.
+// control the terminal, reorder a line or forge rows. Quotes and backslashes stay as they are, because the text may have a shell command.
 func escapeInvisible(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, safetext.Invisible) {
 		return text
 	}
-	text = pythonQuote(text)
-	return text[1 : len(text)-1]
+	return safetext.Escape(layoutEscapes.Replace(text))
 }
+
+var layoutEscapes = strings.NewReplacer("\n", `\n`, "\r", `\r`, "\t", `\t`)
 
 // cell returns the text of a row in a column, or nil if the row is too short.
 func (t *table) cell(r span, column int) []byte {
