@@ -1,13 +1,9 @@
 package router
 
 import (
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
@@ -85,116 +81,6 @@ func (d *queueDirectory) eachRecord(body any, f func(rec queuelink.Record, added
 			}
 		}
 	}
-}
-
-// sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
-func (c *Conn) sponsor() string { return c.remote.Load().sponsor }
-
-// sponsorOf computes that value. An edge router that may receive from any address and manage the network is not restricted.
-func (c *Conn) sponsorOf(p *remotePeer) string {
-	if p.rights == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
-		return ""
-	}
-	may := p.rights.Permissions(p.tenant)
-	if may.Change && may.Scope == access.Network && p.rights.Sources.Has(RandomName()+"/"+RandomName()+"."+RandomName(), c.o.User) {
-		return ""
-	}
-	return c.o.User + " in " + p.rights.Group
-}
-
-// applyEdgeUpdate applies the records that an edge router has sent, as far as it may state them (QUEUE 2.10). It notes a refusal as a failure.
-func (d *queueDirectory) applyEdgeUpdate(body any, c *Conn) {
-	from, sponsor, id := recordOrigin{kind: originEdge, conn: c}, c.sponsor(), c.ContainerID()
-	allowance := d.names.AllowanceOf(sponsor, id)
-	d.eachRecord(body, func(rec queuelink.Record, added bool) {
-		owner, broker := rec.Host.Names()
-		f := Failure{What: LinkRefused, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: id, User: c.o.User}
-		switch _, named := directory.KeyOf(rec); {
-		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)):
-			return
-		case sponsor != "" && !named && rec.Kind != queuelink.Online:
-			return // it may not share a name or claim a list
-		case rec.Kind == queuelink.Temporaries && c.remote.Load().rights != nil:
-			return // the limits of its group must not apply to the temporary queues of other routers' clients
-		case !added:
-		case d.r.nodes[id] != nil && !d.r.nodes[id].unreachable():
-			f.What, f.Reason = DuplicateRouter, fmt.Sprintf("an edge router has the id of the interior router %s, so its queues are ignored: give it a unique id", id)
-		case !c.mayHost(rec):
-			f.Reason, f.Address = "an edge router may host only queues that are among the sources of "+c.remote.Load().rights.Group, rec.Name
-		case sponsor != "" && !allowance.Take(rec):
-			f.Reason = fmt.Sprintf("an edge router under a policy may have %d brokers, and %d queues, topics and templates whose names take %d MiB",
-				directory.MaxSponsoredBrokers, directory.MaxSponsoredNames, directory.MaxSponsoredNameBytes>>20)
-		}
-		if f.Reason != "" {
-			d.r.NoteFailure(f)
-			return
-		}
-		if sponsor != "" && added {
-			d.sponsorHost(sponsoredHost{c, rec.Host})
-		}
-		d.setOrigin(rec, from, added)
-	})
-}
-
-// A sponsoredHost is a broker of a restricted edge router. This router writes and announces its list.
-type sponsoredHost struct {
-	conn *Conn
-	host queuelink.Host
-}
-
-// sponsorHost starts to announce a host's list. After a reconnection that list exists already, and may not change.
-func (d *queueDirectory) sponsorHost(key sponsoredHost) {
-	if _, known := d.sponsored[key]; !known {
-		d.announceSponsoredHost(key)
-	}
-}
-
-// announceSponsoredHost updates the record that announces a host's list, and reports whether there is such a list.
-func (d *queueDirectory) announceSponsoredHost(key sponsoredHost) bool {
-	a, exists := d.names.Announcement(directory.Source{Host: key.host, Sponsor: key.conn.sponsor()}.ID())
-	d.sponsored[key] = d.announce(d.sponsored[key], a, key.host, recordOrigin{kind: originEdge, conn: key.conn})
-	return exists
-}
-
-// announceSponsored updates the records that announce the lists of restricted edge routers.
-func (d *queueDirectory) announceSponsored() {
-	for key := range d.sponsored {
-		if !d.announceSponsoredHost(key) {
-			delete(d.sponsored, key)
-		}
-	}
-}
-
-// edgeLost handles the loss of an edge router's records.
-func (d *queueDirectory) edgeLost(c *Conn) {
-	maps.DeleteFunc(d.sponsored, func(key sponsoredHost, _ queuelink.Record) bool { return key.conn == c })
-	d.originLost(recordOrigin{kind: originEdge, conn: c})
-}
-
-// ignoreNamesake stops using the records of an edge router that has the id of an interior router.
-func (d *queueDirectory) ignoreNamesake(n *node) {
-	for c := range d.r.open.routers {
-		if c.o.Role == RoleEdge && c.ContainerID() == n.id {
-			d.edgeLost(c)
-		}
-	}
-}
-
-// mayHost reports whether policy lets an edge router announce a record. A queue's host receives the messages sent to
-// the queue, so the name must be among the edge router's sources.
-func (c *Conn) mayHost(rec queuelink.Record) bool {
-	rights := c.remote.Load().rights
-	switch {
-	case rights == nil, rec.Kind == queuelink.Online:
-		return true
-	case isTemporaryNode(rec.Name):
-		return false
-	case rec.Kind.OfTemplate(): // test a name that the template matches, with either separator
-		below := rec.Name + "/" + RandomName()
-		return rights.Sources.Has(below, c.o.User) || rights.Sources.Has(strings.ReplaceAll(below, ".", "/"), c.o.User) ||
-			rights.Sources.Has(strings.ReplaceAll(below, "/", "."), c.o.User)
-	}
-	return rights.Sources.Has(rec.Name, c.o.User)
 }
 
 // offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to

@@ -17,18 +17,21 @@ type recordSet struct {
 	records map[queuelink.Record]*recordState
 
 	onlineRecords    int                                    // the number of records of kind Online
+	hostsOfRouter    map[string]map[queuelink.Host]struct{} // the hosts of those records, by router id
 	temporaryHosts   map[queuelink.Host]struct{}            // the hosts that create temporary nodes
 	movedTemporaries map[string]map[queuelink.Host]struct{} // the hosts of the temporary nodes that were created again elsewhere
 	liveNames        map[directory.Key]int32                // the number of records about each name that are not stale
 	size             atomic.Int32                           // len(liveNames)
 
 	sponsored    map[sponsoredHost]queuelink.Record // the record that announces each one's list
-	stale        map[queuelink.Host]*Timer          // the hosts with stale records; the timer runs while the host is reachable
+	namesakes    map[*Conn]*namesake
+	stale        map[queuelink.Host]*Timer // the hosts with stale records; the timer runs while the host is reachable
 	staleSweep   *Timer
 	changedHosts map[queuelink.Host]struct{} // their reachability may have changed
 }
 
 func (s *recordSet) init() {
+	s.hostsOfRouter, s.namesakes = map[string]map[queuelink.Host]struct{}{}, map[*Conn]*namesake{}
 	s.records, s.liveNames = map[queuelink.Record]*recordState{}, map[directory.Key]int32{}
 	s.temporaryHosts, s.movedTemporaries = map[queuelink.Host]struct{}{}, map[string]map[queuelink.Host]struct{}{}
 	s.sponsored, s.stale, s.changedHosts = map[sponsoredHost]queuelink.Record{}, map[queuelink.Host]*Timer{}, map[queuelink.Host]struct{}{}
@@ -159,6 +162,11 @@ func (d *queueDirectory) indexRecord(rec queuelink.Record, exists bool) {
 	case rec.Kind == queuelink.Online:
 		d.onlineRecords += map[bool]int{true: 1, false: -1}[exists]
 		d.updateInUse()
+		if router, _ := rec.Host.Names(); exists {
+			addToSet(d.hostsOfRouter, router, rec.Host, struct{}{})
+		} else {
+			removeFromSet(d.hostsOfRouter, router, rec.Host)
+		}
 	case rec.Kind == queuelink.Serves:
 		d.names.SetAnnounced(rec, exists)
 	case rec.Kind == queuelink.Temporaries && exists:
@@ -260,7 +268,7 @@ func (d *queueDirectory) scheduleStaleSweep() {
 // reachabilityChanged calls recordChanged for the hosts that n advertises as online, after n has become reachable or unreachable.
 func (d *queueDirectory) reachabilityChanged(n *node) {
 	if !n.unreachable() {
-		d.ignoreNamesake(n)
+		d.checkNamesakes(n.id)
 	}
 	for rec, s := range d.records {
 		if rec.Kind == queuelink.Online && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
@@ -314,6 +322,9 @@ func (d *queueDirectory) recordChanged(rec queuelink.Record) {
 	d.r.notifyEdgesOfRecord(rec)
 	switch {
 	case rec.Kind == queuelink.Online:
+		if len(d.sponsored) > 0 { // later, because a record that announces its list may follow
+			d.r.postCall(func(*core) { d.checkSponsorsOf(rec) })
+		}
 		d.watchStale(rec.Host)
 		d.changedHosts[rec.Host] = struct{}{}
 		d.changedAll = true

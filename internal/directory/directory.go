@@ -20,6 +20,7 @@ type Config struct {
 type Directory struct {
 	Config
 	lists     map[ID]*list
+	ofRouter  map[string][]*list       // by the router of their host
 	holders   map[Key][]*list          // the lists that have an entry for a key
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
 	contested map[Key]struct{}         // the keys that are in several lists
@@ -53,7 +54,7 @@ type Changes struct {
 // New returns an empty directory.
 func New(c Config) *Directory {
 	return &Directory{
-		Config: c, lists: map[ID]*list{}, holders: map[Key][]*list{}, contested: map[Key]struct{}{},
+		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, holders: map[Key][]*list{}, contested: map[Key]struct{}{},
 		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
@@ -143,6 +144,7 @@ func (d *Directory) ensure(h Header) *list {
 	if l == nil {
 		l = &list{Header: h, entries: map[Key]Entry{}, offlineSince: d.Now()}
 		d.lists[h.ID] = l
+		d.indexByRouter(l, true)
 		d.scheduleSweep()
 	}
 	return l
@@ -151,7 +153,19 @@ func (d *Directory) ensure(h Header) *list {
 // setHeader replaces a list's header.
 func (d *Directory) setHeader(l *list, h Header) {
 	d.changes.All = d.changes.All || !l.decidesLike(&h)
+	d.indexByRouter(l, false)
 	l.Header = h
+	d.indexByRouter(l, true)
+}
+
+// indexByRouter adds a list to d.ofRouter, or removes it.
+func (d *Directory) indexByRouter(l *list, add bool) {
+	router, _ := l.Host.Names()
+	if add {
+		d.ofRouter[router] = append(d.ofRouter[router], l)
+	} else if d.ofRouter[router] = slices.DeleteFunc(d.ofRouter[router], func(x *list) bool { return x == l }); len(d.ofRouter[router]) == 0 {
+		delete(d.ofRouter, router)
+	}
 }
 
 // set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
@@ -216,6 +230,7 @@ func (d *Directory) remove(l *list) {
 		d.set(l, key, nil)
 	}
 	delete(d.lists, l.ID)
+	d.indexByRouter(l, false)
 	d.changes.Lists = true
 }
 

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,11 @@ type Announcement struct {
 // Record returns the record by which a host makes the announcement.
 func (a Announcement) Record(h queuelink.Host) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Serves, Host: h, Name: strconv.FormatUint(a.Version, 10) + "/" + string(a.ID)}
+}
+
+// outranks reports whether a counts instead of another announcement of its host. A sponsored list never hides one that a broker states.
+func (a Announcement) outranks(o Announcement) bool {
+	return cmp.Or(compareBool(o.ID.isSponsored(), a.ID.isSponsored()), cmp.Compare(a.Version, o.Version)) > 0
 }
 
 func parseAnnouncement(rec queuelink.Record) (Announcement, bool) {
@@ -86,14 +92,15 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	announced := h.announcement.ID
 	h.announcement = Announcement{}
 	for _, a := range h.announced {
-		if h.announcement.ID == "" || a.Version > h.announcement.Version {
+		if h.announcement.ID == "" || a.outranks(h.announcement) {
 			h.announcement = a
 		}
 	}
 	observed := Source{Host: name}
+	observedID := d.listOf(observed).ID
 	var serves []ID
 	if h.reachable {
-		serves = []ID{observed.ID()}
+		serves = []ID{observedID}
 		if h.announcement.ID != "" {
 			serves = append(serves, h.announcement.ID)
 		}
@@ -113,17 +120,41 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	}
 	was := h.current
 	h.current = l != nil && h.announcement.Version != 0 && l.version >= h.announcement.Version
-	if old := d.lists[observed.ID()]; h.current && old != nil {
-		d.remove(old)
+	if h.current {
+		d.supersede(d.lists[observed.ID()], l)
+		if old := d.lists[observedEdgeID(name)]; old != nil {
+			d.remove(old)
+		}
 	}
 	if was && !h.current {
 		d.review(observed)
 		if d.relayed {
-			d.askFor(observed.ID())
+			d.askFor(observedID)
 		}
 	}
 	if !h.reachable && len(h.announced) == 0 {
 		delete(d.hosts, name)
+	}
+}
+
+// supersede removes an observed list, which may be nil, in favour of the list that its host announces. A sponsored list replaces only the
+// names that it has, because the others may be those of an older router with the same id.
+func (d *Directory) supersede(observed, l *list) {
+	if observed == nil {
+		return
+	}
+	before := len(observed.entries)
+	for key := range observed.entries {
+		if _, listed := l.entries[key]; listed || l.Author != BySponsor {
+			d.set(observed, key, nil)
+		}
+	}
+	switch {
+	case observed.forgotten && l.Author == BySponsor: // the other routers must still learn that
+	case len(observed.entries) == 0:
+		d.remove(observed)
+	case len(observed.entries) < before:
+		d.raise(observed)
 	}
 }
 

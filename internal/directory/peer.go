@@ -311,7 +311,7 @@ func (d *Directory) apply(u *update) *list {
 	d.changes.Forgotten = d.changes.Forgotten || l.forgotten
 	d.stamped(l)
 	for from := range d.sources {
-		if l.Author != ByBroker && from.Host == l.Host && from.ID() == l.ID { // this router's own records of the host count too
+		if l.Author != ByBroker && from.Host == l.Host && d.listOf(from).ID == l.ID { // this router's own records of the host count too
 			d.review(from)
 		}
 	}

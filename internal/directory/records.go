@@ -22,15 +22,26 @@ func (s Source) ID() ID {
 	if s.Sponsor == "" {
 		return ID("records@" + s.Host)
 	}
-	return ID("edge-" + url.QueryEscape(s.Sponsor) + "@" + string(s.Host))
+	return ID(sponsoredPrefix + url.QueryEscape(s.Sponsor) + "@" + string(s.Host))
 }
 
-func (s Source) header() Header {
-	h := Header{ID: s.ID(), Host: s.Host, Author: BySponsor, Dispensable: true}
-	if s.Sponsor == "" {
-		h.Author = ByObserver
+const sponsoredPrefix = "edge-"
+
+func (id ID) isSponsored() bool { return strings.HasPrefix(string(id), sponsoredPrefix) }
+
+// observedEdgeID returns the ID of the list that is observed while a host announces a sponsored list. The host may have taken the id of an
+// older router, so its records must not change the list that was observed before.
+func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
+
+// listOf returns the header of the list that a source's records change now.
+func (d *Directory) listOf(s Source) Header {
+	header := Header{ID: s.ID(), Host: s.Host, Author: ByObserver, Dispensable: true}
+	if s.Sponsor != "" {
+		header.Author = BySponsor
+	} else if h := d.hosts[s.Host]; h != nil && h.announcement.ID.isSponsored() {
+		header.ID = observedEdgeID(s.Host)
 	}
-	return h
+	return header
 }
 
 // A Presence is what has happened to a record.
@@ -101,6 +112,7 @@ func (k kinds) entry() Entry {
 type source struct {
 	Source
 	heard   map[Key]kinds
+	bytes   int              // of the names in heard
 	changed map[Key]Presence // since the last transcribe
 	all     bool             // transcribe must look at every record
 	online  bool             // of a sponsored source: its edge router says that the host is online
@@ -123,11 +135,13 @@ func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
 		d.review(from)
 		return
 	}
+	before := len(s.heard)
 	if p == Present {
 		s.heard[key] |= kindsOfRecords[rec.Kind]
 	} else if s.heard[key] &^= kindsOfRecords[rec.Kind]; s.heard[key] == 0 {
 		delete(s.heard, key)
 	}
+	s.bytes += (len(s.heard) - before) * len(key.Name)
 	s.noteChange(key, p)
 }
 
@@ -179,7 +193,7 @@ func (d *Directory) transcribe(s *source) {
 	}
 	changed, all, complete := s.changed, s.all, s.complete
 	s.changed, s.all, s.complete = nil, false, false
-	l := d.lists[s.ID()]
+	l := d.lists[d.listOf(s.Source).ID]
 	wasFollower := s.follower
 	stated := d.announcedBy(s)
 	s.follower = stated != nil && !stated.forgotten && h.announcement.Version == 0
@@ -226,7 +240,7 @@ func (d *Directory) transcribe(s *source) {
 // entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless.
 func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
 	var old Entry
-	if l := d.lists[s.ID()]; l != nil {
+	if l := d.lists[d.listOf(s.Source).ID]; l != nil {
 		old = l.entries[key]
 	}
 	e := s.heard[key].entry()
@@ -248,13 +262,14 @@ func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-946_684_800
 
 // write changes the list of a source, and creates it if it has something to say.
 func (d *Directory) write(s *source, entries map[Key]*Entry) {
-	l, changed := d.lists[s.ID()], false
+	header := d.listOf(s.Source)
+	l, changed := d.lists[header.ID], false
 	if s.online && (l == nil || l.forgotten) {
-		l, changed = d.ensure(s.header()), true
+		l, changed = d.ensure(header), true
 	}
 	for key, e := range entries {
 		if l == nil && e != nil {
-			l = d.ensure(s.header())
+			l = d.ensure(header)
 		}
 		changed = (l != nil && d.set(l, key, e)) || changed
 	}
@@ -275,56 +290,4 @@ func (d *Directory) Supports(rec queuelink.Record) bool {
 		}
 	}
 	return false
-}
-
-// What one restricted edge router may have in the directory, including its brokers that are offline.
-const (
-	MaxSponsoredBrokers   = 64
-	MaxSponsoredNames     = 100_000
-	MaxSponsoredNameBytes = 8 << 20
-)
-
-// An Allowance is what a restricted edge router may still add to the directory.
-type Allowance struct {
-	d            *Directory
-	sponsor      string
-	brokers      map[ID]bool
-	names, bytes int
-}
-
-// AllowanceOf returns the present allowance of an edge router.
-func (d *Directory) AllowanceOf(sponsor, router string) *Allowance {
-	a := &Allowance{d: d, sponsor: sponsor, brokers: map[ID]bool{}}
-	prefix := Source{queuelink.NewHost(router, ""), sponsor}.ID()
-	for id, l := range d.lists {
-		if strings.HasPrefix(string(id), string(prefix)) && !l.forgotten {
-			a.brokers[id] = true
-			a.names, a.bytes = a.names+len(l.entries), a.bytes+l.nameBytes+len(id)
-		}
-	}
-	return a
-}
-
-// Take reports whether the edge router may add a record, and counts it.
-func (a *Allowance) Take(rec queuelink.Record) bool {
-	id := Source{rec.Host, a.sponsor}.ID()
-	if !a.brokers[id] {
-		if len(a.brokers) >= MaxSponsoredBrokers || a.bytes+len(id) > MaxSponsoredNameBytes {
-			return false
-		}
-		a.brokers[id], a.bytes = true, a.bytes+len(id)
-	}
-	key, named := KeyOf(rec)
-	if l := a.d.lists[id]; l != nil && named {
-		_, listed := l.entries[key]
-		named = !listed
-	}
-	if !named {
-		return true
-	}
-	if a.names >= MaxSponsoredNames || a.bytes+len(key.Name) > MaxSponsoredNameBytes {
-		return false
-	}
-	a.names, a.bytes = a.names+1, a.bytes+len(key.Name)
-	return true
 }

@@ -30,7 +30,8 @@ func TemplatePrefix(prefix string) string { return slashesToDots(address.Trim(ad
 
 func slashesToDots(s string) string { return strings.ReplaceAll(s, "/", ".") }
 
-func isOpen(prefix string) bool {
+// IsOpenPrefix reports whether a prefix also matches the names that continue its last word.
+func IsOpenPrefix(prefix string) bool {
 	return prefix != "" && strings.IndexByte(openEnds, prefix[len(prefix)-1]) >= 0
 }
 
@@ -52,7 +53,7 @@ func (t *Templates[T]) Set(prefix string, value T) {
 	}
 	prefix = TemplatePrefix(prefix)
 	t.words.Set(wordPattern(prefix), template[T]{len(prefix), value})
-	if isOpen(prefix) {
+	if IsOpenPrefix(prefix) {
 		if t.open == nil {
 			t.open = map[string]T{}
 		}

@@ -1,6 +1,8 @@
 package queues
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,5 +95,153 @@ func TestRestrictedEdgeReconnects(t *testing.T) {
 		time.Sleep(time.Minute)
 		hub.publish("site/jobs", "after")
 		site.expectQueued("site/jobs", "before", "after")
+	})
+}
+
+// stateRecords connects to an edge listener as an edge router of an older release, and sends records.
+func stateRecords(t *simulation, port int, id string, records ...string) *conn {
+	c, added := dialAs(t, port, id), amqp.List{}
+	for _, rec := range records {
+		added = append(added, "$queues/"+rec)
+	}
+	c.session().sender(named, "_$qd.addr_lookup").put(&amqp.Message{
+		Properties:            &amqp.Properties{ReplyTo: amqp.Some("none"), CorrelationID: "1"},
+		ApplicationProperties: amqp.Map{{Key: "version", Value: uint32(1)}, {Key: "opcode", Value: uint32(2)}},
+		BodyKind:              amqp.BodyValue, Body: amqp.List{added, amqp.List{}},
+	})
+	time.Sleep(2 * time.Second)
+	return c
+}
+
+func (t *simulation) expectFailure(r *router, want string) {
+	t.Helper()
+	if got := fmt.Sprint(r.query(t, "router", "recentFailures")); !strings.Contains(got, want) {
+		t.Errorf("the failures of router %s lack %q: %s", r.id, want, got)
+	}
+}
+
+// QUEUE 2.10
+func TestRestrictedEdgeRecordsAreChecked(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ record, failure string }{
+		"a prefix behind a scheme":      {"t/E:b/site.x:/payroll", ""},
+		"a wildcard behind a scheme":    {"t/E:b/site.x:/#", ""},
+		"another spelling of a prefix":  {"t/E:b/site/jobs..", ""},
+		"a prefix outside the sources":  {"t/E:b/site", "the sources must have its prefix"},
+		"a control character in a host": {"q/E:b%09/site/jobs", "printable UTF-8"},
+		"a host that is not UTF-8":      {"q/E:b%FF/site/jobs", "printable UTF-8"},
+		"a long host":                   {"q/E:" + strings.Repeat("b", 600) + "/site/jobs", "at most 512 bytes"},
+	} {
+		simulated(t, name, func(t *simulation) {
+			hub, port := restrictingHub(t)
+			start(hub)
+			stateRecords(t, port, "E", c.record, "t/E:b/site.work").cut()
+			hub.expectWaiting("site/work/1")
+			for _, name := range []string{"payroll", "site.status", "site/jobs"} {
+				hub.expectOrdinary(name)
+			}
+			t.expectFailure(hub, c.failure)
+		})
+	}
+}
+
+// QUEUE 2.10
+func TestRestrictedEdgeHasATemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		site := edge(t, "E", section("queueTemplate", attributes{"prefix": "site/jobs"}))
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		hub.publish("site/jobs/1", "allowed")
+		site.expectQueued("site/jobs/1", "allowed")
+	})
+}
+
+// QUEUE 2.10: a restricted edge router does not stand in for an offline broker by using its router's id, until that broker is forgotten.
+func TestRestrictedEdgeWithTheIDOfAnOfflineRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		home := interior(t, "A", storeSection(t), queueSection("site/jobs")).join(hub)
+		site := edge(t, "E", queueSection("site/jobs"))
+		site.settings = attributes{"id": "A"}
+		site.connectTo(port)
+		start(hub, home)
+		hub.awaitOnline(home)
+		home.process.Kill()
+		time.Sleep(5 * time.Minute)
+		start(site)
+		time.Sleep(10 * time.Second)
+		hub.expectWaiting("site/jobs")
+		t.expectFailure(hub, "qdmanage forget --name A:broker")
+
+		hub.agent(t).must("FORGET", "knownBroker", "A:broker", nil)
+		hub.awaitOnline(home)
+		hub.publish("site/jobs", "after")
+		site.expectQueued("site/jobs", "after")
+	})
+}
+
+// QUEUE 2.10: an unrestricted edge router keeps its id, whether it connects before or after a restricted one.
+func TestRestrictedEdgeWithTheIDOfAnotherEdge(t *testing.T) {
+	t.Parallel()
+	for _, order := range []string{"restricted first", "restricted last"} {
+		simulated(t, order, func(t *simulation) {
+			hub, port := restrictingHub(t)
+			other := interior(t, "B").join(hub)
+			home := edge(t, "A", storeSection(t), queueSection("payroll")).join(other)
+			if start(hub, other); order == "restricted last" {
+				start(home)
+				hub.awaitOnline(home)
+			}
+			time.Sleep(10 * time.Second)
+			stateRecords(t, port, "A", "q/A:broker/site/jobs", "h/A:broker/")
+			if order == "restricted first" {
+				start(home)
+			}
+			time.Sleep(10 * time.Second)
+			hub.publish("payroll", "pay")
+			home.expectQueued("payroll", "pay")
+			t.expectFailure(hub, "give it a unique id")
+		})
+	}
+}
+
+// QUEUE 2.9, 2.10: the id of an older router, whose list is observed, may be the restricted edge router's own.
+func TestRestrictedEdgeWithTheIDOfAnOlderRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		other := interior(t, "B").join(hub)
+		open := other.listen(attributes{"role": "edge"})
+		site := edge(t, "E", queueSection("site/jobs"))
+		site.connectTo(port)
+		start(hub, other)
+		time.Sleep(10 * time.Second)
+		connectOlder := func() *conn {
+			return stateRecords(t, open, "E", "q/E:broker/payroll", "q/E:broker/site/jobs", "h/E:broker/")
+		}
+		older := connectOlder()
+		start(site)
+		time.Sleep(10 * time.Second)
+		t.expectFailure(hub, "give it a unique id")
+
+		older.cut()
+		time.Sleep(5 * time.Minute)
+		for _, r := range []*router{hub, other} {
+			r.expectWaiting("payroll")
+			r.publish("site/jobs", "allowed")
+			site.expectQueued("site/jobs", "allowed")
+		}
+
+		connectOlder()
+		time.Sleep(10 * time.Second)
+		for _, row := range hub.query(t, "knownBroker", "identity", "online") {
+			if observed := row["identity"] == "records@E:broker"; row["online"] != observed {
+				t.Errorf("only the older router's broker must be online: %v", row)
+			}
+		}
 	})
 }
