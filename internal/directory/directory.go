@@ -21,6 +21,7 @@ type Directory struct {
 	Config
 	lists     map[ID]*list
 	ofRouter  map[string][]*list       // by the router of their host
+	usages    map[string]usage         // of each sponsor; see ID.sponsorPart
 	holders   map[Key][]*list          // the lists that have an entry for a key
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
 	contested map[Key]struct{}         // the keys that are in several lists
@@ -54,7 +55,8 @@ type Changes struct {
 // New returns an empty directory.
 func New(c Config) *Directory {
 	return &Directory{
-		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, holders: map[Key][]*list{}, contested: map[Key]struct{}{},
+		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
+		holders: map[Key][]*list{}, contested: map[Key]struct{}{},
 		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
@@ -144,6 +146,7 @@ func (d *Directory) ensure(h Header) *list {
 	if l == nil {
 		l = &list{Header: h, entries: map[Key]Entry{}, offlineSince: d.Now()}
 		d.lists[h.ID] = l
+		d.account(l, 1)
 		d.indexByRouter(l, true)
 		d.scheduleSweep()
 	}
@@ -170,7 +173,10 @@ func (d *Directory) indexByRouter(l *list, add bool) {
 
 // set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
 func (d *Directory) set(l *list, key Key, e *Entry) bool {
-	if !l.set(key, e) {
+	d.account(l, -1)
+	changed := l.set(key, e)
+	d.account(l, 1)
+	if !changed {
 		return false
 	}
 	holders := slices.DeleteFunc(d.holders[key], func(x *list) bool { return x == l })
@@ -230,6 +236,7 @@ func (d *Directory) remove(l *list) {
 		d.set(l, key, nil)
 	}
 	delete(d.lists, l.ID)
+	d.account(l, -1)
 	d.indexByRouter(l, false)
 	d.changes.Lists = true
 }

@@ -46,39 +46,64 @@ const (
 	MaxSponsoredHostBytes = 512
 )
 
+// A usage is what some lists take of an allowance.
+type usage struct{ brokers, names, bytes int }
+
+func (u *usage) add(more usage) {
+	u.brokers, u.names, u.bytes = u.brokers+more.brokers, u.names+more.names, u.bytes+more.bytes
+}
+
+// sponsorPart returns the start of a sponsored list's ID, which all lists of its sponsor share.
+func (id ID) sponsorPart() string {
+	part, _, _ := strings.Cut(string(id), "@")
+	return part
+}
+
+// account adds a list to the usage of its sponsor, if it has one. With sign -1 it subtracts the list.
+func (d *Directory) account(l *list, sign int) {
+	if !l.ID.isSponsored() {
+		return
+	}
+	part := l.ID.sponsorPart()
+	u := d.usages[part]
+	u.add(usage{sign, sign * len(l.entries), sign * (l.nameBytes + len(l.ID))})
+	if d.usages[part] = u; u.brokers == 0 {
+		delete(d.usages, part)
+	}
+}
+
 // An Allowance is what a restricted edge router may still add to the directory.
 type Allowance struct {
 	d       *Directory
 	sponsor string
 	active  map[queuelink.Host]bool // the router's brokers, other than forgotten ones
 	names   int                     // theirs
-
-	allBrokers, allNames, allBytes int // of the sponsor
+	all     usage                   // of the sponsor
 }
 
 // AllowanceOf returns the present allowance of an edge router.
 func (d *Directory) AllowanceOf(sponsor, router string) *Allowance {
-	a := &Allowance{d: d, sponsor: sponsor, active: map[queuelink.Host]bool{}}
-	idPrefix, hostPrefix := string(Source{Sponsor: sponsor}.ID()), string(queuelink.NewHost(router, ""))
-	count := func(host queuelink.Host, names, bytes int, active bool) {
-		a.allBrokers, a.allNames, a.allBytes = a.allBrokers+1, a.allNames+names, a.allBytes+bytes+len(idPrefix)+len(host)
-		if active && strings.HasPrefix(string(host), hostPrefix) {
-			a.active[host], a.names = true, a.names+names
-		}
-	}
-	for id, l := range d.lists {
-		if !strings.HasPrefix(string(id), idPrefix) {
+	a := &Allowance{d: d, sponsor: sponsor, active: map[queuelink.Host]bool{}, all: d.usages[Source{Sponsor: sponsor}.ID().sponsorPart()]}
+	for _, l := range d.ofRouter[router] {
+		from := Source{l.Host, sponsor}
+		s := d.sources[from]
+		if (l.forgotten && s == nil) || l.ID != from.ID() {
 			continue
 		}
-		if s := d.sources[Source{l.Host, sponsor}]; s != nil { // a forgotten list lacks its records until the host is online
-			count(l.Host, max(len(l.entries), len(s.heard)), max(l.nameBytes, s.bytes), true)
-		} else {
-			count(l.Host, len(l.entries), l.nameBytes, !l.forgotten)
+		var unlisted usage // a forgotten list lacks its records until the host is online
+		if s != nil {
+			unlisted = usage{0, max(0, len(s.heard)-len(l.entries)), max(0, s.bytes-l.nameBytes)}
 		}
+		a.active[l.Host], a.names = true, a.names+len(l.entries)+unlisted.names
+		a.all.add(unlisted)
 	}
 	for s := range d.dirtySources {
-		if s.Sponsor == sponsor && d.lists[s.ID()] == nil {
-			count(s.Host, len(s.heard), s.bytes, true)
+		if s.Sponsor != sponsor || d.lists[s.ID()] != nil {
+			continue
+		}
+		a.all.add(usage{1, len(s.heard), s.bytes + len(s.ID())})
+		if owner, _ := s.Host.Names(); owner == router {
+			a.active[s.Host], a.names = true, a.names+len(s.heard)
 		}
 	}
 	return a
@@ -93,10 +118,10 @@ func (a *Allowance) Take(rec queuelink.Record) bool {
 			return false
 		}
 		if l == nil {
-			if a.allBrokers >= MaxBrokersOfSponsor || a.allBytes+len(id) > MaxSponsoredNameBytes {
+			if a.all.brokers >= MaxBrokersOfSponsor || a.all.bytes+len(id) > MaxSponsoredNameBytes {
 				return false
 			}
-			a.allBrokers, a.allBytes = a.allBrokers+1, a.allBytes+len(id)
+			a.all.add(usage{1, 0, len(id)})
 		}
 		a.active[rec.Host] = true
 	}
@@ -108,9 +133,10 @@ func (a *Allowance) Take(rec queuelink.Record) bool {
 	if !named {
 		return true
 	}
-	if a.names >= MaxSponsoredNames || a.allNames >= MaxNamesOfSponsor || a.allBytes+len(key.Name) > MaxSponsoredNameBytes {
+	if a.names >= MaxSponsoredNames || a.all.names >= MaxNamesOfSponsor || a.all.bytes+len(key.Name) > MaxSponsoredNameBytes {
 		return false
 	}
-	a.names, a.allNames, a.allBytes = a.names+1, a.allNames+1, a.allBytes+len(key.Name)
+	a.names++
+	a.all.add(usage{0, 1, len(key.Name)})
 	return true
 }

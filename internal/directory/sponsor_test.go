@@ -147,6 +147,10 @@ func TestAllowanceOfASponsor(t *testing.T) {
 			if !connect("alice", 0) || !connect("bob", taken) {
 				t.Error("a known router, or that of another user, was refused")
 			}
+			r.net.now += forgottenLifetime
+			if r.update(); c.forget && !connect("alice", taken) {
+				t.Error("brokers still count after routers have dropped them")
+			}
 		})
 	}
 }
