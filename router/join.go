@@ -35,6 +35,7 @@ type joinState struct {
 	hasBroker bool            // the router has an embedded broker
 	isolated  bool            // it has connectors to other routers, and has had no neighbour since its start
 	remembers bool            // its state file names a broker of another router, and no neighbour has answered yet
+	ignorant  bool            // it has started without names of another router's broker, less than joinLimit ago
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
@@ -55,9 +56,14 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated = len(connectors) > 0
 		j.remembers, _ = r.queues.names.KnowsOtherBroker()
+		j.ignorant = !j.remembers
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
+		r.after(joinLimit, func() {
+			j.ignorant = false
+			r.updateJoin()
+		})
 		r.after(firstAttemptLimit, func() {
 			clear(j.dialling)
 			r.updateJoin()
@@ -138,7 +144,7 @@ func (r *core) updateJoin() {
 		case x == nil || !x.peer.Synchronized():
 			catchingUp = catchingUp || hasLists
 		default:
-			catchingUp = catchingUp || x.peer.AwaitsRoutes()
+			catchingUp = catchingUp || x.peer.AwaitsRoutes() || (j.ignorant && x.peer.Withholds())
 			j.remembers, j.required = false, j.required && !x.peer.Informed()
 		}
 	}

@@ -81,10 +81,15 @@ func (d *Directory) sweep(now int64) {
 			}
 		case d.isOnline(l.ID) || offline < sweepInterval:
 		case len(l.entries) == 0, d.isSucceeded(l), l.inMemory() && offline >= memoryLifetime && !hasClients(l):
-			d.forget(l)
-			l.expired = true
+			d.expire(l)
 		}
 	}
+}
+
+// expire forgets a list at this router only.
+func (d *Directory) expire(l *list) {
+	d.forget(l)
+	l.expired = true
 }
 
 // dropFences removes the entries of deleted queues from an owned list, once the queues that they replaced are no longer live.
@@ -109,24 +114,37 @@ func (d *Directory) hasFence(l *list) bool {
 	return false
 }
 
-// isSucceeded reports whether an online broker with the host or the store of an offline list has all its names.
+// isSucceeded reports whether an online broker has taken the place of an offline list.
 func (d *Directory) isSucceeded(l *list) bool {
 	for _, next := range d.lists {
-		if next == l || next.Author != ByBroker || !d.isOnline(next.ID) || !next.isRelatedTo(l) {
-			continue
-		}
-		covers := true
-		for key := range l.entries {
-			if e, listed := next.entries[key]; !listed || e.Role == deleted {
-				covers = false
-				break
-			}
-		}
-		if covers {
+		if d.succeeds(next, l) {
 			return true
 		}
 	}
 	return false
+}
+
+// succeeds reports whether next is online, has the host or the store of the offline list l, and has all its names.
+func (d *Directory) succeeds(next, l *list) bool {
+	if next == l || next.Author != ByBroker || !(next.isRelatedTo(l) || d.listAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
+		return false
+	}
+	for key := range l.entries {
+		if e, listed := next.entries[key]; !listed || e.Role == deleted {
+			return false
+		}
+	}
+	return true
+}
+
+// expirePredecessors expires the lists that an online list succeeds. Left until the next sweep, they would keep a name that
+// the successor deletes in the meantime.
+func (d *Directory) expirePredecessors(next *list) {
+	for _, l := range d.lists {
+		if l.Author == ByBroker && !l.owned && !l.forgotten && !d.isOnline(l.ID) && d.succeeds(next, l) {
+			d.expire(l)
+		}
+	}
 }
 
 // A Broker describes one list, for management.

@@ -84,6 +84,14 @@ func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 // SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names.
 func (d *Directory) SetRelayed(relayed bool) { d.relayed = relayed }
 
+// listAt returns the ID of the list that a host announces, or "".
+func (d *Directory) listAt(name queuelink.Host) ID {
+	if h := d.hosts[name]; h != nil {
+		return h.announcement.ID
+	}
+	return ""
+}
+
 func (d *Directory) updateHost(name queuelink.Host) {
 	h := d.hosts[name]
 	if h == nil {
@@ -109,7 +117,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		if moved {
 			d.moveHost(name, h.serves, serves)
 		}
-		h.serves = serves
+		h.serves, d.changes.All = serves, true
 		d.review(observed)
 	}
 	l := d.lists[h.announcement.ID]
@@ -125,6 +133,9 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		if old := d.lists[observedEdgeID(name)]; old != nil {
 			d.remove(old)
 		}
+	}
+	if l != nil && l.Author == ByBroker && d.isOnline(l.ID) {
+		d.expirePredecessors(l)
 	}
 	if was && !h.current {
 		d.review(observed)

@@ -3,6 +3,9 @@ package directory
 import (
 	"errors"
 	"slices"
+	"strings"
+
+	"qdrouter/internal/queuelink"
 )
 
 // This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered stream of items.
@@ -74,8 +77,22 @@ func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty()
 // Synchronized reports whether this router has had all the peer's lists.
 func (p *Peer) Synchronized() bool { return p.ended }
 
-// Informed reports whether the peer knew a broker when the exchange began.
-func (p *Peer) Informed() bool { return p.informed }
+// Informed reports whether the peer knew a broker when the exchange began, and has passed on what it knows.
+func (p *Peer) Informed() bool { return p.informed && !p.Withholds() }
+
+// Withholds reports whether the peer is an edge router that knows a broker of which this router has no list. It sends no such list.
+func (p *Peer) Withholds() bool {
+	if p.relation != Edge {
+		return false
+	}
+	for id, s := range p.has {
+		_, host, _ := strings.Cut(string(id), "@")
+		if router, _ := queuelink.Host(host).Names(); !s.forgotten && p.d.lists[id] == nil && len(p.d.ofRouter[router]) == 0 {
+			return true
+		}
+	}
+	return false
+}
 
 // AwaitsRoutes reports whether a broker that was online for the peer has not been online for this router yet.
 func (p *Peer) AwaitsRoutes() bool {

@@ -18,6 +18,7 @@ type Holder struct {
 	Online   []queuelink.Host // where it can be reached; none = it is offline
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
 	list     *list
+	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
 
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
@@ -63,7 +64,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 	lists := d.holders[key]
 	var holders []Holder
 	for _, l := range lists {
-		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l}
+		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l, hostList: d.listAt(l.Host)}
 		if h.Role == deleted {
 			continue
 		}
@@ -108,7 +109,7 @@ func (h *Holder) standsIn(o *Holder) bool {
 		return false
 	case len(o.Online) > 0: // the records of a host are observed only while they are newer than its list
 		return online && observed && slices.Contains(o.Online, h.Host)
-	case h.list.isRelatedTo(o.list):
+	case h.list.isRelatedTo(o.list), o.hostList == h.list.ID:
 		return online || o.list.version < h.list.version
 	case o.Topic && o.list.Author == BySponsor && h.list.Author == ByBroker: // o is no follower of h, and may have other subscriptions
 		return false

@@ -204,3 +204,24 @@ func TestDeletedTemplateHidesNoOther(t *testing.T) {
 	r[0].drop(key)
 	n.expect("jobs.eu.north", "queue C / C", r...)
 }
+
+// QUEUE 2.6: a cluster that was built again does not wait for its former self, whichever member leads it.
+func TestRebuiltClusterStandsInForTheOldOne(t *testing.T) {
+	r := newNetwork(t).add("R")
+	expect := func(name, want string) {
+		t.Helper()
+		if r.Update(); r.meaning(name) != want {
+			t.Errorf("%q: %s, want %s", name, r.meaning(name), want)
+		}
+	}
+	former, leader := queuelink.NewHost("A", "broker"), queuelink.NewHost("B", "broker")
+	r.State(Header{ID: ClusterID("old"), Host: former, Store: "old"}, map[Key]Entry{named("x"): {Topic: true, Since: 1}, named("y"): queue})
+	r.State(Header{ID: ClusterID("new"), Host: leader, Store: "new"}, map[Key]Entry{named("x"): {Topic: true, Since: 2}})
+	a, _ := r.Announcement(ClusterID("new"))
+	r.SetAnnounced(a.Record(leader), true)
+	r.SetReachable(leader, true)
+	expect("x", "topic wait / B")
+	r.SetAnnounced(Announcement{ID: a.ID}.Record(former), true)
+	expect("x", "topic B / B")
+	expect("y", "queue wait / wait")
+}

@@ -393,3 +393,46 @@ func TestUnsubscribeFailsAtARouterThatWasNeverConnected(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 2.11: an edge router does not pass on what it has learned elsewhere, so a hub without a state file waits for the broker's router.
+func TestInformedEdgeDoesNotEndTheWaitOfANewHub(t *testing.T) {
+	t.Parallel()
+	for name, wait := range map[string]int{"default": 0, "joinWaitSeconds": 60} {
+		simulated(t, name, func(t *simulation) {
+			n := startStar(t)
+			n.hub.process.Terminate(t)
+			n.spoke.process.Terminate(t)
+			if err := os.Remove(n.hub.stateFile()); err != nil {
+				t.Fatal(err)
+			}
+			n.hub.settings = attributes{"id": "new-hub"}
+			if wait > 0 {
+				n.hub.settings["joinWaitSeconds"] = wait
+			}
+			end := t.network.Block(simnet.Between("H", "A"))
+			start(n.hub)
+			time.Sleep(time.Duration(6+wait/3) * time.Second)
+			time.AfterFunc(time.Second, end)
+			n.hub.connect(t).requestReceiver("news")
+			n.hub.publish("news", "first")
+			n.home.expectArchived("news", "first")
+		})
+	}
+}
+
+// QUEUE 2.5: the list that a broker had under its router's former id keeps no name that the broker deletes.
+func TestRenamedRouterLeavesNoNames(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startStar(t)
+		n.home.process.Terminate(t)
+		n.home.settings = attributes{"id": "renamed"}
+		start(n.home)
+		n.site.publish("news", "first")
+		n.home.agent(t).must("DELETE", "topic", "news", nil)
+		time.Sleep(time.Second)
+		for _, r := range n.others() {
+			r.expectOrdinary("news")
+		}
+	})
+}
