@@ -71,6 +71,15 @@ func (d *Directory) sweep(now int64) {
 		}
 		return false
 	}
+	var stated []*list // and online
+	for id := range d.serving {
+		if l := d.lists[id]; l != nil && l.Author == ByBroker {
+			stated = append(stated, l)
+		}
+	}
+	isSucceeded := func(l *list) bool {
+		return slices.ContainsFunc(stated, func(next *list) bool { return d.succeeds(next, l) })
+	}
 	for _, l := range d.lists {
 		switch offline := now - l.offlineSince; {
 		case l.owned:
@@ -80,7 +89,7 @@ func (d *Directory) sweep(now int64) {
 				d.remove(l)
 			}
 		case d.isOnline(l.ID) || offline < sweepInterval:
-		case len(l.entries) == 0, d.isSucceeded(l), l.inMemory() && offline >= memoryLifetime && !hasClients(l):
+		case len(l.entries) == 0, isSucceeded(l), l.inMemory() && offline >= memoryLifetime && !hasClients(l):
 			d.expire(l)
 		}
 	}
@@ -108,16 +117,6 @@ func (d *Directory) dropFences(l *list) {
 func (d *Directory) hasFence(l *list) bool {
 	for key := range l.entries {
 		if d.fencesAnother(l, key) {
-			return true
-		}
-	}
-	return false
-}
-
-// isSucceeded reports whether an online broker has taken the place of an offline list.
-func (d *Directory) isSucceeded(l *list) bool {
-	for _, next := range d.lists {
-		if d.succeeds(next, l) {
 			return true
 		}
 	}
