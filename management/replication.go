@@ -375,6 +375,13 @@ func (a *Agent) applyRoleChange(m roleChange) {
 	b := a.server.Broker(m.broker)
 	switch {
 	case m.queue == "":
+		for pending := true; pending; { // this rescan covers them
+			select {
+			case <-a.roleChanges:
+			default:
+				pending = false
+			}
+		}
 		for _, q := range queueRows(a, Asker{}).(*snapshot[queueRow]).rows {
 			a.syncWaypoint(q.broker, &q.Definition)
 		}

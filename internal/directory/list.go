@@ -121,8 +121,8 @@ type list struct {
 	forgottenAt int64
 	entries     map[Key]Entry
 	nameBytes   int
-	topics      int      // the number of entries that are topics, and not replicas
-	templates   int      // the number of entries that are templates
+	topics      int // the number of entries that are topics, and not replicas
+	templates   queuelink.Templates[Key]
 	history     []change // the latest changes, oldest first
 	encoded     [][]byte // the entries as records; nil until needed
 
@@ -185,9 +185,19 @@ func (l *list) count(key Key, e *Entry, n int) {
 	if e.Topic && e.serves() {
 		l.topics += n
 	}
-	if key.Template {
-		l.templates += n
+	if key.Template && n > 0 {
+		l.templates.Set(key.Name, key)
+	} else if key.Template {
+		l.templates.Remove(key.Name)
 	}
+}
+
+// templateOf returns the entry of the list's longest template that matches a name, or the zero value.
+func (l *list) templateOf(name string) Entry {
+	if key, ok := l.templates.Match(name); ok {
+		return l.entries[key]
+	}
+	return Entry{}
 }
 
 // changedSince returns the keys that have changed since the list had a digest. ok is false if the history does not go back that far.

@@ -40,7 +40,7 @@ func (d *Directory) Change(id ID, entries map[Key]*Entry) {
 // created again.
 func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
 	if e != nil {
-		next := d.inheritUse(l, key, *e)
+		next := l.inheritUse(key, *e)
 		e = &next
 	}
 	if (e == nil || e.From == "") && d.fencesAnother(l, key) {

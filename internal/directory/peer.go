@@ -86,12 +86,26 @@ func (p *Peer) Withholds() bool {
 		return false
 	}
 	for id, s := range p.has {
-		_, host, _ := strings.Cut(string(id), "@")
-		if router, _ := queuelink.Host(host).Names(); !s.forgotten && p.d.lists[id] == nil && len(p.d.ofRouter[router]) == 0 {
+		if !s.forgotten && p.d.lists[id] == nil && p.d.misses(id) {
 			return true
 		}
 	}
 	return false
+}
+
+// misses reports whether an unknown list may have names that this router lacks. That is not so if it knows the list's router or store. It
+// also takes an in-memory broker to be gone, because one without a configured id leaves a list at each restart.
+func (d *Directory) misses(id ID) bool {
+	store, host, _ := strings.Cut(string(id), "@")
+	if router, _ := queuelink.Host(host).Names(); store == "" || len(d.ofRouter[router]) > 0 {
+		return false
+	}
+	for _, l := range d.lists {
+		if l.Store == store {
+			return false
+		}
+	}
+	return true
 }
 
 // AwaitsRoutes reports whether a broker that was online for the peer has not been online for this router yet.

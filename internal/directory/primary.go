@@ -15,18 +15,40 @@ const (
 )
 
 // inheritUse returns an entry with the use that a list already has for the same topic, or for the template that has created it.
-func (d *Directory) inheritUse(l *list, key Key, e Entry) Entry {
-	keys := []Key{key}
-	if e.OfTemplate {
-		template, _ := d.matchTemplate(key.Name)
-		keys = append(keys, template)
+func (l *list) inheritUse(key Key, e Entry) Entry {
+	if !e.Topic {
+		return e
 	}
-	for _, key := range keys {
-		if old := l.entries[key]; e.Topic && old.Since == e.Since {
-			e.Use = max(e.Use, old.Use)
-		}
+	if old := l.entries[key]; old.Since == e.Since {
+		e.Use = max(e.Use, old.Use)
+	}
+	if template := l.templateOf(key.Name); e.OfTemplate && template.Since == e.Since {
+		e.Use = max(e.Use, template.Use)
 	}
 	return e
+}
+
+// followPrimary lets the copies of a replicated primary keep its place among the holders of a topic. While none of them serves it, as
+// during a switchover, and another broker does, the primary counts as live and offline.
+func (d *Directory) followPrimary(holders []Holder, key Key) {
+	for i := range holders {
+		primary := &holders[i]
+		if primary.Use != Primary || primary.Role != Standby {
+			continue
+		}
+		copies, succeeded, hasReplica := d.copiesOf(primary.list, key)[1:], false, false
+		for j, h := range holders {
+			if !slices.Contains(copies, h.list) {
+				continue
+			}
+			if hasReplica = true; h.serves() {
+				holders[j].Use, succeeded = Primary, true
+			}
+		}
+		if hasReplica && !succeeded && !primary.Replaced && slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && h.Use != Primary }) {
+			primary.Role, primary.Online = Live, nil
+		}
+	}
 }
 
 // markPrimaries raises the use of this router's subscribed topics whose publishers now use them.

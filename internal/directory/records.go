@@ -200,7 +200,7 @@ func (d *Directory) transcribe(s *source) {
 	if len(s.heard) == 0 && !h.reachable && !s.follower {
 		delete(d.sources, s.Source)
 	}
-	if h.current || (d.relayed && !d.isLocal(s.Host)) || (l != nil && l.forgotten && !h.reachable) {
+	if h.current || (d.relayed && !d.isLocal(s.Host)) || (l != nil && l.forgotten && !h.reachable && !(s.follower && l.expired)) {
 		return
 	}
 	if all || complete {
@@ -239,9 +239,9 @@ func (d *Directory) transcribe(s *source) {
 
 // entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless.
 func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
-	var old Entry
+	var old, template Entry
 	if l := d.lists[d.listOf(s.Source).ID]; l != nil {
-		old = l.entries[key]
+		old, template = l.entries[key], l.templateOf(key.Name)
 	}
 	e := s.heard[key].entry()
 	e.Topic = e.Topic || (old.Topic && !s.trusted) // an older router sends records in any order
@@ -252,7 +252,7 @@ func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
 		}
 	}
 	if s.Sponsor != "" && e.Topic {
-		e.Since = cmp.Or(old.Since, SinceOf(d.Now()))
+		e.Since = cmp.Or(old.Since, template.Since, SinceOf(d.Now()))
 	}
 	return &e
 }

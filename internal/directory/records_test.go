@@ -145,3 +145,20 @@ func TestAllowance(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 2.9: a follower that is cut off from its leader's router knows a new name, however long its own list has been empty.
+func TestFollowerNameAfterItsEmptyListHasExpired(t *testing.T) {
+	n := newNetwork(t)
+	r := n.add("R")
+	r.State(Header{ID: ClusterID("c"), Host: queuelink.NewHost("L", "broker"), Store: "c"}, nil)
+	r.SetAnnounced(Announcement{ID: ClusterID("c")}.Record(oldHost), true)
+	for _, p := range []Presence{Present, Withdrawn, Present} {
+		n.now += 2 * sweepInterval
+		r.Update()
+		r.Hear(Source{Host: oldHost}, record(queuelink.Live, "x"), p)
+		r.Update()
+		if got, want := r.meaning("x"), map[Presence]string{Present: "queue wait / wait", Withdrawn: "ordinary"}[p]; got != want {
+			t.Fatalf("%s, want %s", got, want)
+		}
+	}
+}

@@ -77,6 +77,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 	if len(holders) == 0 {
 		return nil
 	}
+	d.followPrimary(holders, key)
 	return &Name{key, rankHolders(holders)}
 }
 
@@ -141,8 +142,15 @@ func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
 	return e.FromQueue != 0 && e.FromQueue == source.Queue && slices.Contains(in.Logs, e.From)
 }
 
+// fencesAnother reports whether l's entry fences another queue, or relates a fenced queue to its successor.
 func (d *Directory) fencesAnother(l *list, key Key) bool {
-	return l.entries[key].Epoch > 0 && slices.ContainsFunc(d.holders[key], func(o *list) bool { return d.fences(l, o, key) })
+	if l.entries[key].Epoch == 0 {
+		return false
+	}
+	copies := d.copiesOf(l, key)
+	return slices.ContainsFunc(copies[1:], func(o *list) bool {
+		return o.entries[key].Epoch < l.entries[key].Epoch && slices.ContainsFunc(copies, func(next *list) bool { return d.fences(next, o, key) })
+	})
 }
 
 // outranks reports whether l's template is used instead of o's. Two sites that both have a replicated template in their files are both
@@ -326,7 +334,7 @@ func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflic
 	for _, h := range n.Holders {
 		differs := h.Topic != e.Topic || (h.Durable && !e.Durable) || (!h.Durable && e.Durable && h.Role == Live && len(h.Online) > 0)
 		if n.Key != key {
-			differs = h.Use != Unused
+			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records do not state the use
 		}
 		if differs && !h.isAt(host) {
 			return &Conflict{n.Key, h.Topic != e.Topic, h, Holder{Entry: e, Host: host}}

@@ -24,8 +24,12 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 		return n
 	}
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
+		hasPrimary := n.Holders[0].Use == Primary
 		for _, h := range d.resolveKey(match).Holders {
 			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() {
+				if hasPrimary { // the template may have become the primary of its other topics since
+					h.Use = min(h.Use, Subscribed)
+				}
 				n.Holders = append(n.Holders, h)
 			}
 		}
@@ -42,19 +46,25 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 }
 
 // Shadows reports whether routers would overlook a queue or topic that the template with a prefix has created, unless its broker lists it by
-// name. That is so if another broker has declared the name, or has a longer template for it.
+// name. That is so if another broker has declared the name or has a longer template for it, or if only the topic is at its primary here.
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
 	if match, _ := d.matchTemplate(name); len(match.Name) > len(prefix) {
 		return true
 	}
-	return slices.ContainsFunc(d.holders[key], func(l *list) bool { e := l.entries[key]; return e.Role != deleted && !e.OfTemplate })
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
+		e := l.entries[key]
+		if !e.OfTemplate {
+			return e.Role != deleted
+		}
+		return e.Use == Primary && l.templateOf(name).Use != Primary && (l.owned || d.isLocal(l.Host))
+	})
 }
 
 // MayShadow reports whether a change to a name can concern a queue or topic that one of a list's templates has created.
 func (d *Directory) MayShadow(name string, id ID) bool {
 	l := d.lists[id]
-	if l == nil || l.templates == 0 {
+	if l == nil || l.templates.Len() == 0 {
 		return false
 	}
 	e, listed := l.entries[Key{Name: name}]

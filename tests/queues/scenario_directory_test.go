@@ -436,3 +436,23 @@ func TestRenamedRouterLeavesNoNames(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 2.11: a router without a fixed id does not wait for its former self, which an edge router remembers.
+func TestRenamedHubAdmitsClientsAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H", storeSection(t), queueSection("orders"))
+		site := edge(t, "E").join(hub)
+		start(hub, site)
+		site.publish("orders", "first")
+		hub.process.Terminate(t)
+		hub.settings = attributes{"id": "renamed"}
+		start(hub)
+		time.Sleep(6 * time.Second)
+		began := time.Now()
+		hub.publish("orders", "second")
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("a client has waited for %v", took)
+		}
+	})
+}

@@ -254,32 +254,70 @@ func TestTemplateMovesBetweenSites(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: the first site stays fenced when its successor has handed over to a third site.
+// QUEUE 2.7: the first site stays fenced when its successor has handed over to a third site, and when that successor is forgotten.
 func TestFenceReachesAcrossThreeSites(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		source := func(id string) string { return section("replicationSource", attributes{"name": "events-of-" + id}) }
-		bridge := func(id string) string {
-			return section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + id})
-		}
-		hub := interior(t, "H")
-		first := interior(t, "A", storeSection(t), source("A"), replicatedSection("queue", "orders")).join(hub)
-		second := interior(t, "B", storeSection(t), source("B"), bridge("A")).join(hub)
-		third := interior(t, "C", storeSection(t), source("C"), bridge("B")).join(hub)
-		start(hub, first, second)
-		hub.awaitOnline(first, second)
-		hub.publish("orders", "consumed")
-		second.awaitReplica("orders", 1)
-		sitePair{t, hub, first, second}.failOver()
-		hub.expectQueued("orders", "consumed")
-		start(third)
-		third.awaitReplica("orders", 0)
-		third.promoteAll(false)
-		second.process.Terminate(t)
+	for name, forget := range map[string]bool{"offline": false, "forgotten": true} {
+		simulated(t, name, func(t *simulation) {
+			source := func(id string) string { return section("replicationSource", attributes{"name": "events-of-" + id}) }
+			bridge := func(id string) string {
+				return section("replicationBridge", attributes{"name": "bridge", "source": "events-of-" + id})
+			}
+			hub := interior(t, "H")
+			first := interior(t, "A", storeSection(t), source("A"), replicatedSection("queue", "orders")).join(hub)
+			second := interior(t, "B", storeSection(t), source("B"), bridge("A")).join(hub)
+			third := interior(t, "C", storeSection(t), source("C"), bridge("B")).join(hub)
+			start(hub, first, second)
+			hub.awaitOnline(first, second)
+			hub.publish("orders", "consumed")
+			second.awaitReplica("orders", 1)
+			sitePair{t, hub, first, second}.failOver()
+			hub.expectQueued("orders", "consumed")
+			start(third)
+			third.awaitReplica("orders", 0)
+			third.promoteAll(false)
+			second.process.Terminate(t)
 
-		start(first)
-		hub.awaitOnline(first)
-		hub.publish("orders", "new")
-		hub.expectQueued("orders", "new")
-	})
+			time.Sleep(10 * time.Second)
+			if forget {
+				hub.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
+				time.Sleep(2 * time.Minute)
+			}
+			start(first)
+			hub.awaitOnline(first)
+			hub.publish("orders", "new")
+			hub.expectQueued("orders", "new")
+		})
+	}
+}
+
+// QUEUE 7.1: a third broker with the topic does not become the primary while a switchover leaves it live at neither site.
+func TestSwitchoverBesideAThirdBroker(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{10 * time.Millisecond, 30 * time.Millisecond, 50 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			simulate(t, 20*time.Millisecond, func(t *simulation) {
+				hub := interior(t, "H")
+				first, second := interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub)
+				third := interior(t, "C", storeSection(t), topicSection("news")).join(hub)
+				formSites(first, second)
+				start(hub, first, second)
+				hub.awaitOnline(first, second)
+				hub.archive("news")
+				second.awaitReplica(archiveOf("news"), 0)
+				start(third)
+				third.awaitOnline(first, second)
+				hub.consume("news", []linkOption{durableSubscriber("at all")})
+
+				second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+				time.Sleep(delay)
+				time.AfterFunc(time.Second, t.network.Block(simnet.Between("H", "B")))
+				time.Sleep(200 * time.Millisecond)
+				hub.publish("news", "during")
+				time.Sleep(10 * time.Second)
+				hub.publish("news", "after")
+				hub.expectArchived("news", "during", "after")
+			})
+		})
+	}
 }

@@ -12,29 +12,31 @@ import (
 // QUEUE 7.1: a broker that lacks a subscription does not become the primary, even if it is durable or has had the topic longer.
 func TestLateBrokerDoesNotTakeThePublishes(t *testing.T) {
 	t.Parallel()
+	topic, template := topicSection("news.eu"), section("topicTemplate", attributes{"prefix": "news"})
 	for name, c := range map[string]struct {
-		topic    string
-		inMemory bool
+		topic, atSite string
+		inMemory      bool
 	}{
-		"topic":           {topicSection("news"), false},
-		"topic in memory": {topicSection("news"), true},
-		"template":        {section("topicTemplate", attributes{"prefix": "news"}), false},
+		"topic":           {topic, topic, false},
+		"topic in memory": {topic, topic, true},
+		"template":        {template, template, false},
+		"longer template": {template, section("topicTemplate", attributes{"prefix": "news.eu"}), false},
 	} {
 		simulated(t, name, func(t *simulation) {
 			hub := interior(t, "H", c.topic)
 			if !c.inMemory {
 				hub.sections = append(hub.sections, storeSection(t))
 			}
-			site := edge(t, "E", storeSection(t), c.topic).join(hub)
+			site := edge(t, "E", storeSection(t), c.atSite).join(hub)
 			heal := t.cutOff(site)
 			start(site)
 			time.Sleep(time.Second)
 			start(hub)
-			hub.archive("news")
+			hub.archive("news.eu")
 			heal()
 			site.awaitOnline(hub)
-			site.publish("news", "first")
-			site.consume("news", []linkOption{durableSubscriber("second")})
+			site.publish("news.eu", "first")
+			site.consume("news.eu", []linkOption{durableSubscriber("second")})
 			for _, r := range []*router{site, hub} {
 				if r == site || !c.inMemory {
 					r.process.Terminate(t)
@@ -42,8 +44,8 @@ func TestLateBrokerDoesNotTakeThePublishes(t *testing.T) {
 				}
 			}
 			site.awaitOnline(hub)
-			site.publish("news", "second")
-			hub.expectArchived("news", "first", "second")
+			site.publish("news.eu", "second")
+			hub.expectArchived("news.eu", "first", "second")
 		})
 	}
 }
@@ -148,5 +150,53 @@ func TestOtherWaysToASecondMeaningAreRefused(t *testing.T) {
 		manager.mustCreate("queue", "scratch", nil)
 		_, err = n.home.agent(t).create("queue", "scratch", nil)
 		t.expectError(err, "in memory")
+	})
+}
+
+// QUEUE 2.12: a template that returns to its former primary leaves each topic's publishes where its subscriptions are.
+func TestTemplateIsAddedAgain(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		events := section("topicTemplate", attributes{"prefix": "events"})
+		hub := interior(t, "H")
+		first, second := interior(t, "A", storeSection(t), events).join(hub), interior(t, "B", storeSection(t), events).join(hub)
+		start(hub, first)
+		hub.awaitOnline(first)
+		hub.archive("events.eu")
+		start(second)
+		second.awaitOnline(first, second)
+		first.replaceSection(events, "")
+		first.reload()
+		time.Sleep(5 * time.Second)
+		hub.archive("events.us")
+		first.sections = append(first.sections, events)
+		for _, step := range []func(){first.reload, func() { first.process.Terminate(t); start(first) }} {
+			step()
+			time.Sleep(10 * time.Second)
+			for _, topic := range []string{"events.eu", "events.us"} {
+				hub.publish(topic, "later")
+				hub.expectArchived(topic, "later")
+			}
+		}
+	})
+}
+
+// QUEUE 2.6, 2.10: a restricted edge router's topic template counts as subscribed, and passes its age on to its topics.
+func TestShadowedTopicOfARestrictedEdge(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, storeSection(t))
+		site := edge(t, "E", storeSection(t), section("topicTemplate", attributes{"prefix": "site/events"}))
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		time.Sleep(10 * time.Second)
+		hub.archive("site/events/eu")
+		_, err := hub.agent(t).create("topic", "site/events/eu", nil)
+		t.expectError(err, "have had subscriptions")
+		hub.agent(t).mustCreate("topic", "site/events/eu", attributes{"force": true})
+		time.Sleep(time.Second)
+		hub.publish("site/events/eu", "later")
+		hub.expectArchived("site/events/eu", "later")
 	})
 }
