@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/address"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -42,10 +43,11 @@ func (b *Broker) ListHeader() (h directory.Header) {
 
 // A Listing is the part of a queue's entry in the directory that its definition does not give.
 type Listing struct {
-	Since   int64
-	Use     directory.Use
-	Lineage directory.Lineage
-	ByName  bool // a template has created it, and it needs an entry of its own
+	Since    int64
+	Use      directory.Use
+	Lineage  directory.Lineage
+	Orphaned bool // it is the replica of a deleted topic, and needs no entry
+	ByName   bool // a template has created it, and it needs an entry of its own
 }
 
 // ListingOf returns the listing of a queue or topic, or the zero value if there is none.
@@ -57,6 +59,7 @@ func (b *Broker) ListingOf(name string) (l Listing) {
 		return l
 	}
 	n.checkShadow(k)
+	l.Orphaned = n.topic != nil && k.replicaState(n.q) == ReplicaOrphaned
 	l.Use, l.Lineage, l.ByName = n.use(), n.lineage(), n.isListedByName(k)
 	if n.topic == nil {
 		return l
@@ -109,6 +112,14 @@ func (n *node) lineage() directory.Lineage {
 		return directory.Lineage{}
 	}
 	return directory.Lineage{Queue: uint32(n.q.ID), Epoch: n.q.Epoch(), From: d.Feed.Origin, FromQueue: uint32(d.Feed.Queue)}
+}
+
+// fences reports whether the directory fences another site's queue whose next sequence number is next, in favour of this queue or its family.
+// One that was created again has lost its predecessor's epoch, which the directory keeps.
+func (n *node) fences(k *core, next queue.Seq) bool {
+	d := n.root(k).q.Definition
+	return k.opts.ListedEpoch != nil && d.Role == queue.Live && next >= queue.EpochLength &&
+		k.opts.ListedEpoch(address.Plain(d.Name)) > max(uint32(next/queue.EpochLength), n.root(k).q.Epoch())
 }
 
 // Demote hands over a queue, topic or template whose replica at another site was promoted in its place, as if that site had asked for it.

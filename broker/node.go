@@ -18,6 +18,7 @@ type node struct {
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	isAnchor             bool       // it stands for a replicated template
+	orphaned             bool       // the router has been told that it is the replica of a deleted queue or topic
 	shadowed             bool       // see checkShadow
 	hadContent           bool       // of a shadowed node: the last result of hasContent
 	atHardLimit          bool       // as last reported to limitWatchers
@@ -81,6 +82,10 @@ func (n *node) service(k *core) {
 	}
 	if n.role == queue.Copy && !n.q.Gone() {
 		n.followParent(k)
+	}
+	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != n.orphaned && n.q.Definition.Waypoint {
+		n.orphaned = orphaned
+		k.opts.Moved(n.q.Definition.Name)
 	}
 	if n.isAnchor && !n.q.Gone() {
 		n.serviceAnchor(k)

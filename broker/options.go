@@ -53,6 +53,10 @@ type Options struct {
 	// Shadowed, if not nil, reports whether other brokers' names hide a queue or topic that the template with a prefix has created. It is
 	// called under the broker's lock.
 	Shadowed func(name, prefix string) bool
+
+	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of this broker. It is called under the broker's
+	// lock.
+	ListedEpoch func(name string) uint32
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

@@ -218,7 +218,14 @@ func (b *bridge) hasRequest() bool { return b.nextRequest.hasOperation() }
 
 // sendRequest sends the pending request, if the link has credit and no request is in flight.
 func (b *bridge) sendRequest(k *core) {
-	if b.s == nil || b.awaitingOutcome || b.out.Credit() == 0 || !b.hasRequest() {
+	if b.s == nil || b.awaitingOutcome || b.out.Credit() == 0 {
+		return
+	}
+	b.nextRequest.dropHandovers(func(name string) bool { // it has been fenced since the request was made
+		n := k.nodes[name]
+		return n != nil && (n.q.Definition.Role == queue.Former || n.handoverDeadline != 0)
+	})
+	if !b.hasRequest() {
 		return
 	}
 	b.sentRequest, b.nextRequest = b.nextRequest, bridgeRequest{}

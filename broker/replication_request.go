@@ -3,6 +3,8 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -47,6 +49,12 @@ func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 		r.Take = append(r.Take, name)
 	}
 	r.Next[name] = max(r.Next[name], next)
+}
+
+// dropHandovers removes the handovers of the queues for which obsolete is true.
+func (r *bridgeRequest) dropHandovers(obsolete func(name string) bool) {
+	r.Take = slices.DeleteFunc(r.Take, obsolete)
+	maps.DeleteFunc(r.Next, func(name string, _ queue.Seq) bool { return obsolete(name) })
 }
 
 func (r *bridgeRequest) hasOperation() bool { return r.Hello || r.Define || r.Sync || len(r.Take) > 0 }

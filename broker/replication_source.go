@@ -188,6 +188,7 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	for _, name := range r.Take {
 		switch t := k.nodes[name]; {
 		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
+		case t.fences(k, r.Next[name]):
 		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
 			k.proposeOps(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
 		default:

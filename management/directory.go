@@ -87,7 +87,7 @@ func entryOf(d *queue.Definition) directory.Entry {
 // advertiseQueue enters a queue or topic in the directory, by which clients of every router reach it. It withdraws one that needs no entry.
 func (a *Agent) advertiseQueue(name string, d *queue.Definition) {
 	key, listing := nameKey(d.Name), a.server.Broker(name).ListingOf(d.Name)
-	if !(d.Waypoint || listing.ByName) || (d.Role != queue.Live && !d.Role.Elsewhere()) {
+	if !(d.Waypoint || listing.ByName) || listing.Orphaned || (d.Role != queue.Live && !d.Role.Elsewhere()) {
 		a.withdrawName(name, key)
 		return
 	}

@@ -36,6 +36,8 @@ type joinState struct {
 	isolated  bool            // it has connectors to other routers, and has had no neighbour since its start
 	remembers bool            // its state file names a broker of another router, and no neighbour has answered yet
 	ignorant  bool            // it has started without names of another router's broker, less than joinLimit ago
+	upgraded  bool            // an older router with queues has connected to this one, as others may yet do
+	patient   bool            // joinWaitSeconds is set
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
@@ -56,7 +58,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated = len(connectors) > 0
 		j.remembers, _ = r.queues.names.KnowsOtherBroker()
-		j.ignorant = !j.remembers
+		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
@@ -123,6 +125,7 @@ func (r *core) joinNeighbour(c *Conn) {
 	size, _ := v.(int32)
 	if !c.exchangesLists() {
 		j.expected, j.remembers = max(j.expected, size), false
+		j.upgraded = j.upgraded || (size > 0 && c.o.Incoming)
 	}
 	if size == sizeAwaited && !r.queues.inUse.Load() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
 		j.required = true
@@ -136,7 +139,7 @@ func (r *core) updateJoin() {
 	if !j.active {
 		return
 	}
-	catchingUp := false
+	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	for c := range r.open.routers {
 		x := r.queues.exchanges[c]
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -29,4 +30,24 @@ func TestEdgeBindsLinksAfterAnUplinkWithoutADirectory(t *testing.T) {
 	uplink.cut()
 	s.connect(0)
 	wantBindings(2)
+}
+
+// QUEUE 2.11: with joinWaitSeconds, the first older router to connect does not end the wait of a router without a state file.
+func TestOlderNeighbourDoesNotEndTheFirstWait(t *testing.T) {
+	for wait, want := range map[time.Duration]bool{0: false, time.Hour: true} {
+		g := newRig(t, longHelloMaxAge)
+		g.r.StartJoin(nil, false, wait)
+		g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) {
+			o.Role, o.Incoming, cfg.ContainerID = RoleInterRouter, true, "A"
+			cfg.Properties = amqp.AppendValue(nil, amqp.Map{{Key: propDirectorySize, Value: int32(1)}})
+		})
+		g.run()
+		g.r.callCore(func(r *core) { // the neighbour's names have arrived
+			r.join.reached, r.join.required = r.join.expected, false
+			r.updateJoin()
+		})
+		if got := g.r.AwaitsDirectory(); got != want {
+			t.Errorf("with a wait of %v, clients wait: %v", wait, got)
+		}
+	}
 }

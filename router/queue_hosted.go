@@ -231,6 +231,14 @@ func (r *Router) Shadows(name, prefix string) bool {
 	return d.names.Shadows(name, prefix)
 }
 
+// OwnEpoch is [directory.Directory.OwnEpoch]. It does not wait for the core.
+func (r *Router) OwnEpoch(name string) uint32 {
+	d := &r.core.queues
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.names.OwnEpoch(name)
+}
+
 // updateStandings calls Options.StandingChanged for this router's names whose standing has changed, and for the names that may
 // have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
 func (d *queueDirectory) updateStandings(c *directory.Changes) {

@@ -85,13 +85,13 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
 	case away != nil && (q.IsTopic() || len(q.Hosts(false)) == 0):
-		who := "Clients"
+		who := "is unavailable: its broker is stopped or unreachable. Clients"
 		if len(q.Hosts(true)) > 0 {
-			who = "New durable subscriptions"
+			who = "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
 		}
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
-			"The %s %s is unavailable: its broker is stopped or unreachable. %s wait for %v, which router %s has not reached for %s. "+
+			"The %s %s %s wait for %v, which router %s has not reached for %s. "+
 				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, d.r.opts.ID,
 			formatDuration((d.now()-away.OfflineSince())*int64(time.Millisecond)), ForgetCommand(away.Host))}
 	case len(q.Used(false)) == 0:

@@ -47,7 +47,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 			}
 			s.router.NoteEvent(e)
 		},
-		Moved: func(queue string) { s.agent.QueueMoved(name, queue) }, Shadowed: s.router.Shadows,
+		Moved: func(queue string) { s.agent.QueueMoved(name, queue) }, Shadowed: s.router.Shadows, ListedEpoch: s.router.OwnEpoch,
 	}
 	if s.opts.Disk != nil {
 		o.Fault = func(step store.Step) error {

@@ -26,6 +26,8 @@ type Directory struct {
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
 	contested map[Key]struct{}         // the keys that are in several lists
 
+	ownLineages map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
+
 	hosts   map[queuelink.Host]*host
 	serving map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
 	sources map[Source]*source
@@ -56,7 +58,7 @@ type Changes struct {
 func New(c Config) *Directory {
 	return &Directory{
 		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
-		holders: map[Key][]*list{}, contested: map[Key]struct{}{},
+		holders: map[Key][]*list{}, contested: map[Key]struct{}{}, ownLineages: map[listedKey]*ownLineage{},
 		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
@@ -69,6 +71,7 @@ func (d *Directory) Update() Changes {
 		d.runTimers(now)
 	}
 	d.updateHostsAndSources()
+	d.restoreLineages()
 	d.markPrimaries()
 	d.updateHostsAndSources()
 	d.advanceWaves()

@@ -1,5 +1,7 @@
 package directory
 
+import "cmp"
+
 // This file has the lists that this router's brokers state (QUEUE 2.2).
 
 const (
@@ -43,17 +45,56 @@ func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
 		next := l.inheritUse(key, *e)
 		e = &next
 	}
+	delete(d.ownLineages, listedKey{l, key})
 	if (e == nil || e.From == "") && d.fencesAnother(l, key) {
 		next := Entry{Role: deleted}
 		if e != nil {
 			next = *e
 		}
 		if old := l.entries[key].Lineage; next.Epoch < old.Epoch {
+			if e != nil {
+				d.ownLineages[listedKey{l, key}] = &ownLineage{Lineage: e.Lineage}
+			}
 			next.Lineage = old
 		}
 		e = &next
 	}
 	return d.set(l, key, e)
+}
+
+// A listedKey identifies one entry.
+type listedKey struct {
+	*list
+	Key
+}
+
+// An ownLineage is the lineage that a broker has stated for a queue whose entry shows its predecessor's.
+type ownLineage struct {
+	Lineage
+	restoreAt int64 // 0 while the fence is needed
+}
+
+// fenceGrace is how long a fence outlasts its need. A request to hand the queue over may still be on its way from the fenced site.
+const fenceGrace = 10_000
+
+// restoreLineages gives the queues that were created again their own lineage, once their predecessors' fences are no longer needed.
+func (d *Directory) restoreLineages() {
+	for at, own := range d.ownLineages {
+		if at.owned && d.fencesAnother(at.list, at.Key) {
+			own.restoreAt = 0
+			continue
+		}
+		if own.restoreAt = cmp.Or(own.restoreAt, d.Now()+fenceGrace); own.restoreAt > d.Now() {
+			d.wakeAt(own.restoreAt)
+			continue
+		}
+		delete(d.ownLineages, at)
+		if e, listed := at.entries[at.Key]; listed && at.owned {
+			e.Lineage = own.Lineage
+			d.set(at.list, at.Key, &e)
+			d.raise(at.list)
+		}
+	}
 }
 
 // Release ends this router's authorship of a list, which stays as it is. A cluster's next leader continues it.

@@ -51,13 +51,29 @@ func (d *Directory) Lists(key Key) bool {
 
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
 func (d *Directory) Resolve(name string) *Name {
-	if n := d.resolveWithTemplate(Key{Name: name}); n != nil {
+	n := d.resolveWithTemplate(Key{Name: name})
+	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() }) {
 		return n
 	}
 	if key, ok := d.matchTemplate(name); ok {
 		return d.resolveKey(key)
 	}
-	return nil
+	return n
+}
+
+// isOrphaned reports whether the entry is that of a replica whose source no longer has its queue.
+func (e *Entry) isOrphaned() bool { return e.Role == Standby && e.From != "" && e.FromQueue == 0 }
+
+// OwnEpoch returns the highest epoch that this router's brokers list for a name. That of a queue that was created again may be its
+// predecessor's.
+func (d *Directory) OwnEpoch(name string) (epoch uint32) {
+	key := Key{Name: name}
+	for _, l := range d.holders[key] {
+		if l.owned {
+			epoch = max(epoch, l.entries[key].Epoch)
+		}
+	}
+	return epoch
 }
 
 func (d *Directory) resolveKey(key Key) *Name {

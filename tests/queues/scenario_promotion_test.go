@@ -321,3 +321,63 @@ func TestSwitchoverBesideAThirdBroker(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 2.7: a topic that was created again after a failover takes part in the next one.
+func TestFailoverOfARecreatedTopic(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		p.failOver()
+		manager := p.second.agent(t)
+		manager.must("DELETE", "topic", "news", nil)
+		manager.mustCreate("topic", "news", attributes{"generateQueueEvents": 2})
+		p.hub.archive("news")
+		start(p.first)
+		time.Sleep(30 * time.Second)
+		p.expectReplication(p.first)
+		p.first.awaitReplica(archiveOf("news"), 0)
+		sitePair{t, p.hub, p.second, p.first}.failOver()
+		p.hub.publish("news", "new")
+		p.hub.expectArchived("news", "new")
+	})
+}
+
+// QUEUE 2.2: the replica of a deleted queue or topic does not keep its name.
+func TestOrphanedReplicaKeepsNoName(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{replicatedSection("queueTemplate", "jobs")}, nil)
+		manager, publisher := p.first.agent(t), p.hub.connect(t).sender(named, "news")
+		publisher.awaitCredit()
+		manager.mustCreate("queue", "jobs.eu", attributes{"generateQueueEvents": 2})
+		p.second.awaitReplica("jobs.eu", 0)
+		manager.must("DELETE", "queue", "jobs.eu", nil)
+		manager.must("DELETE", "topic", "news", nil)
+		publisher.awaitDetach()
+		p.hub.publish("jobs.eu", "new")
+		p.hub.expectQueued("jobs.eu", "new")
+	})
+}
+
+// QUEUE 2.7: a site that returns does not take over a queue or topic that its successor has created again.
+func TestReturnedSiteLeavesARecreatedQueueAlone(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		p.second.promoteAll(false)
+		p.first.awaitReplica("orders", 0)
+		sitePair{t, p.hub, p.second, p.first}.failOver()
+		manager := p.first.agent(t)
+		for entityType, name := range map[string]string{"queue": "orders", "topic": "news"} {
+			manager.must("DELETE", entityType, name, nil)
+			manager.mustCreate(entityType, name, attributes{"generateQueueEvents": 2})
+		}
+		p.hub.archive("news")
+		p.hub.publish("orders", "accepted")
+		p.hub.publish("news", "accepted")
+		start(p.second)
+		time.Sleep(time.Minute)
+		p.hub.expectQueued("orders", "accepted")
+		p.hub.expectArchived("news", "accepted")
+	})
+}

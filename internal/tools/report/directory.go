@@ -55,7 +55,7 @@ func forgetArguments(broker string) string { return "forget --name " + safetext.
 // forgetStep returns the suggestion to forget a broker by a request to this router.
 func (s *routerState) forgetStep(broker string) string {
 	return "qdmanage " + s.targetOption() + " " + forgetArguments(broker) +
-		"   # only if the broker is gone permanently: its queues and topics become ordinary addresses"
+		"   # only if the broker is gone permanently: names that no other broker has become ordinary addresses"
 }
 
 func (s *routerState) conflictStep(advice string) string {
