@@ -50,6 +50,18 @@ type Listing struct {
 	ByName   bool // a template has created it, and it needs an entry of its own
 }
 
+// A listingState is a condition of a node whose changes the router must hear of.
+type listingState uint8
+
+const (
+	usualListing listingState = iota
+	orphanedReplica
+	shadowedAndEmpty // see checkShadow
+	shadowedWithContent
+)
+
+func (n *node) isShadowed() bool { return n.listing >= shadowedAndEmpty }
+
 // ListingOf returns the listing of a queue or topic, or the zero value if there is none.
 func (b *Broker) ListingOf(name string) (l Listing) {
 	k := b.lock()
@@ -81,7 +93,7 @@ func (n *node) use() directory.Use {
 
 // reportFirstSubscription has the router update the use of a topic, and of its template.
 func (n *node) reportFirstSubscription(k *core) {
-	if n.q.Definition.Waypoint || n.shadowed || n.isListedByName(k) {
+	if n.q.Definition.Waypoint || n.isShadowed() || n.isListedByName(k) {
 		k.opts.Moved(n.q.Definition.Name)
 	}
 	if t := n.creatingTemplate(k); t != nil && k.noteSubscribed(t) {

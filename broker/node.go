@@ -18,13 +18,11 @@ type node struct {
 	loading              bool       // payloads are being read for consumers
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	isAnchor             bool       // it stands for a replicated template
-	orphaned             bool       // the router has been told that it is the replica of a deleted queue or topic
-	shadowed             bool       // see checkShadow
-	hadContent           bool       // of a shadowed node: the last result of hasContent
-	atHardLimit          bool       // as last reported to limitWatchers
-	flowStopped          bool       // flow control has stopped the senders
-	hasDetachedConsumers bool       // readyConsumers may contain detached links
-	hasUnclaimedOffers   bool       // a consumer has detached or was paused, so offered messages may have no consumer
+	listing              listingState
+	atHardLimit          bool // as last reported to limitWatchers
+	flowStopped          bool // flow control has stopped the senders
+	hasDetachedConsumers bool // readyConsumers may contain detached links
+	hasUnclaimedOffers   bool // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
@@ -83,8 +81,10 @@ func (n *node) service(k *core) {
 	if n.role == queue.Copy && !n.q.Gone() {
 		n.followParent(k)
 	}
-	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != n.orphaned && n.q.Definition.Waypoint {
-		n.orphaned = orphaned
+	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != (n.listing == orphanedReplica) && n.q.Definition.Waypoint {
+		if n.listing = usualListing; orphaned {
+			n.listing = orphanedReplica
+		}
 		k.opts.Moved(n.q.Definition.Name)
 	}
 	if n.isAnchor && !n.q.Gone() {

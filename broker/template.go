@@ -331,7 +331,7 @@ func (n *node) isListedByName(k *core) bool {
 	if t == nil {
 		return n.removedTemplate(k) != ""
 	}
-	if n.shadowed && n.hadContent {
+	if n.listing == shadowedWithContent {
 		return true
 	}
 	anchor := k.anchorOf(t)
@@ -341,27 +341,30 @@ func (n *node) isListedByName(k *core) bool {
 	return d.Feed.Bridge != "" && (anchor == nil || anchor.q.Definition.Feed.Bridge == "")
 }
 
-// checkShadow asks whether other brokers' names hide a template's queue or topic. It is then listed by name while it has content.
+// checkShadow asks the router whether other brokers' names hide a template's queue or topic. It is then listed by name while it has content:
+// a queue's messages, or a topic's subscriptions.
 func (n *node) checkShadow(k *core) {
-	t := n.creatingTemplate(k)
-	n.shadowed = t != nil && k.opts.Shadowed != nil && k.opts.Shadowed(address.Plain(n.q.Definition.Name), t.key())
-	n.hadContent = n.shadowed && n.hasContent()
+	if n.isShadowed() {
+		n.listing = usualListing
+	}
+	if t := n.creatingTemplate(k); t != nil && k.opts.Shadowed != nil && k.opts.Shadowed(address.Plain(n.q.Definition.Name), t.key()) {
+		n.listing = n.shadowByContent()
+	}
 }
 
 // followContent has the router list or withdraw a shadowed queue or topic that has got its first content or lost its last.
 func (n *node) followContent(k *core) {
-	if n.shadowed && n.hadContent != n.hasContent() {
-		n.hadContent = !n.hadContent
+	if n.isShadowed() && n.listing != n.shadowByContent() {
+		n.listing = n.shadowByContent()
 		k.opts.Moved(n.q.Definition.Name)
 	}
 }
 
-// hasContent reports whether a queue has messages, or a topic subscriptions.
-func (n *node) hasContent() bool {
-	if n.topic != nil {
-		return len(n.topic.subscriptions) > 0
+func (n *node) shadowByContent() listingState {
+	if (n.topic != nil && len(n.topic.subscriptions) > 0) || n.q.Stats().Count > 0 {
+		return shadowedWithContent
 	}
-	return n.q.Stats().Count > 0
+	return shadowedAndEmpty
 }
 
 // isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone.
