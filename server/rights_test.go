@@ -246,6 +246,7 @@ func (n guardedNetwork) queueRoutes() (routes []guardedRoute) {
 				ApplicationProperties: request("GET-TYPES", ""), Value: map[string]any{},
 			})
 		}
+		n.awaitAgent(t, "A") // or the admin's reply could reach the next identity's receiver
 		m, err := inbox.Receive(victim.ctx, nil)
 		if err != nil {
 			t.Fatal(err)
