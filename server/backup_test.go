@@ -14,6 +14,7 @@ import (
 	"github.com/Azure/go-amqp"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
 	"qdrouter/management/client"
@@ -215,7 +216,9 @@ func TestCheckOfAStoreChangesNothing(t *testing.T) {
 	single, member := t.TempDir(), t.TempDir()
 	start(t, storedQueue(single)).shutDown()
 	leader, _ := startMembers(t, member)
-	eventually(t, "the queue in the store", func() bool { return len(leader.Cluster("b1").Definitions()) == 2 }) // with the commit journal
+	eventually(t, "the queue in the store", func() bool {
+		return slices.ContainsFunc(leader.Cluster("b1").Definitions(), func(d queue.Definition) bool { return d.Name == "q" })
+	})
 	leader.shutDown()
 	for _, dir := range []string{single, member} {
 		list := func() (files []string) {
