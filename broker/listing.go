@@ -101,6 +101,44 @@ func (n *node) reportFirstSubscription(k *core) {
 	}
 }
 
+// DurableSubscriptions returns the durable subscriptions of a topic, or of the topics that routers reach through a template. ok is false
+// if the broker is closed or is not its cluster's leader.
+func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscription, ok bool) {
+	if b.Where() != nil {
+		return nil, false
+	}
+	k := b.lock()
+	defer k.unlock()
+	add := func(topic *node) {
+		for _, n := range topic.topic.subscriptions {
+			s, user := &n.q.Definition.Subscription, routedUser
+			if n.onDemand != nil {
+				user = n.onDemand.user
+			}
+			if s.Durable && n.role == queue.Live {
+				all = append(all, queuelink.Subscription{
+					Client: queuelink.TopicClient{Tenant: s.Tenant, Container: s.Client, Name: s.Name},
+					Topic:  address.Plain(s.Topic), Selector: s.Selector, NoLocal: s.NoLocal, Shared: s.Shared, User: user,
+				})
+			}
+		}
+	}
+	if !key.Template {
+		if n := k.lookup(key.Name); n != nil && n.topic != nil {
+			add(n)
+		}
+		return all, !k.closed
+	}
+	for _, topic := range k.topics.byName {
+		if n := topic.node; n != nil && !n.isListedByName(k) {
+			if t := n.creatingTemplate(k); t != nil && t.key() == key.Name {
+				add(n)
+			}
+		}
+	}
+	return all, !k.closed
+}
+
 // A queue's next sequence number also carries two facts, which every release thus stores and replicates. Its high bits are the epoch; see
 // [queue.Queue.Epoch]. If it never has messages, as a topic or a template's record, the low bits are the time of its creation.
 

@@ -39,7 +39,7 @@ var directoryTypes = []EntityType{
 		Description: "a name that means different things at two brokers of the network",
 		Attributes: []Attribute{
 			{Name: "conflict", Type: String, Wire: "string", Head: "conflict",
-				Description: "kind: it is a queue at one broker and a topic at the other, and takes no new links; durability: it is durable at broker, and in memory at otherBroker"},
+				Description: "kind: it is a queue at one broker and a topic at the other, and takes no new links; durability: it is durable at broker, and in memory at otherBroker; subscriptions: it is a topic whose publishers wait until otherBroker has copied its subscriptions to broker"},
 			{Name: "template", Type: Boolean, Wire: "boolean",
 				Description: "whether the name is the prefix of templates"},
 			{Name: "broker", Type: String, Wire: "string", Head: "broker",

@@ -83,10 +83,20 @@ var nameConflictColumns = columns[directory.Conflict]{
 	"identity":    func(c *directory.Conflict) any { return nounOf(c.Key, &c.First) + "/" + c.Name },
 	"type":        func(*directory.Conflict) any { return longNameConflict },
 	"template":    func(c *directory.Conflict) any { return c.Template },
-	"conflict":    func(c *directory.Conflict) any { return map[bool]string{true: "kind", false: "durability"}[c.OfKind] },
+	"conflict":    conflictKind,
 	"broker":      func(c *directory.Conflict) any { return router.BrokerName(c.First.Host) },
 	"otherBroker": func(c *directory.Conflict) any { return router.BrokerName(c.Second.Host) },
 	"description": func(c *directory.Conflict) any { return describeConflict(c) },
+}
+
+func conflictKind(c *directory.Conflict) any {
+	switch {
+	case c.OfKind:
+		return "kind"
+	case c.Unmerged:
+		return "subscriptions"
+	}
+	return "durability"
 }
 
 func nameConflictRows(a *Agent, _ Asker) table {
@@ -137,6 +147,9 @@ func describeConflict(c *directory.Conflict) string {
 	first, second := nounOf(c.Key, &c.First), nounOf(c.Key, &c.Second)
 	if c.OfKind {
 		return fmt.Sprintf("'%s' is a %s at %v and a %s at %v, so new links to it are refused", c.Name, first, c.First.Host, second, c.Second.Host)
+	}
+	if c.Unmerged {
+		return fmt.Sprintf("Publishers of the %s '%s' wait until %v has copied its subscriptions to %v", first, c.Name, c.Second.Host, c.First.Host)
 	}
 	return fmt.Sprintf("The %s '%s' is durable at %v and in memory at %v, where a restart loses its messages", first, c.Name, c.First.Host, c.Second.Host)
 }

@@ -24,6 +24,10 @@ const (
 	BlockedMemory     = "memory"      // buffered messages have nearly used up messageMemory
 	BlockedRefused    = "refused"     // a link to the address was refused recently
 	BlockedBrokerDown = "broker-down" // the address's broker is not connected; reported through Options.Outages
+
+	blockedMerging       = "merging"        // a topic's publishers wait until one of its brokers has all its subscriptions
+	blockedMergeFailed   = "merge-failed"   // that broker has refused one of them
+	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
 )
 
 // Blocked explains why messages wait on a link or at an address, and names the peer that is responsible.

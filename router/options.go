@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/linkstate"
 )
 
@@ -124,6 +125,10 @@ type Options struct {
 	// [Router.StandingOf] has. They must not block or call the router.
 	DirectoryChanged func()
 	StandingChanged  func(broker string, key directory.Key)
+
+	// Subscriptions, if not nil, returns the durable subscriptions that one of this router's brokers has for a topic, or for the topics of
+	// a template. ok is false if the broker cannot tell now. It is called outside the core.
+	Subscriptions func(broker string, key directory.Key) (all []queuelink.Subscription, ok bool)
 }
 
 // ConnOptions describe one connection to the router. They do not change after the connection is created.

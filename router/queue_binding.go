@@ -129,7 +129,7 @@ func (r *core) newClientBinding(l *link, a *amqp.Attach, name string) *queueBind
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (d *queueDirectory) adoptLinks(name string) (count int) {
 	q := d.lookup(name)
-	if q == nil || len(q.Holders) == 0 {
+	if q == nil {
 		return 0
 	}
 	var links []*link
@@ -268,13 +268,27 @@ func (b *queueBinding) reconcileWithoutBrokerLinks(ifSelective *amqp.Error) {
 	}
 }
 
-// holdEntry returns the address entry that has the link's statistics, and pins it in the table until releaseEntry.
-func (b *queueBinding) holdEntry() *addressEntry {
-	phase, egress := b.r.waypointPhases(b.name)
-	if !b.isSender() && !b.template {
+// entryKey returns the key of the link's side of the queue's waypoint. Once the queue is gone, and unless the configuration has a waypoint
+// or makes the address unavailable, that is the key that a new link would get.
+func (b *queueBinding) entryKey() address.Key {
+	r := b.r
+	phase, egress := r.waypointPhases(b.name)
+	cfg := r.configFor(b.name)
+	ordinary := (cfg == nil && r.resolver.defaultDist != Unavailable) || (cfg != nil && cfg.Distribution != Unavailable && cfg.IngressPhase == cfg.EgressPhase)
+	switch {
+	case ordinary && b.relay == "" && !b.template && !r.queues.mayServe(b.name):
+		if cfg != nil {
+			phase += byte(cfg.IngressPhase)
+		}
+	case !b.isSender() && !b.template:
 		phase = egress
 	}
-	key := address.MobileKey(phase, b.name)
+	return address.MobileKey(phase, b.name)
+}
+
+// holdEntry returns the address entry that has the link's statistics, and pins it in the table until releaseEntry.
+func (b *queueBinding) holdEntry() *addressEntry {
+	key := b.entryKey()
 	if b.entry != nil && b.entry.key == key {
 		return b.entry
 	}
@@ -380,14 +394,14 @@ func (b *queueBinding) leaveWaypoint() {
 
 // useWaypoint binds the link to the address table, on its side of the queue's waypoint.
 func (b *queueBinding) useWaypoint() {
-	if b.waypoint {
+	if b.waypoint && b.entry.key == b.entryKey() {
 		return
 	}
 	for _, x := range slices.Clone(b.links) {
 		x.retire()
 	}
 	r, l := b.r, b.client
-	if l.bound { // it was adopted, and may be at the wrong phase
+	if l.bound { // it may be at the wrong phase
 		b.leaveWaypoint()
 	}
 	b.replyToAttach(nil)

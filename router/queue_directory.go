@@ -38,6 +38,7 @@ type queueDirectory struct {
 	recordSet
 	hostedBrokers
 	exchanges     map[*Conn]*listExchange
+	merges        map[directory.Merge]*merge
 	confirmations map[string]chan<- directory.Confirmation // by wave
 	inferences    map[string]*inference                    // by queue name
 
@@ -59,6 +60,7 @@ func (d *queueDirectory) init(r *core) {
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
+	d.merges = map[directory.Merge]*merge{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]struct{}{}, map[string]struct{}{}
 }
 
@@ -97,6 +99,9 @@ func (d *queueDirectory) reconcile() {
 	d.update()
 	names, all := d.changed, d.changedAll
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
+	if all || len(names) > 0 {
+		d.updateMerges()
+	}
 	if all {
 		for name := range d.inferences {
 			names[name] = struct{}{}
@@ -192,13 +197,17 @@ func (d *queueDirectory) updateInUse() {
 	d.inUse.Store(d.onlineRecords > 0 || d.brokered.Load() > 0 || d.names.KnowsBroker())
 }
 
-// countBrokered adds n to the number of address configurations that make clients wait for a broker, if cfg is one.
-func (d *queueDirectory) countBrokered(cfg *AddressConfig, n int32) {
+// configChanged handles an address configuration that was added, with n 1, or removed, with n -1.
+func (d *queueDirectory) configChanged(cfg *AddressConfig, n int32) {
+	if d.bindings[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
+		d.changed[cfg.Pattern] = struct{}{}
+		d.scheduleReconcile()
+	}
 	if cfg.Brokered {
 		d.brokered.Add(n)
 		d.updateInUse()
 		d.version.Add(1)
-		d.changedAll = true
+		d.changedAll, d.mayHaveUnbound = true, true
 		d.scheduleReconcile()
 	}
 }

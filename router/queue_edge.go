@@ -27,7 +27,7 @@ type pendingRecords map[queuelink.Record]struct{}
 
 // sendingOrder ranks a change of a record, so that a peer never takes a topic for a queue, nor uses a host before it has its other records.
 func sendingOrder(rec queuelink.Record, added bool) int {
-	qualifies := rec.Kind == queuelink.Topic || rec.Kind == queuelink.TopicTemplate || rec.Kind == queuelink.Serves
+	qualifies := rec.Kind.Qualifies()
 	switch {
 	case added && qualifies, !added && rec.Kind.OfHost():
 		return 0

@@ -29,13 +29,14 @@ type hostedBroker struct {
 	states    bool // it states its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
 	removals  map[directory.Key]struct{} // the names that stay until the last hold ends
+	claims    map[directory.Key]struct{} // the names that have a record of their claim
 	announced queuelink.Record
 }
 
 func (d *queueDirectory) hostedBroker(name string) *hostedBroker {
 	b := d.hosted[name]
 	if b == nil {
-		b = &hostedBroker{names: map[directory.Key]directory.Entry{}, removals: map[directory.Key]struct{}{}}
+		b = &hostedBroker{names: map[directory.Key]directory.Entry{}, removals: map[directory.Key]struct{}{}, claims: map[directory.Key]struct{}{}}
 		b.Host = queuelink.NewHost(d.r.opts.ID, name)
 		d.hosted[name] = b
 	}
@@ -62,6 +63,7 @@ func (d *queueDirectory) describe(b *hostedBroker, h directory.Header, states bo
 		}
 	})
 	b.Header, b.states = h, states
+	d.announceClaims(b)
 	if !b.described {
 		b.described = true
 		for key, e := range b.names {
@@ -178,6 +180,9 @@ func (r *Router) RemoveBroker(broker string) {
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, &e, nil)
 		}
+		for key := range b.claims {
+			d.setOrigin(directory.ClaimRecord(b.Host, key), recordOrigin{}, false)
+		}
 		d.announce(b.announced, directory.Announcement{}, b.Host, recordOrigin{})
 		if b.states {
 			d.change(func() { d.names.Withdraw(b.ID) })
@@ -239,8 +244,8 @@ func (r *Router) OwnEpoch(name string) uint32 {
 	return d.names.OwnEpoch(name)
 }
 
-// updateStandings calls Options.StandingChanged for this router's names whose standing has changed, and for the names that may
-// have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
+// updateStandings updates the records of claims. It calls Options.StandingChanged for this router's names whose standing has changed,
+// and for the names that may have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
 func (d *queueDirectory) updateStandings(c *directory.Changes) {
 	notify := d.r.opts.StandingChanged
 	if notify == nil {
@@ -263,11 +268,13 @@ func (d *queueDirectory) updateStandings(c *directory.Changes) {
 		}
 		for name := range c.Names {
 			check(directory.Key{Name: name})
+			d.announceClaim(b, directory.Key{Name: name})
 			if b.states && d.names.MayShadow(name, b.ID) {
 				notify(broker, directory.Key{Name: name})
 			}
 		}
 		if b.states && c.Templates {
+			d.announceClaims(b)
 			notify(broker, directory.Key{Template: true})
 		}
 		if !c.All {

@@ -165,18 +165,24 @@ func (r *Router) HasNeighbours() (has bool) {
 // ConfirmNames returns a channel that gets a value once all reachable routers can use the present names of one of this router's brokers. It
 // gets none if that takes longer than limit. The channel is nil if no other router is connected.
 func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directory.Confirmation {
-	var done chan directory.Confirmation
+	var done <-chan directory.Confirmation
 	r.callCore(func(r *core) {
 		d := &r.queues
 		if b := d.hosted[broker]; b != nil && b.states && len(r.open.routers) > 0 {
-			wave := RandomName()
-			done = make(chan directory.Confirmation, 1)
-			d.confirmations[wave] = done
-			r.after(limit, func() { delete(d.confirmations, wave) })
+			var wave string
+			wave, done = d.newWave(limit)
 			d.startWave(wave, b.ID)
 		}
 	})
 	return done
+}
+
+// newWave returns the id for a wave, and the channel that gets its result unless it takes longer than limit.
+func (d *queueDirectory) newWave(limit time.Duration) (wave string, done <-chan directory.Confirmation) {
+	wave, result := RandomName(), make(chan directory.Confirmation, 1)
+	d.confirmations[wave] = result
+	d.r.after(limit, func() { delete(d.confirmations, wave) })
+	return wave, result
 }
 
 // startWave starts a wave. An edge router first waits until its interior router has its records, from which that may write the list.

@@ -76,7 +76,10 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	if s.noun = "queue"; q.IsTopic() {
 		s.noun = "topic"
 	}
-	away := q.Offline(false)
+	away, rivals := q.Offline(false), q.Rivals()
+	if len(rivals) > 0 { // only these brokers keep the publishers waiting
+		away = (&directory.Name{Holders: q.Holders[:1+len(rivals)]}).Offline(false)
+	}
 	switch other := q.OtherKind(); {
 	case len(q.Holders) == 0:
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
@@ -85,15 +88,17 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
 	case away != nil && (q.IsTopic() || len(q.Hosts(false)) == 0):
-		who := "is unavailable: its broker is stopped or unreachable. Clients"
+		code, who := BlockedBrokerDown, "is unavailable: its broker is stopped or unreachable. Clients"
 		if len(q.Hosts(true)) > 0 {
-			who = "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
+			code, who = blockedSecondaryDown, "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
 		}
 		router, _ := away.Host.Names()
-		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
+		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
 			"The %s %s %s wait for %v, which router %s has not reached for %s. "+
 				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, d.r.opts.ID,
 			formatDuration((d.now()-away.OfflineSince())*int64(time.Millisecond)), ForgetCommand(away.Host))}
+	case len(rivals) > 0:
+		s.blocked = d.describeMerge(name, q, rivals[0])
 	case len(q.Used(false)) == 0:
 		router, _ := q.Holders[0].Host.Names()
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(

@@ -169,7 +169,7 @@ var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Descriptio
 // A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
 type brokerRequest struct {
 	r        *core
-	client   *link
+	near     *session // see brokerSession
 	host     queuelink.Host
 	attach   amqp.Attach
 	link     *Link
@@ -245,7 +245,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		}
-		x := &brokerRequest{r: r, client: client, host: host, patience: patience}
+		x := &brokerRequest{r: r, near: client.sess, host: host, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
@@ -269,7 +269,7 @@ func (x *brokerRequest) send() {
 		x.done(nil, errNoRoute)
 		return
 	}
-	link, err := x.r.attachToBroker(to, x.client.sess, &x.attach, x)
+	link, err := x.r.attachToBroker(to, x.near, &x.attach, x)
 	if err != nil {
 		x.done(nil, err)
 		return

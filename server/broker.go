@@ -12,6 +12,8 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/config"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/transport"
@@ -173,6 +175,14 @@ func (s *Server) Broker(name string) *broker.Broker {
 		return m.Broker
 	}
 	return nil
+}
+
+// subscriptions implements [router.Options.Subscriptions].
+func (s *Server) subscriptions(name string, key directory.Key) ([]queuelink.Subscription, bool) {
+	if b := s.Broker(name); b != nil {
+		return b.DurableSubscriptions(key)
+	}
+	return nil, false
 }
 
 // closeBrokers closes the brokers that are not clustered. It runs after their connections have ended, so that every accepted

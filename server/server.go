@@ -155,6 +155,7 @@ func (s *Server) applyConfig() error {
 		Outages:             s.outages,
 		DirectoryChanged:    s.state.directoryChanged,
 		StandingChanged:     func(broker string, key directory.Key) { s.agent.StandingChanged(broker, key) },
+		Subscriptions:       s.subscriptions,
 		Net: linkstate.Config{
 			HelloInterval:  time.Duration(rt.Int("helloIntervalSeconds")) * time.Second,
 			HelloMaxAge:    time.Duration(rt.Int("helloMaxAgeSeconds")) * time.Second,

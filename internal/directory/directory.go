@@ -24,7 +24,7 @@ type Directory struct {
 	usages    map[string]usage         // of each sponsor; see ID.sponsorPart
 	holders   map[Key][]*list          // the lists that have an entry for a key
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
-	contested map[Key]struct{}         // the keys that are in several lists
+	contested map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
 
 	ownLineages map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
 
@@ -72,7 +72,7 @@ func (d *Directory) Update() Changes {
 	}
 	d.updateHostsAndSources()
 	d.restoreLineages()
-	d.markPrimaries()
+	d.reviewClaims()
 	d.updateHostsAndSources()
 	d.advanceWaves()
 	c := d.changes
@@ -147,7 +147,7 @@ func (d *Directory) scheduleSweep() {
 func (d *Directory) ensure(h Header) *list {
 	l := d.lists[h.ID]
 	if l == nil {
-		l = &list{Header: h, entries: map[Key]Entry{}, offlineSince: d.Now()}
+		l = &list{Header: h, entries: map[Key]Entry{}, primaries: map[Key]primaryRef{}, winners: map[Key]primaryRef{}, offlineSince: d.Now()}
 		d.lists[h.ID] = l
 		d.account(l, 1)
 		d.indexByRouter(l, true)
@@ -189,10 +189,13 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	if e != nil {
 		holders = append(holders, l)
 	}
+	if e == nil || e.Use == Unused || !e.serves() {
+		l.dropPrimary(key)
+	}
 	if d.holders[key] = holders; len(holders) == 0 {
 		delete(d.holders, key)
 	}
-	if len(holders) > 1 {
+	if len(holders) > 1 || (len(holders) == 1 && holders[0].entries[key].meetsTemplates()) {
 		d.contested[key] = struct{}{}
 	} else {
 		delete(d.contested, key)
@@ -252,6 +255,16 @@ func (d *Directory) askFor(id ID) {
 }
 
 func (d *Directory) isOnline(id ID) bool { return len(d.serving[id]) > 0 }
+
+// isRestricted reports whether this is an edge router whose interior router takes no lists from it.
+func (d *Directory) isRestricted() bool {
+	for p := range d.peers {
+		if p.takesNoLists {
+			return true
+		}
+	}
+	return false
+}
 
 // isLocal reports whether a host is a broker of this router, now or formerly.
 func (d *Directory) isLocal(h queuelink.Host) bool {

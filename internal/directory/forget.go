@@ -35,11 +35,8 @@ func (d *Directory) Forget(id ID) error {
 		return ErrUnknown
 	case l.owned || d.isOnline(id):
 		return ErrOnline
-	}
-	for p := range d.peers {
-		if p.takesNoLists {
-			return ErrRestricted
-		}
+	case d.isRestricted():
+		return ErrRestricted
 	}
 	if l.Author == ByObserver { // other observers have numbered their versions by their own clocks
 		l.version = max(l.version, uint64(d.Now()))

@@ -58,6 +58,9 @@ type Lineage struct {
 
 func (e *Entry) serves() bool { return e.Role == Live || e.Role == Draining }
 
+// meetsTemplates reports whether another broker's template can replace the entry, or take its publishes.
+func (e Entry) meetsTemplates() bool { return e.OfTemplate && (e.Topic || e.Queue != 0) }
+
 // An Author says who has written a list.
 type Author uint8
 
@@ -135,6 +138,10 @@ type list struct {
 	shown     uint64 // the highest version of an owned list that another router has shown
 	restateAt int64  // when an owned list is raised above shown; 0 = no need
 	restated  int64  // when that last happened
+
+	// For the subscribed topics of an owned list, the other broker whose claim comes first.
+	primaries map[Key]primaryRef // of those that this list does not claim
+	winners   map[Key]primaryRef // of those that it does
 }
 
 // A change is one step in the history of a list.

@@ -14,9 +14,9 @@ const (
 // State makes this router the author of a list, and replaces its header and entries in one step.
 func (d *Directory) State(h Header, entries map[Key]Entry) {
 	l := d.ensure(h)
-	l.owned = true
+	l.owned, d.changes.All = true, d.changes.All || !l.owned // see reviewClaims
 	d.setHeader(l, h)
-	for key, e := range entries { // first, so that a removed template passes its use on to its topics
+	for key, e := range entries {
 		d.setKeepingFence(l, key, &e)
 	}
 	for key := range l.entries {
@@ -101,6 +101,8 @@ func (d *Directory) restoreLineages() {
 func (d *Directory) Release(id ID) {
 	l := d.lists[id]
 	l.owned, l.restateAt = false, 0
+	clear(l.primaries)
+	clear(l.winners)
 	d.askFor(id)
 }
 

@@ -222,6 +222,7 @@ func (p *Peer) Receive(message []byte) error {
 				return errOrder
 			}
 			p.summarized, p.takesNoLists = true, r.flag() && p.relation == Uplink
+			p.d.changes.All = p.d.changes.All || p.takesNoLists // see rankClaims
 			for id := range p.d.lists {
 				p.pending[id] = struct{}{}
 			}

@@ -66,11 +66,14 @@ const (
 	kindDraining
 	kindStandby
 	kindTopic
+	kindClaim
+
+	ofTopics = kindTopic | kindClaim // these only qualify the others
 )
 
 var kindsOfRecords = map[queuelink.Kind]kinds{
 	queuelink.Live: kindLive, queuelink.Template: kindLive, queuelink.Draining: kindDraining, queuelink.Standby: kindStandby,
-	queuelink.Topic: kindTopic, queuelink.TopicTemplate: kindTopic,
+	queuelink.Topic: kindTopic, queuelink.TopicTemplate: kindTopic, queuelink.TopicClaim: kindClaim, queuelink.TemplateClaim: kindClaim,
 }
 
 // KeyOf returns the key that a record is about. ok is false if it is not about a host's name.
@@ -97,9 +100,20 @@ func Records(host queuelink.Host, key Key, e *Entry) (records []queuelink.Record
 	return append(records, queuelink.Record{Kind: role, Host: host, Name: key.Name})
 }
 
+// ClaimRecord returns the record by which a host says that [Directory.Claims] is true for a key.
+func ClaimRecord(host queuelink.Host, key Key) queuelink.Record {
+	if key.Template {
+		return queuelink.Record{Kind: queuelink.TemplateClaim, Host: host, Name: key.Name}
+	}
+	return queuelink.Record{Kind: queuelink.TopicClaim, Host: host, Name: key.Name}
+}
+
 // entry returns what the records say. They do not state durability, so the name is taken to have it.
 func (k kinds) entry() Entry {
-	e := Entry{Role: Standby, Topic: k&kindTopic != 0, Durable: true}
+	e := Entry{Role: Standby, Topic: k&ofTopics != 0, Durable: true}
+	if k&kindClaim != 0 {
+		e.Use = Primary
+	}
 	if k&kindLive != 0 {
 		e.Role = Live
 	} else if k&kindDraining != 0 {
@@ -217,8 +231,8 @@ func (d *Directory) transcribe(s *source) {
 	for key, p := range changed {
 		believed := p == Withdrawn || (wasFollower && p != Present) || (p == Removed && (h.reachable || h.announcement.ID != ""))
 		switch heard := s.heard[key]; {
-		case heard != 0 && p == Present, heard&^kindTopic != 0 && (believed || h.reachable):
-			entries[key] = d.entryToList(s, h, key)
+		case heard != 0 && p == Present, heard&^ofTopics != 0 && (believed || h.reachable):
+			entries[key] = d.entryToList(s, h, key, believed)
 		case believed:
 			entries[key] = nil
 		default:
@@ -237,17 +251,22 @@ func (d *Directory) transcribe(s *source) {
 	d.write(s, entries)
 }
 
-// entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless.
-func (d *Directory) entryToList(s *source, h *host, key Key) *Entry {
+// entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless. removed
+// means that one of them has ended.
+func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entry {
 	var old, template Entry
 	if l := d.lists[d.listOf(s.Source).ID]; l != nil {
 		old, template = l.entries[key], l.templateOf(key.Name)
 	}
 	e := s.heard[key].entry()
 	e.Topic = e.Topic || (old.Topic && !s.trusted) // an older router sends records in any order
+	if e.Topic && !s.trusted && !removed {
+		e.Use = max(e.Use, old.Use)
+	}
 	if stated := d.announcedBy(s); stated != nil {
 		known, listed := stated.entries[key]
-		if listed && known.Role != deleted && (h.announcement.Version == 0 || (known.Role == e.Role && known.Topic == e.Topic)) {
+		agrees := known.Role == e.Role && known.Topic == e.Topic && (known.claims() == e.claims() || !s.trusted)
+		if listed && known.Role != deleted && (h.announcement.Version == 0 || agrees) {
 			return nil
 		}
 	}
@@ -285,7 +304,7 @@ func (d *Directory) Supports(rec queuelink.Record) bool {
 	}
 	key, _ := KeyOf(rec)
 	for _, l := range d.holders[key] {
-		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind] != kindTopic) {
+		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind]&ofTopics == 0) {
 			return true
 		}
 	}

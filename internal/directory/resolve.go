@@ -17,6 +17,7 @@ type Holder struct {
 	Host     queuelink.Host
 	Online   []queuelink.Host // where it can be reached; none = it is offline
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
+	byPrefix bool             // it has a template for a name that other brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
@@ -52,7 +53,7 @@ func (d *Directory) Lists(key Key) bool {
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
 func (d *Directory) Resolve(name string) *Name {
 	n := d.resolveWithTemplate(Key{Name: name})
-	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() }) {
+	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() && !(h.Replaced && h.OfTemplate) }) {
 		return n
 	}
 	if key, ok := d.matchTemplate(name); ok {
@@ -84,7 +85,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 		if h.Role == deleted {
 			continue
 		}
-		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return d.fences(other, l, key) })
+		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return d.fences(other, l, key) }) || d.isLeftBehind(l, key)
 		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
 			h.Role = Standby
 		}
@@ -93,12 +94,12 @@ func (d *Directory) resolveKey(key Key) *Name {
 	if len(holders) == 0 {
 		return nil
 	}
-	d.followPrimary(holders, key)
-	return &Name{key, rankHolders(holders)}
+	d.awaitSwitchover(holders, key)
+	return &Name{key, d.rankHolders(holders)}
 }
 
 // rankHolders removes the holders that others stand in for, and sorts the rest.
-func rankHolders(holders []Holder) []Holder {
+func (d *Directory) rankHolders(holders []Holder) []Holder {
 	if len(holders) < 2 {
 		return holders
 	}
@@ -110,6 +111,7 @@ func rankHolders(holders []Holder) []Holder {
 		return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(a.Use != Primary, b.Use != Primary), compareBool(!a.Durable, !b.Durable),
 			cmp.Compare(a.Since, b.Since), cmp.Compare(b.list.Author, a.list.Author), cmp.Compare(a.list.ID, b.list.ID))
 	})
+	d.rankClaims(holders)
 	return holders
 }
 
@@ -228,8 +230,11 @@ func (n *Name) Used(sender bool) (used []*Holder) {
 	return used
 }
 
-// Hosts returns the reachable hosts to which a sender or a receiver must be connected.
+// Hosts returns the reachable hosts to which a sender or a receiver must be connected. A publisher has none while there are [Name.Rivals].
 func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
+	if sender && n.IsTopic() && len(n.Rivals()) > 0 {
+		return nil
+	}
 	for _, h := range n.Used(sender) {
 		for _, host := range h.Online {
 			if !slices.Contains(hosts, host) {
@@ -281,7 +286,7 @@ func (d *Directory) TopicHosts() (hosts []queuelink.Host, incomplete bool) {
 type Standing struct {
 	Replaced  bool   // see [Holder.Replaced]
 	Epoch     uint32 // of the entry that is replaced
-	Secondary bool   // it is a topic whose publishers use another broker
+	Secondary bool   // it is a topic whose publishers use another broker, or wait for a merge
 }
 
 // StandingOf returns the standing of a list's entry.
@@ -298,37 +303,41 @@ func (d *Directory) StandingOf(id ID, key Key) Standing {
 		case h.list.ID != id:
 		case h.Replaced:
 			return Standing{Replaced: true, Epoch: h.Epoch}
-		case h.Topic && h.Role == Live && i > 0:
+		case h.Topic && h.Role == Live && (i > 0 || len(n.Rivals()) > 0):
 			return Standing{Secondary: true}
 		}
 	}
 	return Standing{}
 }
 
-// Contested returns the keys that are in several lists.
+// Contested returns the keys that several brokers may have.
 func (d *Directory) Contested() iter.Seq[Key] { return maps.Keys(d.contested) }
 
 // A Conflict is a name that has two meanings.
 type Conflict struct {
 	Key
 	// OfKind means that it is a topic at one broker and a queue at the other. Otherwise it is durable at First and in memory at Second.
-	OfKind        bool
+	OfKind bool
+	// Unmerged means instead that it is a topic, and that Second is one of its [Name.Rivals].
+	Unmerged      bool
 	First, Second Holder
 }
 
 // Conflicts returns the names that have two meanings, sorted.
 func (d *Directory) Conflicts() (all []Conflict) {
 	for key := range d.contested {
-		n := d.resolveKey(key)
+		n := d.resolveWithTemplate(key)
 		if n == nil {
 			continue
 		}
 		durable := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.serves() && h.Durable && h.list.Author == ByBroker })
 		volatile := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.Role == Live && !h.Durable })
 		if other := n.OtherKind(); other != nil {
-			all = append(all, Conflict{key, true, n.Holders[0], *other})
+			all = append(all, Conflict{Key: key, OfKind: true, First: n.Holders[0], Second: *other})
+		} else if rivals := n.Rivals(); len(rivals) > 0 {
+			all = append(all, Conflict{Key: key, Unmerged: true, First: n.Holders[0], Second: *rivals[0]})
 		} else if volatile >= 0 && durable >= 0 {
-			all = append(all, Conflict{key, false, n.Holders[durable], n.Holders[volatile]})
+			all = append(all, Conflict{Key: key, First: n.Holders[durable], Second: n.Holders[volatile]})
 		}
 	}
 	slices.SortFunc(all, func(a, b Conflict) int {
@@ -350,10 +359,10 @@ func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflic
 	for _, h := range n.Holders {
 		differs := h.Topic != e.Topic || (h.Durable && !e.Durable) || (!h.Durable && e.Durable && h.Role == Live && len(h.Online) > 0)
 		if n.Key != key {
-			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records do not state the use
+			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records state only a claim
 		}
 		if differs && !h.isAt(host) {
-			return &Conflict{n.Key, h.Topic != e.Topic, h, Holder{Entry: e, Host: host}}
+			return &Conflict{Key: n.Key, OfKind: h.Topic != e.Topic, First: h, Second: Holder{Entry: e, Host: host}}
 		}
 	}
 	return nil

@@ -44,17 +44,18 @@ func TestResolve(t *testing.T) {
 		template bool
 		want     string
 	}{
-		"no broker":                {want: "ordinary"},
-		"offline queue":            {holders: []holding{off(at("A", queue))}, want: "queue wait / wait"},
-		"shards":                   {holders: []holding{at("A", queue), at("B", queue)}, want: "queue A B / A B"},
-		"offline shard":            {holders: []holding{off(at("A", queue)), at("B", queue)}, want: "queue B / B"},
-		"draining shard":           {holders: []holding{at("A", Entry{Role: Draining}), at("B", queue)}, want: "queue B / A B"},
-		"only a standby":           {holders: []holding{at("A", Entry{Role: Standby})}, want: "queue wait / wait"},
-		"oldest topic is primary":  {holders: []holding{at("A", newer), at("B", older)}, want: "topic B / A B"},
-		"durable topic is primary": {holders: []holding{at("A", Entry{Topic: true, Since: 1}), at("B", newer)}, want: "topic B / A B"},
-		"subscribed topic stays primary": {
+		"no broker":                      {want: "ordinary"},
+		"offline queue":                  {holders: []holding{off(at("A", queue))}, want: "queue wait / wait"},
+		"shards":                         {holders: []holding{at("A", queue), at("B", queue)}, want: "queue A B / A B"},
+		"offline shard":                  {holders: []holding{off(at("A", queue)), at("B", queue)}, want: "queue B / B"},
+		"draining shard":                 {holders: []holding{at("A", Entry{Role: Draining}), at("B", queue)}, want: "queue B / A B"},
+		"only a standby":                 {holders: []holding{at("A", Entry{Role: Standby})}, want: "queue wait / wait"},
+		"oldest topic is primary":        {holders: []holding{at("A", newer), at("B", older)}, want: "topic B / A B"},
+		"durable topic is primary":       {holders: []holding{at("A", Entry{Topic: true, Since: 1}), at("B", newer)}, want: "topic B / A B"},
+		"subscribed topic stays primary": {holders: []holding{at("A", Entry{Topic: true, Since: 2, Use: Subscribed}), at("B", older)}, want: "topic A / A B"},
+		"rivals": {
 			holders: []holding{at("A", Entry{Topic: true, Since: 2, Use: Subscribed}), with(at("B", older), func(h *holding) { h.Use = Subscribed })},
-			want:    "topic A / A B",
+			want:    "topic wait / A B",
 		},
 		"restricted primary": {
 			holders: []holding{off(with(at("A", older), func(h *holding) { h.Author, h.Dispensable = BySponsor, true })), at("B", newer)}, want: "topic wait / B",
@@ -119,22 +120,6 @@ func TestNameTakesPrecedenceOverTheLongestTemplate(t *testing.T) {
 	}
 	r[1].drop(Key{"jobs.eu", true})
 	n.expect("jobs.eu.north", "queue A / A", r...)
-}
-
-// QUEUE 7.1: the primary keeps its place through restarts, and loses it with its topic.
-func TestPrimaryKeepsItsPlace(t *testing.T) {
-	n := newNetwork(t)
-	r := n.chain("A", "B")
-	key, subscribed := named("x"), func(since int64) Entry { return Entry{Topic: true, Durable: true, Since: since, Use: Subscribed} }
-	r[0].put(key, subscribed(2))
-	r[1].put(key, subscribed(1))
-	for _, x := range r {
-		x.restart(x.Save().Bytes())
-		n.connect(r[0], r[1])
-		n.expect("x", "topic A / A B", r...)
-	}
-	r[0].put(key, subscribed(3))
-	n.expect("x", "topic B / A B", r...)
 }
 
 // QUEUE 2.6

@@ -24,12 +24,9 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 		return n
 	}
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
-		hasPrimary := n.Holders[0].Use == Primary
 		for _, h := range d.resolveKey(match).Holders {
 			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() {
-				if hasPrimary { // the template may have become the primary of its other topics since
-					h.Use = min(h.Use, Subscribed)
-				}
+				h.byPrefix = true
 				n.Holders = append(n.Holders, h)
 			}
 		}
@@ -41,12 +38,27 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 			}
 		}
 	}
-	n.Holders = rankHolders(n.Holders)
+	n.Holders = d.rankHolders(n.Holders)
 	return n
 }
 
+// isLeftBehind reports whether a list's entry is a replicated queue or topic of a template that has since been promoted at another site. That
+// site does not list what its template has created, and this one may no longer have the template.
+func (d *Directory) isLeftBehind(l *list, key Key) bool {
+	e := l.entries[key]
+	if !e.OfTemplate || e.Queue == 0 || !e.serves() {
+		return false
+	}
+	match, ok := d.matchTemplate(key.Name)
+	return ok && slices.ContainsFunc(d.holders[match], func(o *list) bool {
+		template := o.entries[match]
+		return template.Role == Live && template.Epoch > e.Epoch && slices.Contains(l.Logs, template.From)
+	})
+}
+
 // Shadows reports whether routers would overlook a queue or topic that the template with a prefix has created, unless its broker lists it by
-// name. That is so if another broker has declared the name or has a longer template for it, or if only the topic is at its primary here.
+// name. That is so if another broker has declared the name or has a longer template for it, or if the topic claims the publishes
+// here and its template does not.
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
 	if match, _ := d.matchTemplate(name); len(match.Name) > len(prefix) {

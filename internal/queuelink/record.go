@@ -22,10 +22,18 @@ const (
 	// Routers that exchange no lists of names ignore these.
 	Serves  Kind = 'v' // the host belongs to the list of names that the record's name states
 	Capable Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
+
+	TopicClaim    Kind = 'u' // the host's topic of this name claims the publishes
+	TemplateClaim Kind = 'w' // the host's template with this prefix claims those of its topics
 )
 
 // OfTemplate reports whether the name in such a record is a prefix.
-func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate }
+func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate || k == TemplateClaim }
+
+// Qualifies reports whether such a record adds to another one, and must be sent before that.
+func (k Kind) Qualifies() bool {
+	return k == Topic || k == TopicTemplate || k == TopicClaim || k == TemplateClaim || k == Serves
+}
 
 // OfHost reports whether such a record has no name, and holds only while its host is online.
 func (k Kind) OfHost() bool { return k == Online || k == Temporaries || k == Capable }
@@ -57,7 +65,7 @@ func ParseRecord(s string) (r Record, ok bool) {
 		return r, ok && host != "" && name == ""
 	case External:
 		return r, host == "" && name != ""
-	case Live, Draining, Standby, Template, Topic, TopicTemplate, Serves:
+	case Live, Draining, Standby, Template, Topic, TopicTemplate, Serves, TopicClaim, TemplateClaim:
 		return r, host != "" && name != ""
 	}
 	return r, false

@@ -218,6 +218,19 @@ func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Sour
 	return s
 }
 
+// A Subscription is what a router needs to create a broker's durable subscription at another broker.
+type Subscription struct {
+	Client          TopicClient // without an action
+	Topic, Selector string
+	NoLocal, Shared bool
+	User            string // whose quotas it counts against
+}
+
+// Source returns the subscription's source, without an address.
+func (s *Subscription) Source() *amqp.Source {
+	return DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client.Container == "")
+}
+
 // OfferedOnLink returns the capabilities that an attach desires and that queues and topics have, or nil. A client asks on the link
 // if the connection has not offered them.
 func OfferedOnLink(a *amqp.Attach) amqp.Raw {

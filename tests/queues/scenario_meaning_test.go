@@ -213,3 +213,49 @@ func TestRestartedTopicShardLosesNoPublish(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 4.3: a consumer that is attached when its queue ends receives from the ordinary address, and from the next queue of the name.
+func TestConsumerOfAQueueThatEnds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ forgotten, atHome bool }{"deleted": {}, "deleted, at its router": {atHome: true}, "forgotten": {forgotten: true}} {
+		simulated(t, name, func(t *simulation) {
+			n := startStar(t)
+			consumer := map[bool]*router{false: n.site, true: n.home}[c.atHome].connect(t).receiver("orders")
+			consumer.acceptAll()
+			if c.forgotten {
+				n.home.process.Kill()
+				time.Sleep(5 * time.Second)
+				n.hub.agent(t).must("FORGET", "knownBroker", "A:broker", nil)
+			} else {
+				n.home.agent(t).must("DELETE", "queue", "orders", nil)
+			}
+			time.Sleep(3 * time.Second)
+			n.hub.publish("orders", "direct")
+			consumer.expect("direct")
+
+			manager := n.spoke.agent(t)
+			manager.mustCreate("queue", "orders", nil)
+			n.hub.publish("orders", "queued")
+			consumer.expect("queued")
+			manager.await("queue", "orders", attributes{"msgTotalEnqueues": 1})
+		})
+	}
+}
+
+// QUEUE 2.11
+func TestBrokeredAppliesToAttachedLinks(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := interior(t, "B")
+		start(r)
+		s := r.connect(t)
+		consumer, producer := s.receiver("orders"), s.sender(named, "orders")
+		consumer.acceptAll()
+		producer.put(text("direct"))
+		consumer.expect("direct")
+		r.agent(t).mustCreate("router.config.address", "orders", attributes{"prefix": "orders", "brokered": true})
+		time.Sleep(time.Second)
+		r.expectWaiting("orders")
+		producer.expectNoCredit()
+	})
+}

@@ -143,6 +143,19 @@ func (r *router) consume(name string, options []linkOption, want ...string) {
 	s.conn.close()
 }
 
+// consumeInAnyOrder is consume for messages that are at several brokers.
+func (r *router) consumeInAnyOrder(name string, options []linkOption, want ...string) {
+	r.t.Helper()
+	s := dialAs(r.t, r.clients, "archive").session()
+	l := s.receiver(name, options...)
+	l.acceptAll()
+	time.Sleep(10 * time.Second)
+	got := l.unread()
+	slices.SortFunc(got, func(a, b *delivery) int { return slices.Compare(bodies([]*delivery{a}), bodies([]*delivery{b})) })
+	l.check(got, slices.Sorted(slices.Values(want)))
+	s.conn.close()
+}
+
 // expectQueued consumes exactly the given messages from a queue.
 func (r *router) expectQueued(queue string, want ...string) {
 	r.t.Helper()

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -380,4 +381,43 @@ func TestReturnedSiteLeavesARecreatedQueueAlone(t *testing.T) {
 		p.hub.expectQueued("orders", "accepted")
 		p.hub.expectArchived("news", "accepted")
 	})
+}
+
+// QUEUE 2.7: a promoted template fences what the former site's has created, even if that site returns without the template.
+func TestReturnedSiteHasLostItsTemplate(t *testing.T) {
+	t.Parallel()
+	for _, recreated := range []bool{false, true} {
+		simulated(t, fmt.Sprint("recreated ", recreated), func(t *simulation) {
+			p := startSitePair(t, nil, nil)
+			for prefix, entityType := range map[string]string{"events": "topicTemplate", "jobs": "queueTemplate"} {
+				p.first.agent(t).mustCreate(entityType, prefix, attributes{"prefix": prefix, "generateQueueEvents": 2})
+			}
+			p.hub.archive("events.eu")
+			p.hub.publish("jobs.eu", "consumed")
+			p.second.awaitReplica(archiveOf("events.eu"), 0)
+			p.second.awaitReplica("jobs.eu", 1)
+			p.failOver()
+			p.hub.expectQueued("jobs.eu", "consumed")
+			if recreated {
+				p.second.agent(t).must("DELETE", "topic", "events.eu", nil)
+				p.second.agent(t).must("DELETE", "queue", "jobs.eu", nil)
+			}
+			late := []linkOption{durableSubscriber("late")}
+			p.hub.consume("events.eu", late)
+			p.second.process.Terminate(t)
+			start(p.second)
+			time.Sleep(time.Minute)
+			start(p.first)
+			for range 2 {
+				p.first.awaitOnline(p.second)
+				for _, r := range []*router{p.hub, p.first} {
+					r.publish("events.eu", r.id)
+					r.publish("jobs.eu", r.id)
+				}
+				p.hub.consume("events.eu", late, "H", "A")
+				p.hub.expectQueued("jobs.eu", "H", "A")
+				time.Sleep(2 * time.Minute)
+			}
+		})
+	}
 }

@@ -39,7 +39,7 @@ func (n *snapshot) addNameStatus(address string) {
 
 // awaitedBroker returns the name of the offline broker that a router's reason suggests forgetting, or "".
 func (s *routerState) awaitedBroker(why reason) string {
-	if why.code != "broker-down" {
+	if why.code != "broker-down" && why.code != "secondary-down" {
 		return ""
 	}
 	for b := range s.knownBrokers.all() {
@@ -124,12 +124,15 @@ func (x *healthCheck) checkNameConflicts(s *routerState) error {
 		return err
 	}
 	for c := range conflicts.all() {
-		if c.text("conflict") == "kind" {
+		switch c.text("conflict") {
+		case "subscriptions":
+			x.fail(s.router, c.text("description"), s.conflictStep("if this lasts, the log of the router of "+safetext.ShellWord(c.text("otherBroker"))+" has the cause"))
+		case "kind":
 			if a := x.net.addresses[c.text("name")]; a != nil && !c.isTrue("template") {
 				a.twoKinds = true
 			}
 			x.fail(s.router, "The name "+c.text("description"), s.conflictStep("delete or rename one of the two, also in its configuration file"))
-		} else {
+		default:
 			x.warn(s.router, c.text("description"), s.conflictStep("make it durable at "+safetext.ShellWord(c.text("otherBroker"))+", which needs a dataDir, or delete it there"))
 		}
 	}

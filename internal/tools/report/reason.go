@@ -36,9 +36,10 @@ const (
 
 // reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var reasonOrder = []string{
-	"no-leader", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "other-site", "older-router", "mismatch", "not-routed", "queue-full",
-	"unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "ignored",
-	"undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched", "no-subscription", "no-consumer", "no-sender",
+	"no-leader", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
+	"older-router", "mismatch", "not-routed", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
+	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
+	"no-subscription", "no-consumer", "no-sender",
 }
 
 // rank returns the reason's sort key; the lowest is the root cause.
@@ -97,6 +98,10 @@ func (r reason) nextStep() string {
 			"and deletes its temporary queues and non-durable subscriptions", r.option, safetext.ShellWord(r.connection))
 	case "broker-down", "refused":
 		return show("--failures", "")
+	case "merging":
+		return show("--log", "")
+	case "merge-failed":
+		return show("--topics", "")
 	case "other-site", "copy":
 		return show("--replication", "")
 	case "no-leader", "not-stored":

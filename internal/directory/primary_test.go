@@ -1,0 +1,107 @@
+package directory
+
+import "testing"
+
+func topicSince(since int64, use Use) Entry {
+	return Entry{Topic: true, Durable: true, Since: since, Use: use}
+}
+
+// subscribe gives the router's topic a subscription after its creation.
+func (r *router) subscribe(key Key, since int64) {
+	r.put(key, topicSince(since, Unused))
+	r.put(key, topicSince(since, Subscribed))
+}
+
+// merge completes the router's only merge, which must be one with the winner.
+func (r *router) merge(winner *router) {
+	r.net.Helper()
+	merges := r.Merges(r.header.ID)
+	if len(merges) != 1 || merges[0].To != winner.header.Host {
+		r.net.Fatalf("%s has the merges %+v, want one to %s", r.Router, merges, winner.Router)
+	}
+	r.Yield(merges[0])
+	r.net.settle()
+}
+
+// QUEUE 7.1
+func TestClaims(t *testing.T) {
+	key := named("x")
+	subtests(t, map[string]func(*network){
+		"the primary keeps its place through restarts, and loses it with its topic": func(n *network) {
+			r := n.chain("A", "B")
+			r[0].subscribe(key, 2)
+			r[1].subscribe(key, 1)
+			for _, x := range r {
+				x.restart(x.Save().Bytes())
+				n.connect(r[0], r[1])
+				n.expect("x", "topic A / A B", r...)
+			}
+			r[0].put(key, topicSince(3, Unused))
+			n.expect("x", "topic B / A B", r...)
+		},
+		"brokers that meet": func(n *network) {
+			a, b := n.add("A"), n.add("B")
+			a.subscribe(key, 2)
+			b.subscribe(key, 1)
+			n.connect(a, b)
+			n.expect("x", "topic wait / A B", a, b)
+			a.merge(b)
+			n.expect("x", "topic B / A B", a, b)
+		},
+		"a secondary without its state file": func(n *network) {
+			r := n.chain("A", "B")
+			r[0].subscribe(key, 1)
+			r[1].subscribe(key, 2)
+			r[1].restart(nil)
+			n.connect(r[0], r[1])
+			n.expect("x", "topic wait / A B", r...)
+			r[1].merge(r[0])
+			n.expect("x", "topic A / A B", r...)
+		},
+		"a merge waits for its winner": func(n *network) {
+			a, b := n.add("A"), n.add("B")
+			a.subscribe(key, 1)
+			b.subscribe(key, 2)
+			n.cut(n.connect(a, b))
+			n.settle()
+			if merges := b.Merges(b.header.ID); len(merges) > 0 {
+				n.Errorf("merges with an offline broker: %+v", merges)
+			}
+			n.expect("x", "topic wait / B", b)
+		},
+		"a merge with a former winner ends no claim": func(n *network) {
+			a, b, c := n.add("A"), n.add("B"), n.add("C")
+			for i, r := range []*router{a, b, c} {
+				r.subscribe(key, int64(i+1))
+			}
+			n.connect(b, c)
+			outdated := c.Merges(c.header.ID)[0]
+			n.connect(a, b)
+			c.Yield(outdated)
+			b.merge(a)
+			n.expect("x", "topic wait / A B C", a, b, c)
+			c.merge(a)
+			n.expect("x", "topic A / A B C", a, b, c)
+		},
+		"a new primary gets the subscriptions of the others": func(n *network) {
+			r := n.chain("A", "B", "C")
+			r[0].subscribe(key, 3)
+			r[1].subscribe(key, 1)
+			r[2].subscribe(key, 2)
+			r[0].drop(key)
+			n.expect("x", "topic wait / B C", r...)
+			r[2].merge(r[1])
+			n.expect("x", "topic B / B C", r...)
+		},
+		"a template's topic gives way to a template": func(n *network) {
+			a, b := n.add("A"), n.add("B")
+			a.put(named("x.y"), Entry{Topic: true, Durable: true, Since: 1, Use: Subscribed, OfTemplate: true})
+			b.subscribe(Key{"x", true}, 2)
+			n.connect(a, b)
+			n.expect("x.y", "topic wait / A B", a, b)
+			n.expect("x.z", "topic B / B", a, b)
+			a.merge(b)
+			n.expect("x.y", "topic B / A B", a, b)
+		},
+	})
+}

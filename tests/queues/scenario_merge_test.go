@@ -1,0 +1,189 @@
+package queues
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// This file has the scenarios in which the brokers of a topic have different subscriptions (QUEUE 7.1).
+
+// subscriberAt returns the options of the durable subscription that is made at a router.
+func subscriberAt(r *router) []linkOption { return []linkOption{durableSubscriber("at " + r.id)} }
+
+// startApart starts routers that cannot reach any other, and makes a subscription at each.
+func startApart(t *simulation, topic string, routers ...*router) (heal func()) {
+	var heals []func()
+	for _, r := range routers {
+		heals = append(heals, t.cutOff(r))
+		start(r)
+		r.consume(topic, subscriberAt(r))
+	}
+	return func() {
+		for _, heal := range heals {
+			heal()
+		}
+	}
+}
+
+// expectPublishes checks that a publish at each of the routers reaches the subscriptions that were made at the others.
+func expectPublishes(topic string, routers []*router, subscribers ...*router) {
+	var want []string
+	for _, r := range routers {
+		r.publish(topic, r.id)
+		want = append(want, r.id)
+	}
+	for _, r := range subscribers {
+		routers[0].consume(topic, subscriberAt(r), want...)
+	}
+}
+
+func TestBrokersMeetWithDifferentSubscriptions(t *testing.T) {
+	t.Parallel()
+	topic, template := topicSection("news.eu"), section("topicTemplate", attributes{"prefix": "news"})
+	for name, sections := range map[string][]string{
+		"topics":          {topic, topic},
+		"three topics":    {topic, topic, topic},
+		"templates":       {template, template},
+		"three templates": {template, template, template},
+		"topic first":     {topic, template},
+		"template first":  {template, topic},
+		"longer template": {template, section("topicTemplate", attributes{"prefix": "news.eu"})},
+	} {
+		simulated(t, name, func(t *simulation) {
+			hub := interior(t, "H")
+			var hosts []*router
+			for i, s := range sections {
+				hosts = append(hosts, interior(t, fmt.Sprint("R", i), storeSection(t), s).join(hub))
+			}
+			start(hub)
+			startApart(t, "news.eu", hosts...)()
+			time.Sleep(15 * time.Second)
+			expectPublishes("news.eu", append(hosts, hub), hosts...)
+		})
+	}
+}
+
+// The publishers of a broker move to the other one only after its subscriptions have.
+func TestMergeUnderTrafficLosesNoPublish(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		heal := startApart(t, "news", first, second)
+		for i := range 150 {
+			second.consume("news", []linkOption{durableSubscriber(fmt.Sprint("many ", i))})
+		}
+		screen, publisher := second.connect(t).receiver("news"), second.connect(t).sender(named, "news")
+		screen.acceptAll()
+		heal()
+		for _, m := range numbered(400) {
+			publisher.putWithRetry(m)
+			time.Sleep(20 * time.Millisecond)
+		}
+		first.agent(t).await("topic", "news", attributes{"subscriptionCount": 153})
+		time.Sleep(time.Second)
+		screen.check(screen.unread(), numbers(0, 400))
+		for _, options := range [][]linkOption{subscriberAt(second), {durableSubscriber("many 149")}} {
+			second.consumeInAnyOrder("news", options, numbers(0, 400)...)
+		}
+	})
+}
+
+func TestForgottenPrimaryReturns(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		start(first)
+		first.consume("news", subscriberAt(first))
+		start(second)
+		second.awaitOnline(first)
+		first.process.Kill()
+		time.Sleep(5 * time.Second)
+		second.agent(t).must("FORGET", "knownBroker", "A:broker", nil)
+		second.consume("news", subscriberAt(second))
+		start(first)
+		second.awaitOnline(first)
+		expectPublishes("news", []*router{second, first}, first, second)
+	})
+}
+
+// The broker that takes the place of a forgotten primary may lack a subscription that a third one has.
+func TestSuccessorOfAForgottenPrimary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		host := func(id string) *router { return interior(t, id, storeSection(t), topicSection("news")).join(hub) }
+		oldest, primary, third := host("A"), host("B"), host("C")
+		heal := t.cutOff(oldest)
+		start(oldest, hub, primary)
+		time.Sleep(time.Second)
+		start(third)
+		third.awaitOnline(primary)
+		third.consume("news", subscriberAt(third))
+		heal()
+		oldest.awaitOnline(primary, third)
+		hub.consume("news", subscriberAt(hub))
+		primary.process.Kill()
+		time.Sleep(5 * time.Second)
+		hub.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
+		time.Sleep(time.Second)
+		expectPublishes("news", []*router{hub, oldest, third}, third, hub)
+	})
+}
+
+func TestRestrictedEdgeSharesATopic(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]string{
+		"topic": topicSection("site/news/eu"), "template": section("topicTemplate", attributes{"prefix": "site/news"}),
+	} {
+		for _, subscribedAtHub := range []bool{false, true} {
+			simulated(t, fmt.Sprint(name, " ", subscribedAtHub), func(t *simulation) {
+				hub, port := restrictingHub(t, storeSection(t), s)
+				site := edge(t, "E", storeSection(t), s)
+				site.connectTo(port)
+				subscribers := []*router{site}
+				start(hub)
+				if subscribedAtHub {
+					hub.consume("site/news/eu", subscriberAt(hub))
+					subscribers = append(subscribers, hub)
+				}
+				startApart(t, "site/news/eu", site)()
+				for range 2 {
+					site.awaitOnline(hub)
+					hub.awaitOnline(site)
+					expectPublishes("site/news/eu", []*router{hub, site}, subscribers...)
+					site.process.Terminate(t)
+					start(site)
+				}
+			})
+		}
+	}
+}
+
+// A copy never replaces a subscription. Publishers wait until its client has decided.
+func TestMergeOfSubscriptionsThatDiffer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		heal := startApart(t, "news", first, second)
+		first.consume("news", []linkOption{durableSubscriber("news"), withSelector("n = 1")})
+		second.archive("news")
+		heal()
+		second.awaitOnline(first)
+		time.Sleep(5 * time.Second)
+		first.connect(t).sender(named, "news").expectNoCredit()
+		first.agent(t).await("nameConflict", "news", attributes{"conflict": "subscriptions", "broker": "A:broker", "otherBroker": "B:broker"})
+		if status, err := second.agent(t).call("READ", "nameStatus", "news", nil); !strings.Contains(fmt.Sprint(status), "another topic or selector") {
+			t.Errorf("the status is %v, error %v, want the subscription that differs", status, err)
+		}
+
+		first.archive("news")
+		first.publish("news", "later")
+		first.expectArchived("news", "later")
+		first.consume("news", subscriberAt(second), "later")
+	})
+}
