@@ -122,6 +122,7 @@ type run struct {
 	apps                         []*app
 	sending, forwarding, reading stage
 	workloads                    []string
+	preparations                 []func() // run before the network starts
 	queues                       []string // the workloads' queues, which must be empty in the end
 	temporaries                  sync.Map // the replyQueue of each reply address
 	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
@@ -135,6 +136,9 @@ func newRun(s *simulation, random *rand.Rand) *run {
 }
 
 func (r *run) execute() {
+	for _, prepare := range r.preparations {
+		prepare()
+	}
 	r.startRouters()
 	for _, a := range r.apps {
 		a.stage.apps.Go(func() { a.main(a) })

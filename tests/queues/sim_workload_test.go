@@ -49,6 +49,7 @@ var workloads = []struct {
 	}},
 	{"transacted forwarding", 2, addForwarding},
 	{"topic", 3, addTopic},
+	{"brokers that meet", 2, addMeeting},
 	{"request and reply", 2, addRequestReply},
 	{"create and delete", 1, func(r *run) { r.addApp("deployer", &r.sending, deployTopics) }},
 	{"odd clients", 1, addOddClients},
@@ -95,6 +96,32 @@ func addTopic(r *run) {
 	shared := &subscription{topic: topic, name: "workers", shared: true}
 	for i := range pick(r.random, 0, 2) {
 		r.addApp(fmt.Sprint("shared-subscriber", i), &r.reading, func(a *app) { subscribeDurably(a, shared) })
+	}
+}
+
+// addMeeting adds a topic whose brokers each get a subscription while they run alone. The subscribers return only at the end.
+func addMeeting(r *run) {
+	at := r.place(true)
+	topic := r.declare(at, history.Topic, "merged", nil)
+	r.addProducers(production{to: topic})
+	for _, n := range at.nodes {
+		sub := &subscription{topic: topic, name: "early-" + n.id}
+		r.addApp("subscriber-"+n.id, &r.reading, func(a *app) {
+			for !a.ending() {
+				time.Sleep(time.Second)
+			}
+			subscribeDurably(a, sub)
+		})
+		a := r.apps[len(r.apps)-1]
+		if r.hosting == raftCluster { // a member cannot run alone
+			continue
+		}
+		r.preparations = append(r.preparations, func() {
+			n.start()
+			for !a.tryAt(n, func(s *session) { sub.attach(a, s).suspend() }) {
+			}
+			n.running.Swap(nil).Terminate(nil)
+		})
 	}
 }
 
