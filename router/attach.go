@@ -130,6 +130,9 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
 			return
 		}
 		if l.out != nil {
+			if r.holdSubscriber(l, a, v.key.Text()) {
+				return
+			}
 			l.out.requestedSource = queueSourceOptions(a.Source)
 			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key))
 		}

@@ -42,6 +42,10 @@ type joinState struct {
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
+	hasFile          bool            // it has loaded a state file
+	holdsSubscribers bool            // see holdSubscriber
+	held             []*queueBinding // of those subscribers
+
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
 	// which may be starting too.
 	pendingSize atomic.Int32
@@ -140,8 +144,10 @@ func (r *core) updateJoin() {
 		return
 	}
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
+	informed := false                                   // by a neighbour that would remember the network's names
 	for c := range r.open.routers {
 		x := r.queues.exchanges[c]
+		informed = informed || (x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
 		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
 		case x == nil || !x.peer.Synchronized():
@@ -167,6 +173,8 @@ func (r *core) updateJoin() {
 	}
 	r.setPending(pending)
 	j.setGate(len(j.dialling) > 0 || pending != 0)
+	j.holdsSubscribers = j.holdsSubscribers && !(informed && pending == 0)
+	r.releaseSubscribers()
 }
 
 // setPending sets joinState.pendingSize, and speeds up the exchange of addresses while that is not 0.
@@ -218,6 +226,7 @@ func (r *core) abandonJoin(limit time.Duration) {
 	j.active = false
 	r.setPending(0)
 	j.setGate(false)
+	r.stopHoldingSubscribers()
 }
 
 // setGate makes new clients wait, or releases those that are waiting.

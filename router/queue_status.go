@@ -112,6 +112,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 func (r *Router) LoadDirectory(file []byte) (err error) {
 	r.callCore(func(r *core) {
 		r.queues.change(func() { err = r.queues.names.Load(file) })
+		r.join.hasFile = err == nil
 		r.queues.reconcile()
 	})
 	return err

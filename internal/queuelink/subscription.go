@@ -125,6 +125,11 @@ func NeedsTopic(s *amqp.Source) bool {
 	return IsShared(s) || (IsDurable(s) && s.Capabilities.HasSymbol(capTopic))
 }
 
+// SuggestsTopic reports whether a source is durable or shared, or names a topic as JMS does.
+func SuggestsTopic(s *amqp.Source) bool {
+	return IsDurable(s) || IsShared(s) || s.Capabilities.HasSymbol(capTopic)
+}
+
 // NotATopic returns the refusal of such a source at a queue.
 func NotATopic(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(

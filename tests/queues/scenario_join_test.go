@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
@@ -132,5 +133,50 @@ func TestBypassedTopicIsReported(t *testing.T) {
 		var out string
 		rig.Eventually(t, patience, func() bool { out = qdstat(option); return strings.Contains(out, want) },
 			func() string { return fmt.Sprintf("qdstat %s does not print %q:\n%s", option, want, out) })
+	}
+}
+
+// QUEUE 2.11: a subscriber that returns to a hub without a state file, before any router has, takes no publish from the topic.
+func TestSubscriberAtAHubWithoutAStateFile(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		home := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
+		start(home)
+		home.archive("news")
+		start(hub)
+		screen := hub.connect(t).requestReceiver("news", durableSubscriber("screen"))
+		hub.connect(t).requestReceiver("news", durableSubscriber("impatient")).sendDetach()
+		hub.expectOrdinary("plain")
+		if locked(screen.conn, screen.isAnswered) {
+			t.Fatal("the subscriber was answered before the broker's router has connected")
+		}
+		screen.await("the peer's attach", screen.isAnswered)
+		screen.grant(1)
+		hub.publish("news", "first")
+		screen.expect("first")
+		home.expectArchived("news", "first")
+	})
+}
+
+// QUEUE 2.11: without a broker, such a receiver waits only for the first neighbour, or until one could have connected.
+func TestDurableReceiverInANetworkWithoutABroker(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]time.Duration{"alone": 7 * time.Second, "with a neighbour": time.Second} {
+		simulated(t, name, func(t *simulation) {
+			hub := interior(t, "H")
+			spoke := interior(t, "B").join(hub)
+			start(hub)
+			l := hub.connect(t).requestReceiver("feed", durableSubscriber("feed"))
+			if name != "alone" {
+				start(spoke)
+			}
+			if !l.within(limit, l.isAnswered) || l.answer.Source.Durable.V == 0 {
+				t.Fatalf("the answer after %v is %+v, want the echo of the source", limit, l.answer)
+			}
+			l.grant(1)
+			hub.publish("feed", "direct")
+			l.expect("direct")
+		})
 	}
 }

@@ -1,0 +1,64 @@
+package router
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A router without a state file cannot know whether its network has topics, as at its first start after an upgrade. It must not delay all
+// clients for that, because the network may have no broker. It delays only the receivers that look like subscribers, which would
+// otherwise take a topic's messages as the consumers of an ordinary address (QUEUE 2.11).
+
+// redialLimit is the time after the start by which the connectors of the other routers have tried again.
+const redialLimit = 6 * time.Second
+
+// ExpectNeighbours tells the router that it has a listener for other routers. It must follow [Router.StartJoin].
+func (r *Router) ExpectNeighbours() {
+	r.callCore(func(r *core) {
+		j := &r.join
+		j.holdsSubscribers = !j.hasFile
+		r.after(redialLimit, func() {
+			if !j.upgraded {
+				r.stopHoldingSubscribers()
+			}
+		})
+		r.after(joinLimit, r.stopHoldingSubscribers)
+	})
+}
+
+// holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
+func (r *core) holdSubscriber(l *link, a *amqp.Attach, name string) bool {
+	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(name) != nil || r.opts.DefaultDistribution != Balanced {
+		return false
+	}
+	b := r.newClientBinding(l, a, name)
+	b.search = searchRunning // it does not reconcile
+	r.join.held = append(r.join.held, b)
+	return true
+}
+
+func (r *core) stopHoldingSubscribers() {
+	r.join.holdsSubscribers = false
+	r.releaseSubscribers()
+}
+
+// releaseSubscribers handles the attaches that need not be held any longer.
+func (r *core) releaseSubscribers() {
+	var released []*queueBinding
+	r.join.held = slices.DeleteFunc(r.join.held, func(b *queueBinding) bool {
+		release := !r.join.holdsSubscribers || r.queues.lookup(b.name) != nil
+		if release && !b.closed {
+			released = append(released, b)
+		}
+		return release || b.closed
+	})
+	for _, b := range released {
+		removeFromSet(r.queues.bindings, b.name, b)
+		b.closed, b.client.binding = true, nil
+		r.handleAttach(b.client, b.pendingAttach, nil)
+		r.scheduleFlush(b.client.conn)
+	}
+}
