@@ -247,12 +247,13 @@ func (b *queueBinding) reconcileUnlisted(awaited bool) {
 			b.confirmSubscription(nil)
 		}
 	case named && b.topic:
-		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted", b.name)})
+		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the topic %q was deleted, or its broker forgotten", b.name)})
 	case awaited:
 		b.served = false
 		b.useBrokerLinks(nil)
 	default:
-		b.reconcileWithoutBrokerLinks(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", b.name)})
+		b.reconcileWithoutBrokerLinks(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(
+			"the queue %q was deleted, or its broker forgotten", b.name)})
 	}
 }
 

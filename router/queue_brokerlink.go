@@ -210,6 +210,8 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	case b.subscribing.awaitsReplacement(x.host, err):
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
+	case err.Condition == amqp.ErrCondResourceDeleted && b.hasPrimaryBesides(x.host):
+		b.linkFailed(errLinkLost)
 	default:
 		b.linkFailed(err)
 	}

@@ -82,6 +82,16 @@ func (b *queueBinding) lacksBroker() bool {
 	})
 }
 
+// hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the
+// deletion of the topic at this one.
+func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
+	if !b.isSubscriber() || b.template || isTemporaryNode(b.name) {
+		return false
+	}
+	primary := b.lookupTopic().Used(true)
+	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
+}
+
 // mayReceive reports whether policy lets the client receive from an address, given with its tenant prefix.
 func (c *Conn) mayReceive(full string) bool {
 	p := c.remote.Load()

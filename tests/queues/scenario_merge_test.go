@@ -187,3 +187,23 @@ func TestMergeOfSubscriptionsThatDiffer(t *testing.T) {
 		first.consume("news", subscriberAt(second), "later")
 	})
 }
+
+func TestDeletionAtASecondaryDetachesNoSubscriber(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		start(first)
+		first.archive("news")
+		start(second)
+		second.awaitOnline(first)
+		first.awaitOnline(second)
+		subscribers := []*receiver{first.connect(t).receiver("news", durableSubscriber("all")), second.connect(t).receiver("news")}
+		second.agent(t).must("DELETE", "topic", "news", nil)
+		time.Sleep(time.Second)
+		first.publish("news", "later")
+		for _, l := range subscribers {
+			l.fetch("later")
+		}
+	})
+}
