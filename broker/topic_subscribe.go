@@ -243,7 +243,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	case client.Action == queuelink.Withdraw && (client.Attempt == "" || client.Attempt != n.subscription.createdBy):
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
-		if topic != queuelink.AnyTopic {
+		if topic != queuelink.AnyTopic && !a.Source.Capabilities.HasSymbol(queuelink.Inspect) {
 			if e := n.checkSuccessor(k, client, a.Source, topic, s.c.userOf(k, a)); e != nil {
 				return e
 			}

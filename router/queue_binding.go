@@ -257,31 +257,39 @@ func (b *queueBinding) reconcileUnlisted(awaited bool) {
 	}
 }
 
-// reconcileWithoutBrokerLinks moves the link to the address table. If it browses or has a selector, it fails with the error instead.
-func (b *queueBinding) reconcileWithoutBrokerLinks(ifSelective *amqp.Error) {
+// reconcileWithoutBrokerLinks moves the link to the address table. It fails with the error instead if it browses or has a selector, or
+// if the address that takes the queue's place is not balanced: the queue's entry in the table would keep it so.
+func (b *queueBinding) reconcileWithoutBrokerLinks(otherwise *amqp.Error) {
+	v, ordinary := b.ordinaryAddress()
 	switch b.served = false; {
 	case b.anonymous != nil:
 		b.close()
-	case b.isSelective():
-		b.fail(ifSelective)
+	case b.isSelective(), ordinary && v.dist != Balanced:
+		b.fail(otherwise)
 	default:
 		b.useWaypoint()
 	}
 }
 
-// entryKey returns the key of the link's side of the queue's waypoint. Once the queue is gone, and unless the configuration has a waypoint
-// or makes the address unavailable, that is the key that a new link would get.
-func (b *queueBinding) entryKey() address.Key {
+// ordinaryAddress returns how a new link to the name would be attached. ok is true if no queue, template or waypoint has the name any
+// more, and the address is available.
+func (b *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	r := b.r
-	phase, egress := r.waypointPhases(b.name)
+	if b.relay != "" || b.template || r.queues.mayServe(b.name) {
+		return v, false
+	}
 	cfg := r.configFor(b.name)
-	ordinary := (cfg == nil && r.resolver.defaultDist != Unavailable) || (cfg != nil && cfg.Distribution != Unavailable && cfg.IngressPhase == cfg.EgressPhase)
-	switch {
-	case ordinary && b.relay == "" && !b.template && !r.queues.mayServe(b.name):
-		if cfg != nil {
-			phase += byte(cfg.IngressPhase)
-		}
-	case !b.isSender() && !b.template:
+	v = r.resolver.resolveAddress(&terminus{address: b.name}, &attachPeer{}, !b.isSender())
+	return v, v.refusal == nil && !v.mustExist && v.key.Text() == b.name && (cfg == nil || cfg.IngressPhase == cfg.EgressPhase)
+}
+
+// entryKey returns the key of the link's side of the queue's waypoint, or that of its ordinary address once the queue is gone.
+func (b *queueBinding) entryKey() address.Key {
+	if v, ok := b.ordinaryAddress(); ok {
+		return v.key
+	}
+	phase, egress := b.r.waypointPhases(b.name)
+	if !b.isSender() && !b.template {
 		phase = egress
 	}
 	return address.MobileKey(phase, b.name)
@@ -573,8 +581,8 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
 		return !b.template && !b.isSubscriber() && !isTemporaryNode(b.name) // another attach would create the queue again
-	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription
-		return b.isSubscriber() && (b.backoff < lockedPatience || b.subscribed)
+	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
+		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && b.anonymous == nil && time.Since(b.missingSince) < creatorPatience &&
 			(b.pendingAttach == nil || b.hasLocalCreator())

@@ -2,6 +2,7 @@ package router
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"qdrouter/internal/directory"
@@ -71,6 +72,10 @@ type nameStatus struct {
 func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	q := d.lookup(name)
 	if q == nil {
+		if slices.ContainsFunc(d.r.join.held, func(b *queueBinding) bool { return b.name == name && !b.closed }) {
+			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("Subscribers of %s wait for up to %v after the start "+
+				"of router %s, until another router says whether it is a topic", name, joinLimit, d.r.opts.ID)}}
+		}
 		return s
 	}
 	if s.noun = "queue"; q.IsTopic() {

@@ -67,7 +67,7 @@ func (d *queueDirectory) updateMerges() {
 		if !b.states || d.r.opts.Subscriptions == nil {
 			continue
 		}
-		for _, m := range d.names.Merges(b.ID) {
+		for m := range d.names.Merges(b.ID) {
 			due[m] = name
 		}
 	}
@@ -172,11 +172,8 @@ func (m *merge) copyAll(copied map[queuelink.Subscription]struct{}) error {
 			return nil
 		}
 		for batch := range slices.Chunk(slices.Collect(maps.Keys(ended)), mergeBatch) {
-			if _, err := m.ask(batch, queuelink.Withdraw); err != nil {
+			if err := m.withdrawBatch(batch, copied); err != nil {
 				return err
-			}
-			for _, s := range batch {
-				delete(copied, s)
 			}
 		}
 		for batch := range slices.Chunk(missing, mergeBatch) {
@@ -188,7 +185,7 @@ func (m *merge) copyAll(copied map[queuelink.Subscription]struct{}) error {
 }
 
 // copyBatch creates the subscriptions that the other broker lacks, and adds those that it then has to copied. It replaces none, because
-// that would delete messages. One with a consumer is as its client wants it.
+// that would delete messages. A subscription is locked if a client has just created it, or is in use at an older broker.
 func (m *merge) copyBatch(batch []queuelink.Subscription, copied map[queuelink.Subscription]struct{}) (failure error) {
 	for _, action := range []queuelink.Action{queuelink.Find, ""} {
 		answers, err := m.ask(batch, action)
@@ -203,7 +200,7 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, copied map[queuelink.S
 			case err != nil && err.Condition != amqp.ErrCondResourceLocked:
 				failure = m.cannotCopy(&s, err.Description)
 			case err == nil && action == queuelink.Find && !selectsLike(found, &s):
-				failure = m.cannotCopy(&s, "one of that name has another topic or selector there. Attach its consumer, or delete one of the two")
+				failure = m.cannotCopy(&s, "one of that name has another topic, selector or kind there. Delete one of the two")
 			default:
 				copied[s] = struct{}{}
 			}
@@ -213,14 +210,26 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, copied map[queuelink.S
 	return failure
 }
 
+// withdrawBatch ends the copies that this merge has created and no client has used, and removes the subscriptions from copied.
+func (m *merge) withdrawBatch(batch []queuelink.Subscription, copied map[queuelink.Subscription]struct{}) error {
+	answers, err := m.ask(batch, queuelink.Withdraw)
+	for i, answer := range answers {
+		if e := answer.err; e != nil && e.Condition != amqp.ErrCondNotFound && e.Condition != amqp.ErrCondResourceLocked {
+			return fmt.Errorf("the copy of the ended subscription %q cannot be deleted at %v: %s", batch[i].Client.Name, m.To, e.Description)
+		}
+		delete(copied, batch[i])
+	}
+	return err
+}
+
 func (m *merge) cannotCopy(s *queuelink.Subscription, why string) error {
 	return fmt.Errorf("the subscription %q of client %q to %q cannot be copied to %v: %s", s.Client.Name, s.Client.Container, s.Topic, m.To, why)
 }
 
-// selectsLike reports whether the source that a broker has found gets the messages of s.
+// selectsLike reports whether the source that a broker has found gets the messages of s, for the same consumers.
 func selectsLike(found *amqp.Source, s *queuelink.Subscription) bool {
 	_, selector, noLocal, _ := queuelink.TopicFilters(found.Filter)
-	return address.Plain(found.Address.V) == s.Topic && selector == s.Selector && noLocal == s.NoLocal
+	return address.Plain(found.Address.V) == s.Topic && selector == s.Selector && noLocal == s.NoLocal && queuelink.IsShared(found) == s.Shared
 }
 
 // ask sends an action for each subscription to the other broker, and returns the answers. Without an action, it subscribes.
@@ -233,7 +242,9 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action) ([]
 		for i, s := range batch {
 			source, asker := s.Source(), s.Client
 			source.Address = amqp.Some(queuelink.Address{Host: m.To, Queue: s.Topic}.String())
-			if asker.Action = action; action != queuelink.Find {
+			if asker.Action = action; action == queuelink.Find {
+				source.Capabilities = amqp.AppendValue(nil, append(source.Capabilities.Symbols(), queuelink.Inspect))
+			} else {
 				asker.Attempt = m.attempt
 			}
 			x := &brokerRequest{r: r, near: m.near, host: m.To}

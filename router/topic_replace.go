@@ -12,7 +12,7 @@ import (
 // before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
 	attempt  string                    // see queuelink.TopicClient
-	existed  bool                      // the broker that gets the topic's publishes has a subscription of the name to the topic
+	existed  bool                      // the topic's primary, or a broker that is merging with it, has a subscription of the name to the topic
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
@@ -67,7 +67,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 			}
 		}
 		topic := b.lookupTopic()
-		p.existed = slices.ContainsFunc(topic.Hosts(true), func(host queuelink.Host) bool { return slices.Contains(p.present, host) })
+		p.existed = slices.ContainsFunc(p.present, topic.IsClaimedAt)
 		if !p.existed && b.pendingAttach != nil && topic.Offline(false) != nil {
 			b.search = searchBlocked
 			return

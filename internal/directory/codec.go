@@ -36,6 +36,7 @@ const (
 	flagOfTemplate
 	flagSubscribed
 	flagPrimary
+	flagCopiedTo // the checksums of Entry.CopiedTo are the last fields
 )
 
 func appendItem(b []byte, kind itemKind, fields []byte) []byte {
@@ -72,11 +73,15 @@ func appendKey(b []byte, key Key) []byte { return appendFlag(appendText(b, key.N
 // appendEntry appends the fields of an itemEntry.
 func appendEntry(b []byte, key Key, e *Entry) []byte {
 	b = append(appendKey(b, key), byte(e.Role), bit(e.Topic, flagTopic)|bit(e.Durable, flagDurable)|bit(e.Exclusive, flagExclusive)|
-		bit(e.OfTemplate, flagOfTemplate)|bit(e.Use == Subscribed, flagSubscribed)|bit(e.Use == Primary, flagPrimary))
+		bit(e.OfTemplate, flagOfTemplate)|bit(e.Use == Subscribed, flagSubscribed)|bit(e.Use == Primary, flagPrimary)|
+		bit(e.CopiedTo != Ref{}, flagCopiedTo))
 	for _, n := range [...]uint64{uint64(e.Since), uint64(e.Queue), uint64(e.Epoch), uint64(e.FromQueue)} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return appendText(b, e.From)
+	if b = appendText(b, e.From); e.CopiedTo != (Ref{}) {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(e.CopiedTo.host)), uint64(e.CopiedTo.topic))
+	}
+	return b
 }
 
 func appendHave(b []byte, id ID, s stamp) []byte {
@@ -220,11 +225,15 @@ func (r *reader) entry() (Key, Entry) {
 	if role > deleted { // of a later release
 		role = Standby
 	}
-	return key, Entry{
+	e := Entry{
 		Role: role, Topic: flags&flagTopic != 0, Durable: flags&flagDurable != 0, Exclusive: flags&flagExclusive != 0, Since: int64(r.number()),
 		OfTemplate: flags&flagOfTemplate != 0, Use: max(Use(bit(flags&flagSubscribed != 0, byte(Subscribed))), Use(bit(flags&flagPrimary != 0, byte(Primary)))),
 		Lineage: Lineage{Queue: uint32(r.number()), Epoch: uint32(r.number()), FromQueue: uint32(r.number()), From: r.text()},
 	}
+	if flags&flagCopiedTo != 0 {
+		e.CopiedTo = Ref{uint32(r.number()), uint32(r.number())}
+	}
+	return key, e
 }
 
 func (r *reader) begin() *update {

@@ -147,7 +147,7 @@ func (d *Directory) scheduleSweep() {
 func (d *Directory) ensure(h Header) *list {
 	l := d.lists[h.ID]
 	if l == nil {
-		l = &list{Header: h, entries: map[Key]Entry{}, primaries: map[Key]primaryRef{}, winners: map[Key]primaryRef{}, offlineSince: d.Now()}
+		l = &list{Header: h, entries: map[Key]Entry{}, merges: map[Key]Merge{}, offlineSince: d.Now()}
 		d.lists[h.ID] = l
 		d.account(l, 1)
 		d.indexByRouter(l, true)
@@ -188,9 +188,8 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	}
 	if e != nil {
 		holders = append(holders, l)
-	}
-	if e == nil || e.Use == Unused || !e.serves() {
-		l.dropPrimary(key)
+	} else {
+		delete(l.merges, key)
 	}
 	if d.holders[key] = holders; len(holders) == 0 {
 		delete(d.holders, key)

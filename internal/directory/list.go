@@ -43,6 +43,7 @@ type Entry struct {
 	Exclusive bool  // it has a single active consumer
 	Since     int64 // orders the brokers of a topic or template: the lowest has had it longest
 	Use       Use
+	CopiedTo  Ref // of a subscribed topic without a claim: the primary that has its subscriptions too
 	// OfTemplate means that a template has created it. Since is then that of the template.
 	OfTemplate bool
 	Lineage
@@ -134,14 +135,11 @@ type list struct {
 	uplinks      []string // at an edge router: the interior routers that have had it
 	offlineSince int64
 
-	owned     bool   // this router's broker states it
-	shown     uint64 // the highest version of an owned list that another router has shown
-	restateAt int64  // when an owned list is raised above shown; 0 = no need
-	restated  int64  // when that last happened
-
-	// For the subscribed topics of an owned list, the other broker whose claim comes first.
-	primaries map[Key]primaryRef // of those that this list does not claim
-	winners   map[Key]primaryRef // of those that it does
+	owned     bool          // this router's broker states it
+	shown     uint64        // the highest version of an owned list that another router has shown
+	restateAt int64         // when an owned list is raised above shown; 0 = no need
+	restated  int64         // when that last happened
+	merges    map[Key]Merge // of an owned list
 }
 
 // A change is one step in the history of a list.

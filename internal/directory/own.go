@@ -101,8 +101,7 @@ func (d *Directory) restoreLineages() {
 func (d *Directory) Release(id ID) {
 	l := d.lists[id]
 	l.owned, l.restateAt = false, 0
-	clear(l.primaries)
-	clear(l.winners)
+	clear(l.merges)
 	d.askFor(id)
 }
 

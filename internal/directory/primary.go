@@ -2,14 +2,18 @@ package directory
 
 import (
 	"cmp"
+	"hash/crc32"
+	"iter"
+	"maps"
 	"slices"
+	"strconv"
 
 	"qdrouter/internal/queuelink"
 )
 
-// This file keeps a topic's publishers at a broker that has all its subscriptions (QUEUE 7.1). A broker that may have a subscription
-// which the others lack claims the publishes. While several claim them, publishers wait, and all but the first copy their durable
-// subscriptions to the first and give up their claims.
+// This file keeps a topic's publishers at a broker that has all its subscriptions (QUEUE 7.1). A broker with subscriptions either claims
+// the publishes, or names the primary that has those subscriptions too. While several claim them, publishers wait, and all but the first
+// copy their durable subscriptions to the first and then name it.
 
 // A Use says what a broker has done with a topic, or with the topics of a template.
 type Use uint8
@@ -21,7 +25,33 @@ const (
 	Primary        // it claims the publishes
 )
 
-func (e *Entry) claims() bool { return e.Use == Primary && e.serves() }
+// A Ref identifies one broker's topic by checksums. The zero value means none.
+type Ref struct {
+	host  uint32
+	topic uint32 // of the list and the time of creation; 0 if the topic is known only from records
+}
+
+func checksum(text string) uint32 { return max(1, crc32.ChecksumIEEE([]byte(text))) }
+
+func (h *Holder) ref() Ref {
+	r := Ref{host: checksum(string(h.Host))}
+	if h.list.Author == ByBroker {
+		r.topic = checksum(string(h.list.ID) + " " + strconv.FormatInt(h.Since, 10))
+	}
+	return r
+}
+
+// is reports whether r identifies the holder's topic. A host alone does so only while it is online, because it may return without its
+// subscriptions.
+func (h *Holder) is(r Ref) bool {
+	own := h.ref()
+	if own.topic != 0 && r.topic != 0 {
+		return own.topic == r.topic
+	}
+	return own.host == r.host && len(h.Online) > 0
+}
+
+func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
 
 // inheritUse returns an entry with the use that a list already has for the same topic. A topic that has subscriptions when it starts to
 // serve claims the publishes, because nothing says who else has them.
@@ -29,10 +59,10 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 	old := l.entries[key]
 	same := e.Topic && old.Topic && old.Since == e.Since
 	if same {
-		e.Use = max(e.Use, old.Use)
+		e.Use, e.CopiedTo = max(e.Use, old.Use), old.CopiedTo
 	}
 	if e.Use == Subscribed && e.serves() && !(same && old.serves()) {
-		e.Use = Primary
+		e.Use, e.CopiedTo = Primary, Ref{}
 	}
 	return e
 }
@@ -48,17 +78,30 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 		copies := d.copiesOf(primary.list, key)[1:]
 		isCopy := func(h Holder) bool { return slices.Contains(copies, h.list) }
 		if slices.ContainsFunc(holders, isCopy) && slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() }) &&
-			!slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && (isCopy(h) || h.claims()) }) {
+			!slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && (isCopy(h) || h.statesClaim()) }) {
 			primary.Role, primary.Online = Live, nil
 		}
 	}
 }
 
+// markClaims sets Holder.claims. A broker whose primary no longer states a claim has one, even before it says so. A template has the claim
+// that it has among templates.
+func markClaims(holders []Holder) {
+	for i := range holders {
+		h := &holders[i]
+		isFollowed := func(o Holder) bool { return o.statesClaim() && o.is(h.CopiedTo) }
+		if !h.byPrefix {
+			h.claims = h.statesClaim() || (h.serves() && h.CopiedTo != Ref{} && !slices.ContainsFunc(holders, isFollowed))
+		}
+	}
+}
+
 // rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state neither age
-// nor durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its topics.
+// nor durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its
+// topics, and any broker to an older one.
 func (d *Directory) rankClaims(holders []Holder) {
 	n := 0
-	for n < len(holders) && holders[n].claims() {
+	for n < len(holders) && holders[n].claims {
 		n++
 	}
 	if n < 2 {
@@ -68,7 +111,7 @@ func (d *Directory) rankClaims(holders []Holder) {
 	isRestricted := func(h Holder) bool { return h.list.Author == BySponsor || (h.list.owned && restricted) }
 	stated := !slices.ContainsFunc(holders[:n], func(h Holder) bool { return h.list.Author != ByBroker || isRestricted(h) })
 	slices.SortStableFunc(holders[:n], func(a, b Holder) int {
-		if order := compareBool(!a.byPrefix, !b.byPrefix); order != 0 || stated {
+		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 || stated {
 			return order
 		}
 		return cmp.Or(compareBool(isRestricted(a), isRestricted(b)), cmp.Compare(a.Host, b.Host))
@@ -77,28 +120,25 @@ func (d *Directory) rankClaims(holders []Holder) {
 
 // Rivals returns the brokers that must copy their subscriptions to the topic's first broker before it gets publishes.
 func (n *Name) Rivals() (rivals []*Holder) {
-	for i := 1; i < len(n.Holders) && n.Holders[i].claims(); i++ {
-		if n.Holders[i].Topic {
+	for i := 1; i < len(n.Holders) && n.Holders[i].claims; i++ {
+		if n.Holders[i].Topic && !n.Holders[i].older {
 			rivals = append(rivals, &n.Holders[i])
 		}
 	}
 	return rivals
 }
 
-// A primaryRef identifies a topic's primary. A cluster keeps its list when it changes its host, and an observed broker its host.
-type primaryRef struct {
-	list ID
-	host queuelink.Host
+// IsClaimedAt reports whether a host is that of the topic's first broker, or of one of its rivals.
+func (n *Name) IsClaimedAt(host queuelink.Host) bool {
+	return slices.ContainsFunc(append(n.Rivals(), n.Used(true)...), func(h *Holder) bool { return slices.Contains(h.Online, host) })
 }
 
 // reviewClaims calls reviewClaim for this router's topics that may resolve differently.
 func (d *Directory) reviewClaims() {
 	changed := map[*list]struct{}{}
 	review := func(l *list, key Key) {
-		if e := l.entries[key]; l.owned && e.Use != Unused && d.reviewClaim(l, key) {
-			e.Use, changed[l] = Primary, struct{}{}
-			d.set(l, key, &e)
-			d.reviewClaim(l, key)
+		if l.owned && d.reviewClaim(l, key) {
+			changed[l] = struct{}{}
 		}
 	}
 	for name := range d.changes.Names {
@@ -108,7 +148,7 @@ func (d *Directory) reviewClaims() {
 		}
 	}
 	for _, l := range d.lists {
-		if d.changes.All && l.owned && l.topics > 0 {
+		if d.changes.All && l.owned && l.topics+len(l.merges) > 0 {
 			for key := range l.entries {
 				review(l, key)
 			}
@@ -119,55 +159,46 @@ func (d *Directory) reviewClaims() {
 	}
 }
 
-// reviewClaim notes the primary of a subscribed topic in an owned list, and reports whether the list must claim the publishes. It must if
-// they come to it, or no longer go to the broker that is known to have its subscriptions.
+// reviewClaim has a subscribed topic of an owned list state its claim or its primary, and notes whether it must merge. It reports whether
+// that has changed the entry.
 func (d *Directory) reviewClaim(l *list, key Key) bool {
 	e := l.entries[key]
-	known, wasKnown := l.primaries[key]
-	l.dropPrimary(key)
-	if _, contested := d.contested[key]; !contested {
-		return e.serves() && !e.claims()
-	}
-	n := d.resolveWithTemplate(key).AsKind(true)
-	if !slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.list == l && h.serves() }) {
+	delete(l.merges, key)
+	if e.Use == Unused || !e.serves() {
 		return false
 	}
-	switch first := &n.Holders[0]; {
-	case first.list == l:
-		return !e.claims()
-	case e.claims():
-		l.winners[key] = primaryRef{first.list.ID, first.Host}
-	case wasKnown && !(first.claims() && (known.list == first.list.ID || known.host == first.Host)):
-		return true
-	case first.claims():
-		l.primaries[key] = primaryRef{first.list.ID, first.Host}
+	holders := []Holder{{Entry: e, list: l}}
+	if _, contested := d.contested[key]; contested {
+		holders = d.resolveWithTemplate(key).AsKind(true).Holders
 	}
-	return false
-}
-
-func (l *list) dropPrimary(key Key) {
-	delete(l.primaries, key)
-	delete(l.winners, key)
+	i := slices.IndexFunc(holders, func(h Holder) bool { return h.list == l && h.serves() })
+	if i < 0 {
+		return false
+	}
+	first := &holders[0]
+	if i == 0 || holders[i].claims {
+		e.Use, e.CopiedTo = Primary, Ref{}
+	} else if primary := slices.IndexFunc(holders, func(h Holder) bool { return h.statesClaim() && (e.CopiedTo == Ref{} || h.is(e.CopiedTo)) }); primary >= 0 {
+		e.CopiedTo = holders[primary].ref()
+	}
+	if i > 0 && e.Use == Primary && first.statesClaim() && len(first.Online) > 0 {
+		l.merges[key] = Merge{l.ID, key, first.Online[max(0, slices.Index(first.Online, first.Host))], first.list.ID, first.ref()}
+	}
+	return e != l.entries[key] && d.set(l, key, &e)
 }
 
 // A Merge is a claim of one of this router's brokers that gives way to another broker's, which is online.
 type Merge struct {
 	List ID
 	Key
-	Winner ID
 	To     queuelink.Host
+	winner ID
+	topic  Ref
 }
 
 // Merges returns the claims of an owned list that can end now. Its broker must copy their durable subscriptions, and then call
 // [Directory.Yield].
-func (d *Directory) Merges(id ID) (all []Merge) {
-	for key, winner := range d.lists[id].winners {
-		if to := d.serving[winner.list]; len(to) > 0 {
-			all = append(all, Merge{id, key, winner.list, to[max(0, slices.Index(to, winner.host))]})
-		}
-	}
-	return all
-}
+func (d *Directory) Merges(id ID) iter.Seq[Merge] { return maps.Values(d.lists[id].merges) }
 
 // Yield ends the claim of a merge, unless that no longer gives way to the same broker.
 func (d *Directory) Yield(m Merge) {
@@ -175,34 +206,33 @@ func (d *Directory) Yield(m Merge) {
 	if l == nil || !l.owned {
 		return
 	}
-	e := l.entries[m.Key]
-	if !e.claims() {
-		return
+	changed := d.reviewClaim(l, m.Key)
+	if e := l.entries[m.Key]; l.merges[m.Key] == m {
+		delete(l.merges, m.Key)
+		e.Use, e.CopiedTo = Subscribed, m.topic
+		changed = d.set(l, m.Key, &e)
 	}
-	if d.reviewClaim(l, m.Key); l.winners[m.Key].list == m.Winner {
-		e.Use = Subscribed
-		d.set(l, m.Key, &e)
+	if changed {
 		d.raise(l)
-		d.reviewClaim(l, m.Key)
 	}
 }
 
 // ConfirmMerge is [Directory.Confirm] for the list of a merge's winner, so that subscribers attach to that broker before publishers do.
 // Where routers cannot compare that list, the wave is for the other one.
 func (d *Directory) ConfirmMerge(id string, m Merge) {
-	if l := d.lists[m.Winner]; l != nil && l.Author != ByObserver && !d.isRestricted() {
-		d.Confirm(id, m.Winner)
+	if l := d.lists[m.winner]; l != nil && l.Author != ByObserver && !d.isRestricted() {
+		d.Confirm(id, m.winner)
 	} else {
 		d.Confirm(id, m.List)
 	}
 }
 
-// Claims reports whether a list claims the publishes of a topic, or of a template's topics.
+// Claims reports whether a list states a claim to the publishes of a topic, or of a template's topics.
 func (d *Directory) Claims(id ID, key Key) bool {
 	l := d.lists[id]
 	if l == nil {
 		return false
 	}
 	e := l.entries[key]
-	return e.claims()
+	return e.statesClaim()
 }

@@ -1,6 +1,11 @@
 package directory
 
-import "testing"
+import (
+	"slices"
+	"testing"
+
+	"qdrouter/internal/queuelink"
+)
 
 func topicSince(since int64, use Use) Entry {
 	return Entry{Topic: true, Durable: true, Since: since, Use: use}
@@ -15,7 +20,7 @@ func (r *router) subscribe(key Key, since int64) {
 // merge completes the router's only merge, which must be one with the winner.
 func (r *router) merge(winner *router) {
 	r.net.Helper()
-	merges := r.Merges(r.header.ID)
+	merges := slices.Collect(r.Merges(r.header.ID))
 	if len(merges) != 1 || merges[0].To != winner.header.Host {
 		r.net.Fatalf("%s has the merges %+v, want one to %s", r.Router, merges, winner.Router)
 	}
@@ -64,7 +69,7 @@ func TestClaims(t *testing.T) {
 			b.subscribe(key, 2)
 			n.cut(n.connect(a, b))
 			n.settle()
-			if merges := b.Merges(b.header.ID); len(merges) > 0 {
+			if merges := slices.Collect(b.Merges(b.header.ID)); len(merges) > 0 {
 				n.Errorf("merges with an offline broker: %+v", merges)
 			}
 			n.expect("x", "topic wait / B", b)
@@ -75,7 +80,7 @@ func TestClaims(t *testing.T) {
 				r.subscribe(key, int64(i+1))
 			}
 			n.connect(b, c)
-			outdated := c.Merges(c.header.ID)[0]
+			outdated := slices.Collect(c.Merges(c.header.ID))[0]
 			n.connect(a, b)
 			c.Yield(outdated)
 			b.merge(a)
@@ -92,6 +97,37 @@ func TestClaims(t *testing.T) {
 			n.expect("x", "topic wait / B C", r...)
 			r[2].merge(r[1])
 			n.expect("x", "topic B / B C", r...)
+		},
+		"an offline broker's subscriptions outlast their primary": func(n *network) {
+			r := n.chain("A", "B", "C")
+			r[1].subscribe(key, 2)
+			r[0].put(key, topicSince(1, Unused))
+			r[2].subscribe(key, 3)
+			r[2].isolate()
+			r[1].drop(key)
+			n.expect("x", "topic wait / A", r[0], r[1])
+		},
+		"a primary that was created again": func(n *network) {
+			r := n.chain("A", "B")
+			r[0].subscribe(key, 1)
+			r[1].subscribe(key, 2)
+			r[1].isolate()
+			r[0].mustForget(r[1])
+			r[0].subscribe(key, 3)
+			n.connect(r[0], r[1])
+			n.expect("x", "topic wait / A B", r...)
+		},
+		"an older broker cannot merge, so it comes first": func(n *network) {
+			r := n.add("A")
+			r.subscribe(key, 1)
+			r.reach(true)
+			r.hear(Present, queuelink.Topic, queuelink.Live)
+			n.expect("x", "topic wait / A O", r)
+			for m := range r.Merges(r.header.ID) {
+				r.Yield(m)
+			}
+			n.settle()
+			n.expect("x", "topic O / A O", r)
 		},
 		"a template's topic gives way to a template": func(n *network) {
 			a, b := n.add("A"), n.add("B")

@@ -265,7 +265,7 @@ func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entr
 	}
 	if stated := d.announcedBy(s); stated != nil {
 		known, listed := stated.entries[key]
-		agrees := known.Role == e.Role && known.Topic == e.Topic && (known.claims() == e.claims() || !s.trusted)
+		agrees := known.Role == e.Role && known.Topic == e.Topic && (known.statesClaim() == e.statesClaim() || !s.trusted)
 		if listed && known.Role != deleted && (h.announcement.Version == 0 || agrees) {
 			return nil
 		}

@@ -17,6 +17,8 @@ type Holder struct {
 	Host     queuelink.Host
 	Online   []queuelink.Host // where it can be reached; none = it is offline
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
+	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
+	claims   bool             // see markClaims
 	byPrefix bool             // it has a template for a name that other brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
@@ -85,6 +87,9 @@ func (d *Directory) resolveKey(key Key) *Name {
 		if h.Role == deleted {
 			continue
 		}
+		if h.older = h.Topic && l.Author == ByObserver && len(h.Online) > 0 && h.hostList == "" && h.Use == Unused; h.older {
+			h.Use = Primary
+		}
 		h.Replaced = slices.ContainsFunc(lists, func(other *list) bool { return d.fences(other, l, key) }) || d.isLeftBehind(l, key)
 		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
 			h.Role = Standby
@@ -101,14 +106,16 @@ func (d *Directory) resolveKey(key Key) *Name {
 // rankHolders removes the holders that others stand in for, and sorts the rest.
 func (d *Directory) rankHolders(holders []Holder) []Holder {
 	if len(holders) < 2 {
+		markClaims(holders)
 		return holders
 	}
 	all := slices.Clone(holders)
 	holders = slices.DeleteFunc(holders, func(h Holder) bool {
 		return slices.ContainsFunc(all, func(other Holder) bool { return other.standsIn(&h) })
 	})
+	markClaims(holders)
 	slices.SortFunc(holders, func(a, b Holder) int {
-		return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(a.Use != Primary, b.Use != Primary), compareBool(!a.Durable, !b.Durable),
+		return cmp.Or(compareBool(!a.serves(), !b.serves()), compareBool(!a.claims, !b.claims), compareBool(!a.Durable, !b.Durable),
 			cmp.Compare(a.Since, b.Since), cmp.Compare(b.list.Author, a.list.Author), cmp.Compare(a.list.ID, b.list.ID))
 	})
 	d.rankClaims(holders)
@@ -217,15 +224,15 @@ func (n *Name) AsKind(topic bool) *Name {
 }
 
 // Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use its primary,
-// because only that one is sure to have every subscription.
+// because only that one is sure to have every subscription. Several older brokers share the publishes, as their routers expect.
 func (n *Name) Used(sender bool) (used []*Holder) {
 	for i := range n.Holders {
 		if h := &n.Holders[i]; h.Topic == n.IsTopic() && (h.Role == Live || (h.Role == Draining && !sender)) {
 			used = append(used, h)
 		}
 	}
-	if sender && n.IsTopic() {
-		return used[:min(len(used), 1)]
+	if sender && n.IsTopic() && len(used) > 1 {
+		return append(used[:1:1], slices.DeleteFunc(used[1:], func(h *Holder) bool { return !h.older })...)
 	}
 	return used
 }

@@ -14,18 +14,18 @@ func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
 	return d.templates.Match(name)
 }
 
-// resolveWithTemplate is resolveKey with two rules for what a template has created and is not replicated. If no broker has declared the
-// name, it adds the brokers whose template matches it now: they may have it too, without listing it. And a queue that is listed only
+// resolveWithTemplate is resolveKey with two rules for what a template has created. If no broker has declared the name, it adds the
+// brokers whose template matches it now, other than its sites: they may have it too, without listing it. And a queue that is listed only
 // because it has lost its template to another broker drains.
 func (d *Directory) resolveWithTemplate(key Key) *Name {
 	n := d.resolveKey(key)
-	isLeft := func(h Holder) bool { return h.OfTemplate && h.Queue == 0 }
-	if n == nil || !slices.ContainsFunc(n.Holders, isLeft) {
+	isLeft := func(h Holder) bool { return h.OfTemplate }
+	if n == nil || !slices.ContainsFunc(n.Holders, func(h Holder) bool { return isLeft(h) && h.serves() }) {
 		return n
 	}
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
 		for _, h := range d.resolveKey(match).Holders {
-			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() {
+			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, h.replicatesWith) {
 				h.byPrefix = true
 				n.Holders = append(n.Holders, h)
 			}
@@ -40,6 +40,12 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	}
 	n.Holders = d.rankHolders(n.Holders)
 	return n
+}
+
+// replicatesWith reports whether a template and another broker's queue or topic are replicated between their two sites.
+func (h *Holder) replicatesWith(o Holder) bool {
+	return h.Queue != 0 && o.Queue != 0 && !o.byPrefix &&
+		(h.list.follows(o.list) || o.list.follows(h.list) || slices.Contains(o.list.Logs, h.From) || slices.Contains(h.list.Logs, o.From))
 }
 
 // isLeftBehind reports whether a list's entry is a replicated queue or topic of a template that has since been promoted at another site. That

@@ -15,6 +15,9 @@ const (
 	SharedSubscriptions amqp.Symbol = "SHARED-SUBS"      // of a connection or link
 	DelayedDelivery     amqp.Symbol = "DELAYED_DELIVERY" // of a connection or link
 
+	// Inspect is a capability of a source with the action [Find]. The broker then answers without checking a replacement.
+	Inspect amqp.Symbol = "qd.inspect"
+
 	capTopic  amqp.Symbol = "topic"
 	capShared amqp.Symbol = "shared"
 	capGlobal amqp.Symbol = "global"

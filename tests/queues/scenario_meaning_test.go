@@ -242,6 +242,38 @@ func TestConsumerOfAQueueThatEnds(t *testing.T) {
 	}
 }
 
+// QUEUE 4.3: the clients of a deleted queue do not make a multicast address balanced.
+func TestDeletedQueueLeavesAMulticastAddress(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		multicast := section("address", attributes{"prefix": "feed", "distribution": "multicast"})
+		home := interior(t, "A", storeSection(t), multicast, queueSection("feed.eu"))
+		access := interior(t, "B", multicast).join(home)
+		start(home, access)
+		access.awaitOnline(home)
+		var links []*link
+		for _, r := range []*router{home, access} {
+			s := r.connect(t)
+			links = append(links, s.receiver("feed.eu").link, s.sender(named, "feed.eu").link)
+		}
+		home.agent(t).must("DELETE", "queue", "feed.eu", nil)
+		for _, l := range links {
+			if reason := l.awaitDetach(); !strings.Contains(reason, "deleted") {
+				t.Errorf("the %s was detached with %q, want the deletion", l.role, reason)
+			}
+		}
+		time.Sleep(5 * time.Second)
+		consumers := []*receiver{access.connect(t).receiver("feed.eu"), access.connect(t).receiver("feed.eu")}
+		for _, l := range consumers {
+			l.acceptAll()
+		}
+		access.publish("feed.eu", "1", "2")
+		for _, l := range consumers {
+			l.expect("1", "2")
+		}
+	})
+}
+
 // QUEUE 2.11
 func TestBrokeredAppliesToAttachedLinks(t *testing.T) {
 	t.Parallel()

@@ -2,6 +2,8 @@ package queues
 
 import (
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,6 +27,15 @@ func startApart(t *simulation, topic string, routers ...*router) (heal func()) {
 			heal()
 		}
 	}
+}
+
+// startInTurn makes the first of two routers the primary by a subscription, and then starts the second.
+func startInTurn(topic string, first, second *router) {
+	start(first)
+	first.consume(topic, subscriberAt(first))
+	start(second)
+	second.awaitOnline(first)
+	first.awaitOnline(second)
 }
 
 // expectPublishes checks that a publish at each of the routers reaches the subscriptions that were made at the others.
@@ -96,10 +107,7 @@ func TestForgottenPrimaryReturns(t *testing.T) {
 	simulate(t, time.Millisecond, func(t *simulation) {
 		first := interior(t, "A", storeSection(t), topicSection("news"))
 		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
-		start(first)
-		first.consume("news", subscriberAt(first))
-		start(second)
-		second.awaitOnline(first)
+		startInTurn("news", first, second)
 		first.process.Kill()
 		time.Sleep(5 * time.Second)
 		second.agent(t).must("FORGET", "knownBroker", "A:broker", nil)
@@ -113,7 +121,7 @@ func TestForgottenPrimaryReturns(t *testing.T) {
 // The broker that takes the place of a forgotten primary may lack a subscription that a third one has.
 func TestSuccessorOfAForgottenPrimary(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
 		hub := interior(t, "H")
 		host := func(id string) *router { return interior(t, id, storeSection(t), topicSection("news")).join(hub) }
 		oldest, primary, third := host("A"), host("B"), host("C")
@@ -128,9 +136,8 @@ func TestSuccessorOfAForgottenPrimary(t *testing.T) {
 		hub.consume("news", subscriberAt(hub))
 		primary.process.Kill()
 		time.Sleep(5 * time.Second)
-		hub.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
-		time.Sleep(time.Second)
-		expectPublishes("news", []*router{hub, oldest, third}, third, hub)
+		oldest.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
+		expectPublishes("news", []*router{oldest, hub, third}, third, hub)
 	})
 }
 
@@ -169,15 +176,18 @@ func TestMergeOfSubscriptionsThatDiffer(t *testing.T) {
 	simulate(t, time.Millisecond, func(t *simulation) {
 		first := interior(t, "A", storeSection(t), topicSection("news"))
 		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		third := interior(t, "C", storeSection(t), topicSection("news")).join(first)
 		heal := startApart(t, "news", first, second)
 		first.consume("news", []linkOption{durableSubscriber("news"), withSelector("n = 1")})
 		second.archive("news")
 		heal()
-		second.awaitOnline(first)
+		start(third)
+		second.awaitOnline(first, third)
+		third.process.Terminate(t) // the consumer of an existing subscription does not wait for it
 		time.Sleep(5 * time.Second)
 		first.connect(t).sender(named, "news").expectNoCredit()
 		first.agent(t).await("nameConflict", "news", attributes{"conflict": "subscriptions", "broker": "A:broker", "otherBroker": "B:broker"})
-		if status, err := second.agent(t).call("READ", "nameStatus", "news", nil); !strings.Contains(fmt.Sprint(status), "another topic or selector") {
+		if status, err := second.agent(t).call("READ", "nameStatus", "news", nil); !strings.Contains(fmt.Sprint(status), "another topic, selector or kind") {
 			t.Errorf("the status is %v, error %v, want the subscription that differs", status, err)
 		}
 
@@ -193,17 +203,90 @@ func TestDeletionAtASecondaryDetachesNoSubscriber(t *testing.T) {
 	simulate(t, time.Millisecond, func(t *simulation) {
 		first := interior(t, "A", storeSection(t), topicSection("news"))
 		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
-		start(first)
-		first.archive("news")
-		start(second)
-		second.awaitOnline(first)
-		first.awaitOnline(second)
+		startInTurn("news", first, second)
 		subscribers := []*receiver{first.connect(t).receiver("news", durableSubscriber("all")), second.connect(t).receiver("news")}
 		second.agent(t).must("DELETE", "topic", "news", nil)
 		time.Sleep(time.Second)
 		first.publish("news", "later")
 		for _, l := range subscribers {
 			l.fetch("later")
+		}
+	})
+}
+
+// A primary that returns empty has a claim again before the secondary has seen it without one.
+func TestPrimaryReturnsEmpty(t *testing.T) {
+	t.Parallel()
+	for _, durable := range []bool{false, true} {
+		simulated(t, fmt.Sprint("durable ", durable), func(t *simulation) {
+			first := interior(t, "A", topicSection("news"))
+			if durable {
+				first.sections = append(first.sections, storeSection(t))
+			}
+			second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+			startInTurn("news", first, second)
+			second.archive("news")
+			first.process.Kill()
+			time.Sleep(20 * time.Second)
+			if err := os.RemoveAll(first.process.(*simProcess).data); err != nil {
+				t.Fatal(err)
+			}
+			startApart(t, "news", first)()
+			second.awaitOnline(first)
+			second.publish("news", "later")
+			second.expectArchived("news", "later")
+		})
+	}
+}
+
+// QUEUE 2.12: a replicated topic that has lost its template does not hide the template of a broker that is none of its sites.
+func TestReplicatedTemplateIsRemovedAtASecondary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		template := replicatedSection("topicTemplate", "news")
+		first := interior(t, "A", storeSection(t), template)
+		second := interior(t, "B", storeSection(t), template).join(first)
+		startInTurn("news.eu", first, second)
+		second.consume("news.eu", subscriberAt(second))
+		second.replaceSection(template, "")
+		second.reload()
+		expectPublishes("news.eu", []*router{first, second}, first, second)
+	})
+}
+
+// A subscription to another topic is no copy, even while it has a consumer.
+func TestMergeBesideASubscriptionInUse(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"), topicSection("other"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		heal := startApart(t, "news", first, second)
+		second.archive("news")
+		consumer := dialAs(t, first.clients, "archive").session().receiver("other", durableSubscriber("news"))
+		heal()
+		first.awaitOnline(second)
+		first.connect(t).sender(named, "news").expectNoCredit()
+		consumer.detach()
+		first.publish("news", "later")
+		first.expectArchived("news", "later")
+	})
+}
+
+// The consumers of a shared subscription do not wait silently for one of its name that has another selector.
+func TestSharedSubscriptionsThatDifferMeet(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		heal := startApart(t, "news", first, second)
+		var consumers []*receiver
+		for i, r := range []*router{first, second} {
+			consumers = append(consumers, dialAs(t, r.clients, "app").session().receiver("news", sharedSubscriber("work", false), withSelector(fmt.Sprint("n = ", i))))
+		}
+		heal()
+		time.Sleep(20 * time.Second)
+		if !slices.ContainsFunc(consumers, func(l *receiver) bool { return locked(l.conn, func() bool { return l.peerDetach != nil }) }) {
+			t.Error("both consumers are still attached")
 		}
 	})
 }

@@ -101,7 +101,7 @@ func (r reason) nextStep() string {
 	case "merging":
 		return show("--log", "")
 	case "merge-failed":
-		return show("--topics", "")
+		return "qdmanage " + r.option + " query --type subscription"
 	case "other-site", "copy":
 		return show("--replication", "")
 	case "no-leader", "not-stored":
