@@ -101,6 +101,16 @@ func (n *node) reportFirstSubscription(k *core) {
 	}
 }
 
+// reportSubscribedReplica has the router review the listing of a topic's replica, if n is the node that gives it its first subscription.
+// Replicas arrive in any order.
+func (n *node) reportSubscribedReplica(k *core) {
+	if s := n.subscription; s != nil && len(s.topic.subscriptions) == 1 && s.topic.node != nil {
+		k.opts.Moved(s.topic.name)
+	} else if n.topic != nil && len(n.topic.subscriptions) > 0 {
+		k.opts.Moved(n.topic.name)
+	}
+}
+
 // DurableSubscriptions returns the durable subscriptions of a topic, or of the topics that routers reach through a template. ok is false
 // if the broker is closed or is not its cluster's leader.
 func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscription, ok bool) {

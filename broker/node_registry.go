@@ -31,6 +31,9 @@ func (k *core) addNode(q *queue.Queue) *node {
 	if n.isAnchor = isAnchor(q.Definition); n.isAnchor {
 		n.inheritTemplate(k)
 	}
+	if n.role == queue.Copy {
+		n.reportSubscribedReplica(k)
+	}
 	switch n.role {
 	case queue.Log:
 		n.log = &replicationLog{}
@@ -202,10 +205,12 @@ func (n *node) deleteWithCreator(k *core, made bool) {
 // applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13). It does nothing if the queue
 // is not live, is suspended, is used by an open transaction, or its store has failed. deleteWithCreator handles delete-on-close.
 func (n *node) applyLifetimePolicy(k *core) {
-	if n.q.Gone() || n.storeFailed(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
+	if n.q.Gone() || n.storeFailed(k) {
 		return
 	}
-	n.followContent(k)
+	if n.followContent(k); n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
+		return
+	}
 	links := n.producers + len(n.receivers)
 	if n.topic != nil {
 		links += len(n.topic.subscriptions) + len(n.parked.messages)

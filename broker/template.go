@@ -321,11 +321,14 @@ func (n *node) removedTemplate(k *core) string {
 }
 
 // isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
-// shadowed, or was not promoted with it.
+// shadowed, or was not promoted with it. A shadowed topic is listed at all its sites, so that its publishers wait during a switchover.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
-	if d.Role != queue.Live || !n.mayBeOfTemplate() {
+	if !n.mayBeOfTemplate() {
 		return false
+	}
+	if d.Role != queue.Live {
+		return n.topic != nil && n.listing == shadowedWithContent
 	}
 	t := n.coveringTemplate(k)
 	if t == nil {

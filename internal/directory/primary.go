@@ -78,7 +78,7 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 		copies := d.copiesOf(primary.list, key)[1:]
 		isCopy := func(h Holder) bool { return slices.Contains(copies, h.list) }
 		if slices.ContainsFunc(holders, isCopy) && slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() }) &&
-			!slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && (isCopy(h) || h.statesClaim()) }) {
+			!slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }) {
 			primary.Role, primary.Online = Live, nil
 		}
 	}

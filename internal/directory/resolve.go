@@ -55,7 +55,7 @@ func (d *Directory) Lists(key Key) bool {
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
 func (d *Directory) Resolve(name string) *Name {
 	n := d.resolveWithTemplate(Key{Name: name})
-	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() && !(h.Replaced && h.OfTemplate) }) {
+	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() && (h.serves() || !h.OfTemplate) }) {
 		return n
 	}
 	if key, ok := d.matchTemplate(name); ok {

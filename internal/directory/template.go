@@ -20,16 +20,21 @@ func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
 func (d *Directory) resolveWithTemplate(key Key) *Name {
 	n := d.resolveKey(key)
 	isLeft := func(h Holder) bool { return h.OfTemplate }
-	if n == nil || !slices.ContainsFunc(n.Holders, func(h Holder) bool { return isLeft(h) && h.serves() }) {
+	if n == nil || !slices.ContainsFunc(n.Holders, isLeft) {
 		return n
 	}
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
+		all := slices.Clone(n.Holders)
 		for _, h := range d.resolveKey(match).Holders {
 			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, h.replicatesWith) {
 				h.byPrefix = true
-				n.Holders = append(n.Holders, h)
+				all = append(all, h)
 			}
 		}
+		if d.awaitSwitchover(all, key); !slices.ContainsFunc(all, func(h Holder) bool { return isLeft(h) && h.serves() }) {
+			return n // Resolve then uses the template alone
+		}
+		n.Holders = all
 	}
 	if slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) && !h.Topic && h.Role == Live }) {
 		for i, h := range n.Holders {
@@ -44,7 +49,7 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 
 // replicatesWith reports whether a template and another broker's queue or topic are replicated between their two sites.
 func (h *Holder) replicatesWith(o Holder) bool {
-	return h.Queue != 0 && o.Queue != 0 && !o.byPrefix &&
+	return h.Queue != 0 && o.Queue != 0 &&
 		(h.list.follows(o.list) || o.list.follows(h.list) || slices.Contains(o.list.Logs, h.From) || slices.Contains(h.list.Logs, o.From))
 }
 

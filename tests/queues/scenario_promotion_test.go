@@ -295,32 +295,42 @@ func TestFenceReachesAcrossThreeSites(t *testing.T) {
 // QUEUE 7.1: a third broker with the topic does not become the primary while a switchover leaves it live at neither site.
 func TestSwitchoverBesideAThirdBroker(t *testing.T) {
 	t.Parallel()
-	for _, delay := range []time.Duration{10 * time.Millisecond, 30 * time.Millisecond, 50 * time.Millisecond} {
-		t.Run(delay.String(), func(t *testing.T) {
-			simulate(t, 20*time.Millisecond, func(t *simulation) {
-				hub := interior(t, "H")
-				first, second := interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub)
-				third := interior(t, "C", storeSection(t), topicSection("news")).join(hub)
-				formSites(first, second)
-				start(hub, first, second)
-				hub.awaitOnline(first, second)
-				hub.archive("news")
-				second.awaitReplica(archiveOf("news"), 0)
-				start(third)
-				third.awaitOnline(first, second)
-				hub.consume("news", []linkOption{durableSubscriber("at all")})
-
-				second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
-				time.Sleep(delay)
-				time.AfterFunc(time.Second, t.network.Block(simnet.Between("H", "B")))
-				time.Sleep(200 * time.Millisecond)
-				hub.publish("news", "during")
-				time.Sleep(10 * time.Second)
-				hub.publish("news", "after")
-				hub.expectArchived("news", "during", "after")
+	template := replicatedSection("topicTemplate", "news")
+	for name, c := range map[string]struct{ atSite, atThird string }{
+		"topics":             {replicatedSection("topic", "news.eu"), topicSection("news.eu")},
+		"template and topic": {template, topicSection("news.eu")},
+		"longer template":    {template, section("topicTemplate", attributes{"prefix": "news.eu"})},
+	} {
+		for _, delay := range []time.Duration{10 * time.Millisecond, 30 * time.Millisecond, 50 * time.Millisecond} {
+			t.Run(fmt.Sprint(name, " ", delay), func(t *testing.T) {
+				simulate(t, 20*time.Millisecond, func(t *simulation) { switchBesideAThirdBroker(t, c.atSite, c.atThird, delay) })
 			})
-		})
+		}
 	}
+}
+
+// switchBesideAThirdBroker stalls a switchover after a delay.
+func switchBesideAThirdBroker(t *simulation, atSite, atThird string, delay time.Duration) {
+	hub := interior(t, "H")
+	first, second := interior(t, "A", atSite).join(hub), interior(t, "B").join(hub)
+	third := interior(t, "C", storeSection(t), atThird).join(hub)
+	formSites(first, second)
+	start(hub, first, second)
+	hub.awaitOnline(first, second)
+	hub.archive("news.eu")
+	second.awaitReplica(archiveOf("news.eu"), 0)
+	start(third)
+	third.awaitOnline(first, second)
+	hub.consume("news.eu", []linkOption{durableSubscriber("at all")})
+
+	second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+	time.Sleep(delay)
+	time.AfterFunc(time.Second, t.network.Block(simnet.Between("H", "B")))
+	time.Sleep(200 * time.Millisecond)
+	hub.publish("news.eu", "during")
+	time.Sleep(10 * time.Second)
+	hub.publish("news.eu", "after")
+	hub.expectArchived("news.eu", "during", "after")
 }
 
 // QUEUE 2.7: a topic that was created again after a failover takes part in the next one.
