@@ -76,11 +76,10 @@ func (b *Broker) ListingOf(name string) (l Listing) {
 	if n.topic == nil {
 		return l
 	}
-	creator := k.records[n.removedTemplate(k)]
+	l.Since = cmp.Or(k.records[n.removedTemplate(k)], n).since()
 	if t := n.creatingTemplate(k); t != nil {
-		creator = cmp.Or(k.anchorOf(t), k.records[t.recordName()])
+		l.Since = cmp.Or(k.templateSince(t), l.Since)
 	}
-	l.Since = cmp.Or(creator, n).since()
 	return l
 }
 

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -241,16 +242,27 @@ func (k *core) storeTemplate(t *Template) directory.Entry {
 			k.redefine(n.q, func(d *queue.Definition) { d.Bridge.Source = string(text) })
 		}
 	}
-	e := directory.Entry{Topic: d.Topic.Enabled, Durable: d.Durable, Exclusive: d.SingleActiveConsumer}
+	e := directory.Entry{Topic: d.Topic.Enabled, Durable: d.Durable, Exclusive: d.SingleActiveConsumer, Since: k.templateSince(t)}
 	if n := k.anchorOf(t); n != nil {
-		e.Since, e.Lineage = n.since(), n.lineage()
+		e.Lineage = n.lineage()
 		if n.q.Definition.Role != queue.Live {
 			e.Role = directory.Standby
 		}
-	} else if n := k.records[t.recordName()]; n != nil {
-		e.Since = n.since()
 	}
 	return e
+}
+
+// templateSince returns [directory.Entry.Since] for a listed template. If its topics end with the broker, it is a new one after a restart
+// or failover, although its record is stored.
+func (k *core) templateSince(t *Template) int64 {
+	n := cmp.Or(k.anchorOf(t), k.records[t.recordName()])
+	switch d := &t.Definition; {
+	case n == nil:
+		return 0
+	case d.Topic.Enabled && !d.Durable && !n.isAnchor:
+		return max(n.since(), directory.SinceOf(k.startTime.UnixMilli()))
+	}
+	return n.since()
 }
 
 // parseRemovedRecord reads the name of a record. gone is true if it is that of a template that is no longer listed.

@@ -22,6 +22,8 @@ type queueDirectory interface {
 	KeepNames(broker string, keys map[directory.Key]bool)
 	HoldRemovals() (release func())
 	StandingOf(broker string, key directory.Key) directory.Standing
+	Shadowing(broker string) []directory.Key
+	AddReceipts(broker string, keys []directory.Key)
 	HasNeighbours() bool
 	ConfirmNames(broker string, limit time.Duration) <-chan directory.Confirmation
 
@@ -41,6 +43,8 @@ func (noDirectory) ListName(string, directory.Key, *directory.Entry)            
 func (noDirectory) KeepNames(string, map[directory.Key]bool)                         {}
 func (noDirectory) HoldRemovals() func()                                             { return func() {} }
 func (noDirectory) StandingOf(string, directory.Key) (none directory.Standing)       { return none }
+func (noDirectory) Shadowing(string) []directory.Key                                 { return nil }
+func (noDirectory) AddReceipts(string, []directory.Key)                              {}
 func (noDirectory) HasNeighbours() bool                                              { return false }
 func (noDirectory) ConfirmNames(string, time.Duration) <-chan directory.Confirmation { return nil }
 func (noDirectory) KnownBrokers() []directory.Broker                                 { return nil }
@@ -150,7 +154,9 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 	}
 	var templates map[directory.Key]directory.Entry
 	var byName []queue.Definition
+	var shadowing []directory.Key
 	if a.server.Broker(name) == b { // otherwise b may lack the templates
+		shadowing = a.directory.Shadowing(name) // first, so that the review covers them
 		templates, byName = b.ReviewTemplates()
 	}
 	if a.noteLostLeadership(name); l.opened == nil {
@@ -169,6 +175,9 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 		if !l.fromTemplate[key] {
 			a.withdrawName(name, key)
 		}
+	}
+	if len(shadowing) > 0 && len(templates) > 0 {
+		a.directory.AddReceipts(name, shadowing)
 	}
 	a.describeBroker(name)
 }

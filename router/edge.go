@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"qdrouter/address"
@@ -219,7 +220,7 @@ func (e *edge) attachServiceTermini(class SessionClass, role amqp.Role, source *
 func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, owner LinkOwner) *Link {
 	source.Durable, source.Timeout = amqp.Some(uint32(0)), amqp.Some(uint32(0))
 	target.Durable, target.Timeout = source.Durable, source.Timeout
-	a := &amqp.Attach{Name: "qdlink." + RandomName(), Role: role, Source: source, Target: target}
+	a := &amqp.Attach{Name: ownLinkPrefix + RandomName(), Role: role, Source: source, Target: target}
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities = directoryCapability
 	}
@@ -229,6 +230,14 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 		return nil
 	}
 	return link
+}
+
+// ownLinkPrefix starts the names of the links that a router attaches for itself, as in 1.19.
+const ownLinkPrefix = "qdlink."
+
+// isEdgeProxy reports whether an edge router has attached the link for itself, and not routed it for a client.
+func (l *link) isEdgeProxy() bool {
+	return l.conn.o.Role == RoleEdge && strings.HasPrefix(l.l.Name, ownLinkPrefix)
 }
 
 // isRefusal reports whether the peer's attach lacks the terminus that was requested, which refuses the link (RT E18).

@@ -58,7 +58,7 @@ func (c *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.
 	if kind == linkControl {
 		capability = capRouter
 	}
-	l := sess.s.NewLink("qdlink."+RandomName(), role)
+	l := sess.s.NewLink(ownLinkPrefix+RandomName(), role)
 	caps := amqp.Raw(amqp.AppendSymbol(nil, capability))
 	if near == nil { // one end is an edge router
 		caps = nil

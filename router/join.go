@@ -42,9 +42,9 @@ type joinState struct {
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
-	hasFile          bool            // it has loaded a state file
-	holdsSubscribers bool            // see holdSubscriber
-	held             []*queueBinding // of those subscribers
+	hasFile          bool                       // it has loaded a state file
+	holdsSubscribers bool                       // see holdSubscriber
+	held             map[*queueBinding]struct{} // of those subscribers
 
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
 	// which may be starting too.

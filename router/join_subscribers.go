@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -19,7 +18,7 @@ const redialLimit = 6 * time.Second
 func (r *Router) ExpectNeighbours() {
 	r.callCore(func(r *core) {
 		j := &r.join
-		j.holdsSubscribers = !j.hasFile
+		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
 		r.after(redialLimit, func() {
 			if !j.upgraded {
 				r.stopHoldingSubscribers()
@@ -36,8 +35,18 @@ func (r *core) holdSubscriber(l *link, a *amqp.Attach, name string) bool {
 	}
 	b := r.newClientBinding(l, a, name)
 	b.search = searchRunning // it does not reconcile
-	r.join.held = append(r.join.held, b)
+	r.join.held[b] = struct{}{}
 	return true
+}
+
+// isHolding reports whether a subscriber of a name is held.
+func (r *core) isHolding(name string) bool {
+	for b := range r.queues.bindings[name] {
+		if _, held := r.join.held[b]; held {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *core) stopHoldingSubscribers() {
@@ -47,15 +56,11 @@ func (r *core) stopHoldingSubscribers() {
 
 // releaseSubscribers handles the attaches that need not be held any longer.
 func (r *core) releaseSubscribers() {
-	var released []*queueBinding
-	r.join.held = slices.DeleteFunc(r.join.held, func(b *queueBinding) bool {
-		release := !r.join.holdsSubscribers || r.queues.lookup(b.name) != nil
-		if release && !b.closed {
-			released = append(released, b)
+	for b := range r.join.held {
+		if r.join.holdsSubscribers && r.queues.lookup(b.name) == nil {
+			continue
 		}
-		return release || b.closed
-	})
-	for _, b := range released {
+		delete(r.join.held, b)
 		removeFromSet(r.queues.bindings, b.name, b)
 		b.closed, b.client.binding = true, nil
 		r.handleAttach(b.client, b.pendingAttach, nil)

@@ -628,6 +628,7 @@ func (b *queueBinding) close() {
 	b.closed = true
 	r, l := b.r, b.client
 	removeFromSet(r.queues.bindings, b.name, b)
+	delete(r.join.held, b)
 	if b.creates != "" {
 		delete(r.queues.created, b.name)
 	}

@@ -171,6 +171,10 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
+	if b.revealsForbiddenTopic(a) {
+		b.fail(errUnauthorized)
+		return
+	}
 	x.up, b.backoff = true, 0
 	b.missingSince = time.Time{}
 	if x.creates && b.isSender() {

@@ -236,6 +236,25 @@ func (r *Router) Shadows(name, prefix string) bool {
 	return d.names.Shadows(name, prefix)
 }
 
+// Shadowing is [directory.Directory.Shadowing] for one of this router's brokers.
+func (r *Router) Shadowing(broker string) (keys []directory.Key) {
+	r.callCore(func(r *core) {
+		if b := r.queues.hosted[broker]; b != nil && b.states {
+			keys = r.queues.names.Shadowing(b.ID)
+		}
+	})
+	return keys
+}
+
+// AddReceipts is [directory.Directory.AddReceipts] for one of this router's brokers.
+func (r *Router) AddReceipts(broker string, keys []directory.Key) {
+	r.callCore(func(r *core) {
+		if b := r.queues.hosted[broker]; b != nil && b.states {
+			r.queues.change(func() { r.queues.names.AddReceipts(b.ID, keys) })
+		}
+	})
+}
+
 // OwnEpoch is [directory.Directory.OwnEpoch]. It does not wait for the core.
 func (r *Router) OwnEpoch(name string) uint32 {
 	d := &r.core.queues
@@ -266,14 +285,16 @@ func (d *queueDirectory) updateStandings(c *directory.Changes) {
 			}
 			notify(broker, key)
 		}
+		templates := c.Templates
 		for name := range c.Names {
+			templates = templates || (b.states && d.names.NeedsReceipt(b.ID, directory.Key{Name: name}))
 			check(directory.Key{Name: name})
 			d.announceClaim(b, directory.Key{Name: name})
 			if b.states && d.names.MayShadow(name, b.ID) {
 				notify(broker, directory.Key{Name: name})
 			}
 		}
-		if b.states && c.Templates {
+		if b.states && templates {
 			d.announceClaims(b)
 			notify(broker, directory.Key{Template: true})
 		}

@@ -2,7 +2,6 @@ package router
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"qdrouter/internal/directory"
@@ -72,7 +71,7 @@ type nameStatus struct {
 func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	q := d.lookup(name)
 	if q == nil {
-		if slices.ContainsFunc(d.r.join.held, func(b *queueBinding) bool { return b.name == name && !b.closed }) {
+		if d.r.isHolding(name) {
 			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("Subscribers of %s wait for up to %v after the start "+
 				"of router %s, until another router says whether it is a topic", name, joinLimit, d.r.opts.ID)}}
 		}
@@ -84,6 +83,9 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	away, rivals := q.Offline(false), q.Rivals()
 	if len(rivals) > 0 { // only these brokers keep the publishers waiting
 		away = (&directory.Name{Holders: q.Holders[:1+len(rivals)]}).Offline(false)
+	}
+	if q.Hidden != nil && len(q.Hidden.Online) == 0 {
+		away = q.Hidden
 	}
 	switch other := q.OtherKind(); {
 	case len(q.Holders) == 0:
@@ -97,11 +99,16 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 		if len(q.Hosts(true)) > 0 {
 			code, who = blockedSecondaryDown, "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
 		}
+		if away == q.Hidden {
+			who = "may have subscriptions under the template of a broker that is stopped or unreachable. Publishers"
+		}
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
 			"The %s %s %s wait for %v, which router %s has not reached for %s. "+
 				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, d.r.opts.ID,
 			formatDuration((d.now()-away.OfflineSince())*int64(time.Millisecond)), ForgetCommand(away.Host))}
+	case q.Hidden != nil:
+		s.blocked = d.describeMerge(name, q, q.Hidden)
 	case len(rivals) > 0:
 		s.blocked = d.describeMerge(name, q, rivals[0])
 	case len(q.Used(false)) == 0:

@@ -98,6 +98,13 @@ func (c *Conn) mayReceive(full string) bool {
 	return p.rights == nil || p.rights.Sources.Has(strings.TrimPrefix(full, string(p.tenant)), c.o.User)
 }
 
+// revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
+// search all topics is allowed to learn that.
+func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
+	return b.relay != "" && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
+		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.mayReceive(answer.Source.Address.V)
+}
+
 // resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
 func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.queues.inUse.Load()

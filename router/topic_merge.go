@@ -62,35 +62,38 @@ const (
 
 // updateMerges starts and stops merges to match the directory.
 func (d *queueDirectory) updateMerges() {
-	due := map[directory.Merge]string{}
-	for name, b := range d.hosted {
-		if !b.states || d.r.opts.Subscriptions == nil {
-			continue
-		}
-		for m := range d.names.Merges(b.ID) {
-			due[m] = name
-		}
-	}
 	free := maxMerges
 	for key, m := range d.merges {
-		if _, still := due[key]; !still {
+		if !d.names.IsDue(key) {
 			close(m.stop)
 			delete(d.merges, key)
 		} else if m.failure == "" {
 			free--
 		}
 	}
-	for key, broker := range due {
-		if d.merges[key] == nil && free > 0 {
-			free--
-			m := &merge{Merge: key, r: d.r.Router, broker: broker, attempt: RandomName(), near: &session{}, stop: make(chan struct{})}
-			d.merges[key] = m
-			wave, reached := d.newWave(mergePatience)
-			d.names.ConfirmMerge(wave, key)
-			d.scheduleReconcile()
-			go m.run(reached)
+	for name, b := range d.hosted {
+		if !b.states || d.r.opts.Subscriptions == nil {
+			continue
+		}
+		for key := range d.names.Merges(b.ID) {
+			if free <= 0 {
+				return
+			}
+			if d.merges[key] == nil {
+				free--
+				d.startMerge(name, key)
+			}
 		}
 	}
+}
+
+func (d *queueDirectory) startMerge(broker string, key directory.Merge) {
+	m := &merge{Merge: key, r: d.r.Router, broker: broker, attempt: RandomName(), near: &session{}, stop: make(chan struct{})}
+	d.merges[key] = m
+	wave, reached := d.newWave(mergePatience)
+	d.names.ConfirmMerge(wave, key)
+	d.scheduleReconcile()
+	go m.run(reached)
 }
 
 var errMergeStopped = errors.New("the merge has stopped")
@@ -119,7 +122,11 @@ func (m *merge) run(reached <-chan directory.Confirmation) {
 		if _, err := await(m, time.After(backoff)); err != nil {
 			return
 		}
+		before := len(copied)
 		err := m.copyAll(copied)
+		if len(copied) > before { // a policy may allow only a few links at a time
+			backoff = 0
+		}
 		m.r.postCall(func(r *core) { r.queues.mergeTried(m, err) })
 		if err == nil {
 			return

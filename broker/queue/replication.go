@@ -105,13 +105,13 @@ func (q *Queue) Advance(b []Op, s Seq) []Op {
 
 // SetRole changes the queue's role and appends the operations that record this. A replica that becomes Live skips a range of
 // sequence numbers, to leave space for the messages still in flight from its source. A former queue skips two, to get ahead
-// of the replica that had replaced it.
+// of the replica that had replaced it. The position within the epoch stays the same.
 func (q *Queue) SetRole(b []Op, r Role) []Op {
 	d := *q.Definition
 	if d.Role == Copy && r == Live {
-		b = q.Advance(b, q.nextSeq+promotionGap)
+		b = q.Advance(b, q.Last()+promotionGap)
 	} else if d.Role == Former && r == Live {
-		b = q.Advance(b, q.nextSeq+2*promotionGap)
+		b = q.Advance(b, q.Last()+2*promotionGap)
 	}
 	d.Role = r
 	b, _ = q.Set(b, &d)

@@ -26,7 +26,8 @@ type Directory struct {
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
 	contested map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
 
-	ownLineages map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
+	ownLineages      map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
+	doubtfulReceipts map[Key]struct{}          // the keys with a receipt that have changed
 
 	hosts   map[queuelink.Host]*host
 	serving map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
@@ -59,7 +60,8 @@ func New(c Config) *Directory {
 	return &Directory{
 		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
 		holders: map[Key][]*list{}, contested: map[Key]struct{}{}, ownLineages: map[listedKey]*ownLineage{},
-		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
+		doubtfulReceipts: map[Key]struct{}{},
+		hosts:            map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
 	}
@@ -72,6 +74,7 @@ func (d *Directory) Update() Changes {
 	}
 	d.updateHostsAndSources()
 	d.restoreLineages()
+	d.dropReceipts()
 	d.reviewClaims()
 	d.updateHostsAndSources()
 	d.advanceWaves()
@@ -198,6 +201,13 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 		d.contested[key] = struct{}{}
 	} else {
 		delete(d.contested, key)
+	}
+	if key.isReceipt() {
+		d.changes.All = true
+		return true
+	}
+	if d.templates.Len() > 0 && d.holders[key.receipt()] != nil {
+		d.doubtfulReceipts[key] = struct{}{}
 	}
 	if key.Template {
 		if d.Lists(key) {

@@ -102,7 +102,7 @@ func (d *Directory) expire(l *list) {
 func (d *Directory) dropFences(l *list) {
 	changed := false
 	for key, e := range l.entries {
-		if e.Role == deleted && !d.fencesAnother(l, key) {
+		if e.Role == deleted && !key.isReceipt() && !d.fencesAnother(l, key) {
 			changed = d.set(l, key, nil)
 		}
 	}
@@ -126,7 +126,7 @@ func (d *Directory) succeeds(next, l *list) bool {
 		return false
 	}
 	for key := range l.entries {
-		if e, listed := next.entries[key]; !listed || e.Role == deleted {
+		if e, listed := next.entries[key]; (!listed || e.Role == deleted) && !key.isReceipt() {
 			return false
 		}
 	}

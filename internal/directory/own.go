@@ -14,13 +14,17 @@ const (
 // State makes this router the author of a list, and replaces its header and entries in one step.
 func (d *Directory) State(h Header, entries map[Key]Entry) {
 	l := d.ensure(h)
-	l.owned, d.changes.All = true, d.changes.All || !l.owned // see reviewClaims
+	if !l.owned { // its claims and receipts need a review
+		l.owned, d.changes.All, d.changes.Templates = true, true, true
+	}
 	d.setHeader(l, h)
 	for key, e := range entries {
 		d.setKeepingFence(l, key, &e)
 	}
 	for key := range l.entries {
-		if _, kept := entries[key]; !kept {
+		if _, kept := entries[key]; key.isReceipt() {
+			d.doubtfulReceipts[key.subject()] = struct{}{}
+		} else if !kept {
 			d.setKeepingFence(l, key, nil)
 		}
 	}

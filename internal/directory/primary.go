@@ -51,6 +51,13 @@ func (h *Holder) is(r Ref) bool {
 	return own.host == r.host && len(h.Online) > 0
 }
 
+// claimsFor reports whether the holder states a claim, and is the topic that r identifies or has replaced that at another site.
+func (h *Holder) claimsFor(r Ref, holders []Holder) bool {
+	return h.statesClaim() && (h.is(r) || slices.ContainsFunc(holders, func(o Holder) bool {
+		return o.is(r) && (h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list))
+	}))
+}
+
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
 
 // inheritUse returns an entry with the use that a list already has for the same topic. A topic that has subscriptions when it starts to
@@ -89,7 +96,7 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 func markClaims(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
-		isFollowed := func(o Holder) bool { return o.statesClaim() && o.is(h.CopiedTo) }
+		isFollowed := func(o Holder) bool { return o.claimsFor(h.CopiedTo, holders) }
 		if !h.byPrefix {
 			h.claims = h.statesClaim() || (h.serves() && h.CopiedTo != Ref{} && !slices.ContainsFunc(holders, isFollowed))
 		}
@@ -176,9 +183,12 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 		return false
 	}
 	first := &holders[0]
+	hasItsSubscriptions := func(h Holder) bool {
+		return (e.CopiedTo == Ref{} && h.statesClaim()) || h.claimsFor(e.CopiedTo, holders)
+	}
 	if i == 0 || holders[i].claims {
 		e.Use, e.CopiedTo = Primary, Ref{}
-	} else if primary := slices.IndexFunc(holders, func(h Holder) bool { return h.statesClaim() && (e.CopiedTo == Ref{} || h.is(e.CopiedTo)) }); primary >= 0 {
+	} else if primary := slices.IndexFunc(holders, hasItsSubscriptions); primary >= 0 {
 		e.CopiedTo = holders[primary].ref()
 	}
 	if i > 0 && e.Use == Primary && first.statesClaim() && len(first.Online) > 0 {
@@ -199,6 +209,12 @@ type Merge struct {
 // Merges returns the claims of an owned list that can end now. Its broker must copy their durable subscriptions, and then call
 // [Directory.Yield].
 func (d *Directory) Merges(id ID) iter.Seq[Merge] { return maps.Values(d.lists[id].merges) }
+
+// IsDue reports whether a merge is still among [Directory.Merges].
+func (d *Directory) IsDue(m Merge) bool {
+	l := d.lists[m.List]
+	return l != nil && l.owned && l.merges[m.Key] == m
+}
 
 // Yield ends the claim of a merge, unless that no longer gives way to the same broker.
 func (d *Directory) Yield(m Merge) {

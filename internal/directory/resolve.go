@@ -31,6 +31,8 @@ func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 type Name struct {
 	Key
 	Holders []Holder
+	// Hidden is a broker whose template may have created the topic, and that has not said so yet. Publishers wait for it.
+	Hidden *Holder
 }
 
 // Covers reports whether a name is that of a queue or topic, or matches a template. live means that a broker lists the name itself
@@ -55,11 +57,20 @@ func (d *Directory) Lists(key Key) bool {
 // Resolve returns the queue or topic of a name or else the template that matches it, or nil.
 func (d *Directory) Resolve(name string) *Name {
 	n := d.resolveWithTemplate(Key{Name: name})
-	if n != nil && slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() && (h.serves() || !h.OfTemplate) }) {
+	match, matches := d.matchTemplate(name)
+	if !matches {
 		return n
 	}
-	if key, ok := d.matchTemplate(name); ok {
-		return d.resolveKey(key)
+	if n == nil || !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !h.isOrphaned() && (h.serves() || !h.OfTemplate) }) {
+		n = d.resolveKey(match)
+	}
+	if shadow := n.Key; n.IsTopic() {
+		if !d.castsShadow(shadow) {
+			shadow = match
+		}
+		if h := d.findHidden(shadow); h != nil && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.list == h.list }) {
+			n.Hidden = h
+		}
 	}
 	return n
 }
@@ -100,7 +111,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 		return nil
 	}
 	d.awaitSwitchover(holders, key)
-	return &Name{key, d.rankHolders(holders)}
+	return &Name{Key: key, Holders: d.rankHolders(holders)}
 }
 
 // rankHolders removes the holders that others stand in for, and sorts the rest.
@@ -197,7 +208,7 @@ func (l *list) follows(o *list) bool {
 
 // Temporary returns the Name of a temporary node, which no list has. online are the reachable hosts that may have it.
 func Temporary(name string, topic bool, online []queuelink.Host) *Name {
-	return &Name{Key{Name: name}, []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
+	return &Name{Key: Key{Name: name}, Holders: []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
 }
 
 // IsTopic reports whether the name is that of a topic, or of a template for topics. See also [Name.OtherKind].
@@ -220,7 +231,7 @@ func (n *Name) OtherKind() *Holder {
 
 // AsKind returns the name with only the brokers at which it is a topic, or with only the others.
 func (n *Name) AsKind(topic bool) *Name {
-	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic })}
+	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic }), n.Hidden}
 }
 
 // Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use its primary,
@@ -237,9 +248,10 @@ func (n *Name) Used(sender bool) (used []*Holder) {
 	return used
 }
 
-// Hosts returns the reachable hosts to which a sender or a receiver must be connected. A publisher has none while there are [Name.Rivals].
+// Hosts returns the reachable hosts to which a sender or a receiver must be connected. A publisher has none while there are [Name.Rivals],
+// or a broker is hidden.
 func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
-	if sender && n.IsTopic() && len(n.Rivals()) > 0 {
+	if sender && n.IsTopic() && (len(n.Rivals()) > 0 || n.Hidden != nil) {
 		return nil
 	}
 	for _, h := range n.Used(sender) {

@@ -290,3 +290,41 @@ func TestSharedSubscriptionsThatDifferMeet(t *testing.T) {
 		}
 	})
 }
+
+// The store keeps the template's record, but none of its topics.
+func TestPrimaryWithATemplateInMemoryRestarts(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		template := section("topicTemplate", attributes{"prefix": "news", "durable": "no"})
+		first := interior(t, "A", storeSection(t), template)
+		second := interior(t, "B", storeSection(t), template).join(first)
+		startInTurn("news.eu", first, second)
+		second.archive("news.eu")
+		first.process.Terminate(t)
+		start(first)
+		first.awaitOnline(second)
+		first.publish("news.eu", "later")
+		first.expectArchived("news.eu", "later")
+	})
+}
+
+// A promoted copy has the subscriptions of the primary that it replaces, so it needs no merge.
+func TestSwitchoverWhileASecondaryIsOffline(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		third := interior(t, "C", storeSection(t), topicSection("news")).join(p.hub)
+		p.hub.reload()
+		start(third)
+		third.awaitOnline(p.first)
+		p.hub.awaitOnline(third)
+		p.hub.consume("news", subscriberAt(third))
+		third.process.Terminate(t)
+		for _, site := range []*router{p.second, p.first} {
+			site.awaitReplica("orders", 0)
+			site.promoteAll(false)
+			p.hub.publish("news", site.id)
+		}
+		p.hub.consume("news", subscriberAt(third), "B", "A")
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // restrictingHub returns an interior router, and the port for edge routers that may use only the names below "site".
@@ -241,6 +242,26 @@ func TestRestrictedEdgeWithTheIDOfAnOlderRouter(t *testing.T) {
 		for _, row := range hub.query(t, "knownBroker", "identity", "online") {
 			if observed := row["identity"] == "records@E:broker"; row["online"] != observed {
 				t.Errorf("only the older router's broker must be online: %v", row)
+			}
+		}
+	})
+}
+
+// QUEUE 7.4: a search does not show a restricted edge router a subscription to a topic outside its sources.
+func TestRestrictedEdgeFindsNoForbiddenSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, topicSection("payroll"), topicSection("site/news"))
+		start(hub)
+		peer := stateRecords(t, port, "E").session()
+		for topic, allowed := range map[string]bool{"payroll": false, "site/news": true} {
+			hub.archive(topic)
+			l := peer.receiver(queuelink.Address{Host: queuelink.NewHost("H", "broker"), Queue: "site/news"}.String(), durableSubscriber(topic),
+				func(a *amqp.Attach) {
+					a.Properties = queuelink.TopicClient{Container: "archive", Name: topic, Action: queuelink.Find}.Properties("")
+				})
+			if l.refused() == allowed {
+				t.Errorf("the search for the subscription to %q was answered with %+v", topic, l.answer.Source)
 			}
 		}
 	})

@@ -200,3 +200,52 @@ func TestShadowedTopicOfARestrictedEdge(t *testing.T) {
 		hub.expectArchived("site/events/eu", "later")
 	})
 }
+
+// QUEUE 2.12: a section in another broker's file takes no publishes from a template's subscription before its broker has noticed.
+func TestShadowFallsWhileTheTemplatesBrokerIsOffline(t *testing.T) {
+	t.Parallel()
+	for name, shadow := range map[string]string{"topic": topicSection("news.eu"), "template": section("topicTemplate", attributes{"prefix": "news.eu"})} {
+		simulated(t, name, func(t *simulation) {
+			other := interior(t, "B", storeSection(t), topicSection("news.us"))
+			home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": "news"})).join(other)
+			start(other, home)
+			other.awaitOnline(home)
+			other.archive("news.eu")
+			home.process.Terminate(t)
+			other.sections = append(other.sections, shadow)
+			other.reload()
+			other.publish("news.us", "established")
+			publisher := other.connect(t).sender(named, "news.eu")
+			publisher.expectNoCredit()
+			start(home)
+			publisher.putWithRetry(durable("later"))
+			other.expectArchived("news.eu", "later")
+		})
+	}
+}
+
+// QUEUE 4.1: a template's link route does not take the links by which an edge router serves a waypoint.
+func TestWaypointAtAnEdgeRouterUnderATemplate(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"topic", "queue"} {
+		t.Run(kind, func(t *testing.T) {
+			simulate(t, 20*time.Millisecond, func(t *simulation) {
+				hub := interior(t, "H")
+				site := edge(t, "E", storeSection(t), section(kind+"Template", attributes{"prefix": "news"})).join(hub)
+				start(hub, site)
+				hub.awaitOnline(site)
+				time.Sleep(6 * time.Second)
+				manager := site.agent(t)
+				manager.mustCreate(kind, "news.eu", nil)
+				time.Sleep(time.Second)
+				consumer := hub.connect(t).receiver("news.eu")
+				hub.publish("news.eu", "once")
+				time.Sleep(2 * time.Second)
+				manager.await(kind, "news.eu", attributes{"producerCount": 0})
+				consumer.acceptAll()
+				time.Sleep(2 * time.Second)
+				consumer.check(consumer.unread(), []string{"once"})
+			})
+		})
+	}
+}

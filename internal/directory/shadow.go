@@ -1,0 +1,98 @@
+package directory
+
+import "slices"
+
+// A broker lists a template's topic only while another broker's topic or longer template shadows it, and needs time to notice that. This
+// file keeps publishers waiting until it has (QUEUE 2.12). Its list then has a receipt for the key that casts the shadow.
+
+// receiptMark starts the name of a receipt. No queue's name can (QUEUE 2.1).
+const receiptMark = "\x00"
+
+func (k Key) receipt() Key {
+	if k.Template {
+		return Key{Name: receiptMark + "t" + k.Name}
+	}
+	return Key{Name: receiptMark + "n" + k.Name}
+}
+
+// subject undoes receipt.
+func (k Key) subject() Key { return Key{k.Name[2:], k.Name[1] == 't'} }
+
+func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptMark }
+
+// lacksReceipt reports whether a list has a topic template that covers a key, and has neither the key nor a receipt for it.
+func (l *list) lacksReceipt(key Key) bool {
+	if !l.templateOf(key.Name).Topic {
+		return false
+	}
+	_, listed := l.entries[key]
+	_, seen := l.entries[key.receipt()]
+	return !listed && !seen
+}
+
+// castsShadow reports whether a broker has declared a topic or topic template with the key.
+func (d *Directory) castsShadow(key Key) bool {
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
+		e := l.entries[key]
+		return e.Topic && !e.OfTemplate && e.Role != deleted
+	})
+}
+
+// findHidden returns a broker that may have a topic with subscriptions under a key of other brokers without listing it yet, or nil.
+func (d *Directory) findHidden(key Key) *Holder {
+	for name := key.Name; name != "" && d.castsShadow(key); {
+		match, ok := d.matchTemplate(name)
+		if !ok {
+			break
+		}
+		for _, h := range d.resolveKey(match).Holders {
+			if h.claims && h.list.Author == ByBroker && h.list.lacksReceipt(key) {
+				return &h
+			}
+		}
+		name = name[:max(0, min(len(name), len(match.Name))-1)] // for the next shorter template
+	}
+	return nil
+}
+
+// NeedsReceipt reports whether a list must get a receipt for a key.
+func (d *Directory) NeedsReceipt(id ID, key Key) bool {
+	l := d.lists[id]
+	return l != nil && l.templates.Len() > 0 && d.castsShadow(key) && l.lacksReceipt(key)
+}
+
+// Shadowing returns the keys for which a list needs a receipt.
+func (d *Directory) Shadowing(id ID) (keys []Key) {
+	if l := d.lists[id]; l == nil || l.templates.Len() == 0 {
+		return nil
+	}
+	for key := range d.holders {
+		if d.NeedsReceipt(id, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// AddReceipts reports that the broker of an owned list has listed the topics that the keys shadow.
+func (d *Directory) AddReceipts(id ID, keys []Key) {
+	l, changed := d.lists[id], false
+	for _, key := range keys {
+		changed = (d.NeedsReceipt(id, key) && d.set(l, key.receipt(), &Entry{Role: deleted})) || changed
+	}
+	if changed {
+		d.raise(l)
+	}
+}
+
+// dropReceipts removes this router's receipts for the keys that no longer cast a shadow. Its brokers then stop listing those topics.
+func (d *Directory) dropReceipts() {
+	for key := range d.doubtfulReceipts {
+		delete(d.doubtfulReceipts, key)
+		for _, l := range slices.Clone(d.holders[key.receipt()]) {
+			if l.owned && !d.castsShadow(key) && d.set(l, key.receipt(), nil) {
+				d.raise(l)
+			}
+		}
+	}
+}
