@@ -109,6 +109,7 @@ func (r *Router) KeepNames(broker string, keys map[directory.Key]bool) {
 
 // listNames applies changes to a broker's names in one step. nil withdraws a name.
 func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*directory.Entry) {
+	d.scheduleReconcile() // first, so that the records of claims are sent with the others
 	for key, e := range changes {
 		delete(b.removals, key)
 		var was *directory.Entry

@@ -52,7 +52,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	if b.search == searchBlocked && q.Offline(false) == nil {
+	if b.search == searchBlocked && !q.IsIncomplete() {
 		b.search = searchNotStarted
 	}
 	switch {
@@ -166,7 +166,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		topics[x.host] = b.name
 	}
 	r.unbindLink(l, "Link detached", nil)
-	if len(topics) == 0 || topic.Offline(false) != nil {
+	if len(topics) == 0 || topic.IsIncomplete() {
 		answer(errSubscriptionUnavailable)
 		return true
 	}

@@ -68,7 +68,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		}
 		topic := b.lookupTopic()
 		p.existed = slices.ContainsFunc(p.present, topic.IsClaimedAt)
-		if !p.existed && b.pendingAttach != nil && topic.Offline(false) != nil {
+		if !p.existed && b.pendingAttach != nil && topic.IsIncomplete() {
 			b.search = searchBlocked
 			return
 		}

@@ -31,7 +31,7 @@ func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 type Name struct {
 	Key
 	Holders []Holder
-	// Hidden is a broker whose template may have created the topic, and that has not said so yet. Publishers wait for it.
+	// Hidden is a broker whose template may have created the topic, and that has not said so yet. Publishers and new durable subscriptions wait.
 	Hidden *Holder
 }
 
@@ -273,6 +273,9 @@ func (n *Name) Offline(sender bool) *Holder {
 	}
 	return nil
 }
+
+// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or hidden.
+func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) != nil }
 
 // awaits reports whether clients of the name wait for the broker of a list, which is offline.
 func (n *Name) awaits(l *list) bool {

@@ -46,7 +46,7 @@ func (d *Directory) findHidden(key Key) *Holder {
 			break
 		}
 		for _, h := range d.resolveKey(match).Holders {
-			if h.claims && h.list.Author == ByBroker && h.list.lacksReceipt(key) {
+			if h.Use != Unused && h.serves() && h.list.Author == ByBroker && h.list.lacksReceipt(key) {
 				return &h
 			}
 		}

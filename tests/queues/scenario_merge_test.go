@@ -328,3 +328,20 @@ func TestSwitchoverWhileASecondaryIsOffline(t *testing.T) {
 		p.hub.consume("news", subscriberAt(third), "B", "A")
 	})
 }
+
+// The topics of a removed template pass to a shorter one, whose primary is another broker.
+func TestShorterTemplateTakesOverSubscriptions(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		shorter, longer := section("topicTemplate", attributes{"prefix": "news"}), section("topicTemplate", attributes{"prefix": "news.eu"})
+		first := interior(t, "A", storeSection(t), shorter)
+		second := interior(t, "B", storeSection(t), shorter, longer).join(first)
+		startInTurn("news.us", first, second)
+		second.archive("news.eu")
+		second.replaceSection(longer, "")
+		second.reload()
+		time.Sleep(time.Second)
+		first.publish("news.eu", "later")
+		first.expectArchived("news.eu", "later")
+	})
+}

@@ -217,7 +217,12 @@ func TestShadowFallsWhileTheTemplatesBrokerIsOffline(t *testing.T) {
 			other.publish("news.us", "established")
 			publisher := other.connect(t).sender(named, "news.eu")
 			publisher.expectNoCredit()
+			late := other.connect(t).requestReceiver("news.eu", durableSubscriber("late"))
+			if late.within(3*time.Second, late.isAnswered) {
+				t.Error("a new durable subscription was answered")
+			}
 			start(home)
+			late.await("the peer's attach", late.isAnswered)
 			publisher.putWithRetry(durable("later"))
 			other.expectArchived("news.eu", "later")
 		})
