@@ -259,7 +259,7 @@ func (k *core) templateSince(t *Template) int64 {
 	switch d := &t.Definition; {
 	case n == nil:
 		return 0
-	case d.Topic.Enabled && !d.Durable && !n.isAnchor:
+	case d.Topic.Enabled && !d.Durable:
 		return max(n.since(), directory.SinceOf(k.startTime.UnixMilli()))
 	}
 	return n.since()

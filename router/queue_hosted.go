@@ -302,6 +302,13 @@ func (d *queueDirectory) updateStandings(c *directory.Changes) {
 		if !c.All {
 			continue
 		}
+		if c.Templates {
+			for key, e := range b.names {
+				if e.Topic {
+					check(key)
+				}
+			}
+		}
 		for key := range d.names.Contested() {
 			check(key)
 		}

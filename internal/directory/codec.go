@@ -26,6 +26,7 @@ const (
 	itemProbe                          // wave id, list id, version, host
 	itemAnswer                         // wave id, flag: see Confirmation.Older
 	itemLocal                          // only in the file, after itemCommit: flag expired, the uplinks
+	itemRestricted                     // only in the file: see Directory.restricted
 )
 
 // The flags of an entry.

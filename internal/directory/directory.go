@@ -29,11 +29,12 @@ type Directory struct {
 	ownLineages      map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
 	doubtfulReceipts map[Key]struct{}          // the keys with a receipt that have changed
 
-	hosts   map[queuelink.Host]*host
-	serving map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
-	sources map[Source]*source
-	relayed bool // the records of other routers' names do not arrive, because the uplink sends lists instead
-	started bool // this router's brokers have stated their lists
+	hosts      map[queuelink.Host]*host
+	serving    map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
+	sources    map[Source]*source
+	relayed    bool // the records of other routers' names do not arrive, because the uplink sends lists instead
+	restricted bool // this is an edge router whose latest interior router has taken no lists from it
+	started    bool // this router's brokers have stated their lists
 
 	peers map[*Peer]struct{}
 	waves map[string]*wave
@@ -206,7 +207,7 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 		d.changes.All = true
 		return true
 	}
-	if d.templates.Len() > 0 && d.holders[key.receipt()] != nil {
+	if d.holders[key.receipt()] != nil {
 		d.doubtfulReceipts[key] = struct{}{}
 	}
 	if key.Template {
@@ -264,16 +265,6 @@ func (d *Directory) askFor(id ID) {
 }
 
 func (d *Directory) isOnline(id ID) bool { return len(d.serving[id]) > 0 }
-
-// isRestricted reports whether this is an edge router whose interior router takes no lists from it.
-func (d *Directory) isRestricted() bool {
-	for p := range d.peers {
-		if p.takesNoLists {
-			return true
-		}
-	}
-	return false
-}
 
 // isLocal reports whether a host is a broker of this router, now or formerly.
 func (d *Directory) isLocal(h queuelink.Host) bool {

@@ -24,6 +24,9 @@ func (d *Directory) Save() (s Snapshot) {
 		s = append(append(s, appendBegin(nil, l, true)), l.encode()...)
 		s = append(s, appendItem(appendItem(nil, itemCommit, nil), itemLocal, appendTexts(appendFlag(nil, l.expired), l.uplinks)))
 	}
+	if s != nil && d.restricted {
+		s = append(s, appendItem(nil, itemRestricted, nil))
+	}
 	return s
 }
 
@@ -62,6 +65,10 @@ func (d *Directory) Load(file []byte) error {
 	var u *update
 	var last *list
 	return eachItem(file[len(fileMagic)+1:end], func(kind itemKind, r *reader) error {
+		if kind == itemRestricted {
+			d.restricted = true
+			return nil
+		}
 		if kind == itemLocal && last != nil {
 			last.expired, last.uplinks = r.flag(), r.texts()
 			return nil

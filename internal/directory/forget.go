@@ -35,7 +35,7 @@ func (d *Directory) Forget(id ID) error {
 		return ErrUnknown
 	case l.owned || d.isOnline(id):
 		return ErrOnline
-	case d.isRestricted():
+	case d.restricted:
 		return ErrRestricted
 	}
 	if l.Author == ByObserver { // other observers have numbered their versions by their own clocks

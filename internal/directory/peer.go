@@ -222,7 +222,9 @@ func (p *Peer) Receive(message []byte) error {
 				return errOrder
 			}
 			p.summarized, p.takesNoLists = true, r.flag() && p.relation == Uplink
-			p.d.changes.All = p.d.changes.All || p.takesNoLists // see rankClaims
+			if d := p.d; p.relation == Uplink && d.restricted != p.takesNoLists {
+				d.restricted, d.changes.All, d.changes.Lists = p.takesNoLists, true, true
+			}
 			for id := range p.d.lists {
 				p.pending[id] = struct{}{}
 			}

@@ -51,11 +51,11 @@ func (h *Holder) is(r Ref) bool {
 	return own.host == r.host && len(h.Online) > 0
 }
 
-// claimsFor reports whether the holder states a claim, and is the topic that r identifies or has replaced that at another site.
-func (h *Holder) claimsFor(r Ref, holders []Holder) bool {
-	return h.statesClaim() && (h.is(r) || slices.ContainsFunc(holders, func(o Holder) bool {
+// replaces reports whether the holder has taken the place of the topic that r identifies, at another site.
+func (h *Holder) replaces(r Ref, holders []Holder) bool {
+	return slices.ContainsFunc(holders, func(o Holder) bool {
 		return o.is(r) && (h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list))
-	}))
+	})
 }
 
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
@@ -91,12 +91,14 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	}
 }
 
-// markClaims sets Holder.claims. A broker whose primary no longer states a claim has one, even before it says so. A template has the claim
-// that it has among templates.
+// markClaims sets Holder.claims. A broker whose primary no longer states a claim has one, even before it says so. After a promotion,
+// which loses only the last changes, publishers do not wait for one that is offline. A template has the claim that it has among templates.
 func markClaims(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
-		isFollowed := func(o Holder) bool { return o.claimsFor(h.CopiedTo, holders) }
+		isFollowed := func(o Holder) bool {
+			return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && o.replaces(h.CopiedTo, holders)))
+		}
 		if !h.byPrefix {
 			h.claims = h.statesClaim() || (h.serves() && h.CopiedTo != Ref{} && !slices.ContainsFunc(holders, isFollowed))
 		}
@@ -114,8 +116,7 @@ func (d *Directory) rankClaims(holders []Holder) {
 	if n < 2 {
 		return
 	}
-	restricted := d.isRestricted()
-	isRestricted := func(h Holder) bool { return h.list.Author == BySponsor || (h.list.owned && restricted) }
+	isRestricted := func(h Holder) bool { return h.list.Author == BySponsor || (h.list.owned && d.restricted) }
 	stated := !slices.ContainsFunc(holders[:n], func(h Holder) bool { return h.list.Author != ByBroker || isRestricted(h) })
 	slices.SortStableFunc(holders[:n], func(a, b Holder) int {
 		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 || stated {
@@ -184,7 +185,7 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 	}
 	first := &holders[0]
 	hasItsSubscriptions := func(h Holder) bool {
-		return (e.CopiedTo == Ref{} && h.statesClaim()) || h.claimsFor(e.CopiedTo, holders)
+		return h.statesClaim() && (e.CopiedTo == Ref{} || h.is(e.CopiedTo))
 	}
 	if i == 0 || holders[i].claims {
 		e.Use, e.CopiedTo = Primary, Ref{}
@@ -236,7 +237,7 @@ func (d *Directory) Yield(m Merge) {
 // ConfirmMerge is [Directory.Confirm] for the list of a merge's winner, so that subscribers attach to that broker before publishers do.
 // Where routers cannot compare that list, the wave is for the other one.
 func (d *Directory) ConfirmMerge(id string, m Merge) {
-	if l := d.lists[m.winner]; l != nil && l.Author != ByObserver && !d.isRestricted() {
+	if l := d.lists[m.winner]; l != nil && l.Author != ByObserver && !d.restricted {
 		d.Confirm(id, m.winner)
 	} else {
 		d.Confirm(id, m.List)

@@ -308,12 +308,14 @@ func (d *Directory) TopicHosts() (hosts []queuelink.Host, incomplete bool) {
 type Standing struct {
 	Replaced  bool   // see [Holder.Replaced]
 	Epoch     uint32 // of the entry that is replaced
-	Secondary bool   // it is a topic whose publishers use another broker, or wait for a merge
+	Secondary bool   // it is a topic whose publishers use another broker, or wait for one
 }
 
 // StandingOf returns the standing of a list's entry.
 func (d *Directory) StandingOf(id ID, key Key) Standing {
-	if _, contested := d.contested[key]; !contested {
+	_, contested := d.contested[key]
+	hidden := !key.Template && d.findHidden(key) != nil
+	if !contested && !hidden {
 		return Standing{}
 	}
 	n := d.resolveKey(key)
@@ -325,7 +327,7 @@ func (d *Directory) StandingOf(id ID, key Key) Standing {
 		case h.list.ID != id:
 		case h.Replaced:
 			return Standing{Replaced: true, Epoch: h.Epoch}
-		case h.Topic && h.Role == Live && (i > 0 || len(n.Rivals()) > 0):
+		case h.Topic && h.Role == Live && (i > 0 || len(n.Rivals()) > 0 || hidden):
 			return Standing{Secondary: true}
 		}
 	}

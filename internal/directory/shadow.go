@@ -40,19 +40,33 @@ func (d *Directory) castsShadow(key Key) bool {
 
 // findHidden returns a broker that may have a topic with subscriptions under a key of other brokers without listing it yet, or nil.
 func (d *Directory) findHidden(key Key) *Holder {
-	for name := key.Name; name != "" && d.castsShadow(key); {
+	isOthers := func(l *list) bool { return !l.owned }
+	if !d.castsShadow(key) || (d.restricted && !slices.ContainsFunc(d.holders[key], isOthers)) { // policy may keep the key from the network
+		return nil
+	}
+	for name := key.Name; name != ""; {
 		match, ok := d.matchTemplate(name)
 		if !ok {
 			break
 		}
 		for _, h := range d.resolveKey(match).Holders {
-			if h.Use != Unused && h.serves() && h.list.Author == ByBroker && h.list.lacksReceipt(key) {
+			if h.Use != Unused && h.serves() && h.list.lacksReceipt(key) && d.expectsReceipts(&h) {
 				return &h
 			}
 		}
 		name = name[:max(0, min(len(name), len(match.Name))-1)] // for the next shorter template
 	}
 	return nil
+}
+
+// expectsReceipts reports whether a holder's receipts can arrive, and matter. Records have none.
+func (d *Directory) expectsReceipts(h *Holder) bool {
+	if len(h.Online) == 0 {
+		return h.list.Author == ByBroker && !h.list.Dispensable
+	}
+	s := d.sources[Source{Host: h.Online[0]}]
+	behindOlderRouter := s != nil && s.trusted && !d.hosts[h.Online[0]].current
+	return h.list.Author == ByBroker && !behindOlderRouter
 }
 
 // NeedsReceipt reports whether a list must get a receipt for a key.

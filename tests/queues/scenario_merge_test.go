@@ -345,3 +345,24 @@ func TestShorterTemplateTakesOverSubscriptions(t *testing.T) {
 		first.expectArchived("news.eu", "later")
 	})
 }
+
+// A copy that was promoted by force may lack a subscription that a secondary has.
+func TestForcedPromotionBesideASecondary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		third := interior(t, "C", storeSection(t), topicSection("news")).join(p.hub)
+		p.hub.reload()
+		start(third)
+		third.awaitOnline(p.first)
+		p.hub.awaitOnline(third)
+		heal := t.cutOff(p.second)
+		p.hub.consume("news", subscriberAt(third))
+		p.first.process.Kill()
+		heal()
+		p.second.awaitOnline(third)
+		p.second.promoteAll(true)
+		p.hub.publish("news", "later")
+		p.hub.consume("news", subscriberAt(third), "later")
+	})
+}

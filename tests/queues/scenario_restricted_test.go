@@ -266,3 +266,23 @@ func TestRestrictedEdgeFindsNoForbiddenSubscription(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 2.12: a topic that policy keeps from the network waits for no template there, even without an uplink.
+func TestLocalTopicOfARestrictedEdge(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, storeSection(t), section("topicTemplate", attributes{"prefix": "news"}))
+		site := edge(t, "E", storeSection(t), topicSection("news.local"))
+		site.connectTo(port)
+		start(hub, site)
+		site.awaitOnline(hub)
+		site.archive("news.local")
+		hub.archive("news.eu")
+		site.publish("news.local", "connected")
+		hub.process.Terminate(t)
+		site.process.Terminate(t)
+		start(site)
+		site.publish("news.local", "alone")
+		site.expectArchived("news.local", "connected", "alone")
+	})
+}
