@@ -60,7 +60,7 @@ func New(o Options) (*Broker, error) {
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
 	k.records = map[string]*node{}
-	k.configured, k.inherited = map[string]*Template{}, map[string]*Template{}
+	k.configured, k.inherited, k.volatile = map[string]*Template{}, map[string]*Template{}, map[string]bool{}
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum

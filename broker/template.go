@@ -45,6 +45,7 @@ type templateSet struct {
 
 	removed        map[bool]*queuelink.Templates[string] // the names of the records of templates that are gone, by whether they made topics
 	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
+	volatile       map[string]bool                       // by prefix, whether a template may have created topics in memory
 	discardTargets map[string]bool                       // the dead-letter and expiry addresses, while there are such templates
 }
 
@@ -252,15 +253,18 @@ func (k *core) storeTemplate(t *Template) directory.Entry {
 	return e
 }
 
-// templateSince returns [directory.Entry.Since] for a listed template. If its topics end with the broker, it is a new one after a restart
-// or failover, although its record is stored.
+// templateSince returns [directory.Entry.Since] for a listed template. If some of its topics may end with the broker, it is another one
+// after a restart or failover, although its record is stored.
 func (k *core) templateSince(t *Template) int64 {
 	n := cmp.Or(k.anchorOf(t), k.records[t.recordName()])
-	switch d := &t.Definition; {
-	case n == nil:
+	if n == nil {
 		return 0
-	case d.Topic.Enabled && !d.Durable:
-		return max(n.since(), directory.SinceOf(k.startTime.UnixMilli()))
+	}
+	if d := &t.Definition; d.Topic.Enabled && !d.Durable {
+		k.volatile[t.key()] = true
+	}
+	if k.volatile[t.key()] {
+		return max(n.since(), directory.SinceOf(k.startTime.UnixMilli())) + 1
 	}
 	return n.since()
 }

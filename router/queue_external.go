@@ -178,7 +178,7 @@ type TemplateRouting interface {
 // sends says whether the peer is the sender.
 func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	routing, ok := d.r.routing.(TemplateRouting)
-	if !ok || !d.names.HasTemplates() {
+	if !ok || !d.names.HasTemplateRoutes() {
 		return false
 	}
 	key, ok := routing.Matches(sends, name)
@@ -187,5 +187,5 @@ func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	}
 	_, pattern, _ := key.Route()
 	prefix, ok := queuelink.PrefixOf(pattern)
-	return ok && d.names.Lists(directory.Key{Name: prefix, Template: true}) && d.lookup(name) != nil
+	return ok && d.names.IsTemplateRoute(prefix) && d.lookup(name) != nil
 }

@@ -41,7 +41,7 @@ var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Co
 // answer to a lookup.
 func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	c := l.conn
-	if r.queues.names.HasTemplates() && (isQueueClient(l, a) || l.isEdgeProxy()) &&
+	if r.queues.names.HasTemplateRoutes() && (isQueueClient(l, a) || l.isEdgeProxy()) &&
 		r.queues.onlyTemplateRoute(l.in != nil, c.remote.Load().tenant.Full(address.Plain(terminusOf(a).address))) {
 		return false
 	}

@@ -24,6 +24,7 @@ type Directory struct {
 	usages    map[string]usage         // of each sponsor; see ID.sponsorPart
 	holders   map[Key][]*list          // the lists that have an entry for a key
 	templates queuelink.Templates[Key] // the templates that a list has, other than as a fence
+	removedAt map[string]int64         // by prefix, when each template has left templates, for routeGrace
 	contested map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
 
 	ownLineages      map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
@@ -61,8 +62,8 @@ func New(c Config) *Directory {
 	return &Directory{
 		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
 		holders: map[Key][]*list{}, contested: map[Key]struct{}{}, ownLineages: map[listedKey]*ownLineage{},
-		doubtfulReceipts: map[Key]struct{}{},
-		hosts:            map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
+		doubtfulReceipts: map[Key]struct{}{}, removedAt: map[string]int64{},
+		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
 	}
@@ -215,6 +216,7 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 			d.templates.Set(key.Name, key)
 		} else {
 			d.templates.Remove(key.Name)
+			d.removedAt[key.Name] = d.Now()
 		}
 		d.changes.All, d.changes.Templates = true, true
 		return true

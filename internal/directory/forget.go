@@ -3,6 +3,7 @@ package directory
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 
 	"qdrouter/internal/queuelink"
@@ -56,6 +57,7 @@ func (d *Directory) forget(l *list) {
 
 // sweep removes what has outlived its use.
 func (d *Directory) sweep(now int64) {
+	maps.DeleteFunc(d.removedAt, func(_ string, at int64) bool { return now-at >= routeGrace })
 	var inUse map[Key]bool
 	hasClients := func(l *list) bool {
 		if inUse == nil {

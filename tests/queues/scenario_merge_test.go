@@ -294,18 +294,25 @@ func TestSharedSubscriptionsThatDifferMeet(t *testing.T) {
 // The store keeps the template's record, but none of its topics.
 func TestPrimaryWithATemplateInMemoryRestarts(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		template := section("topicTemplate", attributes{"prefix": "news", "durable": "no"})
-		first := interior(t, "A", storeSection(t), template)
-		second := interior(t, "B", storeSection(t), template).join(first)
-		startInTurn("news.eu", first, second)
-		second.archive("news.eu")
-		first.process.Terminate(t)
-		start(first)
-		first.awaitOnline(second)
-		first.publish("news.eu", "later")
-		first.expectArchived("news.eu", "later")
-	})
+	template := func(durable string) string {
+		return section("topicTemplate", attributes{"prefix": "news", "durable": durable})
+	}
+	for _, later := range []string{"no", "yes"} {
+		simulated(t, "durable later: "+later, func(t *simulation) {
+			first := interior(t, "A", storeSection(t), template("no"))
+			second := interior(t, "B", storeSection(t), template("no")).join(first)
+			startInTurn("news.eu", first, second)
+			second.archive("news.eu")
+			first.replaceSection(template("no"), template(later))
+			first.reload()
+			time.Sleep(time.Second)
+			first.process.Terminate(t)
+			start(first)
+			first.awaitOnline(second)
+			first.publish("news.eu", "later")
+			first.expectArchived("news.eu", "later")
+		})
+	}
 }
 
 // A promoted copy has the subscriptions of the primary that it replaces, so it needs no merge.

@@ -104,3 +104,22 @@ func TestPeerNamedLikeTheBrokerGetsNoRoutedLinks(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 4.1: the link route of a removed template, which other routers drop later than the template, takes no client.
+func TestAttachJustAfterTheRemovalOfATemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, template := interior(t, "H"), section("topicTemplate", attributes{"prefix": "news"})
+		home := interior(t, "A", storeSection(t), template).join(hub)
+		start(hub, home)
+		hub.awaitOnline(home)
+		hub.archive("news.eu")
+		time.Sleep(10 * time.Second)
+		s := hub.connect(t)
+		home.replaceSection(template, "")
+		home.reload()
+		time.Sleep(10 * time.Millisecond)
+		s.sender(named, "news.eu").put(durable("later"))
+		hub.expectArchived("news.eu", "later")
+	})
+}
