@@ -580,7 +580,10 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 func (b *queueBinding) survives(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
-		return !b.template && !b.isSubscriber() && !isTemporaryNode(b.name) // another attach would create the queue again
+		if isTemporaryNode(b.name) {
+			return b.awaitsLocalCreator()
+		}
+		return !b.template && !b.isSubscriber() // another attach would create the queue again
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
 		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again

@@ -45,7 +45,7 @@ type queueDirectory struct {
 	bindings map[string]map[*queueBinding]struct{} // by queue name
 	controls map[*controlLink]struct{}
 	requests map[*brokerRequest]struct{} // those that wait for an answer
-	created  map[string]struct{}         // the temporary nodes that links at this router keep in existence
+	created  map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -61,7 +61,7 @@ func (d *queueDirectory) init(r *core) {
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
 	d.merges = map[directory.Merge]*merge{}
-	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]struct{}{}, map[string]struct{}{}
+	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
 }
 
 // now returns the time in Unix milliseconds, on a clock that does not jump.

@@ -62,7 +62,7 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	a.Target.Address = amqp.Some("amqp:/" + name)
 	b := r.newClientBinding(l, a, name)
 	b.creates, b.topic = host, topic
-	r.queues.created[name] = struct{}{}
+	r.queues.created[name] = b
 	b.reconcile()
 	return true
 }
@@ -83,8 +83,13 @@ func (b *queueBinding) reconcileCreator() {
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
 func (b *queueBinding) hasLocalCreator() bool {
-	_, exists := b.r.queues.created[b.name]
-	return exists && b.creates == ""
+	return b.r.queues.created[b.name] != nil && b.creates == ""
+}
+
+// awaitsLocalCreator reports whether that link is about to create the node again. The end of its former broker link deletes the node,
+// even if other links have attached to it since.
+func (b *queueBinding) awaitsLocalCreator() bool {
+	return b.hasLocalCreator() && !slices.ContainsFunc(b.r.queues.created[b.name].links, func(x *brokerLink) bool { return x.up })
 }
 
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of

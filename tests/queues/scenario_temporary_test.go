@@ -2,8 +2,10 @@ package queues
 
 import (
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // twoBrokers starts two routers with a broker each. The queue "work" is at far, and clients of near get their temporary queues at
@@ -121,4 +123,29 @@ func (r *router) awaitLinkRoutes(t *testing.T) {
 	for _, row := range manager.rows("router.config.linkRoute", "name") {
 		manager.await("router.config.linkRoute", row["name"].(string), attributes{"operStatus": "active"})
 	}
+}
+
+// After a change of path, a consumer's new broker link can reach the queue before the end of the creator's former one deletes it.
+func TestConsumerOfATemporaryQueueOutlastsAChangeOfPath(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", queueSection("work"))
+		via := interior(t, "B").join(host)
+		near := interior(t, "C").join(host, via)
+		healDirect := t.network.Block(simnet.Between("A", "C"))
+		start(host, via, near)
+		near.awaitOnline(host)
+		s := near.connect(t)
+		consumer := s.receiver(s.temporary("temporary-queue"))
+
+		healFormer := t.network.Block(simnet.Between("B", "C"))
+		near.awaitLog("Lost the connection to neighbour router B")
+		healDirect()
+		near.awaitOnline(host)
+		near.publish("work", "over the new path")
+		healFormer()
+		time.Sleep(5 * time.Second)
+		near.publish(consumer.address, "reply")
+		consumer.fetch("reply")
+	})
 }
