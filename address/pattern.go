@@ -160,8 +160,11 @@ func (n *patternNode[T]) remove(tokens []string) (empty bool) {
 }
 
 // Match returns the value of the best pattern for an address.
-func (p *Patterns[T]) Match(address string) (v T, ok bool) {
-	var m patternSearch[T]
+func (p *Patterns[T]) Match(address string) (v T, ok bool) { return p.MatchFunc(address, nil) }
+
+// MatchFunc is [Patterns.Match] among the patterns whose value accept returns true for. A nil function accepts all.
+func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bool) {
+	m := patternSearch[T]{accept: accept}
 	n := m.find(&p.root, strings.TrimLeft(address, separators))
 	if n == nil {
 		return v, false
@@ -192,12 +195,13 @@ func cutToken(text string) (token, rest string) {
 // several '#' would take exponential time.
 type patternSearch[T any] struct {
 	failed map[*patternNode[T]]int
+	accept func(T) bool
 }
 
 // find returns the node of the best pattern below n for left, the rest of the address, or nil.
 func (m *patternSearch[T]) find(n *patternNode[T], left string) *patternNode[T] {
 	if left == "" {
-		if n.set {
+		if n.set && (m.accept == nil || m.accept(n.value)) {
 			return n
 		}
 		if n.hash != nil {

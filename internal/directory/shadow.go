@@ -39,24 +39,22 @@ func (d *Directory) castsShadow(key Key) bool {
 }
 
 // findHidden returns a broker that may have a topic with subscriptions under a key of other brokers without listing it yet, or nil.
-func (d *Directory) findHidden(key Key) *Holder {
+func (d *Directory) findHidden(key Key) (hidden *Holder) {
 	isOthers := func(l *list) bool { return !l.owned }
 	if !d.castsShadow(key) || (d.restricted && !slices.ContainsFunc(d.holders[key], isOthers)) { // policy may keep the key from the network
 		return nil
 	}
-	for name := key.Name; name != ""; {
-		match, ok := d.matchTemplate(name)
-		if !ok {
-			break
+	d.templates.Any(key.Name, func(match Key) bool {
+		holders := d.resolveKey(match).Holders
+		i := slices.IndexFunc(holders, func(h Holder) bool {
+			return h.Use != Unused && h.serves() && h.list.lacksReceipt(key) && d.expectsReceipts(&h)
+		})
+		if i >= 0 {
+			hidden = &holders[i]
 		}
-		for _, h := range d.resolveKey(match).Holders {
-			if h.Use != Unused && h.serves() && h.list.lacksReceipt(key) && d.expectsReceipts(&h) {
-				return &h
-			}
-		}
-		name = name[:max(0, min(len(name), len(match.Name))-1)] // for the next shorter template
-	}
-	return nil
+		return i >= 0
+	})
+	return hidden
 }
 
 // expectsReceipts reports whether a holder's receipts can arrive, and matter. Records have none.

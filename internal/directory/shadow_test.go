@@ -40,6 +40,15 @@ func TestReceipts(t *testing.T) {
 			b.put(key, topicSince(4, Unused))
 			n.expect("x.y", "topic wait / B", a, b)
 		},
+		"templates with wildcards": func(n *network) {
+			r := n.chain("A", "B", "C")
+			r[0].subscribe(Key{"*.eu", true}, 1)
+			r[1].put(Key{"news.*", true}, topicSince(2, Unused))
+			r[2].put(named("news.eu"), topicSince(3, Unused))
+			n.expect("news.eu", "topic wait / C", r...)
+			acknowledge(r[0])
+			n.expect("news.eu", "topic C / C", r...)
+		},
 		"a broker that has lost its contents": func(n *network) {
 			a, b := shadow(n, func(a *router) { a.header.Dispensable = true; a.startBroker() })
 			a.isolate()

@@ -86,6 +86,20 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 	return best.value, ok
 }
 
+// Any reports whether f returns true for a template that matches a name without decoration.
+func (t *Templates[T]) Any(name string, f func(T) bool) bool {
+	if _, ok := t.words.MatchFunc(name, func(x template[T]) bool { return f(x.value) }); ok || len(t.open) == 0 {
+		return ok
+	}
+	name = slashesToDots(name)
+	for prefix, v := range t.open {
+		if strings.HasPrefix(name, prefix) && f(v) {
+			return true
+		}
+	}
+	return false
+}
+
 // PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
 	return strings.CutSuffix(slashesToDots(string(p)), ".#")
