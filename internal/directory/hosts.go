@@ -81,8 +81,19 @@ func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 	}
 }
 
-// SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names.
-func (d *Directory) SetRelayed(relayed bool) { d.relayed = relayed }
+// SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names. One that does not
+// writes no sponsored list either.
+func (d *Directory) SetRelayed(relayed bool) {
+	if d.relayed = relayed; !relayed {
+		d.setRestricted(false)
+	}
+}
+
+func (d *Directory) setRestricted(restricted bool) {
+	if d.restricted != restricted {
+		d.restricted, d.changes.All, d.changes.Lists = restricted, true, true
+	}
+}
 
 // listAt returns the ID of the list that a host announces, or "".
 func (d *Directory) listAt(name queuelink.Host) ID {

@@ -222,8 +222,8 @@ func (p *Peer) Receive(message []byte) error {
 				return errOrder
 			}
 			p.summarized, p.takesNoLists = true, r.flag() && p.relation == Uplink
-			if d := p.d; p.relation == Uplink && d.restricted != p.takesNoLists {
-				d.restricted, d.changes.All, d.changes.Lists = p.takesNoLists, true, true
+			if p.relation == Uplink {
+				p.d.setRestricted(p.takesNoLists)
 			}
 			for id := range p.d.lists {
 				p.pending[id] = struct{}{}

@@ -172,6 +172,11 @@ func TestRestrictedEdgeSendsNoLists(t *testing.T) {
 	if err := n.wires[0].peers[1].Receive(appendBegin(nil, e.lists[e.header.ID], true)); err == nil {
 		t.Error("the list of a restricted edge router was admitted")
 	}
+	e.isolate()
+	e.SetRelayed(false)
+	if err := e.Forget(hub.header.ID); err != nil {
+		t.Errorf("behind an older router, Forget returns %v", err)
+	}
 }
 
 // No input makes a directory panic, changes the names of its own broker, or leaves it with a state that it cannot load again.
