@@ -82,7 +82,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	}
 	away, rivals := q.Offline(false), q.Rivals()
 	if len(rivals) > 0 { // only these brokers keep the publishers waiting
-		away = (&directory.Name{Holders: q.Holders[:1+len(rivals)]}).Offline(false)
+		away = q.OfflineClaimant()
 	}
 	if q.Hidden != nil && len(q.Hidden.Online) == 0 {
 		away = q.Hidden
@@ -108,7 +108,9 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, d.r.opts.ID,
 			formatDuration((d.now()-away.OfflineSince())*int64(time.Millisecond)), ForgetCommand(away.Host))}
 	case q.Hidden != nil:
-		s.blocked = d.describeMerge(name, q, q.Hidden)
+		router, _ := q.Hidden.Host.Names()
+		s.blocked = &Blocked{Code: blockedMerging, Router: router, Text: fmt.Sprintf(
+			"Publishers of the topic %s wait until %v has said whether it has subscriptions under its template", name, q.Hidden.Host)}
 	case len(rivals) > 0:
 		s.blocked = d.describeMerge(name, q, rivals[0])
 	case len(q.Used(false)) == 0:

@@ -136,6 +136,14 @@ func (n *Name) Rivals() (rivals []*Holder) {
 	return rivals
 }
 
+// OfflineClaimant returns the first broker that claims the topic's publishes and is offline, or nil.
+func (n *Name) OfflineClaimant() *Holder {
+	if i := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.claims && len(h.Online) == 0 }); i >= 0 {
+		return &n.Holders[i]
+	}
+	return nil
+}
+
 // IsClaimedAt reports whether a host is that of the topic's first broker, or of one of its rivals.
 func (n *Name) IsClaimedAt(host queuelink.Host) bool {
 	return slices.ContainsFunc(append(n.Rivals(), n.Used(true)...), func(h *Holder) bool { return slices.Contains(h.Online, host) })
