@@ -66,12 +66,9 @@ func TestCreateRefusesASecondMeaning(t *testing.T) {
 				s.sender(anonymous, "orders").send(text("ambiguous")).expectOutcome(amqp.CodeReleased)
 			}
 			manager.must("DELETE", c.entityType, "orders", nil)
-			time.Sleep(3 * time.Second)
+			n.site.awaitAbsence("nameConflict", "orders")
 			attached.put(durable("second"))
 			n.site.expectQueued("orders", "second")
-			if rows := n.site.query(t, "nameConflict", "name"); len(rows) > 0 {
-				t.Errorf("conflicts after the deletion: %v", rows)
-			}
 		})
 	}
 }
@@ -229,7 +226,7 @@ func TestConsumerOfAQueueThatEnds(t *testing.T) {
 			} else {
 				n.home.agent(t).must("DELETE", "queue", "orders", nil)
 			}
-			time.Sleep(3 * time.Second)
+			n.hub.awaitAbsence("nameStatus", "orders")
 			n.hub.publish("orders", "direct")
 			consumer.expect("direct")
 
@@ -256,13 +253,14 @@ func TestDeletedQueueLeavesAMulticastAddress(t *testing.T) {
 			s := r.connect(t)
 			links = append(links, s.receiver("feed.eu").link, s.sender(named, "feed.eu").link)
 		}
+		access.agent(t).await("router.address", "M1feed.eu", nil)
 		home.agent(t).must("DELETE", "queue", "feed.eu", nil)
 		for _, l := range links {
 			if reason := l.awaitDetach(); !strings.Contains(reason, "deleted") {
 				t.Errorf("the %s was detached with %q, want the deletion", l.role, reason)
 			}
 		}
-		time.Sleep(5 * time.Second)
+		access.awaitAbsence("router.address", "M1feed.eu")
 		consumers := []*receiver{access.connect(t).receiver("feed.eu"), access.connect(t).receiver("feed.eu")}
 		for _, l := range consumers {
 			l.acceptAll()

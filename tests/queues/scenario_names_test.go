@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -29,6 +30,17 @@ func (r *router) awaitOnline(hosts ...*router) {
 	for _, host := range hosts {
 		a.await("knownBroker", host.id+":broker", attributes{"online": true})
 	}
+}
+
+// awaitAbsence waits until the router has no entity of a name.
+func (r *router) awaitAbsence(entityType, name string) {
+	r.t.Helper()
+	a := r.agent(r.t)
+	defer a.requests.conn.cut()
+	rig.Eventually(r.t, patience, func() bool {
+		_, err := a.call("READ", entityType, name, nil)
+		return err != nil && strings.Contains(err.Error(), "404")
+	}, func() string { return "router " + r.id + " still has the " + entityType + " " + name })
 }
 
 // replaceSection replaces a section of the configuration. An empty replacement removes it.

@@ -28,10 +28,21 @@ const fixedSeeds = 40
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	var found tally
-	runSeed := func(seed uint64) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { simulateSeed(t, seed, &found) })
+	forEachSeed(t, fixedSeeds, func(t *testing.T, seed uint64) { simulateSeed(t, seed, &found) })
+	t.Log(&found)
+	for _, k := range knownViolations {
+		if k.frequency == common && found.seeds >= fixedSeeds && found.found[k] == 0 {
+			t.Errorf("no seed has found %q (%s); if that is fixed, remove its row from knownViolations", k.kind, k.cause)
+		}
 	}
-	next, more := atomic.Uint64{}, func(seed uint64) bool { return seed <= fixedSeeds }
+}
+
+// forEachSeed runs a test with the seeds that the flags select, or else with those from 1 to fixed.
+func forEachSeed(t *testing.T, fixed uint64, test func(*testing.T, uint64)) {
+	runSeed := func(seed uint64) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { test(t, seed) })
+	}
+	next, more := atomic.Uint64{}, func(seed uint64) bool { return seed <= fixed }
 	switch {
 	case *simSeed != 0:
 		runSeed(*simSeed)
@@ -50,12 +61,6 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	t.Log(&found)
-	for _, k := range knownViolations {
-		if k.frequency == common && found.seeds >= fixedSeeds && found.found[k] == 0 {
-			t.Errorf("no seed has found %q (%s); if that is fixed, remove its row from knownViolations", k.kind, k.cause)
-		}
-	}
 }
 
 // simulateSeed runs one seed, fails the test if it has a violation that is not known, and counts the known ones.
