@@ -159,6 +159,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	for key := range k.inherited {
 		k.dropAnchorIfUnwanted(key)
 	}
+	k.noteVolatileTopics()
 	templates = map[directory.Key]directory.Entry{}
 	for _, from := range []map[string]*Template{k.inherited, k.configured} {
 		for key := range from {
@@ -200,6 +201,17 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		}
 	}
 	return templates, byName
+}
+
+// noteVolatileTopics marks the templates that cover a topic in memory, which another template may have created.
+func (k *core) noteVolatileTopics() {
+	for _, topic := range k.topics.byName {
+		if n := topic.node; n != nil && !n.q.Definition.Durable {
+			if t := n.creatingTemplate(k); t != nil {
+				k.volatile[t.key()] = true
+			}
+		}
+	}
 }
 
 // noteSubscribed notes that a topic of the template has a subscription, and reports whether it is the first.

@@ -120,10 +120,14 @@ func (a *Agent) awaitConfirmations(batch []heldReply) (confirmed map[string]bool
 			confirmed[broker] = true
 			continue
 		}
+		var timeout <-chan time.Time // none if the result is there, because another broker may have used up the time
+		if len(wave) == 0 {
+			timeout = time.After(time.Until(deadline))
+		}
 		select {
 		case c := <-wave:
 			confirmed[broker], older = true, cmp.Or(older, c.Older)
-		case <-time.After(time.Until(deadline)):
+		case <-timeout:
 		case <-a.stop:
 		}
 	}

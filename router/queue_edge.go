@@ -169,11 +169,11 @@ type edgeDirectory struct {
 func (e *edge) startDirectory(a *amqp.Attach) {
 	d := &e.r.queues
 	d.changedAll = true
+	d.names.SetRelayed(e.active().exchangesLists())
 	d.scheduleReconcile()
 	if d.waypointsOnly = !a.OfferedCapabilities.HasSymbol(capDirectory); d.waypointsOnly {
 		return
 	}
-	d.names.SetRelayed(e.active().exchangesLists())
 	e.directory = &edgeDirectory{pending: pendingRecords{}}
 	for rec, s := range d.records {
 		if s.advertised {

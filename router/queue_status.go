@@ -126,6 +126,9 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 func (r *Router) LoadDirectory(file []byte) (err error) {
 	r.callCore(func(r *core) {
 		r.queues.change(func() { err = r.queues.names.Load(file) })
+		if r.opts.Mode != Edge { // the file may be from when it was one
+			r.queues.names.SetRelayed(false)
+		}
 		r.join.hasFile = err == nil
 		r.queues.reconcile()
 	})

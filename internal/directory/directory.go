@@ -131,6 +131,11 @@ func (d *Directory) runTimers(now int64) {
 			d.dirtySources[s] = struct{}{}
 		}
 	}
+	for _, h := range d.hosts {
+		if isDue(&h.staleAt) {
+			h.stale, d.changes.All = true, true
+		}
+	}
 	for id, w := range d.waves {
 		if isDue(&w.endsAt) {
 			d.endWave(id)

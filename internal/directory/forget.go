@@ -36,7 +36,7 @@ func (d *Directory) Forget(id ID) error {
 		return ErrUnknown
 	case l.owned || d.isOnline(id):
 		return ErrOnline
-	case d.restricted:
+	case d.restricted && !d.isLocal(l.Host):
 		return ErrRestricted
 	}
 	if l.Author == ByObserver { // other observers have numbered their versions by their own clocks

@@ -51,6 +51,8 @@ type host struct {
 	announcement Announcement
 	serves       []ID
 	current      bool // this router has the list that the host states, so its records about names say nothing new
+	stale        bool // the list that it announces has not arrived for completeAfter, as behind an older router
+	staleAt      int64
 }
 
 func (d *Directory) touchHost(name queuelink.Host) *host {
@@ -139,6 +141,12 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	}
 	was := h.current
 	h.current = l != nil && h.announcement.Version != 0 && l.version >= h.announcement.Version
+	if h.current || !h.reachable || h.announcement.ID == "" {
+		d.changes.All = d.changes.All || h.stale
+		h.stale, h.staleAt = false, 0
+	} else if !h.stale && h.staleAt == 0 {
+		h.staleAt = d.wakeAt(d.Now() + completeAfter)
+	}
 	if h.current {
 		d.supersede(d.lists[observed.ID()], l)
 		if old := d.lists[observedEdgeID(name)]; old != nil {

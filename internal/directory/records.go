@@ -226,7 +226,6 @@ func (d *Directory) transcribe(s *source) {
 		}
 		changed, s.changed = s.changed, nil
 	}
-	d.changes.All = d.changes.All || (complete && !all && !s.trusted && stated != nil) // see expectsReceipts
 	s.trusted = (s.trusted || complete) && !all
 	entries := map[Key]*Entry{}
 	for key, p := range changed {

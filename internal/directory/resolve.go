@@ -68,7 +68,7 @@ func (d *Directory) Resolve(name string) *Name {
 		if !d.castsShadow(shadow) {
 			shadow = match
 		}
-		if h := d.findHidden(shadow); h != nil && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.list == h.list }) {
+		if h := d.findHidden(name, shadow); h != nil && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.list == h.list }) {
 			n.Hidden = h
 		}
 	}
@@ -314,7 +314,7 @@ type Standing struct {
 // StandingOf returns the standing of a list's entry.
 func (d *Directory) StandingOf(id ID, key Key) Standing {
 	_, contested := d.contested[key]
-	hidden := !key.Template && d.findHidden(key) != nil
+	hidden := !key.Template && d.findHidden(key.Name, key) != nil
 	if !contested && !hidden {
 		return Standing{}
 	}

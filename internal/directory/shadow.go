@@ -1,6 +1,10 @@
 package directory
 
-import "slices"
+import (
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
 
 // A broker lists a template's topic only while another broker's topic or longer template shadows it, and needs time to notice that. This
 // file keeps publishers waiting until it has (QUEUE 2.12). Its list then has a receipt for the key that casts the shadow.
@@ -20,9 +24,10 @@ func (k Key) subject() Key { return Key{k.Name[2:], k.Name[1] == 't'} }
 
 func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptMark }
 
-// lacksReceipt reports whether a list has a topic template that covers a key, and has neither the key nor a receipt for it.
+// lacksReceipt reports whether a list has a topic template that may cover names of a key, and has neither the key nor a receipt for it.
 func (l *list) lacksReceipt(key Key) bool {
-	if !l.templateOf(key.Name).Topic {
+	mayOverlap := key.Template && l.topics > 0 && (l.wildcards > 0 || queuelink.HasWildcard(key.Name))
+	if !mayOverlap && !l.templateOf(key.Name).Topic {
 		return false
 	}
 	_, listed := l.entries[key]
@@ -38,13 +43,13 @@ func (d *Directory) castsShadow(key Key) bool {
 	})
 }
 
-// findHidden returns a broker that may have a topic with subscriptions under a key of other brokers without listing it yet, or nil.
-func (d *Directory) findHidden(key Key) (hidden *Holder) {
+// findHidden returns a broker that may have subscriptions to a name under a key of other brokers without listing it yet, or nil.
+func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	isOthers := func(l *list) bool { return !l.owned }
 	if !d.castsShadow(key) || (d.restricted && !slices.ContainsFunc(d.holders[key], isOthers)) { // policy may keep the key from the network
 		return nil
 	}
-	d.templates.Any(key.Name, func(match Key) bool {
+	d.templates.Any(name, func(match Key) bool {
 		holders := d.resolveKey(match).Holders
 		i := slices.IndexFunc(holders, func(h Holder) bool {
 			return h.Use != Unused && h.serves() && h.list.lacksReceipt(key) && d.expectsReceipts(&h)
@@ -62,9 +67,7 @@ func (d *Directory) expectsReceipts(h *Holder) bool {
 	if len(h.Online) == 0 {
 		return h.list.Author == ByBroker && !h.list.Dispensable
 	}
-	s := d.sources[Source{Host: h.Online[0]}]
-	behindOlderRouter := s != nil && s.trusted && !d.hosts[h.Online[0]].current
-	return h.list.Author == ByBroker && !behindOlderRouter
+	return h.list.Author == ByBroker && !d.hosts[h.Online[0]].stale
 }
 
 // NeedsReceipt reports whether a list must get a receipt for a key.

@@ -49,6 +49,30 @@ func TestReceipts(t *testing.T) {
 			acknowledge(r[0])
 			n.expect("news.eu", "topic C / C", r...)
 		},
+		"a template that overlaps one with a wildcard": func(n *network) {
+			r := n.chain("A", "B")
+			r[0].subscribe(Key{"app.*.events", true}, 1)
+			r[1].put(Key{"app.acme", true}, topicSince(2, Unused))
+			n.expect("app.acme.events", "topic wait / B", r...)
+			n.expect("app.acme.other", "topic B / B", r...)
+			if !r[0].Shadows("app.acme.events", "app.*.events") || r[0].Shadows("app.other.events", "app.*.events") {
+				n.Error("the exact word does not shadow the wildcard for its own names only")
+			}
+			acknowledge(r[0])
+			n.expect("app.acme.events", "topic B / B", r...)
+		},
+		"an edge router does not wait for a receipt that cannot arrive": func(n *network) {
+			a, b := shadow(n, func(*router) {})
+			e := n.add("E")
+			e.edge = true
+			e.SetRelayed(true)
+			n.connect(e, b)
+			n.wires[0].held = true // records still pass, as through an older router
+			acknowledge(a)
+			n.expect("x.y", "topic wait / B", b, e)
+			n.wait(completeAfter)
+			n.expect("x.y", "topic B / B", b, e)
+		},
 		"a broker that has lost its contents": func(n *network) {
 			a, b := shadow(n, func(a *router) { a.header.Dispensable = true; a.startBroker() })
 			a.isolate()

@@ -1,6 +1,10 @@
 package directory
 
-import "slices"
+import (
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
 
 // This file relates names to the templates that match them (QUEUE 2.6, 2.12).
 
@@ -84,7 +88,7 @@ func (d *Directory) isLeftBehind(l *list, key Key) bool {
 // here and its template does not.
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
-	if match, _ := d.matchTemplate(name); len(match.Name) > len(prefix) {
+	if match, ok := d.matchTemplate(name); ok && queuelink.Precedes(match.Name, prefix, name) {
 		return true
 	}
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {

@@ -76,3 +76,18 @@ func TestCommandSurvivesEncoding(t *testing.T) {
 		t.Error("a discharge is taken for a command")
 	}
 }
+
+// Two prefixes have one normal form exactly if they are one entry of Templates.
+func TestTemplatePrefix(t *testing.T) {
+	for prefix, want := range map[string]string{
+		"jobs": "jobs", "amqp:/jobs/eu/": "jobs.eu", "jobs..eu": "jobs.eu", "jobs.#": "jobs", "jobs/#/#": "jobs", "jobs.#.*": "jobs.*",
+		"jobs.#.eu": "jobs.#.eu", "jobs#": "jobs#", "jobs-": "jobs-", "#": "#", "#.#": "#",
+	} {
+		if got := TemplatePrefix(prefix); got != want || TemplatePrefix(want) != want {
+			t.Errorf("TemplatePrefix(%q) = %q, want %q", prefix, got, want)
+		}
+		if got, ok := PrefixOf(wordPattern(want)); got != want || !ok {
+			t.Errorf("the link route of %q has the prefix %q, %v", want, got, ok)
+		}
+	}
+}

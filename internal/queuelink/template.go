@@ -26,7 +26,31 @@ const openEnds = "-_:"
 
 // TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form match the same
 // names.
-func TemplatePrefix(prefix string) string { return slashesToDots(address.Trim(address.Plain(prefix))) }
+func TemplatePrefix(prefix string) string {
+	return strings.TrimSuffix(string(wordPattern(address.Plain(prefix)).Normal()), ".#")
+}
+
+// HasWildcard reports whether a prefix in normal form has the word "*" or "#", which matches as in an address pattern.
+func HasWildcard(prefix string) bool {
+	for word := range strings.SplitSeq(prefix, ".") {
+		if word == "*" || word == "#" {
+			return true
+		}
+	}
+	return false
+}
+
+// Precedes reports whether a template with the prefix a is a better match for a name than one with the prefix b. Both are in normal form.
+func Precedes(a, b, name string) bool {
+	if a == b {
+		return false
+	}
+	var both Templates[bool]
+	both.Set(a, true)
+	both.Set(b, false)
+	isA, _ := both.Match(name)
+	return isA
+}
 
 func slashesToDots(s string) string { return strings.ReplaceAll(s, "/", ".") }
 
@@ -102,5 +126,7 @@ func (t *Templates[T]) Any(name string, f func(T) bool) bool {
 
 // PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
-	return strings.CutSuffix(slashesToDots(string(p)), ".#")
+	text := string(p.Normal())
+	prefix, ok = strings.CutSuffix(text, ".#")
+	return prefix, ok || text == "#"
 }

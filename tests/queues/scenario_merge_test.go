@@ -373,3 +373,26 @@ func TestForcedPromotionBesideASecondary(t *testing.T) {
 		p.hub.consume("news", subscriberAt(third), "later")
 	})
 }
+
+// A topic stays in memory when a durable template takes the place of the one that has created it.
+func TestTopicInMemoryPassesToAShorterTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		shorter, longer := section("topicTemplate", attributes{"prefix": "news"}), section("topicTemplate", attributes{"prefix": "news.eu", "durable": "no"})
+		first := interior(t, "A", storeSection(t), longer)
+		second := interior(t, "B", storeSection(t), shorter).join(first)
+		start(first)
+		first.consume("news.eu", subscriberAt(first))
+		first.replaceSection(longer, shorter)
+		first.reload()
+		start(second)
+		second.awaitOnline(first)
+		first.awaitOnline(second)
+		second.archive("news.eu")
+		first.process.Terminate(t)
+		start(first)
+		first.awaitOnline(second)
+		first.publish("news.eu", "later")
+		first.expectArchived("news.eu", "later")
+	})
+}

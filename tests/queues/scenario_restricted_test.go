@@ -2,6 +2,8 @@ package queues
 
 import (
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -284,5 +286,45 @@ func TestLocalTopicOfARestrictedEdge(t *testing.T) {
 		start(site)
 		site.publish("news.local", "alone")
 		site.expectArchived("news.local", "connected", "alone")
+	})
+}
+
+func TestRestrictedEdgeForgetsItsOwnFormerStore(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		site := edge(t, "E", storeSection(t), topicSection("site/old"), topicSection("site/news"))
+		site.settings = attributes{"stateDir": t.TempDir()}
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		site.process.Terminate(t)
+		if err := os.RemoveAll(site.process.(*simProcess).data); err != nil {
+			t.Fatal(err)
+		}
+		site.replaceSection(topicSection("site/old"), "")
+		start(site)
+		hub.awaitOnline(site)
+		site.expectWaiting("site/old")
+		site.agent(t).must("FORGET", "knownBroker", "E:broker", nil)
+		site.awaitAbsence("nameStatus", "site/old")
+		site.expectOrdinary("site/old")
+	})
+}
+
+func TestRestrictedEdgeBecomesAnInteriorRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, storeSection(t), topicSection("news"))
+		site := edge(t, "E", storeSection(t))
+		unconnected := slices.Clone(site.sections)
+		site.connectTo(port)
+		start(hub, site)
+		site.awaitOnline(hub)
+		site.process.Terminate(t)
+		hub.process.Terminate(t)
+		site.mode, site.sections = "interior", unconnected
+		start(site)
+		site.agent(t).must("FORGET", "knownBroker", "H:broker", nil)
 	})
 }

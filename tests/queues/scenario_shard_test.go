@@ -254,3 +254,19 @@ func TestWaypointAtAnEdgeRouterUnderATemplate(t *testing.T) {
 		})
 	}
 }
+
+// An exact word is a better match than a wildcard, even in a shorter prefix.
+func TestTemplateShadowsOneWithAWildcard(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": "app.*.events"}))
+		other := interior(t, "B", storeSection(t)).join(home)
+		start(home, other)
+		other.awaitOnline(home)
+		home.archive("app.acme.events")
+		other.sections = append(other.sections, section("topicTemplate", attributes{"prefix": "app.acme"}))
+		other.reload()
+		other.publish("app.acme.events", "later")
+		other.expectArchived("app.acme.events", "later")
+	})
+}

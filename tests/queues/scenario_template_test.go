@@ -123,3 +123,26 @@ func TestAttachJustAfterTheRemovalOfATemplate(t *testing.T) {
 		hub.expectArchived("news.eu", "later")
 	})
 }
+
+func TestTwoSpellingsOfAPrefix(t *testing.T) {
+	t.Parallel()
+	for _, spelling := range []string{"news.eu.#", "news..eu"} {
+		simulated(t, spelling, func(t *simulation) {
+			home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": "news.eu"}))
+			other := interior(t, "B", storeSection(t)).join(home)
+			start(home, other)
+			other.awaitOnline(home)
+			for _, r := range []*router{other, home} {
+				manager := r.agent(t)
+				for range 10 {
+					manager.mustCreate("topicTemplate", "second", attributes{"prefix": spelling})
+					manager.must("DELETE", "topicTemplate", "second", nil)
+				}
+			}
+			time.Sleep(time.Minute) // the link routes of the deleted templates end
+			other.archive("news.eu.fr")
+			other.publish("news.eu.fr", "later")
+			other.expectArchived("news.eu.fr", "later")
+		})
+	}
+}
