@@ -22,6 +22,8 @@ var directoryTypes = []EntityType{
 				Description: "time since this router last reached the broker, or since it started. 0 while the broker is online"},
 			{Name: "inMemory", Type: Boolean, Wire: "boolean",
 				Description: "whether the broker is known to have no dataDir"},
+			{Name: "follower", Type: Boolean, Wire: "boolean",
+				Description: "whether it is a follower of an online cluster, with names that the leader lacks"},
 			{Name: "nameCount", Type: Integer, Wire: "ulong", Graph: true, Head: "names", Format: Grouped,
 				Description: "number of its queues, topics and templates"},
 			{Name: "awaitedCount", Type: Integer, Wire: "ulong", Graph: true, Head: "awaited", Format: Grouped,

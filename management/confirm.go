@@ -26,6 +26,8 @@ const (
 
 const unconfirmedWarning = "not every router has confirmed the name yet, so it may not work everywhere at once; qdstat --doctor shows unreachable routers"
 
+const followerWarning = "this router is not its cluster's leader, and a template works only while the leader has it: create it at every member"
+
 // A heldReply is a reply that waits.
 type heldReply struct {
 	req    *Request
@@ -47,10 +49,14 @@ type heldReplies struct {
 // holdReply takes over a reply that must wait, and reports whether it did.
 func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) bool {
 	r := heldReply{req: req, resp: resp, since: a.now()}
-	if body, ok := resp.Body.(amqp.Map); ok && resp.Status == StatusCreated && a.directory.HasNeighbours() {
+	if body, ok := resp.Body.(amqp.Map); ok && resp.Status == StatusCreated {
 		typeName, _ := body.Get("type")
 		broker, _ := body.Get("broker")
-		if t := config.TypeByName(scalarText(typeName)); t != nil && isQueueOrTopic(strings.TrimSuffix(t.Name, "Template")) {
+		switch t := config.TypeByName(scalarText(typeName)); {
+		case t == nil || !isQueueOrTopic(strings.TrimSuffix(t.Name, "Template")):
+		case !isQueueOrTopic(t.Name) && a.isFollower(scalarText(broker)):
+			resp.Body = append(body, amqp.MapEntry{Key: "warning", Value: followerWarning})
+		case a.directory.HasNeighbours():
 			r.broker, r.topic = scalarText(broker), strings.HasPrefix(t.Name, "topic")
 		}
 	}
@@ -71,6 +77,12 @@ func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) b
 		r.memory.release()
 	}
 	return true
+}
+
+// isFollower reports whether one of this router's brokers belongs to a cluster that it does not lead.
+func (a *Agent) isFollower(broker string) bool {
+	b := a.server.Broker(broker)
+	return b != nil && b.Where() != nil
 }
 
 // sendHeldReplies sends the waiting replies until the agent stops. One confirmation serves all the replies that wait for a broker.

@@ -94,6 +94,9 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case other != nil:
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
+	case away != nil && d.names.IsFollower(away):
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
+			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}
 	case away != nil && (q.IsTopic() || len(q.Hosts(false)) == 0):
 		code, who := BlockedBrokerDown, "is unavailable: its broker is stopped or unreachable. Clients"
 		if len(q.Hosts(true)) > 0 {

@@ -151,19 +151,20 @@ type Broker struct {
 	Host         queuelink.Host
 	Online       bool
 	InMemory     bool
+	Follower     bool  // see [Directory.IsFollower]
 	OfflineSince int64 // at this router, and at the earliest its start; 0 = online
 	Names        int
 	Awaited      int // the names whose clients wait for this broker
 	Version      uint64
 }
 
-// Brokers returns the lists that are not forgotten, sorted by host.
+// Brokers returns the lists that are not forgotten, other than empty observed ones, sorted by host.
 func (d *Directory) Brokers() (all []Broker) {
 	for _, l := range d.lists {
-		if l.forgotten {
+		if l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(l.ID)) {
 			continue
 		}
-		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Version: l.version}
+		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
 		if !b.Online {
 			b.OfflineSince = l.offlineSince
 		}

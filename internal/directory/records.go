@@ -199,6 +199,12 @@ func (d *Directory) announcedBy(s *source) *list {
 	return nil
 }
 
+// isOfFollower reports whether a list has the names that only a follower of an online cluster has.
+func (d *Directory) isOfFollower(l *list) bool {
+	h := d.hosts[l.Host]
+	return l.Author == ByObserver && h != nil && !h.reachable && h.announcement.Version == 0 && d.isOnline(h.announcement.ID)
+}
+
 // transcribe applies the changes of a source's records to its list.
 func (d *Directory) transcribe(s *source) {
 	h := d.hosts[s.Host]
@@ -214,7 +220,8 @@ func (d *Directory) transcribe(s *source) {
 	if len(s.heard) == 0 && !h.reachable && !s.follower {
 		delete(d.sources, s.Source)
 	}
-	if h.current || (d.relayed && !d.isLocal(s.Host)) || (l != nil && l.forgotten && !h.reachable && !(s.follower && l.expired)) {
+	forgotten := (stated != nil && stated.forgotten && !stated.expired) || (l != nil && l.forgotten && !(s.follower && l.expired))
+	if h.current || (d.relayed && !d.isLocal(s.Host)) || (forgotten && !h.reachable) {
 		return
 	}
 	if all || complete {

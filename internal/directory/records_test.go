@@ -162,3 +162,18 @@ func TestFollowerNameAfterItsEmptyListHasExpired(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 2.5: the records of a former leader that is still running do not bring its cluster's names back.
+func TestForgottenClusterWithARunningMember(t *testing.T) {
+	n := newNetwork(t)
+	r, id := n.add("R"), ClusterID("c")
+	r.State(Header{ID: id, Host: oldHost, Store: "c"}, map[Key]Entry{named("x"): queue})
+	r.Release(id)
+	r.SetAnnounced(Announcement{ID: id}.Record(oldHost), true)
+	r.hear(Present, queuelink.Live)
+	if err := r.Forget(id); err != nil {
+		t.Fatal(err)
+	}
+	n.wait(2 * completeAfter)
+	n.expect("x", "ordinary", r)
+}

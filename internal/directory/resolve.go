@@ -27,6 +27,9 @@ type Holder struct {
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
 func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 
+// IsFollower reports whether a holder is the follower of an online cluster whose leader lacks the name.
+func (d *Directory) IsFollower(h *Holder) bool { return d.isOfFollower(h.list) }
+
 // A Name is a queue, topic or template with the brokers that count for it. A topic's primary is first.
 type Name struct {
 	Key

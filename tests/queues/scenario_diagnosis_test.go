@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -102,4 +103,30 @@ func TestDoctorReportsAnUnwritableStateFile(t *testing.T) {
 	other.settings = attributes{"stateDir": filepath.Join(other.path, "below-a-file")}
 	start(host, other)
 	host.awaitTool("qdstat --doctor", `warn +Router B will not remember .* cannot be written.*\n +next: set stateDir`)
+}
+
+func TestToolsExplainATemplateThatOnlyAFollowerHas(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	start(c.members...)
+	leader := c.awaitLeader()
+	follower := c.members[slices.IndexFunc(c.members, func(r *router) bool { return r != leader })]
+	follower.awaitOnline(leader)
+	reply, err := follower.agent(t).create("queueTemplate", "jobs", attributes{"prefix": "jobs"})
+	if warning, _ := reply.Get("warning"); err != nil || !strings.Contains(fmt.Sprint(warning), "create it at every member") {
+		t.Fatalf("CREATE at a follower: error %v, warning %v", err, warning)
+	}
+	for _, out := range []string{
+		leader.awaitTool("qdstat --why jobs.1", "follows a cluster whose leader does not"),
+		leader.awaitTool("qdstat --doctor", "has 1 queues, topics or templates that its cluster's leader lacks"),
+	} {
+		if strings.Contains(out, "forget") {
+			t.Errorf("a healthy member should not be forgotten:\n%s", out)
+		}
+	}
+	leader.agent(t).mustCreate("queueTemplate", "jobs", attributes{"prefix": "jobs"})
+	follower.publish("jobs.1", "first")
+	if rows := leader.query(t, "knownBroker", "name"); len(rows) != 1 {
+		t.Errorf("the known brokers are %v, want only the cluster", rows)
+	}
 }

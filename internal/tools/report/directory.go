@@ -78,6 +78,11 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		if first != s {
 			continue
 		}
+		if b.isTrue("follower") {
+			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has %d queues, topics or templates that its cluster's leader lacks, so their clients wait",
+				b.text("broker"), b.text("router"), b.number("awaitedCount")), "give every member of the cluster the same queues, topics and templates")
+			continue
+		}
 		next := s.forgetStep(b.text("name"))
 		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
 			next = "qdstat " + member.targetOption() + " --cluster"
