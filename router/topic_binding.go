@@ -65,9 +65,9 @@ func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	}
 }
 
-// lookupTopic returns the brokers at which the binding's name is a topic, which may be none.
-func (b *queueBinding) lookupTopic() *directory.Name {
-	if q := b.r.queues.lookup(b.name); q != nil {
+// lookupTopic returns the brokers at which a name is a topic, which may be none.
+func (d *queueDirectory) lookupTopic(name string) *directory.Name {
+	if q := d.lookup(name); q != nil {
 		return q.AsKind(true)
 	}
 	return &directory.Name{}
@@ -77,7 +77,7 @@ func (b *queueBinding) lookupTopic() *directory.Name {
 // for a new durable subscription, any broker of the topic (QUEUE 7.3).
 func (b *queueBinding) lacksBroker() bool {
 	needsAll := b.subscribing != nil && !b.subscribing.existed
-	return b.pendingAttach != nil && slices.ContainsFunc(b.lookupTopic().Used(!needsAll), func(h *directory.Holder) bool {
+	return b.pendingAttach != nil && slices.ContainsFunc(b.r.queues.lookupTopic(b.name).Used(!needsAll), func(h *directory.Holder) bool {
 		return !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return slices.Contains(h.Online, x.host) })
 	})
 }
@@ -88,7 +88,7 @@ func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 	if !b.isSubscriber() || b.template || isTemporaryNode(b.name) {
 		return false
 	}
-	primary := b.lookupTopic().Used(true)
+	primary := b.r.queues.lookupTopic(b.name).Used(true)
 	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
 }
 
@@ -158,7 +158,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
 		return false
 	}
-	topic, topics := b.lookupTopic(), map[queuelink.Host]string{}
+	topic, topics := b.r.queues.lookupTopic(b.name), map[queuelink.Host]string{}
 	for _, host := range topic.Hosts(false) {
 		topics[host] = b.name
 	}

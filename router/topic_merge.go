@@ -235,8 +235,7 @@ func (m *merge) cannotCopy(s *queuelink.Subscription, why string) error {
 
 // selectsLike reports whether the source that a broker has found gets the messages of s, for the same consumers.
 func selectsLike(found *amqp.Source, s *queuelink.Subscription) bool {
-	_, selector, noLocal, _ := queuelink.TopicFilters(found.Filter)
-	return address.Plain(found.Address.V) == s.Topic && selector == s.Selector && noLocal == s.NoLocal && queuelink.IsShared(found) == s.Shared
+	return address.Plain(found.Address.V) == s.Topic && filtersAlike(found, s.Source()) && queuelink.IsShared(found) == s.Shared
 }
 
 // ask sends an action for each subscription to the other broker, and returns the answers. Without an action, it subscribes.

@@ -12,7 +12,7 @@ import (
 // before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
 	attempt  string                    // see queuelink.TopicClient
-	existed  bool                      // the topic's primary, or a broker that is merging with it, has a subscription of the name to the topic
+	existed  bool                      // the topic's primary, or a broker that is merging with it, has the subscription as it is requested
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
@@ -30,8 +30,8 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
-// The binding fails if a broker refuses their replacement, or if the client may not receive from their topics. A failed search is only
-// logged, so that an outage of one broker does not keep subscribers from the others.
+// The binding fails if a broker refuses their replacement, if the client may not receive from their topics, or if a copy at an offline
+// broker would outlast their end. A failed search is only logged, so that an outage of one broker does not keep subscribers from the others.
 func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 	if !b.replyFits() {
 		b.fail(errReplyTooLarge)
@@ -61,19 +61,31 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 			case !b.client.conn.mayReceive(answer.found.Address.V):
 				b.fail(errUnauthorized)
 				return
+			case b.pendingAttach != nil && b.r.queues.lookupTopic(address.Plain(answer.found.Address.V)).IsIncomplete():
+				b.fail(errSubscriptionUnavailable)
+				return
 			default:
 				p.absent = append(p.absent, host)
 				p.replaced[host] = address.Plain(answer.found.Address.V)
 			}
 		}
-		topic := b.lookupTopic()
-		p.existed = slices.ContainsFunc(p.present, topic.IsClaimedAt)
+		topic := b.r.queues.lookupTopic(b.name)
+		p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
+			return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
+		})
 		if !p.existed && b.pendingAttach != nil && topic.IsIncomplete() {
 			b.search = searchBlocked
 			return
 		}
 		b.subscribing = p
 	})
+}
+
+// filtersAlike reports whether two sources have the same selector and no-local filter.
+func filtersAlike(a, b *amqp.Source) bool {
+	_, selector, noLocal, _ := queuelink.TopicFilters(a.Filter)
+	_, otherSelector, otherNoLocal, _ := queuelink.TopicFilters(b.Filter)
+	return selector == otherSelector && noLocal == otherNoLocal
 }
 
 // confirmSubscription takes the next step of a subscriber's attach once all its broker links are up. The last step answers the

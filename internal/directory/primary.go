@@ -51,11 +51,14 @@ func (h *Holder) is(r Ref) bool {
 	return own.host == r.host && len(h.Online) > 0
 }
 
-// replaces reports whether the holder has taken the place of the topic that r identifies, at another site.
-func (h *Holder) replaces(r Ref, holders []Holder) bool {
-	return slices.ContainsFunc(holders, func(o Holder) bool {
-		return o.is(r) && (h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list))
-	})
+// follows reports whether o is the primary that the holder names, or has taken that one's place at another site and needs no merge. A
+// forced promotion may lose the last subscriptions, but publishers do not wait for a holder that is offline then.
+func (h *Holder) follows(o *Holder, holders []Holder) bool {
+	isPredecessor := func(p Holder) bool {
+		return p.is(h.CopiedTo) && (o.wasReplicaOf(&p.Entry, p.list) || p.wasReplicaOf(&o.Entry, o.list)) &&
+			((p.Role == Standby && !p.Replaced) || (len(h.Online) == 0 && !h.list.owned))
+	}
+	return o.statesClaim() && (o.is(h.CopiedTo) || slices.ContainsFunc(holders, isPredecessor))
 }
 
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
@@ -74,8 +77,8 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 	return e
 }
 
-// awaitSwitchover makes a replicated primary count as live and offline while none of its copies serves the topic, and another broker
-// does.
+// awaitSwitchover makes a replicated primary count as live and offline while none of its copies serves the topic. It is for a topic that
+// another broker serves.
 func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	for i := range holders {
 		primary := &holders[i]
@@ -84,29 +87,30 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 		}
 		copies := d.copiesOf(primary.list, key)[1:]
 		isCopy := func(h Holder) bool { return slices.Contains(copies, h.list) }
-		if slices.ContainsFunc(holders, isCopy) && slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() }) &&
-			!slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }) {
-			primary.Role, primary.Online = Live, nil
+		if slices.ContainsFunc(holders, isCopy) && !slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }) {
+			primary.Role, primary.Online, primary.claims = Live, nil, true
 		}
 	}
 }
 
-// markClaims sets Holder.claims. A broker whose primary no longer states a claim has one, even before it says so. After a promotion,
-// which loses only the last changes, publishers do not wait for one that is offline. A template has the claim that it has among templates.
+func anyServes(holders []Holder) bool {
+	return slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() })
+}
+
+// markClaims sets Holder.claims. A broker that follows no primary any more has a claim, even before it says so. A template has the claim
+// that it has among templates.
 func markClaims(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
-		isFollowed := func(o Holder) bool {
-			return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && o.replaces(h.CopiedTo, holders)))
-		}
+		isFollowed := func(o Holder) bool { return h.follows(&o, holders) }
 		if !h.byPrefix {
 			h.claims = h.statesClaim() || (h.serves() && h.CopiedTo != Ref{} && !slices.ContainsFunc(holders, isFollowed))
 		}
 	}
 }
 
-// rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state neither age
-// nor durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its
+// rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state no epoch,
+// age or durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its
 // topics, and any broker to an older one.
 func (d *Directory) rankClaims(holders []Holder) {
 	n := 0
@@ -119,8 +123,11 @@ func (d *Directory) rankClaims(holders []Holder) {
 	isRestricted := func(h Holder) bool { return h.list.Author == BySponsor || (h.list.owned && d.restricted) }
 	stated := !slices.ContainsFunc(holders[:n], func(h Holder) bool { return h.list.Author != ByBroker || isRestricted(h) })
 	slices.SortStableFunc(holders[:n], func(a, b Holder) int {
-		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 || stated {
+		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 {
 			return order
+		}
+		if stated { // a promotion does not move the publishes away from the sites
+			return cmp.Or(compareBool(!a.Durable, !b.Durable), cmp.Compare(b.Epoch, a.Epoch))
 		}
 		return cmp.Or(compareBool(isRestricted(a), isRestricted(b)), cmp.Compare(a.Host, b.Host))
 	})
@@ -193,7 +200,7 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 	}
 	first := &holders[0]
 	hasItsSubscriptions := func(h Holder) bool {
-		return h.statesClaim() && (e.CopiedTo == Ref{} || h.is(e.CopiedTo))
+		return (h.statesClaim() && e.CopiedTo == Ref{}) || holders[i].follows(&h, holders)
 	}
 	if i == 0 || holders[i].claims {
 		e.Use, e.CopiedTo = Primary, Ref{}

@@ -113,7 +113,9 @@ func (d *Directory) resolveKey(key Key) *Name {
 	if len(holders) == 0 {
 		return nil
 	}
-	d.awaitSwitchover(holders, key)
+	if anyServes(holders) {
+		d.awaitSwitchover(holders, key)
+	}
 	return &Name{Key: key, Holders: d.rankHolders(holders)}
 }
 

@@ -40,14 +40,18 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 		return n
 	}
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
-		all := slices.Clone(n.Holders)
-		for _, h := range d.resolveKey(match).Holders {
+		all, templates := slices.Clone(n.Holders), d.resolveKey(match).Holders
+		d.awaitSwitchover(templates, match)
+		for _, h := range templates {
 			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, h.replicatesWith) {
 				h.byPrefix = true
 				all = append(all, h)
 			}
 		}
-		if d.awaitSwitchover(all, key); !slices.ContainsFunc(all, func(h Holder) bool { return isLeft(h) && h.serves() }) {
+		if anyServes(all) {
+			d.awaitSwitchover(all, key)
+		}
+		if !slices.ContainsFunc(all, func(h Holder) bool { return isLeft(h) && h.serves() }) {
 			return n // Resolve then uses the template alone
 		}
 		n.Holders = all

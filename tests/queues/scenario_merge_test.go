@@ -396,3 +396,60 @@ func TestTopicInMemoryPassesToAShorterTemplate(t *testing.T) {
 		first.expectArchived("news.eu", "later")
 	})
 }
+
+// The secondary would keep the former subscription, which would stop a later merge or take the place of the new one.
+func TestReplacementNeedsEveryBroker(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		startInTurn("news", first, second)
+		first.archive("news")
+		second.process.Terminate(t)
+		first.publish("news", "kept")
+		s := dialAs(t, first.clients, "archive").session()
+		t.expectError(s.receiver("sport", durableSubscriber("news")).expectRefusal(), "unavailable")
+		s.conn.close()
+		first.expectArchived("news", "kept")
+
+		l := dialAs(t, first.clients, "archive").session().requestReceiver("news", durableSubscriber("news"), withSelector("n = 1"))
+		if l.within(10*time.Second, l.isAnswered) {
+			t.Fatal("another selector was confirmed while a broker of the topic was offline")
+		}
+		start(second)
+		l.await("the peer's attach", l.isAnswered)
+		second.agent(t).await("subscription", archiveOf("news"), attributes{"selector": "n = 1"})
+	})
+}
+
+// An older broker beside the sites stays a secondary, and has nothing to copy after a planned switchover.
+func TestPromotedSiteStaysThePrimary(t *testing.T) {
+	t.Parallel()
+	for _, forced := range []bool{false, true} {
+		simulated(t, fmt.Sprint("forced: ", forced), func(t *simulation) {
+			hub := interior(t, "H")
+			first := interior(t, "A", replicatedSection("topic", "news")).join(hub)
+			second, older := interior(t, "B").join(hub), interior(t, "C", storeSection(t), topicSection("news")).join(hub)
+			formSites(first, second)
+			heal := t.cutOff(older)
+			start(hub, older)
+			time.Sleep(time.Second)
+			start(first, second)
+			hub.awaitOnline(first, second)
+			hub.archive("news")
+			heal()
+			hub.awaitOnline(older)
+			hub.archive("news")
+			second.awaitReplica(archiveOf("news"), 0)
+			if forced {
+				first.process.Kill()
+			} else {
+				hub.consume("news", subscriberAt(hub))
+				first.agent(t).must("DELETE", "queue", "news/$sub/archive/at H", nil)
+			}
+			second.promoteAll(forced)
+			hub.publish("news", "later")
+			second.agent(t).await("topic", "news", attributes{"subscriptionCount": 1, "msgDepth": 1})
+		})
+	}
+}
