@@ -48,10 +48,6 @@ func splitTokens(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == '.' || r == '/' })
 }
 
-// Normal returns the pattern with its wildcards in their normal order, and one dot between its tokens. [Patterns] has one entry for all
-// patterns with the same normal form.
-func (p Pattern) Normal() Pattern { return Pattern(strings.Join(p.normalTokens(), ".")) }
-
 func (p Pattern) normalTokens() []string { return normalPattern(splitTokens(string(p))) }
 
 // normalPattern puts wildcards into their normal order: "#.*" becomes "*.#" and "#.#" becomes

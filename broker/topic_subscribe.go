@@ -50,9 +50,6 @@ func (c *conn) topicClient(k *core, a *amqp.Attach) queuelink.TopicClient {
 func requestedSubscription(client queuelink.TopicClient, src *amqp.Source) queue.Subscription {
 	s := queue.Subscription{Tenant: client.Tenant, Client: client.Container, Durable: queuelink.IsDurable(src), Shared: queuelink.IsShared(src)}
 	_, s.Selector, s.NoLocal, _ = queuelink.TopicFilters(src.Filter)
-	if strings.TrimSpace(s.Selector) == "" {
-		s.Selector = ""
-	}
 	if s.Durable || s.Shared {
 		s.Name = client.Name
 	}

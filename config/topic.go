@@ -2,9 +2,10 @@ package config
 
 import (
 	"maps"
+	"strings"
 
+	"qdrouter/address"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
 
 // IsTemplate reports whether the entity is a queueTemplate or a topicTemplate.
@@ -51,7 +52,9 @@ func SlowSubscriberPolicy(d *queue.Definition) string {
 
 // CheckTemplatePrefix returns an error if a template of the other kind among entities has the same prefix as e.
 func CheckTemplatePrefix(e *Entity, entities ...*Entity) error {
-	words := func(e *Entity) string { return queuelink.TemplatePrefix(e.Str("prefix")) }
+	words := func(e *Entity) string {
+		return strings.ReplaceAll(address.Trim(address.Plain(e.Str("prefix"))), "/", ".")
+	}
 	for _, other := range entities {
 		if e.IsTemplate() && other.IsTemplate() && other.Type != e.Type && words(other) == words(e) {
 			return attrErrorf(e.Type, "prefix", "a %s has the prefix '%s' too: an address is either a queue or a topic", other.Type.Name, other.Str("prefix"))

@@ -76,7 +76,11 @@ func forgetBroker(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !forgotten {
 		return nil, badRequest("Cannot forget the broker '%s': %s", req.text(key), oneLine(err))
 	}
-	return amqp.Map{{Key: "forgottenNames", Value: int64(names)}}, nil
+	reply := amqp.Map{{Key: "forgottenNames", Value: int64(names)}}
+	if !slices.ContainsFunc(selected, func(b directory.Broker) bool { return b.Online || !b.Private }) {
+		reply = append(reply, amqp.MapEntry{Key: "warning", Value: "only this restricted edge router has forgotten it: forget it at an interior router too"})
+	}
+	return reply, nil
 }
 
 var nameConflictColumns = columns[directory.Conflict]{

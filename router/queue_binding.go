@@ -39,11 +39,12 @@ type queueBinding struct {
 
 	topic       bool // a topic has served the name
 	search      subscriptionSearch
-	requests    int                  // counts the calls of askAndWait
-	subscribing *pendingSubscription // of a durable subscriber, from the search until it is subscribed
-	subscribed  bool                 // all online hosts have had the subscription
-	resumed     bool                 // the attach had no source
-	creates     queuelink.Host       // set for the link that keeps a temporary node in existence at this host
+	requests    int                       // counts the calls of askAndWait
+	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
+	subscribed  bool                      // all online hosts have had the subscription
+	resumed     bool                      // the attach had no source
+	foundAt     map[queuelink.Host]string // of such a link: the topic of each host's subscription of its name
+	creates     queuelink.Host            // set for the link that keeps a temporary node in existence at this host
 
 	relay     queuelink.Host  // set for a relay
 	anonymous *anonymousRoute // set for one address of an anonymous sender

@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -115,10 +116,10 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 // such an attach and a closing detach.
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
-	b.topic, b.resumed, b.search = true, true, searchRunning
+	b.topic, b.resumed, b.search, b.foundAt = true, true, searchRunning, map[queuelink.Host]string{}
 	src := queuelink.ResumingSource(a)
 	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
-		found, err := answers.source(), answers.failure()
+		found, err := answers.source(&r.queues), answers.failure()
 		if _, incomplete := r.queues.names.TopicHosts(); incomplete && err == nil {
 			err = errSubscriptionUnavailable
 		}
@@ -132,6 +133,11 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			removeFromSet(r.queues.bindings, b.name, b)
 			b.name, b.search, b.requested = address.Plain(found.Address.V), searchDone, found
 			addToSet(r.queues.bindings, b.name, b, struct{}{})
+			for host, answer := range answers {
+				if s := answer.found; s != nil && l.conn.mayReceive(s.Address.V) {
+					b.foundAt[host] = address.Plain(s.Address.V)
+				}
+			}
 			found.Address.V = strings.TrimPrefix(b.name, string(l.conn.remote.Load().tenant))
 			b.pendingAttach.Source = found
 			b.reconcile()
@@ -165,8 +171,14 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	for _, x := range b.links { // the topic's template may be gone
 		topics[x.host] = b.name
 	}
+	incomplete := topic.IsIncomplete()
+	for host, name := range b.foundAt { // it may have moved from another topic while that was offline
+		if name != b.name {
+			topics[host], incomplete = name, incomplete || r.queues.lookupTopic(name).IsIncomplete()
+		}
+	}
 	r.unbindLink(l, "Link detached", nil)
-	if len(topics) == 0 || topic.IsIncomplete() {
+	if len(topics) == 0 || incomplete {
 		answer(errSubscriptionUnavailable)
 		return true
 	}
@@ -188,6 +200,7 @@ type brokerRequest struct {
 	r        *core
 	near     *session // see brokerSession
 	host     queuelink.Host
+	topic    string
 	attach   amqp.Attach
 	link     *Link
 	timeout  *Timer
@@ -209,12 +222,21 @@ type brokerAnswer struct {
 
 type brokerAnswers map[queuelink.Host]brokerAnswer
 
-// source returns a source that one of the brokers has found, or nil.
-func (answers brokerAnswers) source() (found *amqp.Source) {
-	for _, answer := range answers {
-		found = cmp.Or(found, answer.found)
+// source returns a source that one of the brokers has found, or nil. It prefers that of a primary, which has decided what the subscription gets.
+func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
+	for _, host := range slices.Sorted(maps.Keys(answers)) {
+		s := answers[host].found
+		if s != nil && d.lookupTopic(address.Plain(s.Address.V)).IsClaimedAt(host) {
+			return s
+		}
+		found = cmp.Or(found, s)
 	}
 	return found
+}
+
+// cover reports whether all brokers of a topic are online, and none has failed to answer.
+func (answers brokerAnswers) cover(topic *directory.Name) bool {
+	return !topic.IsIncomplete() && !slices.ContainsFunc(topic.Hosts(false), func(h queuelink.Host) bool { return answers[h].err != nil })
 }
 
 // failure returns one of the errors, or nil. A refusal takes precedence over an outage.
@@ -262,12 +284,12 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		}
-		x := &brokerRequest{r: r, near: client.sess, host: host, patience: patience}
+		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
-			if err != nil && err.Condition == amqp.ErrCondNotFound {
-				err = nil
+			if (err != nil && err.Condition == amqp.ErrCondNotFound) || r.queues.isBeyondPolicy(host, topic, s, err) {
+				s, err = nil, nil
 			}
 			answers[host] = brokerAnswer{s, err}
 			if len(answers) == len(topics) {
@@ -278,10 +300,21 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 }
 
+// isBeyondPolicy reports whether a restricted edge router's answer to a request for a topic is about one that the network does not know
+// there. Its interior router has no route to it for a topic that it may not host.
+func (d *queueDirectory) isBeyondPolicy(host queuelink.Host, topic string, found *amqp.Source, err *amqp.Error) bool {
+	if found != nil {
+		topic = address.Plain(found.Address.V)
+	} else if err == nil || err.Condition != errNoRoute.Condition || topic == queuelink.AnyTopic {
+		return false
+	}
+	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool { return h.Host == host })
+}
+
 // send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
 // at once.
 func (x *brokerRequest) send() {
-	to := x.r.queues.route(x.host)
+	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
 	if to == nil {
 		x.done(nil, errNoRoute)
 		return

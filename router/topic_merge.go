@@ -253,7 +253,7 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action) ([]
 			} else {
 				asker.Attempt = m.attempt
 			}
-			x := &brokerRequest{r: r, near: m.near, host: m.To}
+			x := &brokerRequest{r: r, near: m.near, host: m.To, topic: s.Topic}
 			x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(s.User)}
 			x.done = func(found *amqp.Source, err *amqp.Error) {
 				answers[i] = brokerAnswer{found, err}

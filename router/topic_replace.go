@@ -61,7 +61,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 			case !b.client.conn.mayReceive(answer.found.Address.V):
 				b.fail(errUnauthorized)
 				return
-			case b.pendingAttach != nil && b.r.queues.lookupTopic(address.Plain(answer.found.Address.V)).IsIncomplete():
+			case b.pendingAttach != nil && !answers.cover(b.r.queues.lookupTopic(address.Plain(answer.found.Address.V))):
 				b.fail(errSubscriptionUnavailable)
 				return
 			default:
@@ -146,7 +146,7 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
 		}
-		if answers.source() != nil {
+		if answers.source(&b.r.queues) != nil {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
 				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}

@@ -152,6 +152,7 @@ type Broker struct {
 	Online       bool
 	InMemory     bool
 	Follower     bool  // see [Directory.IsFollower]
+	Private      bool  // this is a restricted edge router, and the list is one of its own that no other router has
 	OfflineSince int64 // at this router, and at the earliest its start; 0 = online
 	Names        int
 	Awaited      int // the names whose clients wait for this broker
@@ -165,6 +166,7 @@ func (d *Directory) Brokers() (all []Broker) {
 			continue
 		}
 		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
+		b.Private = d.restricted && d.isLocal(l.Host)
 		if !b.Online {
 			b.OfflineSince = l.offlineSince
 		}

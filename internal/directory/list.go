@@ -126,7 +126,7 @@ type list struct {
 	entries     map[Key]Entry
 	nameBytes   int
 	topics      int // the number of entries that are topics, and not replicas
-	wildcards   int // the number of templates whose prefix has one
+	patterns    int // the number of templates whose prefix is not literal
 	templates   queuelink.Templates[Key]
 	history     []change // the latest changes, oldest first
 	encoded     [][]byte // the entries as records; nil until needed
@@ -191,8 +191,8 @@ func (l *list) count(key Key, e *Entry, n int) {
 	if e.Topic && e.serves() {
 		l.topics += n
 	}
-	if key.Template && queuelink.HasWildcard(key.Name) {
-		l.wildcards += n
+	if key.Template && !queuelink.IsLiteralPrefix(key.Name) {
+		l.patterns += n
 	}
 	if key.Template && n > 0 {
 		l.templates.Set(key.Name, key)

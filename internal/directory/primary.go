@@ -51,14 +51,30 @@ func (h *Holder) is(r Ref) bool {
 	return own.host == r.host && len(h.Online) > 0
 }
 
-// follows reports whether o is the primary that the holder names, or has taken that one's place at another site and needs no merge. A
-// forced promotion may lose the last subscriptions, but publishers do not wait for a holder that is offline then.
+// isCopyOf reports whether one of the two holders was a replica of the other.
+func (h *Holder) isCopyOf(o *Holder) bool {
+	return h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list)
+}
+
+// follows reports whether o is the primary that the holder names. A promoted copy of that may lack the last subscriptions, so the holder
+// must merge with it, but publishers do not wait for one that is offline.
 func (h *Holder) follows(o *Holder, holders []Holder) bool {
-	isPredecessor := func(p Holder) bool {
-		return p.is(h.CopiedTo) && (o.wasReplicaOf(&p.Entry, p.list) || p.wasReplicaOf(&o.Entry, o.list)) &&
-			((p.Role == Standby && !p.Replaced) || (len(h.Online) == 0 && !h.list.owned))
+	isPredecessor := func(p Holder) bool { return p.is(h.CopiedTo) && o.isCopyOf(&p) }
+	return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && slices.ContainsFunc(holders, isPredecessor)))
+}
+
+// succession is -1 if the holder was promoted in place of a primary, 1 in place of a secondary, and otherwise 0.
+func (h *Holder) succession(holders []Holder) (order int) {
+	for _, p := range holders {
+		switch {
+		case p.Role != Standby || !h.isCopyOf(&p):
+		case p.Use == Primary:
+			return -1
+		case p.CopiedTo != Ref{}:
+			order = 1
+		}
 	}
-	return o.statesClaim() && (o.is(h.CopiedTo) || slices.ContainsFunc(holders, isPredecessor))
+	return order
 }
 
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
@@ -109,7 +125,7 @@ func markClaims(holders []Holder) {
 	}
 }
 
-// rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state no epoch,
+// rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state no lineage,
 // age or durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its
 // topics, and any broker to an older one.
 func (d *Directory) rankClaims(holders []Holder) {
@@ -126,8 +142,8 @@ func (d *Directory) rankClaims(holders []Holder) {
 		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 {
 			return order
 		}
-		if stated { // a promotion does not move the publishes away from the sites
-			return cmp.Or(compareBool(!a.Durable, !b.Durable), cmp.Compare(b.Epoch, a.Epoch))
+		if stated { // a promotion moves the publishes neither to the sites nor away from them
+			return cmp.Or(compareBool(!a.Durable, !b.Durable), cmp.Compare(a.succession(holders[n:]), b.succession(holders[n:])))
 		}
 		return cmp.Or(compareBool(isRestricted(a), isRestricted(b)), cmp.Compare(a.Host, b.Host))
 	})
@@ -200,7 +216,7 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 	}
 	first := &holders[0]
 	hasItsSubscriptions := func(h Holder) bool {
-		return (h.statesClaim() && e.CopiedTo == Ref{}) || holders[i].follows(&h, holders)
+		return h.statesClaim() && (e.CopiedTo == Ref{} || h.is(e.CopiedTo))
 	}
 	if i == 0 || holders[i].claims {
 		e.Use, e.CopiedTo = Primary, Ref{}

@@ -26,7 +26,7 @@ func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptM
 
 // lacksReceipt reports whether a list has a topic template that may cover names of a key, and has neither the key nor a receipt for it.
 func (l *list) lacksReceipt(key Key) bool {
-	mayOverlap := key.Template && l.topics > 0 && (l.wildcards > 0 || queuelink.HasWildcard(key.Name))
+	mayOverlap := key.Template && l.topics > 0 && (l.patterns > 0 || !queuelink.IsLiteralPrefix(key.Name))
 	if !mayOverlap && !l.templateOf(key.Name).Topic {
 		return false
 	}

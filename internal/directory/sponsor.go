@@ -19,6 +19,9 @@ func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	return rival
 }
 
+// IsSponsored reports whether a host is a broker of a restricted edge router.
+func (d *Directory) IsSponsored(name queuelink.Host) bool { return d.listAt(name).isSponsored() }
+
 // SponsoredRecords returns the existing records by which a host announces sponsored lists.
 func (d *Directory) SponsoredRecords(name queuelink.Host) (records []queuelink.Record) {
 	if h := d.hosts[name]; h != nil {

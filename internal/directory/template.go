@@ -1,10 +1,6 @@
 package directory
 
-import (
-	"slices"
-
-	"qdrouter/internal/queuelink"
-)
+import "slices"
 
 // This file relates names to the templates that match them (QUEUE 2.6, 2.12).
 
@@ -88,11 +84,12 @@ func (d *Directory) isLeftBehind(l *list, key Key) bool {
 }
 
 // Shadows reports whether routers would overlook a queue or topic that the template with a prefix has created, unless its broker lists it by
-// name. That is so if another broker has declared the name or has a longer template for it, or if the topic claims the publishes
+// name. That is so if another broker has declared the name or has a better template for it, or if the topic claims the publishes
 // here and its template does not.
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
-	if match, ok := d.matchTemplate(name); ok && queuelink.Precedes(match.Name, prefix, name) {
+	match, _ := d.matchTemplate(name)
+	if len(match.Name) > len(prefix) || (match.Name != prefix && d.Lists(Key{Name: prefix, Template: true})) { // it may not be listed yet
 		return true
 	}
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {

@@ -2,6 +2,7 @@ package queuelink
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -38,19 +39,19 @@ func TestAddressesAndRecordsKeepNamesLiteral(t *testing.T) {
 
 func TestLongestTemplateMatchesWholeWords(t *testing.T) {
 	var templates Templates[string]
-	for _, prefix := range []string{"acme", "acme2", "jobs", "jobs/big", "/queues/", "tmp-", "jobs.x_"} {
+	for _, prefix := range []string{"acme", "acme2", "jobs", "jobs/big", "/queues/", "tmp-", "jobs.x_", "topic://news-"} {
 		templates.Set(prefix, prefix)
 	}
 	for name, want := range map[string]string{
 		"acme": "acme", "acme/a": "acme", "acme2/a": "acme2", "acme-eu": "", "jobs.big.1": "jobs/big", "jobs/bigger": "jobs",
-		"queues/a": "/queues/", "tmp-1": "tmp-", "tmp": "", "jobs/x_1": "jobs.x_",
+		"queues/a": "/queues/", "tmp-1": "tmp-", "tmp": "", "jobs/x_1": "jobs.x_", "topic://news-eu": "topic://news-",
 	} {
 		if got, _ := templates.Match(name); got != want {
 			t.Errorf("%q matches the template %q, want %q", name, got, want)
 		}
 	}
 	templates.Remove("tmp-")
-	if got, ok := templates.Match("tmp-1"); ok || templates.Len() != 6 {
+	if got, ok := templates.Match("tmp-1"); ok || templates.Len() != 7 {
 		t.Errorf("after its removal the template %q matches, and %d are left", got, templates.Len())
 	}
 }
@@ -77,17 +78,34 @@ func TestCommandSurvivesEncoding(t *testing.T) {
 	}
 }
 
-// Two prefixes have one normal form exactly if they are one entry of Templates.
-func TestTemplatePrefix(t *testing.T) {
-	for prefix, want := range map[string]string{
-		"jobs": "jobs", "amqp:/jobs/eu/": "jobs.eu", "jobs..eu": "jobs.eu", "jobs.#": "jobs", "jobs/#/#": "jobs", "jobs.#.*": "jobs.*",
-		"jobs.#.eu": "jobs.#.eu", "jobs#": "jobs#", "jobs-": "jobs-", "#": "#", "#.#": "#",
+func TestTemplatesWithOnePattern(t *testing.T) {
+	for _, c := range []struct{ first, second, name string }{
+		{"jobs", "jobs.#", "jobs.eu"}, {"jobs..eu", "jobs.eu", "jobs/eu/1"}, {"queue://jobs-", "queue:.jobs-", "queue://jobs-.1"},
 	} {
-		if got := TemplatePrefix(prefix); got != want || TemplatePrefix(want) != want {
-			t.Errorf("TemplatePrefix(%q) = %q, want %q", prefix, got, want)
+		var templates Templates[string]
+		templates.Set(c.second, c.second)
+		templates.Set(c.first, c.first)
+		if got, _ := templates.Match(c.name); got != c.first || !templates.Any(c.name, func(p string) bool { return p == c.second }) {
+			t.Errorf("%q matches %q, want %q and then %q", c.name, got, c.first, c.second)
 		}
-		if got, ok := PrefixOf(wordPattern(want)); got != want || !ok {
-			t.Errorf("the link route of %q has the prefix %q, %v", want, got, ok)
+		templates.Remove(c.first)
+		_, kept := templates.Get(c.first)
+		if got, _ := templates.Match(c.name); got != c.second || kept || templates.Len() != 1 {
+			t.Errorf("without %q, %q matches %q among %d templates", c.first, c.name, got, templates.Len())
 		}
+	}
+}
+
+func BenchmarkMatchOpenPrefixes(b *testing.B) {
+	for _, n := range []int{100, 100_000} {
+		var templates Templates[int]
+		for i := range n {
+			templates.Set(fmt.Sprintf("site.x%d_", i), i)
+		}
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			for b.Loop() {
+				templates.Match("site.x42_orders")
+			}
+		})
 	}
 }

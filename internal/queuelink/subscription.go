@@ -157,7 +157,7 @@ const (
 )
 
 // TopicFilters returns the filters that a subscription applies from a source's filter set, as a set of their own: one selector,
-// and no-local. others reports whether the set had more.
+// and no-local. others reports whether the set had more. A blank selector has the text "".
 func TopicFilters(set amqp.Raw) (applied amqp.Raw, text string, noLocal, others bool) {
 	if set.IsNull() {
 		return nil, "", false, false
@@ -173,6 +173,9 @@ func TopicFilters(set amqp.Raw) (applied amqp.Raw, text string, noLocal, others 
 		}
 	}
 	one, text, others := SplitFilters(amqp.AppendValue(nil, rest))
+	if strings.TrimSpace(text) == "" {
+		text = ""
+	}
 	if one != nil {
 		v, _ = one.Value()
 		m, _ := v.(amqp.Map)

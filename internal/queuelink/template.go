@@ -1,6 +1,7 @@
 package queuelink
 
 import (
+	"slices"
 	"strings"
 
 	"qdrouter/address"
@@ -12,45 +13,17 @@ import (
 // "orders.eu" and "orders/eu", but not "orders-eu". A prefix that ends in '-', '_' or ':' marks its own word boundary
 // and matches every name that starts with it. The longest match wins.
 type Templates[T any] struct {
-	words address.Patterns[template[T]]
-	open  map[string]T // by prefix, for those that end inside a word
-	count int
-}
-
-type template[T any] struct {
-	length int
-	value  T
+	values map[string]T // by prefix in normal form
+	// words has the prefixes of each pattern, sorted. "orders" and "orders.#" are one pattern, and so are "a.b" and "a..b".
+	words       address.Patterns[[]string]
+	openLengths map[int]int // the number of prefixes of each length that end inside a word
 }
 
 const openEnds = "-_:"
 
 // TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form match the same
 // names.
-func TemplatePrefix(prefix string) string {
-	return strings.TrimSuffix(string(wordPattern(address.Plain(prefix)).Normal()), ".#")
-}
-
-// HasWildcard reports whether a prefix in normal form has the word "*" or "#", which matches as in an address pattern.
-func HasWildcard(prefix string) bool {
-	for word := range strings.SplitSeq(prefix, ".") {
-		if word == "*" || word == "#" {
-			return true
-		}
-	}
-	return false
-}
-
-// Precedes reports whether a template with the prefix a is a better match for a name than one with the prefix b. Both are in normal form.
-func Precedes(a, b, name string) bool {
-	if a == b {
-		return false
-	}
-	var both Templates[bool]
-	both.Set(a, true)
-	both.Set(b, false)
-	isA, _ := both.Match(name)
-	return isA
-}
+func TemplatePrefix(prefix string) string { return slashesToDots(address.Trim(address.Plain(prefix))) }
 
 func slashesToDots(s string) string { return strings.ReplaceAll(s, "/", ".") }
 
@@ -59,74 +32,107 @@ func IsOpenPrefix(prefix string) bool {
 	return prefix != "" && strings.IndexByte(openEnds, prefix[len(prefix)-1]) >= 0
 }
 
+// IsLiteralPrefix reports whether a prefix in normal form has no empty word, and no word "*" or "#", which matches as in an address pattern.
+func IsLiteralPrefix(prefix string) bool {
+	for word := range strings.SplitSeq(prefix, ".") {
+		if word == "" || word == "*" || word == "#" {
+			return false
+		}
+	}
+	return true
+}
+
 func wordPattern(prefix string) address.Pattern { return address.Pattern(prefix + "/#") }
 
 // Len returns the number of templates.
-func (t *Templates[T]) Len() int { return t.count }
+func (t *Templates[T]) Len() int { return len(t.values) }
 
 // Get returns the value of exactly that prefix.
 func (t *Templates[T]) Get(prefix string) (value T, ok bool) {
-	found, ok := t.words.Get(wordPattern(TemplatePrefix(prefix)))
-	return found.value, ok
+	value, ok = t.values[TemplatePrefix(prefix)]
+	return value, ok
 }
 
 // Set adds a template, or replaces the value of its prefix.
 func (t *Templates[T]) Set(prefix string, value T) {
-	if _, ok := t.Get(prefix); !ok {
-		t.count++
+	if t.values == nil {
+		t.values, t.openLengths = map[string]T{}, map[int]int{}
 	}
 	prefix = TemplatePrefix(prefix)
-	t.words.Set(wordPattern(prefix), template[T]{len(prefix), value})
-	if IsOpenPrefix(prefix) {
-		if t.open == nil {
-			t.open = map[string]T{}
-		}
-		t.open[prefix] = value
+	t.values[prefix] = value
+	alike, _ := t.words.Get(wordPattern(prefix))
+	if i, found := slices.BinarySearch(alike, prefix); !found {
+		t.words.Set(wordPattern(prefix), slices.Insert(alike, i, prefix))
+		t.countOpen(prefix, 1)
 	}
 }
 
 // Remove deletes a template.
 func (t *Templates[T]) Remove(prefix string) {
-	if _, ok := t.Get(prefix); ok {
-		t.count--
-	}
 	prefix = TemplatePrefix(prefix)
-	t.words.Remove(wordPattern(prefix))
-	delete(t.open, prefix)
+	alike, _ := t.words.Get(wordPattern(prefix))
+	i, found := slices.BinarySearch(alike, prefix)
+	if !found {
+		return
+	}
+	delete(t.values, prefix)
+	t.countOpen(prefix, -1)
+	if len(alike) == 1 {
+		t.words.Remove(wordPattern(prefix))
+	} else {
+		t.words.Set(wordPattern(prefix), slices.Delete(alike, i, i+1))
+	}
+}
+
+func (t *Templates[T]) countOpen(prefix string, n int) {
+	if !IsOpenPrefix(prefix) {
+		return
+	}
+	if t.openLengths[len(prefix)] += n; t.openLengths[len(prefix)] == 0 {
+		delete(t.openLengths, len(prefix))
+	}
 }
 
 // Match returns the value of the best template for a name without decoration (see [address.Plain]).
 func (t *Templates[T]) Match(name string) (value T, ok bool) {
-	best, ok := t.words.Match(name)
-	if len(t.open) == 0 {
-		return best.value, ok
+	var best string
+	alike, ok := t.words.Match(name)
+	if ok {
+		best = alike[0]
 	}
-	name = slashesToDots(name)
-	for prefix, v := range t.open {
-		if len(prefix) > best.length && strings.HasPrefix(name, prefix) {
-			best, ok = template[T]{len(prefix), v}, true
-		}
+	if open := t.matchOpen(name, nil); len(open) > len(best) {
+		best, ok = open, true
 	}
-	return best.value, ok
+	if !ok {
+		return value, false
+	}
+	return t.values[best], true
 }
 
 // Any reports whether f returns true for a template that matches a name without decoration.
 func (t *Templates[T]) Any(name string, f func(T) bool) bool {
-	if _, ok := t.words.MatchFunc(name, func(x template[T]) bool { return f(x.value) }); ok || len(t.open) == 0 {
-		return ok
+	accept := func(prefix string) bool { return f(t.values[prefix]) }
+	_, ok := t.words.MatchFunc(name, func(alike []string) bool { return slices.ContainsFunc(alike, accept) })
+	return ok || t.matchOpen(name, accept) != ""
+}
+
+// matchOpen returns the longest open prefix of a name for which accept is nil or returns true, or "".
+func (t *Templates[T]) matchOpen(name string, accept func(prefix string) bool) string {
+	if len(t.openLengths) == 0 {
+		return ""
 	}
-	name = slashesToDots(name)
-	for prefix, v := range t.open {
-		if strings.HasPrefix(name, prefix) && f(v) {
-			return true
+	for prefix := slashesToDots(name); prefix != ""; prefix = prefix[:len(prefix)-1] {
+		if !IsOpenPrefix(prefix) || t.openLengths[len(prefix)] == 0 {
+			continue
+		}
+		if _, exists := t.values[prefix]; exists && (accept == nil || accept(prefix)) {
+			return prefix
 		}
 	}
-	return false
+	return ""
 }
 
 // PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
-	text := string(p.Normal())
-	prefix, ok = strings.CutSuffix(text, ".#")
-	return prefix, ok || text == "#"
+	return strings.CutSuffix(slashesToDots(string(p)), ".#")
 }

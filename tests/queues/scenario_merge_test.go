@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/tests/internal/simnet"
 )
 
 // This file has the scenarios in which the brokers of a topic have different subscriptions (QUEUE 7.1).
@@ -404,9 +406,12 @@ func TestReplacementNeedsEveryBroker(t *testing.T) {
 		first := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport"))
 		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
 		startInTurn("news", first, second)
+		blank := []linkOption{durableSubscriber("blank"), withSelector(" ")}
 		first.archive("news")
+		first.consume("news", blank)
 		second.process.Terminate(t)
 		first.publish("news", "kept")
+		first.consume("news", blank, "kept")
 		s := dialAs(t, first.clients, "archive").session()
 		t.expectError(s.receiver("sport", durableSubscriber("news")).expectRefusal(), "unavailable")
 		s.conn.close()
@@ -422,7 +427,7 @@ func TestReplacementNeedsEveryBroker(t *testing.T) {
 	})
 }
 
-// An older broker beside the sites stays a secondary, and has nothing to copy after a planned switchover.
+// An older broker beside the sites stays a secondary.
 func TestPromotedSiteStaysThePrimary(t *testing.T) {
 	t.Parallel()
 	for _, forced := range []bool{false, true} {
@@ -443,13 +448,95 @@ func TestPromotedSiteStaysThePrimary(t *testing.T) {
 			second.awaitReplica(archiveOf("news"), 0)
 			if forced {
 				first.process.Kill()
-			} else {
-				hub.consume("news", subscriberAt(hub))
-				first.agent(t).must("DELETE", "queue", "news/$sub/archive/at H", nil)
 			}
 			second.promoteAll(forced)
 			hub.publish("news", "later")
 			second.agent(t).await("topic", "news", attributes{"subscriptionCount": 1, "msgDepth": 1})
 		})
 	}
+}
+
+// The sites are older than the primary, and publishers would wait for the offline broker if the promoted site took its place.
+func TestPromotedSiteStaysASecondary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		host := func(id string) *router { return interior(t, id, storeSection(t), topicSection("news")).join(hub) }
+		first, second := interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub)
+		primary, offline := host("C"), host("D")
+		formSites(first, second)
+		heal := t.cutOff(hub)
+		start(hub, first, second)
+		time.Sleep(time.Second)
+		start(primary, offline)
+		primary.archive("news")
+		heal()
+		hub.awaitOnline(first, second, primary, offline)
+		hub.archive("news")
+		second.awaitReplica(archiveOf("news"), 0)
+		offline.process.Terminate(t)
+		second.promoteAll(false)
+		hub.publish("news", "later")
+		primary.agent(t).await("topic", "news", attributes{"msgDepth": 1})
+	})
+}
+
+// A fenced site says that it is a standby, although it may never have sent its last subscription.
+func TestSecondaryReturnsAfterAForcedPromotion(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		third := interior(t, "C", storeSection(t), topicSection("news")).join(p.hub)
+		p.hub.reload()
+		start(third)
+		p.hub.awaitOnline(third)
+		heal := t.cutOff(p.second)
+		p.hub.consume("news", subscriberAt(third))
+		third.process.Terminate(t)
+		p.first.process.Kill()
+		heal()
+		p.hub.awaitOnline(p.second)
+		p.second.promoteAll(true)
+		p.second.agent(t).must("DELETE", "replicationBridge", "bridge", nil)
+		start(p.first)
+		p.first.agent(t).await("topic", "news", attributes{"site": "former"})
+		start(third)
+		p.hub.awaitOnline(third)
+		p.second.agent(t).await("topic", "news", attributes{"subscriptionCount": 2})
+		p.hub.publish("news", "later")
+		p.hub.consume("news", subscriberAt(third), "later")
+	})
+}
+
+// An edge router counts as online for a while after it has stopped answering.
+func TestSubscriptionDoesNotMoveWithoutASilentSecondary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport"))
+		second := edge(t, "E", storeSection(t), topicSection("news")).join(first)
+		startInTurn("news", first, second)
+		first.archive("news")
+		t.network.Block(simnet.Between("A", "E"))
+		t.expectError(dialAs(t, first.clients, "archive").session().receiver("sport", durableSubscriber("news")).expectRefusal(), "unavailable")
+		first.agent(t).await("topic", "news", attributes{"subscriptionCount": 2})
+	})
+}
+
+func TestUnsubscribeEndsTheSubscriptionsToAllTopics(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		former := interior(t, "A", storeSection(t), topicSection("news"))
+		home := interior(t, "B", storeSection(t), topicSection("sport")).join(former)
+		start(former, home)
+		home.awaitOnline(former)
+		options := []linkOption{durableSubscriber("moving")}
+		home.consume("news", options)
+		former.process.Terminate(t)
+		home.consume("sport", options)
+		start(former)
+		home.awaitOnline(former)
+		dialAs(t, home.clients, "archive").session().unsubscribe("moving")
+		former.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+		home.agent(t).await("topic", "sport", attributes{"subscriptionCount": 0})
+	})
 }

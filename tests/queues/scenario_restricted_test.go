@@ -328,3 +328,63 @@ func TestRestrictedEdgeBecomesAnInteriorRouter(t *testing.T) {
 		site.agent(t).must("FORGET", "knownBroker", "H:broker", nil)
 	})
 }
+
+func TestRestrictedEdgeForgetsItsRemovedBrokerOnlyForItself(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		store := storeSection(t)
+		site := edge(t, "E", store, topicSection("site/old"))
+		site.settings = attributes{"stateDir": t.TempDir()}
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		site.process.Terminate(t)
+		site.replaceSection(store, "")
+		site.replaceSection(topicSection("site/old"), "")
+		start(site)
+		reply, err := site.agent(t).call("FORGET", "knownBroker", "E:broker", nil)
+		if warning, _ := reply.Get("warning"); err != nil || !strings.Contains(fmt.Sprint(warning), "at an interior router too") {
+			t.Fatalf("FORGET: error %v, warning %v", err, warning)
+		}
+		hub.expectWaiting("site/old")
+		hub.agent(t).must("FORGET", "knownBroker", "E:broker", nil)
+		site.awaitAbsence("nameStatus", "site/old")
+	})
+}
+
+// QUEUE 7.4: a restricted edge router has a subscription of the same name as one to a topic outside its sources.
+func TestRestrictedEdgeHasNoSayInOtherSubscriptions(t *testing.T) {
+	t.Parallel()
+	for _, topic := range []string{"site/news", "payroll"} {
+		simulated(t, topic, func(t *simulation) {
+			hub, port := restrictingHub(t)
+			home := interior(t, "Z", storeSection(t), topicSection("payroll")).join(hub)
+			site := edge(t, "E", storeSection(t), topicSection("site/news"), topicSection("payroll"))
+			site.connectTo(port)
+			heal := t.cutOff(site)
+			start(hub, home, site)
+			hub.awaitOnline(home)
+			hub.archive("payroll")
+			local := dialAs(t, site.clients, "archive").session()
+			local.receiver(topic, durableSubscriber("payroll"), withSelector("n = 99")).expectAttached()
+			heal()
+			hub.awaitOnline(site)
+			home.awaitOnline(site)
+			for _, r := range []*router{hub, home} {
+				r.publish("payroll", "attached")
+				r.expectArchived("payroll", "attached")
+			}
+			if topic != "payroll" {
+				return
+			}
+			local.conn.close()
+			for range 8 {
+				hub.publish("payroll", "resumed")
+				s := dialAs(t, hub.clients, "archive").session()
+				accept(s.findSubscription("payroll").fetch("resumed"))
+				s.conn.close()
+			}
+		})
+	}
+}

@@ -255,18 +255,26 @@ func TestWaypointAtAnEdgeRouterUnderATemplate(t *testing.T) {
 	}
 }
 
-// An exact word is a better match than a wildcard, even in a shorter prefix.
-func TestTemplateShadowsOneWithAWildcard(t *testing.T) {
+// An exact word is a better match than a wildcard, even in a shorter prefix. Of two prefixes with one pattern, the lower one wins.
+func TestTemplateShadowsOneThatIsNotShorter(t *testing.T) {
 	t.Parallel()
-	simulate(t, 20*time.Millisecond, func(t *simulation) {
-		home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": "app.*.events"}))
-		other := interior(t, "B", storeSection(t)).join(home)
-		start(home, other)
-		other.awaitOnline(home)
-		home.archive("app.acme.events")
-		other.sections = append(other.sections, section("topicTemplate", attributes{"prefix": "app.acme"}))
-		other.reload()
-		other.publish("app.acme.events", "later")
-		other.expectArchived("app.acme.events", "later")
-	})
+	for shadowed, prefixes := range map[string][]string{
+		"app.*.eu-west": {"app.acme"}, "*.acme.eu-west": {"app", "app.acme.eu-"}, "app.#": {"app"}, "app.acme": {"app..acme"},
+	} {
+		t.Run(shadowed, func(t *testing.T) {
+			simulate(t, 20*time.Millisecond, func(t *simulation) {
+				home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": shadowed}))
+				other := interior(t, "B", storeSection(t)).join(home)
+				start(home, other)
+				other.awaitOnline(home)
+				home.archive("app.acme.eu-west")
+				for _, prefix := range prefixes {
+					other.sections = append(other.sections, section("topicTemplate", attributes{"prefix": prefix}))
+				}
+				other.reload()
+				other.publish("app.acme.eu-west", "later")
+				other.expectArchived("app.acme.eu-west", "later")
+			})
+		})
+	}
 }
