@@ -590,11 +590,16 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && b.anonymous == nil && time.Since(b.missingSince) < creatorPatience &&
 			(b.pendingAttach == nil || b.hasLocalCreator())
-	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
-		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced:
-		return true
 	}
-	return false
+	return isOutage(err)
+}
+
+// isOutage reports whether a broker link has ended with an error that may pass. err may be nil.
+func isOutage(err *amqp.Error) bool {
+	return err != nil && slices.Contains([]amqp.Symbol{
+		queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
+		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced,
+	}, err.Condition)
 }
 
 // fail refuses or detaches the client's link. For a durable subscriber that is attaching, it does so after withdrawSubscription.

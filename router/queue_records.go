@@ -367,7 +367,7 @@ func (d *queueDirectory) routeAndCost(host queuelink.Host, queue string) (best *
 				c, through = rt.via.c, rt.cost+1
 			}
 		case originEdge:
-			if queue != "" && queue != queuelink.AnyTopic && !c.mayHost(queuelink.Record{Kind: queuelink.Live, Name: queue}) {
+			if !c.mayHaveLinks(host, queue) {
 				c = nil
 			}
 		}

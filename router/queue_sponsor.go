@@ -71,11 +71,18 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	case rights == nil, rec.Kind == queuelink.Online:
 		return true
 	case isTemporaryNode(rec.Name):
-		return false
+		return c.sponsor() == ""
 	case rec.Kind.OfTemplate():
 		return rights.receivesTemplate(rec.Name, c.o.User)
 	}
 	return rights.Sources.Has(rec.Name, c.o.User)
+}
+
+// mayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
+// of a temporary node states the host that has created it.
+func (c *Conn) mayHaveLinks(host queuelink.Host, name string) bool {
+	creator, _, _ := queuelink.ParseTemporaryName(name)
+	return name == "" || name == queuelink.AnyTopic || creator == host || c.mayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
 }
 
 // applyEdgeUpdate applies the records that an edge router has sent.

@@ -3,12 +3,9 @@ package router
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"time"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -24,7 +21,7 @@ type subscriptionSearch uint8
 const (
 	searchNotStarted subscriptionSearch = iota
 	searchRunning
-	searchBlocked // the subscription is new, and waits until all brokers of its topic are online
+	searchBlocked // the subscription is new, and waits until all brokers of its topic can answer
 	searchDone
 )
 
@@ -53,7 +50,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	if b.search == searchBlocked && !q.IsIncomplete() {
+	if b.search == searchBlocked && b.retry == nil && !q.IsIncomplete() {
 		b.search = searchNotStarted
 	}
 	switch {
@@ -118,9 +115,10 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
 	b.topic, b.resumed, b.search, b.foundAt = true, true, searchRunning, map[queuelink.Host]string{}
 	src := queuelink.ResumingSource(a)
-	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), r.queues.searchTargets(queuelink.AnyTopic), func(answers brokerAnswers) {
+	hosts, _ := r.queues.names.TopicHosts()
+	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), sameTopic(hosts, queuelink.AnyTopic), func(answers brokerAnswers) {
 		found, err := answers.source(&r.queues), answers.failure()
-		if _, incomplete := r.queues.names.TopicHosts(); incomplete && err == nil {
+		if now, incomplete := r.queues.names.TopicHosts(); err == nil && (incomplete || slices.ContainsFunc(now, answers.lacks)) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
@@ -129,13 +127,15 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			b.fail(cmp.Or(err, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}))
 		case !l.conn.mayReceive(found.Address.V):
 			b.fail(errUnauthorized)
+		case !answers.cover(r.queues.lookupTopic(topicOf(found)).Used(true)): // another broker's copy must not replace the primary's
+			b.fail(errSubscriptionUnavailable)
 		default:
 			removeFromSet(r.queues.bindings, b.name, b)
-			b.name, b.search, b.requested = address.Plain(found.Address.V), searchDone, found
+			b.name, b.search, b.requested = topicOf(found), searchDone, found
 			addToSet(r.queues.bindings, b.name, b, struct{}{})
 			for host, answer := range answers {
 				if s := answer.found; s != nil && l.conn.mayReceive(s.Address.V) {
-					b.foundAt[host] = address.Plain(s.Address.V)
+					b.foundAt[host] = topicOf(s)
 				}
 			}
 			found.Address.V = strings.TrimPrefix(b.name, string(l.conn.remote.Load().tenant))
@@ -164,10 +164,8 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
 		return false
 	}
-	topic, topics := b.r.queues.lookupTopic(b.name), map[queuelink.Host]string{}
-	for _, host := range topic.Hosts(false) {
-		topics[host] = b.name
-	}
+	topic := r.queues.lookupTopic(b.name)
+	topics := sameTopic(topic.Hosts(false), b.name)
 	for _, x := range b.links { // the topic's template may be gone
 		topics[x.host] = b.name
 	}
@@ -194,170 +192,6 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 
 var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +
 	"this router has not connected to its network yet, and does not know whether the address is a topic"}
-
-// A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
-type brokerRequest struct {
-	r        *core
-	near     *session // see brokerSession
-	host     queuelink.Host
-	topic    string
-	attach   amqp.Attach
-	link     *Link
-	timeout  *Timer
-	backoff  time.Duration
-	patience time.Duration // see lockedPatience
-	done     func(*amqp.Source, *amqp.Error)
-}
-
-// brokerRequestTimeout bounds the wait for a broker's answer.
-const brokerRequestTimeout = 10 * time.Second
-
-var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
-
-// A brokerAnswer is the result of a brokerRequest. Both fields are nil if the broker has no such subscription.
-type brokerAnswer struct {
-	found *amqp.Source
-	err   *amqp.Error
-}
-
-type brokerAnswers map[queuelink.Host]brokerAnswer
-
-// source returns a source that one of the brokers has found, or nil. It prefers that of a primary, which has decided what the subscription gets.
-func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
-	for _, host := range slices.Sorted(maps.Keys(answers)) {
-		s := answers[host].found
-		if s != nil && d.lookupTopic(address.Plain(s.Address.V)).IsClaimedAt(host) {
-			return s
-		}
-		found = cmp.Or(found, s)
-	}
-	return found
-}
-
-// cover reports whether all brokers of a topic are online, and none has failed to answer.
-func (answers brokerAnswers) cover(topic *directory.Name) bool {
-	return !topic.IsIncomplete() && !slices.ContainsFunc(topic.Hosts(false), func(h queuelink.Host) bool { return answers[h].err != nil })
-}
-
-// failure returns one of the errors, or nil. A refusal takes precedence over an outage.
-func (answers brokerAnswers) failure() (err *amqp.Error) {
-	for _, answer := range answers {
-		if refusesReplacement(answer.err) {
-			return answer.err
-		}
-		err = cmp.Or(err, answer.err)
-	}
-	return err
-}
-
-// replacementRefusals are the conditions with which a broker refuses to end or replace a subscription.
-var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
-
-func refusesReplacement(err *amqp.Error) bool {
-	return err != nil && slices.Contains(replacementRefusals, err.Condition)
-}
-
-// searchTargets returns the reachable hosts of all topics, each with the topic that a client asks for.
-func (d *queueDirectory) searchTargets(topic string) map[queuelink.Host]string {
-	topics := map[queuelink.Host]string{}
-	hosts, _ := d.names.TopicHosts()
-	for _, host := range hosts {
-		topics[host] = topic
-	}
-	return topics
-}
-
-// askBrokers sends asker's action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
-// done when all have answered, which may be before it returns.
-func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	answers := brokerAnswers{}
-	if len(topics) == 0 {
-		done(answers)
-	}
-	patience := lockedPatience
-	if asker.Action != queuelink.Find { // each consumer that closes a shared subscription in use waits for this
-		patience /= 2
-	}
-	for host, topic := range topics {
-		source := queuelink.TopicSourceInForce(src)
-		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
-		if asker.Action != queuelink.Find { // a search validates the request for which it is made
-			source.Filter = nil
-		}
-		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
-		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
-			Properties: asker.Properties(client.conn.quotaUser())}
-		x.done = func(s *amqp.Source, err *amqp.Error) {
-			if (err != nil && err.Condition == amqp.ErrCondNotFound) || r.queues.isBeyondPolicy(host, topic, s, err) {
-				s, err = nil, nil
-			}
-			answers[host] = brokerAnswer{s, err}
-			if len(answers) == len(topics) {
-				done(answers)
-			}
-		}
-		x.send()
-	}
-}
-
-// isBeyondPolicy reports whether a restricted edge router's answer to a request for a topic is about one that the network does not know
-// there. Its interior router has no route to it for a topic that it may not host.
-func (d *queueDirectory) isBeyondPolicy(host queuelink.Host, topic string, found *amqp.Source, err *amqp.Error) bool {
-	if found != nil {
-		topic = address.Plain(found.Address.V)
-	} else if err == nil || err.Condition != errNoRoute.Condition || topic == queuelink.AnyTopic {
-		return false
-	}
-	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool { return h.Host == host })
-}
-
-// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
-// at once.
-func (x *brokerRequest) send() {
-	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
-	if to == nil {
-		x.done(nil, errNoRoute)
-		return
-	}
-	link, err := x.r.attachToBroker(to, x.near, &x.attach, x)
-	if err != nil {
-		x.done(nil, err)
-		return
-	}
-	x.link = link
-	x.r.queues.requests[x] = struct{}{}
-	x.timeout = x.r.after(brokerRequestTimeout, func() {
-		x.finish(nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
-	})
-}
-
-// Attached finishes the request with the broker's source. For a refusal, it waits for the detach, which has the error.
-func (x *brokerRequest) Attached(a *amqp.Attach) {
-	if !x.link.isRefusal(a) {
-		x.finish(a.Source, nil)
-	}
-}
-
-// Detached finishes the request with the broker's error, or errLinkLost if there is none.
-func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or(err, errLinkLost)) }
-
-// Lost finishes the request with errLinkLost.
-func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
-
-// finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
-// instead, with a delay that doubles up to x.patience.
-func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
-	delete(x.r.queues.requests, x)
-	x.timeout.Stop()
-	x.link.Detach(true, nil)
-	x.r.releaseSession(x.link.sess)
-	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < x.patience {
-		x.backoff = nextBackoff(x.backoff)
-		x.r.after(x.backoff, x.send)
-		return
-	}
-	x.done(found, err)
-}
 
 // reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
 func (d *queueDirectory) reportBypass(name string, links []*link) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -235,7 +234,7 @@ func (m *merge) cannotCopy(s *queuelink.Subscription, why string) error {
 
 // selectsLike reports whether the source that a broker has found gets the messages of s, for the same consumers.
 func selectsLike(found *amqp.Source, s *queuelink.Subscription) bool {
-	return address.Plain(found.Address.V) == s.Topic && filtersAlike(found, s.Source()) && queuelink.IsShared(found) == s.Shared
+	return topicOf(found) == s.Topic && filtersAlike(found, s.Source()) && queuelink.IsShared(found) == s.Shared
 }
 
 // ask sends an action for each subscription to the other broker, and returns the answers. Without an action, it subscribes.

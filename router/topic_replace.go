@@ -3,7 +3,6 @@ package router
 import (
 	"slices"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -17,6 +16,8 @@ type pendingSubscription struct {
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
 	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
+
+	outsiders []queuelink.Host // see isOutsider; they are searched only after the answer, so that they can neither delay nor refuse it
 }
 
 // defers reports whether a host gets no broker link yet. p may be nil.
@@ -37,7 +38,16 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		b.fail(errReplyTooLarge)
 		return
 	}
-	b.askAndWait(b.client.topicClient(b.requested, queuelink.Find), b.r.queues.searchTargets(b.name), func(answers brokerAnswers) {
+	d, p := &b.r.queues, &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
+	all, _ := d.names.TopicHosts()
+	all = slices.DeleteFunc(all, func(host queuelink.Host) bool {
+		outsider := d.isOutsider(host, b.name)
+		if outsider {
+			p.outsiders = append(p.outsiders, host)
+		}
+		return outsider
+	})
+	b.askAndWait(b.client.topicClient(b.requested, queuelink.Find), sameTopic(append(all, hosts...), b.name), func(answers brokerAnswers) {
 		err := answers.failure()
 		if refusesReplacement(err) {
 			b.fail(err)
@@ -47,7 +57,9 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
 				"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 		}
-		p := &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
+		for _, host := range p.outsiders {
+			answers[host] = brokerAnswer{err: errUnauthorized}
+		}
 		for host, answer := range answers {
 			switch {
 			case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
@@ -56,25 +68,31 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 			case answer.err != nil:
 			case answer.found == nil:
 				p.absent = append(p.absent, host)
-			case address.Plain(answer.found.Address.V) == b.name:
+			case topicOf(answer.found) == b.name:
 				p.present = append(p.present, host)
 			case !b.client.conn.mayReceive(answer.found.Address.V):
 				b.fail(errUnauthorized)
 				return
-			case b.pendingAttach != nil && !answers.cover(b.r.queues.lookupTopic(address.Plain(answer.found.Address.V))):
+			case b.pendingAttach != nil && !answers.coverTopic(d.lookupTopic(topicOf(answer.found))):
 				b.fail(errSubscriptionUnavailable)
 				return
 			default:
 				p.absent = append(p.absent, host)
-				p.replaced[host] = address.Plain(answer.found.Address.V)
+				p.replaced[host] = topicOf(answer.found)
+				for _, other := range d.lookupTopic(p.replaced[host]).Hosts(false) {
+					if answers[other].err != nil && !slices.Contains(hosts, other) { // policy has kept it from a search for the new topic
+						p.replaced[other] = p.replaced[host]
+					}
+				}
 			}
 		}
-		topic := b.r.queues.lookupTopic(b.name)
+		topic := d.lookupTopic(b.name)
 		p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
 			return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 		})
-		if !p.existed && b.pendingAttach != nil && topic.IsIncomplete() {
+		if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
 			b.search = searchBlocked
+			b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 			return
 		}
 		b.subscribing = p
@@ -106,6 +124,35 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 		b.replyToAttach(far)
 		b.subscribing = nil
 		b.subscribed = true
+		if p != nil {
+			b.endAtOutsiders(p.outsiders)
+		}
+	}
+}
+
+// endAtOutsiders ends the subscriptions of the link's name to other topics at restricted edge routers. It stops if the link ends, because
+// the client may then move back.
+func (b *queueBinding) endAtOutsiders(hosts []queuelink.Host) {
+	src := &amqp.Source{Durable: b.requested.Durable, Capabilities: b.requested.Capabilities}
+	for _, host := range hosts {
+		ask := func(action queuelink.Action, topic string, done func(brokerAnswers)) {
+			b.r.askBrokers(b.client, src, b.client.topicClient(src, action), map[queuelink.Host]string{host: topic}, done)
+		}
+		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
+			found := answers[host].found
+			if found == nil || b.closed || topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V) {
+				return
+			}
+			ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { b.warnOfRemainder(answers.failure()) })
+		})
+	}
+}
+
+// warnOfRemainder logs why a subscription to another topic was not ended. err may be nil.
+func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
+	if err != nil {
+		b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q replaces one to another topic, "+
+			"which remains until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 	}
 }
 
@@ -119,10 +166,7 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 			b.fail(err)
 			return
 		}
-		if err != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q replaces one to another topic, "+
-				"which remains until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
-		}
+		b.warnOfRemainder(err)
 		p.replaced = nil
 		p.prepared = nil
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -539,4 +540,69 @@ func TestUnsubscribeEndsTheSubscriptionsToAllTopics(t *testing.T) {
 		former.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
 		home.agent(t).await("topic", "sport", attributes{"subscriptionCount": 0})
 	})
+}
+
+func TestSelectorDoesNotChangeWithoutASilentSecondary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := edge(t, "E", storeSection(t), topicSection("news")).join(first)
+		startInTurn("news", first, second)
+		first.archive("news")
+		first.publish("news", "kept")
+		heal := t.network.Block(simnet.Between("A", "E"))
+		l := dialAs(t, first.clients, "archive").session().requestReceiver("news", durableSubscriber("news"), withSelector("n = 1"))
+		if l.within(25*time.Second, l.isAnswered) {
+			t.Fatal("the attach was answered")
+		}
+		first.agent(t).await("subscription", archiveOf("news"), attributes{"msgDepth": 1})
+		heal()
+		l.await("the peer's attach", l.isAnswered)
+		second.agent(t).await("subscription", archiveOf("news"), attributes{"selector": "n = 1"})
+	})
+}
+
+// The secondary's copy may be outdated, and would replace the primary's when that returns.
+func TestResumeNeedsThePrimary(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", storeSection(t), topicSection("news"))
+		second := interior(t, "B", storeSection(t), topicSection("news")).join(first)
+		startInTurn("news", first, second)
+		second.archive("news")
+		first.process.Terminate(t)
+		t.expectError(dialAs(t, second.clients, "archive").session().findSubscription("news").expectRefusal(), "unavailable")
+	})
+}
+
+// The search waits for a slow broker, and does not ask one that returns meanwhile.
+func TestBrokerReturnsDuringASearch(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]*amqp.Source{"resume": nil, "move": {Address: amqp.Some("sport"), Durable: amqp.Some(uint32(2))}} {
+		simulated(t, name, func(t *simulation) {
+			hub := interior(t, "H", storeSection(t), topicSection("sport"))
+			if source != nil {
+				hub.sections = append(hub.sections, topicSection("news"))
+			}
+			late, slow := edge(t, "E", storeSection(t), topicSection("news")).join(hub), edge(t, "S", topicSection("other")).join(hub)
+			start(hub, late, slow)
+			hub.awaitOnline(late, slow)
+			hub.archive("news")
+			late.process.Terminate(t)
+			hub.agent(t).await("knownBroker", "E:broker", attributes{"online": false})
+			heal := t.network.Block(simnet.Between("H", "S"))
+			s := dialAs(t, hub.clients, "archive").session()
+			l := locked(s.conn, func() *link {
+				return s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}})
+			})
+			if l.within(10*time.Millisecond, l.isAnswered) {
+				t.Fatal("the search has not waited")
+			}
+			start(late)
+			hub.awaitOnline(late)
+			heal()
+			l.await("the peer's attach", l.isAnswered)
+			t.expectError(l.expectRefusal(), "unavailable")
+		})
+	}
 }

@@ -388,3 +388,55 @@ func TestRestrictedEdgeHasNoSayInOtherSubscriptions(t *testing.T) {
 		})
 	}
 }
+
+func TestTemporaryQueueAtAnEdgeUnderAPolicy(t *testing.T) {
+	t.Parallel()
+	for _, restricted := range []bool{false, true} {
+		simulated(t, fmt.Sprint("restricted: ", restricted), func(t *simulation) {
+			hub, port := restrictingHub(t)
+			if !restricted {
+				port = hub.listen(attributes{"role": "edge"})
+			}
+			far, site := interior(t, "B").join(hub), edge(t, "E", queueSection("site/jobs"))
+			site.connectTo(port)
+			start(hub, far, site)
+			far.awaitOnline(site)
+			s := site.connect(t)
+			replies := s.receiver(s.temporary("temporary-queue"))
+			for _, r := range []*router{hub, far} {
+				r.publish(replies.address, r.id)
+				accept(replies.fetch(r.id))
+			}
+		})
+	}
+}
+
+// QUEUE 7.4, 7.6
+func TestSubscriptionMovesAwayFromARestrictedEdge(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		shared bool
+		to     string
+	}{"from its own topic": {false, "payroll"}, "from a topic of both": {true, "payroll"}, "to its local topic": {true, "local"}} {
+		simulated(t, name, func(t *simulation) {
+			hub, port := restrictingHub(t)
+			home := interior(t, "Z", storeSection(t), topicSection("payroll")).join(hub)
+			site := edge(t, "E", storeSection(t), topicSection("site/news"), topicSection("local"))
+			site.connectTo(port)
+			holders, at := []*router{site}, map[string]*router{"payroll": hub, "local": site}[c.to]
+			if c.shared {
+				home.sections, holders = append(home.sections, topicSection("site/news")), append(holders, home)
+			}
+			start(hub, home, site)
+			at.awaitOnline(home, site)
+			options := []linkOption{durableSubscriber("moving")}
+			at.consume("site/news", options)
+			at.consume(c.to, options)
+			for _, r := range holders {
+				r.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
+			}
+			at.publish(c.to, "later")
+			dialAs(t, at.clients, "archive").session().findSubscription("moving").fetch("later")
+		})
+	}
+}

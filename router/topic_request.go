@@ -1,0 +1,199 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// This file asks brokers about a durable subscription, and evaluates their answers (QUEUE 7.4).
+
+// A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
+type brokerRequest struct {
+	r        *core
+	near     *session // see brokerSession
+	host     queuelink.Host
+	topic    string
+	attach   amqp.Attach
+	link     *Link
+	timeout  *Timer
+	backoff  time.Duration
+	patience time.Duration // see lockedPatience
+	done     func(*amqp.Source, *amqp.Error)
+}
+
+// brokerRequestTimeout bounds the wait for a broker's answer.
+const brokerRequestTimeout = 10 * time.Second
+
+var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
+
+// A brokerAnswer is the result of a brokerRequest. Both fields are nil if the broker has no such subscription.
+type brokerAnswer struct {
+	found *amqp.Source
+	err   *amqp.Error
+}
+
+type brokerAnswers map[queuelink.Host]brokerAnswer
+
+// topicOf returns the topic of a subscription that a broker has found.
+func topicOf(found *amqp.Source) string { return address.Plain(found.Address.V) }
+
+// source returns a source that one of the brokers has found, or nil. It prefers that of a primary, which has decided what the subscription
+// gets, and of those one that is not at a restricted edge router.
+func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
+	best := -1
+	for _, host := range slices.Sorted(maps.Keys(answers)) {
+		s, rank := answers[host].found, 0
+		if s == nil {
+			continue
+		}
+		if d.lookupTopic(topicOf(s)).IsClaimedAt(host) {
+			if rank = 2; d.names.IsSponsored(host) {
+				rank = 1
+			}
+		}
+		if rank > best {
+			found, best = s, rank
+		}
+	}
+	return found
+}
+
+// lacks reports whether a host was not asked, or could not be reached.
+func (answers brokerAnswers) lacks(host queuelink.Host) bool {
+	answer, asked := answers[host]
+	return !asked || isOutage(answer.err)
+}
+
+// cover reports whether all the brokers are online and have answered.
+func (answers brokerAnswers) cover(brokers []*directory.Holder) bool {
+	return !slices.ContainsFunc(brokers, func(h *directory.Holder) bool {
+		return !slices.ContainsFunc(h.Online, func(host queuelink.Host) bool { return !answers.lacks(host) })
+	})
+}
+
+// coverTopic is cover for all brokers that may have subscriptions to a topic.
+func (answers brokerAnswers) coverTopic(topic *directory.Name) bool {
+	return topic.Hidden == nil && answers.cover(topic.Used(false))
+}
+
+// failure returns one of the errors, or nil. A refusal takes precedence over an outage.
+func (answers brokerAnswers) failure() (err *amqp.Error) {
+	for _, answer := range answers {
+		if refusesReplacement(answer.err) {
+			return answer.err
+		}
+		err = cmp.Or(err, answer.err)
+	}
+	return err
+}
+
+// replacementRefusals are the conditions with which a broker refuses to end or replace a subscription.
+var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
+
+func refusesReplacement(err *amqp.Error) bool {
+	return err != nil && slices.Contains(replacementRefusals, err.Condition)
+}
+
+// sameTopic returns the argument of askBrokers for one topic at several hosts.
+func sameTopic(hosts []queuelink.Host, topic string) map[queuelink.Host]string {
+	topics := map[queuelink.Host]string{}
+	for _, host := range hosts {
+		topics[host] = topic
+	}
+	return topics
+}
+
+// askBrokers sends asker's action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
+// done when all have answered, which may be before it returns.
+func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+	answers := brokerAnswers{}
+	if len(topics) == 0 {
+		done(answers)
+	}
+	patience := lockedPatience
+	if asker.Action != queuelink.Find { // each consumer that closes a shared subscription in use waits for this
+		patience /= 2
+	}
+	for host, topic := range topics {
+		source := queuelink.TopicSourceInForce(src)
+		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
+		if asker.Action != queuelink.Find { // a search validates the request for which it is made
+			source.Filter = nil
+		}
+		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
+		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
+			Properties: asker.Properties(client.conn.quotaUser())}
+		x.done = func(s *amqp.Source, err *amqp.Error) {
+			if (err != nil && err.Condition == amqp.ErrCondNotFound) || (s != nil && r.queues.isOutsider(host, topicOf(s))) {
+				s, err = nil, nil
+			}
+			answers[host] = brokerAnswer{s, err}
+			if len(answers) == len(topics) {
+				done(answers)
+			}
+		}
+		x.send()
+	}
+}
+
+// isOutsider reports whether a host is at a restricted edge router, and is not one of a topic's brokers. It has no say in the subscriptions
+// to that topic.
+func (d *queueDirectory) isOutsider(host queuelink.Host, topic string) bool {
+	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool { return h.Host == host })
+}
+
+// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
+// at once.
+func (x *brokerRequest) send() {
+	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
+	if to == nil {
+		x.done(nil, errNoRoute)
+		return
+	}
+	link, err := x.r.attachToBroker(to, x.near, &x.attach, x)
+	if err != nil {
+		x.done(nil, err)
+		return
+	}
+	x.link = link
+	x.r.queues.requests[x] = struct{}{}
+	x.timeout = x.r.after(brokerRequestTimeout, func() {
+		x.finish(nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
+	})
+}
+
+// Attached finishes the request with the broker's source. For a refusal, it waits for the detach, which has the error.
+func (x *brokerRequest) Attached(a *amqp.Attach) {
+	if !x.link.isRefusal(a) {
+		x.finish(a.Source, nil)
+	}
+}
+
+// Detached finishes the request with the broker's error, or errLinkLost if there is none.
+func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or(err, errLinkLost)) }
+
+// Lost finishes the request with errLinkLost.
+func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
+
+// finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
+// instead, with a delay that doubles up to x.patience.
+func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
+	delete(x.r.queues.requests, x)
+	x.timeout.Stop()
+	x.link.Detach(true, nil)
+	x.r.releaseSession(x.link.sess)
+	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < x.patience {
+		x.backoff = nextBackoff(x.backoff)
+		x.r.after(x.backoff, x.send)
+		return
+	}
+	x.done(found, err)
+}
