@@ -1,6 +1,7 @@
 package router
 
 import (
+	"maps"
 	"slices"
 
 	"qdrouter/amqp"
@@ -31,8 +32,6 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
-// The binding fails if a broker refuses their replacement, if the client may not receive from their topics, or if a copy at an offline
-// broker would outlast their end. A failed search is only logged, so that an outage of one broker does not keep subscribers from the others.
 func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 	if !b.replyFits() {
 		b.fail(errReplyTooLarge)
@@ -40,63 +39,83 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 	}
 	d, p := &b.r.queues, &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
 	all, _ := d.names.TopicHosts()
-	all = slices.DeleteFunc(all, func(host queuelink.Host) bool {
-		outsider := d.isOutsider(host, b.name)
-		if outsider {
+	topics, find := sameTopic(hosts, b.name), b.client.topicClient(b.requested, queuelink.Find)
+	for _, host := range all {
+		if d.isOutsider(host, b.name) {
 			p.outsiders = append(p.outsiders, host)
+		} else {
+			topics[host] = b.name
 		}
-		return outsider
+	}
+	b.askAndWait(find, topics, func(answers brokerAnswers) {
+		b.askAndWait(find, b.unsearched(p, answers), func(more brokerAnswers) {
+			maps.Copy(answers, more)
+			b.planSubscription(p, hosts, answers)
+		})
 	})
-	b.askAndWait(b.client.topicClient(b.requested, queuelink.Find), sameTopic(append(all, hosts...), b.name), func(answers brokerAnswers) {
-		err := answers.failure()
-		if refusesReplacement(err) {
-			b.fail(err)
-			return
+}
+
+// unsearched returns the brokers of another topic that was found, if policy has kept them from the search for the link's topic. It gives
+// that other topic for each.
+func (b *queueBinding) unsearched(p *pendingSubscription, answers brokerAnswers) map[queuelink.Host]string {
+	topics := map[queuelink.Host]string{}
+	for _, answer := range answers {
+		if answer.found == nil || topicOf(answer.found) == b.name {
+			continue
 		}
-		if err != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
-				"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
-		}
-		for _, host := range p.outsiders {
-			answers[host] = brokerAnswer{err: errUnauthorized}
-		}
-		for host, answer := range answers {
-			switch {
-			case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
-				b.fail(answer.err)
-				return
-			case answer.err != nil:
-			case answer.found == nil:
-				p.absent = append(p.absent, host)
-			case topicOf(answer.found) == b.name:
-				p.present = append(p.present, host)
-			case !b.client.conn.mayReceive(answer.found.Address.V):
-				b.fail(errUnauthorized)
-				return
-			case b.pendingAttach != nil && !answers.coverTopic(d.lookupTopic(topicOf(answer.found))):
-				b.fail(errSubscriptionUnavailable)
-				return
-			default:
-				p.absent = append(p.absent, host)
-				p.replaced[host] = topicOf(answer.found)
-				for _, other := range d.lookupTopic(p.replaced[host]).Hosts(false) {
-					if answers[other].err != nil && !slices.Contains(hosts, other) { // policy has kept it from a search for the new topic
-						p.replaced[other] = p.replaced[host]
-					}
-				}
+		for _, host := range b.r.queues.lookupTopic(topicOf(answer.found)).Hosts(false) {
+			if err := answers[host].err; slices.Contains(p.outsiders, host) || (err != nil && err.Condition == errUnauthorized.Condition) {
+				topics[host] = topicOf(answer.found)
 			}
 		}
-		topic := d.lookupTopic(b.name)
-		p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
-			return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
-		})
-		if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-			b.search = searchBlocked
-			b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
+	}
+	return topics
+}
+
+// planSubscription completes p from the result of the search. The binding fails if a broker refuses the replacement, if the client may
+// not receive from a topic that was found, or if a copy of that subscription would outlast its end. Any other failure is only logged, so
+// that an outage of one broker does not keep subscribers from the others.
+func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelink.Host, answers brokerAnswers) {
+	d, err := &b.r.queues, answers.failure()
+	if refusesReplacement(err) {
+		b.fail(err)
+		return
+	}
+	if err != nil {
+		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+	}
+	for host, answer := range answers {
+		switch {
+		case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
+			b.fail(answer.err)
 			return
+		case answer.err != nil:
+		case answer.found == nil:
+			p.absent = append(p.absent, host)
+		case topicOf(answer.found) == b.name:
+			p.present = append(p.present, host)
+		case !b.client.conn.mayReceive(answer.found.Address.V):
+			b.fail(errUnauthorized)
+			return
+		case b.pendingAttach != nil && !answers.coverTopic(d.lookupTopic(topicOf(answer.found))):
+			b.fail(errSubscriptionUnavailable)
+			return
+		default:
+			p.absent = append(p.absent, host)
+			p.replaced[host] = topicOf(answer.found)
 		}
-		b.subscribing = p
+	}
+	topic := d.lookupTopic(b.name)
+	p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
+		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
+	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
+		b.search = searchBlocked
+		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
+		return
+	}
+	b.subscribing = p
 }
 
 // filtersAlike reports whether two sources have the same selector and no-local filter.

@@ -512,15 +512,22 @@ func TestSecondaryReturnsAfterAForcedPromotion(t *testing.T) {
 // An edge router counts as online for a while after it has stopped answering.
 func TestSubscriptionDoesNotMoveWithoutASilentSecondary(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		first := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport"))
-		second := edge(t, "E", storeSection(t), topicSection("news")).join(first)
-		startInTurn("news", first, second)
-		first.archive("news")
-		t.network.Block(simnet.Between("A", "E"))
-		t.expectError(dialAs(t, first.clients, "archive").session().receiver("sport", durableSubscriber("news")).expectRefusal(), "unavailable")
-		first.agent(t).await("topic", "news", attributes{"subscriptionCount": 2})
-	})
+	for _, restricted := range []bool{false, true} {
+		simulated(t, fmt.Sprint("restricted: ", restricted), func(t *simulation) {
+			first, port := restrictingHub(t, storeSection(t), topicSection("site/news"), topicSection("sport"))
+			if !restricted {
+				port = first.listen(attributes{"role": "edge"})
+			}
+			second := edge(t, "E", storeSection(t), topicSection("site/news"))
+			second.connectTo(port)
+			startInTurn("site/news", first, second)
+			first.archive("site/news")
+			t.network.Block(simnet.Between("H", "E"))
+			l := dialAs(t, first.clients, "archive").session().receiver("sport", durableSubscriber("site/news"))
+			t.expectError(l.expectRefusal(), "unavailable")
+			first.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 2})
+		})
+	}
 }
 
 func TestUnsubscribeEndsTheSubscriptionsToAllTopics(t *testing.T) {
