@@ -113,16 +113,15 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 // such an attach and a closing detach.
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
-	b.topic, b.resumed, b.search, b.foundAt = true, true, searchRunning, map[queuelink.Host]string{}
-	src := queuelink.ResumingSource(a)
+	b.topic, b.resumed, b.foundAt = true, true, map[queuelink.Host]string{}
+	b.requested = queuelink.ResumingSource(a)
 	hosts, _ := r.queues.names.TopicHosts()
-	r.askBrokers(l, src, l.topicClient(src, queuelink.Find), sameTopic(hosts, queuelink.AnyTopic), func(answers brokerAnswers) {
+	b.searchBrokers(hosts, queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
 		found, err := answers.source(&r.queues), answers.failure()
 		if now, incomplete := r.queues.names.TopicHosts(); err == nil && (incomplete || slices.ContainsFunc(now, answers.lacks)) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
-		case b.closed:
 		case found == nil:
 			b.fail(cmp.Or(err, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}))
 		case !l.conn.mayReceive(found.Address.V):
@@ -131,7 +130,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			b.fail(errSubscriptionUnavailable)
 		default:
 			removeFromSet(r.queues.bindings, b.name, b)
-			b.name, b.search, b.requested = topicOf(found), searchDone, found
+			b.name, b.requested = topicOf(found), found
 			addToSet(r.queues.bindings, b.name, b, struct{}{})
 			for host, answer := range answers {
 				if s := answer.found; s != nil && l.conn.mayReceive(s.Address.V) {
@@ -140,7 +139,6 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			}
 			found.Address.V = strings.TrimPrefix(b.name, string(l.conn.remote.Load().tenant))
 			b.pendingAttach.Source = found
-			b.reconcile()
 		}
 	})
 }

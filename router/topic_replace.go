@@ -18,7 +18,7 @@ type pendingSubscription struct {
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
 	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
 
-	outsiders []queuelink.Host // see isOutsider; they are searched only after the answer, so that they can neither delay nor refuse it
+	outsiders []queuelink.Host // see searchBrokers; they are searched after the answer, so that they can neither delay nor refuse it
 }
 
 // defers reports whether a host gets no broker link yet. p may be nil.
@@ -37,39 +37,10 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		b.fail(errReplyTooLarge)
 		return
 	}
-	d, p := &b.r.queues, &pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}}
-	all, _ := d.names.TopicHosts()
-	topics, find := sameTopic(hosts, b.name), b.client.topicClient(b.requested, queuelink.Find)
-	for _, host := range all {
-		if d.isOutsider(host, b.name) {
-			p.outsiders = append(p.outsiders, host)
-		} else {
-			topics[host] = b.name
-		}
-	}
-	b.askAndWait(find, topics, func(answers brokerAnswers) {
-		b.askAndWait(find, b.unsearched(p, answers), func(more brokerAnswers) {
-			maps.Copy(answers, more)
-			b.planSubscription(p, hosts, answers)
-		})
+	all, _ := b.r.queues.names.TopicHosts()
+	b.searchBrokers(append(all, hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
+		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
 	})
-}
-
-// unsearched returns the brokers of another topic that was found, if policy has kept them from the search for the link's topic. It gives
-// that other topic for each.
-func (b *queueBinding) unsearched(p *pendingSubscription, answers brokerAnswers) map[queuelink.Host]string {
-	topics := map[queuelink.Host]string{}
-	for _, answer := range answers {
-		if answer.found == nil || topicOf(answer.found) == b.name {
-			continue
-		}
-		for _, host := range b.r.queues.lookupTopic(topicOf(answer.found)).Hosts(false) {
-			if err := answers[host].err; slices.Contains(p.outsiders, host) || (err != nil && err.Condition == errUnauthorized.Condition) {
-				topics[host] = topicOf(answer.found)
-			}
-		}
-	}
-	return topics
 }
 
 // planSubscription completes p from the result of the search. The binding fails if a broker refuses the replacement, if the client may
@@ -80,10 +51,6 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 	if refusesReplacement(err) {
 		b.fail(err)
 		return
-	}
-	if err != nil {
-		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
-			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 	}
 	for host, answer := range answers {
 		switch {
@@ -115,7 +82,42 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}
+	if err != nil {
+		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+	}
 	b.subscribing = p
+}
+
+// searchBrokers asks the hosts for the client's subscriptions of the link's name. topic is the one that the client asks for. Where policy
+// keeps a host from that search, it asks again for any topic of that host at which others have found one. outsiders are the restricted edge
+// routers' hosts that may not have topic.
+func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done func(answers brokerAnswers, outsiders []queuelink.Host)) {
+	d, find := &b.r.queues, b.client.topicClient(b.requested, queuelink.Find)
+	b.askAndWait(find, sameTopic(hosts, topic), func(answers brokerAnswers) {
+		var outsiders []queuelink.Host
+		for host, answer := range answers {
+			if topic != queuelink.AnyTopic && answer.failedWith(errNoRoute) && d.isOutsider(host, topic) {
+				outsiders = append(outsiders, host)
+				delete(answers, host)
+			}
+		}
+		again := map[queuelink.Host]string{}
+		for _, answer := range answers {
+			if answer.found == nil || topicOf(answer.found) == topic {
+				continue
+			}
+			for _, host := range d.lookupTopic(topicOf(answer.found)).Hosts(false) {
+				if slices.Contains(outsiders, host) || answers[host].failedWith(errUnauthorized) {
+					again[host] = topicOf(answer.found)
+				}
+			}
+		}
+		b.askAndWait(find, again, func(more brokerAnswers) {
+			maps.Copy(answers, more)
+			done(answers, outsiders)
+		})
+	})
 }
 
 // filtersAlike reports whether two sources have the same selector and no-local filter.
@@ -143,7 +145,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 		b.replyToAttach(far)
 		b.subscribing = nil
 		b.subscribed = true
-		if p != nil {
+		if p != nil && b.pendingAttach == nil && !b.r.queues.names.IsRestricted() {
 			b.endAtOutsiders(p.outsiders)
 		}
 	}

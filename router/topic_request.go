@@ -40,6 +40,10 @@ type brokerAnswer struct {
 	err   *amqp.Error
 }
 
+func (a brokerAnswer) failedWith(err *amqp.Error) bool {
+	return a.err != nil && a.err.Condition == err.Condition
+}
+
 type brokerAnswers map[queuelink.Host]brokerAnswer
 
 // topicOf returns the topic of a subscription that a broker has found.
@@ -54,7 +58,7 @@ func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
 		if s == nil {
 			continue
 		}
-		if d.lookupTopic(topicOf(s)).IsClaimedAt(host) {
+		if primary := d.lookupTopic(topicOf(s)).Used(true); len(primary) > 0 && slices.Contains(primary[0].Online, host) {
 			if rank = 2; d.names.IsSponsored(host) {
 				rank = 1
 			}
@@ -147,7 +151,9 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 // isOutsider reports whether a host is at a restricted edge router, and is not one of a topic's brokers. It has no say in the subscriptions
 // to that topic.
 func (d *queueDirectory) isOutsider(host queuelink.Host, topic string) bool {
-	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool { return h.Host == host })
+	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool {
+		return h.IsAt(host)
+	})
 }
 
 // send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done

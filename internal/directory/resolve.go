@@ -390,13 +390,14 @@ func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflic
 		if n.Key != key {
 			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records state only a claim
 		}
-		if differs && !h.isAt(host) {
+		if differs && !h.IsAt(host) {
 			return &Conflict{Key: n.Key, OfKind: h.Topic != e.Topic, First: h, Second: Holder{Entry: e, Host: host}}
 		}
 	}
 	return nil
 }
 
-func (h *Holder) isAt(host queuelink.Host) bool {
+// IsAt reports whether a host is that of the holder, online or not.
+func (h *Holder) IsAt(host queuelink.Host) bool {
 	return h.Host == host || slices.Contains(h.Online, host)
 }

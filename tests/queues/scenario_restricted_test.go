@@ -440,3 +440,47 @@ func TestSubscriptionMovesAwayFromARestrictedEdge(t *testing.T) {
 		})
 	}
 }
+
+// Within its sources, a restricted edge router is searched before the answer, and without the right to $subscription.
+func TestSubscriptionMovesBetweenRestrictedEdges(t *testing.T) {
+	t.Parallel()
+	simulate(t, 10*time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		from, to := edge(t, "E", storeSection(t), topicSection("site/e")), edge(t, "A", storeSection(t), topicSection("site/a"))
+		from.connectTo(port)
+		to.connectTo(port)
+		start(hub, from, to)
+		to.awaitOnline(from)
+		attach := func(topic string) *receiver {
+			return dialAs(t, to.clients, "archive").session().receiver(topic, durableSubscriber("moving"))
+		}
+		first := attach("site/e")
+		first.expectAttached()
+		t.expectError(attach("site/a").expectRefusal(), "resource-locked")
+		first.suspend()
+		moved := attach("site/a")
+		moved.expectAttached()
+		moved.suspend()
+		from.agent(t).await("topic", "site/e", attributes{"subscriptionCount": 0})
+	})
+}
+
+// QUEUE 7.5: the edge router's subscription has another selector, and would replace the primary's with its message.
+func TestResumeTakesThePrimarysSource(t *testing.T) {
+	t.Parallel()
+	for _, at := range []string{"H", "E"} {
+		simulated(t, "at "+at, func(t *simulation) {
+			hub, port := restrictingHub(t, storeSection(t), topicSection("site/news"))
+			site := edge(t, "E", storeSection(t), topicSection("site/news"))
+			site.connectTo(port)
+			heal := t.cutOff(site)
+			start(hub, site)
+			hub.archive("site/news")
+			hub.publish("site/news", "kept")
+			site.consume("site/news", []linkOption{durableSubscriber("site/news"), withSelector("n = 99")})
+			heal()
+			site.awaitLog("cannot be copied")
+			dialAs(t, map[string]*router{"H": hub, "E": site}[at].clients, "archive").session().findSubscription("site/news").fetch("kept")
+		})
+	}
+}
