@@ -50,7 +50,8 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	if b.search == searchBlocked && b.retry == nil && !q.IsIncomplete() {
+	isUnsearched := func(host queuelink.Host) bool { return !slices.Contains(b.searched, host) } // it may have the subscription
+	if b.search == searchBlocked && b.retry == nil && (!q.IsIncomplete() || slices.ContainsFunc(hosts, isUnsearched)) {
 		b.search = searchNotStarted
 	}
 	switch {

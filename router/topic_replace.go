@@ -78,7 +78,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search = searchBlocked
+		b.search, b.searched = searchBlocked, slices.DeleteFunc(slices.Clone(hosts), answers.lacks)
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}

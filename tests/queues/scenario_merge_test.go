@@ -613,3 +613,24 @@ func TestBrokerReturnsDuringASearch(t *testing.T) {
 		})
 	}
 }
+
+// Without the primary's answer, the subscription looks like a new one, which needs the offline secondary too.
+func TestSubscriberAttachesWhileThePrimaryIsSilent(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first, second := interior(t, "A", storeSection(t), topicSection("news")).join(hub), edge(t, "E", storeSection(t), topicSection("news")).join(hub)
+		start(hub)
+		startInTurn("news", first, second)
+		hub.archive("news")
+		second.process.Terminate(t)
+		hub.publish("news", "kept")
+		heal := t.network.Block(simnet.Between("H", "A"))
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+		if l.within(15*time.Second, l.isAnswered) {
+			t.Fatal("the attach was answered without the primary")
+		}
+		heal()
+		l.expect("kept")
+	})
+}
