@@ -3,6 +3,7 @@ package router
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -18,7 +19,8 @@ type pendingSubscription struct {
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
 	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
 
-	outsiders []queuelink.Host // see searchBrokers; they are searched after the answer, so that they can neither delay nor refuse it
+	outsiders []queuelink.Host // see searchBrokers; they are searched last, and cannot refuse the attach
+	awaited   int              // the number of those that the answer waits for
 }
 
 // defers reports whether a host gets no broker link yet. p may be nil.
@@ -141,30 +143,47 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	case p != nil && len(p.replaced) > 0:
 		b.endReplaced(p)
 	case b.lacksBroker():
+	case p != nil && len(p.outsiders) > 0 && !b.r.queues.names.IsRestricted():
+		b.endAtOutsiders(p)
+	case p != nil && p.awaited > 0:
 	default:
 		b.replyToAttach(far)
 		b.subscribing = nil
 		b.subscribed = true
-		if p != nil && b.pendingAttach == nil && !b.r.queues.names.IsRestricted() {
-			b.endAtOutsiders(p.outsiders)
-		}
 	}
 }
 
-// endAtOutsiders ends the subscriptions of the link's name to other topics at restricted edge routers. It stops if the link ends, because
-// the client may then move back.
-func (b *queueBinding) endAtOutsiders(hosts []queuelink.Host) {
-	src := &amqp.Source{Durable: b.requested.Durable, Capabilities: b.requested.Capabilities}
+// outsiderPatience is how long a restricted edge router can delay a subscription to a topic that it may not have.
+const outsiderPatience = time.Second
+
+// endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The attach continues when that is done, or after
+// outsiderPatience. It ends none once the link has ended, because the client may then have moved back.
+func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
+	hosts, src := p.outsiders, &amqp.Source{Durable: b.requested.Durable, Capabilities: b.requested.Capabilities}
+	p.outsiders, p.awaited = nil, len(hosts)
+	setAwaited := func(left int) {
+		if p.awaited = left; left == 0 && b.subscribing == p {
+			b.confirmSubscription(nil)
+		}
+	}
+	b.r.after(outsiderPatience, func() { setAwaited(0) })
 	for _, host := range hosts {
 		ask := func(action queuelink.Action, topic string, done func(brokerAnswers)) {
 			b.r.askBrokers(b.client, src, b.client.topicClient(src, action), map[queuelink.Host]string{host: topic}, done)
 		}
+		finish := func(err *amqp.Error) {
+			b.warnOfRemainder(err)
+			setAwaited(p.awaited - 1)
+		}
 		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
-			found := answers[host].found
-			if found == nil || b.closed || topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V) {
-				return
+			switch found := answers[host].found; {
+			case found == nil || topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V):
+				finish(nil)
+			case b.closed:
+				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})
+			default:
+				ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { finish(answers.failure()) })
 			}
-			ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { b.warnOfRemainder(answers.failure()) })
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/tests/internal/simnet"
 )
 
 // restrictingHub returns an interior router, and the port for edge routers that may use only the names below "site".
@@ -483,4 +484,25 @@ func TestResumeTakesThePrimarysSource(t *testing.T) {
 			dialAs(t, map[string]*router{"H": hub, "E": site}[at].clients, "archive").session().findSubscription("site/news").fetch("kept")
 		})
 	}
+}
+
+func TestSubscriberLeavesRightAfterAMoveFromARestrictedEdge(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, storeSection(t), topicSection("payroll"))
+		site := edge(t, "E", storeSection(t), topicSection("site/news"))
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		hub.consume("site/news", []linkOption{durableSubscriber("moving")})
+		t.network.Delay(simnet.Between("H", "E"), 100*time.Millisecond)
+		s := dialAs(t, hub.clients, "archive").session()
+		s.receiver("payroll", durableSubscriber("moving")).suspend()
+		site.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
+
+		t.network.Block(simnet.Between("H", "E"))
+		if l := s.requestReceiver("payroll", durableSubscriber("moving")); !l.within(2*time.Second, l.isAnswered) {
+			t.Error("a silent edge router has delayed a subscriber of a topic outside its sources for 2 s")
+		}
+	})
 }
