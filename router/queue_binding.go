@@ -39,7 +39,7 @@ type queueBinding struct {
 
 	topic       bool // a topic has served the name
 	search      subscriptionSearch
-	searched    []queuelink.Host          // with searchBlocked: the topic's hosts that have answered
+	searched    map[queuelink.Host]bool   // with searchBlocked: the hosts that have answered, and whether each claimed the topic then
 	requests    int                       // counts the calls of askAndWait
 	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
 	subscribed  bool                      // all online hosts have had the subscription

@@ -162,6 +162,8 @@ type edgeDirectory struct {
 	sending  bool
 	whenSent []func() // called when no record is pending or in flight
 	received bool     // an update has arrived from the interior router
+
+	searchRefused bool // see maySearchAllTopics
 }
 
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised

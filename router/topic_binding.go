@@ -50,8 +50,11 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	isUnsearched := func(host queuelink.Host) bool { return !slices.Contains(b.searched, host) } // it may have the subscription
-	if b.search == searchBlocked && b.retry == nil && (!q.IsIncomplete() || slices.ContainsFunc(hosts, isUnsearched)) {
+	hasChanged := func(host queuelink.Host) bool { // a search may now find that the subscription exists
+		claimed, searched := b.searched[host]
+		return !searched || claimed != q.IsClaimedAt(host)
+	}
+	if b.search == searchBlocked && b.retry == nil && (!q.IsIncomplete() || slices.ContainsFunc(hosts, hasChanged)) {
 		b.search = searchNotStarted
 	}
 	switch {
@@ -127,9 +130,11 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			b.fail(cmp.Or(err, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}))
 		case !l.conn.mayReceive(found.Address.V):
 			b.fail(errUnauthorized)
-		case !answers.cover(r.queues.lookupTopic(topicOf(found)).Used(true)): // another broker's copy must not replace the primary's
-			b.fail(errSubscriptionUnavailable)
 		default:
+			if err := answers.checkResume(found, r.queues.lookupTopic(topicOf(found))); err != nil {
+				b.fail(err)
+				return
+			}
 			removeFromSet(r.queues.bindings, b.name, b)
 			b.name, b.requested = topicOf(found), found
 			addToSet(r.queues.bindings, b.name, b, struct{}{})

@@ -80,14 +80,16 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search, b.searched = searchBlocked, slices.DeleteFunc(slices.Clone(hosts), answers.lacks)
+		b.search, b.searched = searchBlocked, map[queuelink.Host]bool{}
+		for _, host := range hosts {
+			if !answers.lacks(host) {
+				b.searched[host] = topic.IsClaimedAt(host)
+			}
+		}
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}
-	if err != nil {
-		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
-			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
-	}
+	b.warnOfFailedSearch(err)
 	b.subscribing = p
 }
 
@@ -143,7 +145,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	case p != nil && len(p.replaced) > 0:
 		b.endReplaced(p)
 	case b.lacksBroker():
-	case p != nil && len(p.outsiders) > 0 && !b.r.queues.names.IsRestricted():
+	case p != nil && len(p.outsiders) > 0 && b.r.maySearchAllTopics():
 		b.endAtOutsiders(p)
 	case p != nil && p.awaited > 0:
 	default:
@@ -153,11 +155,16 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	}
 }
 
+// maySearchAllTopics reports false at an edge router whose interior router has refused [queuelink.AnyTopic]. It would log each further try.
+func (r *core) maySearchAllTopics() bool {
+	return r.edge == nil || r.edge.directory == nil || !r.edge.directory.searchRefused
+}
+
 // outsiderPatience is how long a restricted edge router can delay a subscription to a topic that it may not have.
 const outsiderPatience = time.Second
 
 // endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The attach continues when that is done, or after
-// outsiderPatience. It ends none once the link has ended, because the client may then have moved back.
+// outsiderPatience. A subscription that is found after the link has ended stays, because the client may have moved back to it.
 func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 	hosts, src := p.outsiders, &amqp.Source{Durable: b.requested.Durable, Capabilities: b.requested.Capabilities}
 	p.outsiders, p.awaited = nil, len(hosts)
@@ -177,7 +184,13 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 		}
 		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
 			switch found := answers[host].found; {
-			case found == nil || topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V):
+			case found == nil:
+				if e := b.r.edge; e != nil && e.directory != nil && answers[host].failedWith(errUnauthorized) {
+					e.directory.searchRefused = true
+				}
+				b.warnOfFailedSearch(answers.failure())
+				finish(nil)
+			case topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V):
 				finish(nil)
 			case b.closed:
 				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})
@@ -185,6 +198,14 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 				ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { finish(answers.failure()) })
 			}
 		})
+	}
+}
+
+// warnOfFailedSearch logs why a broker was not searched. err may be nil.
+func (b *queueBinding) warnOfFailedSearch(err *amqp.Error) {
+	if err != nil {
+		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 	}
 }
 

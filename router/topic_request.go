@@ -70,6 +70,28 @@ func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
 	return found
 }
 
+// checkResume returns why an attach with a source that was found could replace a better subscription of its name, or nil. The primary
+// of its topic must have answered. If that lacks the subscription, the other brokers must agree.
+func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Name) *amqp.Error {
+	for _, primary := range topic.Used(true) {
+		if !answers.cover([]*directory.Holder{primary}) {
+			return errSubscriptionUnavailable
+		}
+		for _, host := range primary.Online {
+			if answer := answers[host]; answer.err != nil || answer.found == found {
+				return answer.err
+			}
+		}
+	}
+	for _, answer := range answers {
+		if s := answer.found; s != nil && topicOf(s) == topicOf(found) && !filtersAlike(s, found) {
+			return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "the brokers of its topic have subscriptions of this name " +
+				"with different filters: attach with a source, or delete all but one"}
+		}
+	}
+	return nil
+}
+
 // lacks reports whether a host was not asked, or could not be reached.
 func (answers brokerAnswers) lacks(host queuelink.Host) bool {
 	answer, asked := answers[host]
@@ -131,6 +153,8 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
+		} else if b := client.binding; b != nil && b.resumed { // it has no request yet
+			source.Capabilities = amqp.AppendValue(nil, append(source.Capabilities.Symbols(), queuelink.Inspect))
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},

@@ -19,9 +19,6 @@ func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	return rival
 }
 
-// IsRestricted reports whether this is a restricted edge router.
-func (d *Directory) IsRestricted() bool { return d.restricted }
-
 // IsSponsored reports whether a host is a broker of a restricted edge router.
 func (d *Directory) IsSponsored(name queuelink.Host) bool { return d.listAt(name).isSponsored() }
 

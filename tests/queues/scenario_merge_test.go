@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/amqp"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -579,58 +578,5 @@ func TestResumeNeedsThePrimary(t *testing.T) {
 		second.archive("news")
 		first.process.Terminate(t)
 		t.expectError(dialAs(t, second.clients, "archive").session().findSubscription("news").expectRefusal(), "unavailable")
-	})
-}
-
-// The search waits for a slow broker, and does not ask one that returns meanwhile.
-func TestBrokerReturnsDuringASearch(t *testing.T) {
-	t.Parallel()
-	for name, source := range map[string]*amqp.Source{"resume": nil, "move": {Address: amqp.Some("sport"), Durable: amqp.Some(uint32(2))}} {
-		simulated(t, name, func(t *simulation) {
-			hub := interior(t, "H", storeSection(t), topicSection("sport"))
-			if source != nil {
-				hub.sections = append(hub.sections, topicSection("news"))
-			}
-			late, slow := edge(t, "E", storeSection(t), topicSection("news")).join(hub), edge(t, "S", topicSection("other")).join(hub)
-			start(hub, late, slow)
-			hub.awaitOnline(late, slow)
-			hub.archive("news")
-			late.process.Terminate(t)
-			hub.agent(t).await("knownBroker", "E:broker", attributes{"online": false})
-			heal := t.network.Block(simnet.Between("H", "S"))
-			s := dialAs(t, hub.clients, "archive").session()
-			l := locked(s.conn, func() *link {
-				return s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}})
-			})
-			if l.within(10*time.Millisecond, l.isAnswered) {
-				t.Fatal("the search has not waited")
-			}
-			start(late)
-			hub.awaitOnline(late)
-			heal()
-			l.await("the peer's attach", l.isAnswered)
-			t.expectError(l.expectRefusal(), "unavailable")
-		})
-	}
-}
-
-// Without the primary's answer, the subscription looks like a new one, which needs the offline secondary too.
-func TestSubscriberAttachesWhileThePrimaryIsSilent(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		hub := interior(t, "H")
-		first, second := interior(t, "A", storeSection(t), topicSection("news")).join(hub), edge(t, "E", storeSection(t), topicSection("news")).join(hub)
-		start(hub)
-		startInTurn("news", first, second)
-		hub.archive("news")
-		second.process.Terminate(t)
-		hub.publish("news", "kept")
-		heal := t.network.Block(simnet.Between("H", "A"))
-		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
-		if l.within(15*time.Second, l.isAnswered) {
-			t.Fatal("the attach was answered without the primary")
-		}
-		heal()
-		l.expect("kept")
 	})
 }

@@ -469,19 +469,23 @@ func TestSubscriptionMovesBetweenRestrictedEdges(t *testing.T) {
 // QUEUE 7.5: the edge router's subscription has another selector, and would replace the primary's with its message.
 func TestResumeTakesThePrimarysSource(t *testing.T) {
 	t.Parallel()
-	for _, at := range []string{"H", "E"} {
-		simulated(t, "at "+at, func(t *simulation) {
+	for name, c := range map[string]struct {
+		at         string
+		capability amqp.Symbol
+	}{"at the hub": {"H", "topic"}, "at the edge": {"E", "topic"}, "shared": {"E", "shared"}} {
+		simulated(t, name, func(t *simulation) {
+			options := []linkOption{durableSubscriber("site/news"), withCapability(c.capability)}
 			hub, port := restrictingHub(t, storeSection(t), topicSection("site/news"))
 			site := edge(t, "E", storeSection(t), topicSection("site/news"))
 			site.connectTo(port)
 			heal := t.cutOff(site)
 			start(hub, site)
-			hub.archive("site/news")
+			hub.consume("site/news", options)
 			hub.publish("site/news", "kept")
-			site.consume("site/news", []linkOption{durableSubscriber("site/news"), withSelector("n = 99")})
+			site.consume("site/news", append(options, withSelector("n = 99")))
 			heal()
 			site.awaitLog("cannot be copied")
-			dialAs(t, map[string]*router{"H": hub, "E": site}[at].clients, "archive").session().findSubscription("site/news").fetch("kept")
+			dialAs(t, map[string]*router{"H": hub, "E": site}[c.at].clients, "archive").session().findSubscription("site/news").fetch("kept")
 		})
 	}
 }
@@ -504,5 +508,55 @@ func TestSubscriberLeavesRightAfterAMoveFromARestrictedEdge(t *testing.T) {
 		if l := s.requestReceiver("payroll", durableSubscriber("moving")); !l.within(2*time.Second, l.isAnswered) {
 			t.Error("a silent edge router has delayed a subscriber of a topic outside its sources for 2 s")
 		}
+		hub.awaitLog("Cannot check whether the durable subscription")
 	})
+}
+
+// QUEUE 7.5: the primary has no room for a copy, and either of the other brokers' subscriptions would replace the other.
+func TestResumeAmongDifferentSubscriptionsIsRefused(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, section("broker", attributes{"name": "broker", "dataDir": t.TempDir(), "maxQueues": 1}), topicSection("site/news"))
+		home, site := interior(t, "Z", storeSection(t), topicSection("site/news")).join(hub), edge(t, "E", storeSection(t), topicSection("site/news"))
+		site.connectTo(port)
+		joinSite, joinHome := t.cutOff(site), t.cutOff(home)
+		start(hub)
+		hub.archive("site/news")
+		start(home, site)
+		home.consume("site/news", []linkOption{durableSubscriber("x")})
+		site.consume("site/news", []linkOption{durableSubscriber("x"), withSelector("n = 99")})
+		home.publish("site/news", "kept")
+		joinHome()
+		home.awaitLog("cannot be copied")
+		joinSite()
+		site.awaitLog("cannot be copied")
+		t.expectError(dialAs(t, hub.clients, "archive").session().findSubscription("x").expectRefusal(), "different filters")
+		home.agent(t).await("queue", "site/news/$sub/archive/x", attributes{"msgDepth": 1})
+	})
+}
+
+// The former topic's edge router may not have the new topic, so only a search of all topics finds the subscription.
+func TestSubscriptionMovesBetweenEdgesWithDifferentSources(t *testing.T) {
+	t.Parallel()
+	for _, right := range []string{"$subscription", "none"} {
+		simulated(t, right, func(t *simulation) {
+			hub, narrow := restrictingHub(t, section("vhost", attributes{"hostname": "wide", "allowUnknownUser": "yes", "groups": `{
+        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
+            "sources": "site/*, payroll, _$qd.*, A, ` + right + `", "targets": "_$qd.*"}
+    }`}))
+			from, to := edge(t, "E", storeSection(t), topicSection("site/news")), edge(t, "A", storeSection(t), topicSection("payroll"))
+			from.connectTo(narrow)
+			to.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "wide"}))
+			start(hub, from, to)
+			to.awaitOnline(from)
+			for _, topic := range []string{"site/news", "payroll", "payroll"} {
+				to.consume(topic, []linkOption{durableSubscriber("moving")})
+			}
+			if right == "none" {
+				expectOnce(t.T, strings.Join(to.process.Log(), "\n"), "Cannot check whether the durable subscription")
+			} else {
+				from.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
+			}
+		})
+	}
 }

@@ -1,0 +1,121 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
+)
+
+// These tests change the topic's brokers while a router searches them for a durable subscription (QUEUE 7.4).
+
+// The search waits for a slow broker, and does not ask one that returns meanwhile.
+func TestBrokerReturnsDuringASearch(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]*amqp.Source{"resume": nil, "move": {Address: amqp.Some("sport"), Durable: amqp.Some(uint32(2))}} {
+		simulated(t, name, func(t *simulation) {
+			hub := interior(t, "H", storeSection(t), topicSection("sport"))
+			if source != nil {
+				hub.sections = append(hub.sections, topicSection("news"))
+			}
+			late, slow := edge(t, "E", storeSection(t), topicSection("news")).join(hub), edge(t, "S", topicSection("other")).join(hub)
+			start(hub, late, slow)
+			hub.awaitOnline(late, slow)
+			hub.archive("news")
+			late.process.Terminate(t)
+			hub.agent(t).await("knownBroker", "E:broker", attributes{"online": false})
+			heal := t.network.Block(simnet.Between("H", "S"))
+			s := dialAs(t, hub.clients, "archive").session()
+			l := locked(s.conn, func() *link {
+				return s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}})
+			})
+			if l.within(10*time.Millisecond, l.isAnswered) {
+				t.Fatal("the search has not waited")
+			}
+			start(late)
+			hub.awaitOnline(late)
+			heal()
+			l.await("the peer's attach", l.isAnswered)
+			t.expectError(l.expectRefusal(), "unavailable")
+		})
+	}
+}
+
+// Without the primary's answer, the subscription looks like a new one, which needs the offline secondary too.
+func TestSubscriberAttachesWhileThePrimaryIsSilent(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first, second := interior(t, "A", storeSection(t), topicSection("news")).join(hub), edge(t, "E", storeSection(t), topicSection("news")).join(hub)
+		start(hub)
+		startInTurn("news", first, second)
+		hub.archive("news")
+		second.process.Terminate(t)
+		hub.publish("news", "kept")
+		heal := t.network.Block(simnet.Between("H", "A"))
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+		if l.within(15*time.Second, l.isAnswered) {
+			t.Fatal("the attach was answered without the primary")
+		}
+		heal()
+		l.expect("kept")
+	})
+}
+
+// The primary has answered, but is offline when the search ends. The secondary stays offline.
+func TestPrimaryRestartsDuringASearch(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first, second := interior(t, "A", storeSection(t), topicSection("news")).join(hub), edge(t, "B", storeSection(t), topicSection("news")).join(hub)
+		slow := edge(t, "S", topicSection("other")).join(hub)
+		start(hub, slow)
+		startInTurn("news", first, second)
+		hub.awaitOnline(first, second, slow)
+		hub.archive("news")
+		second.process.Terminate(t)
+		hub.publish("news", "kept")
+		heal := t.network.Block(simnet.Between("H", "S"))
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+		if l.within(2*time.Second, l.isAnswered) {
+			t.Fatal("the search has not waited")
+		}
+		first.process.Terminate(t)
+		if l.within(12*time.Second, l.isAnswered) {
+			t.Fatal("the attach was answered without the primary")
+		}
+		heal()
+		start(first)
+		l.expect("kept")
+	})
+}
+
+// The broker that has answered the search becomes the primary. The third broker stays offline.
+func TestPrimaryIsForgottenAfterASearch(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
+		second, third := edge(t, "B", storeSection(t), topicSection("news")).join(hub), edge(t, "C", storeSection(t), topicSection("news")).join(hub)
+		start(hub)
+		startInTurn("news", first, second)
+		start(third)
+		hub.awaitOnline(first, second, third)
+		hub.archive("news")
+		third.process.Terminate(t)
+		t.network.Block(simnet.Between("H", "A"))
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+		if l.within(25*time.Second, l.isAnswered) {
+			t.Fatal("the attach was answered without the primary")
+		}
+		first.process.Kill()
+		if _, err := hub.agent(t).call("FORGET", "knownBroker", "A:broker", nil); err != nil {
+			t.Fatal(err)
+		}
+		l.await("the peer's attach", l.isAnswered)
+		start(third) // it may have subscriptions that the new primary lacks, so publishers wait for it
+		hub.publish("news", "later")
+		l.expect("later")
+	})
+}
