@@ -61,6 +61,7 @@ public final class Broker {
             .setSecurityEnabled(false)
             .setJournalType(JournalType.NIO)
             .setJournalDatasync(false) // it is killed, not the machine
+            .setMaxDiskUsage(-1) // by default, it grants no credit unless a tenth of the file system is free
             .setBindingsDirectory(dir.resolve("bindings").toString())
             .setJournalDirectory(dir.resolve("journal").toString())
             .setLargeMessagesDirectory(dir.resolve("large").toString())
