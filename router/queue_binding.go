@@ -39,7 +39,7 @@ type queueBinding struct {
 
 	topic       bool // a topic has served the name
 	search      subscriptionSearch
-	searched    map[queuelink.Host]bool   // with searchBlocked: the hosts that have answered, and whether each claimed the topic then
+	searchStale bool                      // the directory has changed since the search began, or a host of the topic has not answered it
 	requests    int                       // counts the calls of askAndWait
 	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
 	subscribed  bool                      // all online hosts have had the subscription

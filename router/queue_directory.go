@@ -217,6 +217,7 @@ func (d *queueDirectory) configChanged(cfg *AddressConfig, n int32) {
 func (d *queueDirectory) reconcileNames(names []string) {
 	for work := 0; len(names) > 0 && work < linksPerTurn; names = names[1:] {
 		for b := range d.bindings[names[0]] {
+			b.searchStale = true
 			b.reconcile()
 			work++
 		}

@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -50,11 +51,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	hasChanged := func(host queuelink.Host) bool { // a search may now find that the subscription exists
-		claimed, searched := b.searched[host]
-		return !searched || claimed != q.IsClaimedAt(host)
-	}
-	if b.search == searchBlocked && b.retry == nil && (!q.IsIncomplete() || slices.ContainsFunc(hosts, hasChanged)) {
+	if b.search == searchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) {
 		b.search = searchNotStarted
 	}
 	switch {
@@ -185,6 +182,9 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		return true
 	}
 	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
+		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
+			return topics[host] != b.name && a.failedWith(errUnauthorized)
+		})
 		err := answers.failure()
 		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
 			err = nil // one of several consumers has left

@@ -39,6 +39,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		b.fail(errReplyTooLarge)
 		return
 	}
+	b.searchStale = false
 	all, _ := b.r.queues.names.TopicHosts()
 	b.searchBrokers(append(all, hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
 		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
@@ -80,12 +81,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search, b.searched = searchBlocked, map[queuelink.Host]bool{}
-		for _, host := range hosts {
-			if !answers.lacks(host) {
-				b.searched[host] = topic.IsClaimedAt(host)
-			}
-		}
+		b.search, b.searchStale = searchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}

@@ -71,7 +71,7 @@ func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
 }
 
 // checkResume returns why an attach with a source that was found could replace a better subscription of its name, or nil. The primary
-// of its topic must have answered. If that lacks the subscription, the other brokers must agree.
+// of its topic must have answered. If that lacks the subscription, all the other brokers must have answered alike.
 func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Name) *amqp.Error {
 	for _, primary := range topic.Used(true) {
 		if !answers.cover([]*directory.Holder{primary}) {
@@ -82,6 +82,9 @@ func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Na
 				return answer.err
 			}
 		}
+	}
+	if !answers.coverTopic(topic) {
+		return errSubscriptionUnavailable
 	}
 	for _, answer := range answers {
 		if s := answer.found; s != nil && topicOf(s) == topicOf(found) && !filtersAlike(s, found) {

@@ -517,7 +517,7 @@ func TestResumeAmongDifferentSubscriptionsIsRefused(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		hub, port := restrictingHub(t, section("broker", attributes{"name": "broker", "dataDir": t.TempDir(), "maxQueues": 1}), topicSection("site/news"))
-		home, site := interior(t, "Z", storeSection(t), topicSection("site/news")).join(hub), edge(t, "E", storeSection(t), topicSection("site/news"))
+		home, site := edge(t, "Z", storeSection(t), topicSection("site/news")).join(hub), edge(t, "E", storeSection(t), topicSection("site/news"))
 		site.connectTo(port)
 		joinSite, joinHome := t.cutOff(site), t.cutOff(home)
 		start(hub)
@@ -530,7 +530,12 @@ func TestResumeAmongDifferentSubscriptionsIsRefused(t *testing.T) {
 		home.awaitLog("cannot be copied")
 		joinSite()
 		site.awaitLog("cannot be copied")
-		t.expectError(dialAs(t, hub.clients, "archive").session().findSubscription("x").expectRefusal(), "different filters")
+		resume := func() *receiver { return dialAs(t, hub.clients, "archive").session().findSubscription("x") }
+		t.expectError(resume().expectRefusal(), "different filters")
+
+		heal := t.network.Block(simnet.Between("H", "Z"))
+		time.AfterFunc(10500*time.Millisecond, heal) // the search has timed out by then, but the connection has not
+		t.expectError(resume().expectRefusal(), "unavailable")
 		home.agent(t).await("queue", "site/news/$sub/archive/x", attributes{"msgDepth": 1})
 	})
 }
@@ -540,10 +545,7 @@ func TestSubscriptionMovesBetweenEdgesWithDifferentSources(t *testing.T) {
 	t.Parallel()
 	for _, right := range []string{"$subscription", "none"} {
 		simulated(t, right, func(t *simulation) {
-			hub, narrow := restrictingHub(t, section("vhost", attributes{"hostname": "wide", "allowUnknownUser": "yes", "groups": `{
-        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
-            "sources": "site/*, payroll, _$qd.*, A, ` + right + `", "targets": "_$qd.*"}
-    }`}))
+			hub, narrow := restrictingHub(t, edgeVhost("wide", "site/*, payroll, A, "+right))
 			from, to := edge(t, "E", storeSection(t), topicSection("site/news")), edge(t, "A", storeSection(t), topicSection("payroll"))
 			from.connectTo(narrow)
 			to.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "wide"}))
@@ -559,4 +561,30 @@ func TestSubscriptionMovesBetweenEdgesWithDifferentSources(t *testing.T) {
 			}
 		})
 	}
+}
+
+// edgeVhost returns the policy of an edge router that may have the given names.
+func edgeVhost(name, sources string) string {
+	return section("vhost", attributes{"hostname": name, "allowUnknownUser": "yes", "groups": `{
+        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
+            "sources": "_$qd.*, ` + sources + `", "targets": "_$qd.*"}
+    }`})
+}
+
+// The search finds the other site's subscription, which this site's policy does not let it end.
+func TestUnsubscribeBesideAnotherSitesSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, _ := restrictingHub(t, edgeVhost("north", "north/*, N, $subscription"), edgeVhost("south", "south/*, S, $subscription"))
+		north, south := edge(t, "N", storeSection(t), topicSection("north/news")), edge(t, "S", storeSection(t), topicSection("south/news"))
+		north.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "north"}))
+		south.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "south"}))
+		start(hub, north, south)
+		south.awaitOnline(north)
+		north.consume("north/news", []linkOption{durableSubscriber("x")})
+		south.consume("south/news", []linkOption{durableSubscriber("x")})
+		dialAs(t, south.clients, "archive").session().unsubscribe("x")
+		south.agent(t).await("topic", "south/news", attributes{"subscriptionCount": 0})
+		north.agent(t).await("topic", "north/news", attributes{"subscriptionCount": 1})
+	})
 }

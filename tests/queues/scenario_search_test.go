@@ -119,3 +119,33 @@ func TestPrimaryIsForgottenAfterASearch(t *testing.T) {
 		l.expect("later")
 	})
 }
+
+// The primary has answered before it got its copy, and the other broker no longer claims the topic when the search ends. The third broker
+// stays offline.
+func TestMergeEndsDuringASearch(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first := interior(t, "A", storeSection(t), topicSection("news")).join(hub)
+		merging, third := edge(t, "B", storeSection(t), topicSection("news")).join(hub), edge(t, "C", storeSection(t), topicSection("news")).join(hub)
+		slow := edge(t, "S", topicSection("other")).join(hub)
+		start(hub, slow)
+		startInTurn("news", first, third)
+		hub.awaitOnline(first, third, slow)
+		hub.consume("news", subscriberAt(hub))
+		third.process.Terminate(t)
+		join := t.cutOff(merging)
+		start(merging)
+		merging.archive("news")
+		merging.publish("news", "kept")
+		join()
+		heal := t.network.Block(simnet.Between("H", "S"))
+		hub.awaitOnline(merging)
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("news", durableSubscriber("news"))
+		if l.within(5*time.Second, l.isAnswered) {
+			t.Fatal("the search has not waited")
+		}
+		heal()
+		l.expect("kept")
+	})
+}
