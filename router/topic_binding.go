@@ -22,7 +22,7 @@ type subscriptionSearch uint8
 const (
 	searchNotStarted subscriptionSearch = iota
 	searchRunning
-	searchBlocked // the subscription is new, and waits until all brokers of its topic can answer
+	searchBlocked // it is repeated once that can give another result
 	searchDone
 )
 
@@ -116,10 +116,10 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b := r.newClientBinding(l, a, "")
 	b.topic, b.resumed, b.foundAt = true, true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
-	hosts, _ := r.queues.names.TopicHosts()
-	b.searchBrokers(hosts, queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
+	names := r.queues.names
+	b.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
 		found, err := answers.source(&r.queues), answers.failure()
-		if now, incomplete := r.queues.names.TopicHosts(); err == nil && (incomplete || slices.ContainsFunc(now, answers.lacks)) {
+		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic()) {
 			err = errSubscriptionUnavailable
 		}
 		switch {

@@ -40,8 +40,8 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		return
 	}
 	b.searchStale = false
-	all, _ := b.r.queues.names.TopicHosts()
-	b.searchBrokers(append(all, hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
+	b.searchBrokers(append(b.r.queues.names.TopicHosts(), hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
+		b.searchStale = b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
 	})
 }
@@ -81,12 +81,17 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search, b.searchStale = searchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
-		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
+		b.searchLater()
 		return
 	}
 	b.warnOfFailedSearch(err)
 	b.subscribing = p
+}
+
+// searchLater returns a durable subscriber's attach to its first step, which it repeats after a delay at the earliest.
+func (b *queueBinding) searchLater() {
+	b.search, b.subscribing = searchBlocked, nil
+	b.linkFailed(errSubscriptionUnavailable)
 }
 
 // searchBrokers asks the hosts for the client's subscriptions of the link's name. topic is the one that the client asks for. Where policy
@@ -213,19 +218,22 @@ func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
 	}
 }
 
-// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
-// a subscription remains at a prepared host.
+// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses. It starts
+// again if a prepared host does not answer.
 func (b *queueBinding) endReplaced(p *pendingSubscription) {
 	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), p.replaced, func(answers brokerAnswers) {
 		err := answers.failure()
 		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
-		if blocked || refusesReplacement(err) {
+		switch {
+		case blocked && isOutage(err): // the subscription may have ended, so the client must not be refused
+			b.searchStale = true
+			b.searchLater()
+		case blocked || refusesReplacement(err):
 			b.fail(err)
-			return
+		default:
+			b.warnOfRemainder(err)
+			p.replaced, p.prepared = nil, nil
 		}
-		b.warnOfRemainder(err)
-		p.replaced = nil
-		p.prepared = nil
 	})
 }
 

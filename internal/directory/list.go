@@ -122,14 +122,15 @@ func compareBool(a, b bool) int {
 type list struct {
 	Header
 	stamp
-	forgottenAt int64
-	entries     map[Key]Entry
-	nameBytes   int
-	topics      int // the number of entries that are topics, and not replicas
-	patterns    int // the number of templates whose prefix is not literal
-	templates   queuelink.Templates[Key]
-	history     []change // the latest changes, oldest first
-	encoded     [][]byte // the entries as records; nil until needed
+	forgottenAt   int64
+	entries       map[Key]Entry
+	nameBytes     int
+	topics        int // the number of entries that are topics, and not replicas
+	standbyTopics int // the number of entries that are replicas of topics
+	patterns      int // the number of templates whose prefix is not literal
+	templates     queuelink.Templates[Key]
+	history       []change // the latest changes, oldest first
+	encoded       [][]byte // the entries as records; nil until needed
 
 	// The rest is this router's own knowledge.
 	expired      bool     // it is forgotten at this router only
@@ -190,6 +191,8 @@ func (l *list) count(key Key, e *Entry, n int) {
 	l.nameBytes += n * len(key.Name)
 	if e.Topic && e.serves() {
 		l.topics += n
+	} else if e.Topic && e.Role == Standby {
+		l.standbyTopics += n
 	}
 	if key.Template && !queuelink.IsLiteralPrefix(key.Name) {
 		l.patterns += n

@@ -204,6 +204,7 @@ func FuzzReceive(f *testing.F) {
 		r.Brokers()
 		r.Conflicts()
 		r.TopicHosts()
+		r.AwaitsTopic()
 		if own := r.lists[r.header.ID]; own == nil || own.forgotten || len(own.entries) != 1 {
 			t.Errorf("the broker's own list is %+v", own)
 		}

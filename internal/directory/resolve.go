@@ -291,22 +291,42 @@ func (n *Name) awaits(l *list) bool {
 	return false
 }
 
-// TopicHosts returns the reachable hosts that may have subscriptions, and whether a broker that may have some is offline.
-func (d *Directory) TopicHosts() (hosts []queuelink.Host, incomplete bool) {
+// TopicHosts returns the reachable hosts that may have subscriptions.
+func (d *Directory) TopicHosts() (hosts []queuelink.Host) {
 	for _, l := range d.lists {
-		online := d.serving[l.ID]
-		if l.topics == 0 || (incomplete && len(online) == 0) {
-			continue
-		}
-		hosts = append(hosts, online...)
-		for key, e := range l.entries {
-			if len(online) > 0 || incomplete {
-				break
-			}
-			incomplete = e.Topic && e.serves() && d.resolveKey(key).awaits(l)
+		if l.topics > 0 {
+			hosts = append(hosts, d.serving[l.ID]...)
 		}
 	}
-	return hosts, incomplete
+	return hosts
+}
+
+// AwaitsTopic reports whether there may be subscriptions that [Directory.TopicHosts] lack: a broker of a topic is offline, or a topic has
+// only replicas, as during a switchover.
+func (d *Directory) AwaitsTopic() bool {
+	for _, l := range d.lists {
+		online := len(d.serving[l.ID]) > 0
+		if (online && l.standbyTopics == 0) || (!online && l.topics == 0) {
+			continue
+		}
+		for key, e := range l.entries {
+			switch {
+			case !e.Topic:
+			case !online && e.serves() && d.resolveKey(key).awaits(l):
+				return true
+			case online && e.Role == Standby && !e.isOrphaned() && !d.isServed(key):
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (d *Directory) isServed(key Key) bool {
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
+		e := l.entries[key]
+		return e.serves()
+	})
 }
 
 // A Standing is what the other lists mean for a name of one broker. The zero value means nothing.

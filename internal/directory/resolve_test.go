@@ -106,6 +106,38 @@ func TestResolve(t *testing.T) {
 	}
 }
 
+// QUEUE 7.5
+func TestAwaitsTopic(t *testing.T) {
+	at := func(router string, e Entry, offline bool) holding {
+		return holding{Entry: e, Header: Header{Store: router}, router: router, offline: offline}
+	}
+	replica := Entry{Topic: true, Role: Standby, Lineage: Lineage{Queue: 2, From: "log", FromQueue: 1}}
+	orphan := Entry{Topic: true, Role: Standby, Lineage: Lineage{Queue: 2, From: "log"}}
+	for name, c := range map[string]struct {
+		holders []holding
+		want    bool
+	}{
+		"online topic":             {holders: []holding{at("A", topic, false)}},
+		"offline topic":            {holders: []holding{at("A", topic, true)}, want: true},
+		"offline queue":            {holders: []holding{at("A", queue, true)}},
+		"topic and its replica":    {holders: []holding{at("A", topic, false), at("B", replica, false)}},
+		"offline replica":          {holders: []holding{at("A", topic, false), at("B", replica, true)}},
+		"only a replica":           {holders: []holding{at("B", replica, false)}, want: true},
+		"only a queue's replica":   {holders: []holding{at("B", Entry{Role: Standby}, false)}},
+		"replica without a source": {holders: []holding{at("B", orphan, false)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newNetwork(t).add("R")
+			for _, h := range c.holders {
+				h.addTo(r.Directory, Key{Name: "x"})
+			}
+			if got := r.AwaitsTopic(); got != c.want {
+				t.Errorf("got %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
 // QUEUE 2.6
 func TestNameTakesPrecedenceOverTheLongestTemplate(t *testing.T) {
 	n := newNetwork(t)

@@ -85,6 +85,7 @@ func (s *session) requestReceiver(address string, options ...linkOption) *receiv
 	return &receiver{locked(s.conn, func() *link {
 		l := s.sendAttach(address, a)
 		l.autoAccept = true
+		s.conn.changed.Broadcast() // for the writer
 		return l
 	})}
 }

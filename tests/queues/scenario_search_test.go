@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -148,4 +149,63 @@ func TestMergeEndsDuringASearch(t *testing.T) {
 		heal()
 		l.expect("kept")
 	})
+}
+
+// QUEUE 7.6: the router on the path fails during each round trip of a move. One of them ends the former subscription.
+func TestSubscriptionMovesThroughAnOutage(t *testing.T) {
+	t.Parallel()
+	for after := 75 * time.Millisecond; after < 400*time.Millisecond; after += 100 * time.Millisecond {
+		simulated(t, fmt.Sprint(after), func(t *simulation) {
+			hub := interior(t, "H")
+			home, site := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport")).join(hub), edge(t, "E").join(hub)
+			start(hub, home, site)
+			site.awaitOnline(home)
+			site.archive("news")
+			t.network.Delay(simnet.Between("H", "A"), 50*time.Millisecond)
+			l := dialAs(t, site.clients, "archive").session().requestReceiver("sport", durableSubscriber("news"))
+			if time.Sleep(after); locked(l.conn, l.isAnswered) {
+				t.Fatal("the move has not been interrupted")
+			}
+			hub.process.Kill()
+			start(hub)
+			l.await("the peer's attach", l.isAnswered)
+			site.publish("sport", "later")
+			l.expect("later")
+			home.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+		})
+	}
+}
+
+// During a switchover, neither site has the subscription for a moment. A client may have to try again, but gets no other error.
+func TestSearchDuringASwitchover(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]*amqp.Source{"resume": nil, "move": {Address: amqp.Some("sport"), Durable: amqp.Some(uint32(2))}} {
+		for after := time.Duration(0); after < 500*time.Millisecond; after += 80 * time.Millisecond {
+			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
+				hub := interior(t, "H")
+				live, standby := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub), interior(t, "S").join(hub)
+				formSites(live, standby)
+				start(hub, live, standby)
+				hub.awaitOnline(live, standby)
+				hub.archive("news")
+				standby.agent(t).await("topic", "news", attributes{"subscriptionCount": 1})
+				t.network.Delay(simnet.Between("H", "S"), 50*time.Millisecond)
+				t.network.Delay(simnet.Between("H", "A"), 50*time.Millisecond)
+				s, agent := dialAs(t, hub.clients, "archive").session(), standby.agent(t)
+				attached := make(chan *link, 1)
+				time.AfterFunc(after, func() {
+					s.conn.do(func() {
+						attached <- s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}})
+					})
+				})
+				if _, err := agent.call("PROMOTE", "replicationBridge", "bridge", nil); err != nil {
+					t.Fatal(err)
+				}
+				l := <-attached
+				if l.await("the peer's attach", l.isAnswered); l.refused() {
+					t.expectError(l.expectRefusal(), "unavailable")
+				}
+			})
+		}
+	}
 }
