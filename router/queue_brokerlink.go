@@ -214,9 +214,8 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	case b.subscribing.awaitsReplacement(x.host, err):
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
-	case b.subscribing != nil && b.searchStale && queuelink.IsReplacementDenied(err): // the search has missed that subscription
+	case b.searchHasMissed(x.host, err):
 		b.searchLater()
-		b.reconcile()
 	case err.Condition == amqp.ErrCondResourceDeleted && b.hasPrimaryBesides(x.host):
 		b.linkFailed(errLinkLost)
 	default:

@@ -152,7 +152,7 @@ func (d *queueDirectory) update() {
 		d.mu.Unlock()
 		maps.Copy(d.changed, c.Names)
 		d.changedAll = d.changedAll || c.All
-		if c.All || len(c.Names) > 0 {
+		if c.AffectNames() {
 			d.version.Add(1)
 			d.updateStandings(&c)
 		}

@@ -16,6 +16,7 @@ type pendingSubscription struct {
 	existed  bool                      // the topic's primary, or a broker that is merging with it, has the subscription as it is requested
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
+	denied   []queuelink.Host          // hosts whose answer a policy has withheld
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
 	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
 
@@ -31,6 +32,12 @@ func (p *pendingSubscription) defers(host queuelink.Host) bool {
 // awaitsReplacement reports whether a host's refusal only means that its subscription to another topic must end first. p may be nil.
 func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.Error) bool {
 	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
+}
+
+// searchHasMissed reports whether a host's refusal is for a subscription to another topic that a new search may find.
+func (b *queueBinding) searchHasMissed(host queuelink.Host, err *amqp.Error) bool {
+	p := b.subscribing
+	return p != nil && b.pendingAttach != nil && b.searchStale && queuelink.IsReplacementDenied(err) && !slices.Contains(p.denied, host)
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
@@ -60,6 +67,8 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
 			b.fail(answer.err)
 			return
+		case answer.failedWith(errUnauthorized):
+			p.denied = append(p.denied, host)
 		case answer.err != nil:
 		case answer.found == nil:
 			p.absent = append(p.absent, host)
@@ -88,9 +97,14 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 	b.subscribing = p
 }
 
-// searchLater returns a durable subscriber's attach to its first step, which it repeats after a delay at the earliest.
+// searchLater returns an attach that is not answered yet to its first step, which it repeats after a delay at the earliest. It withdraws
+// what the attach has created, which the next search would take for a confirmed subscription.
 func (b *queueBinding) searchLater() {
-	b.search, b.subscribing = searchBlocked, nil
+	if b.subscribing != nil {
+		b.withdrawSubscription(b.searchLater)
+		return
+	}
+	b.search = searchBlocked
 	b.linkFailed(errSubscriptionUnavailable)
 }
 
@@ -225,7 +239,7 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 		err := answers.failure()
 		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
 		switch {
-		case blocked && isOutage(err): // the subscription may have ended, so the client must not be refused
+		case blocked && isOutage(err) && b.pendingAttach != nil: // the subscription may have ended, so the client must not be refused
 			b.searchStale = true
 			b.searchLater()
 		case blocked || refusesReplacement(err):
@@ -237,9 +251,9 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 	})
 }
 
-// withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created and no other link has used. It
-// then fails the binding with err.
-func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
+// withdrawSubscription asks the brokers to end the subscriptions that an attach has created and no other link has used. It calls then
+// when they have answered.
+func (b *queueBinding) withdrawSubscription(then func()) {
 	created := map[queuelink.Host]string{}
 	for _, x := range slices.Clone(b.links) {
 		if slices.Contains(b.subscribing.absent, x.host) {
@@ -252,14 +266,14 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	b.subscribing = nil
 	b.askAndWait(withdrawal, created, func(answers brokerAnswers) {
 		if left := answers.failure(); left != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was not confirmed, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
 		}
 		if answers.source(&b.r.queues) != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was not confirmed, but remains at a broker of an earlier "+
 				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}
-		b.fail(err)
+		then()
 	})
 }
 

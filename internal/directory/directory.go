@@ -44,6 +44,7 @@ type Directory struct {
 	dirtySources map[*source]struct{}
 	due, sweepAt int64 // 0 = never
 	changes      Changes
+	awaitsTopic  *bool // the result of AwaitsTopic, or nil; it is valid while changes affects no name
 }
 
 // Changes says what has happened since the last call of [Directory.Update].
@@ -56,6 +57,9 @@ type Changes struct {
 	Forgotten bool // a list was forgotten
 	Confirmed []Confirmation
 }
+
+// AffectNames reports whether any name may resolve differently.
+func (c *Changes) AffectNames() bool { return c.All || len(c.Names) > 0 }
 
 // New returns an empty directory.
 func New(c Config) *Directory {
@@ -82,6 +86,9 @@ func (d *Directory) Update() Changes {
 	d.advanceWaves()
 	c := d.changes
 	d.changes = Changes{}
+	if c.AffectNames() {
+		d.awaitsTopic = nil
+	}
 	return c
 }
 

@@ -304,6 +304,13 @@ func (d *Directory) TopicHosts() (hosts []queuelink.Host) {
 // AwaitsTopic reports whether there may be subscriptions that [Directory.TopicHosts] lack: a broker of a topic is offline, or a topic has
 // only replicas, as during a switchover.
 func (d *Directory) AwaitsTopic() bool {
+	if d.awaitsTopic == nil || d.changes.AffectNames() { // any client can ask, and the scan may visit every entry
+		d.awaitsTopic = new(d.scanForAwaitedTopic())
+	}
+	return *d.awaitsTopic
+}
+
+func (d *Directory) scanForAwaitedTopic() bool {
 	for _, l := range d.lists {
 		online := len(d.serving[l.ID]) > 0
 		if (online && l.standbyTopics == 0) || (!online && l.topics == 0) {

@@ -588,3 +588,22 @@ func TestUnsubscribeBesideAnotherSitesSubscription(t *testing.T) {
 		north.agent(t).await("topic", "north/news", attributes{"subscriptionCount": 1})
 	})
 }
+
+// The first subscription at the edge router changes the directory. That is no reason to try again what policy has refused.
+func TestMoveFromADeniedTopicIsRefusedOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		home := interior(t, "Z", storeSection(t), topicSection("payroll"), topicSection("site/news")).join(hub)
+		site := edge(t, "E", storeSection(t), topicSection("site/news"))
+		site.connectTo(port)
+		start(hub, home, site)
+		site.awaitOnline(home)
+		hub.archive("payroll")
+		l := dialAs(t, site.clients, "archive").session().receiver("site/news", durableSubscriber("payroll"))
+		t.expectError(l.expectRefusal(), "may not replace")
+		site.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
+		home.agent(t).await("topic", "payroll", attributes{"subscriptionCount": 1})
+		expectOnce(t.T, strings.Join(site.process.Log(), "\n"), "Cannot check whether the durable subscription")
+	})
+}

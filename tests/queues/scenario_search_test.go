@@ -209,3 +209,27 @@ func TestSearchDuringASwitchover(t *testing.T) {
 		}
 	}
 }
+
+// The new topic's primary has made its subscription when the secondary fails. That one still has the former subscription.
+func TestInterruptedMoveWithdrawsTheNewSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H", storeSection(t), topicSection("sport"))
+		home := edge(t, "A", storeSection(t), topicSection("news"), topicSection("sport")).join(hub)
+		startInTurn("sport", hub, home)
+		hub.archive("news")
+		t.network.Delay(simnet.Between("H", "A"), 50*time.Millisecond)
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("sport", durableSubscriber("news"))
+		time.Sleep(225 * time.Millisecond) // the unsubscribe is on its way
+		home.process.Kill()
+		if l.within(5*time.Second, l.isAnswered) {
+			t.Fatal("the move was answered without the former subscription's broker")
+		}
+		hub.agent(t).await("topic", "sport", attributes{"subscriptionCount": 1}) // that of startInTurn
+		start(home)
+		l.await("the peer's attach", l.isAnswered)
+		hub.publish("sport", "later")
+		l.expect("later")
+		home.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+	})
+}
