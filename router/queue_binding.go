@@ -606,7 +606,7 @@ func isOutage(err *amqp.Error) bool {
 // fail refuses or detaches the client's link. For a durable subscriber that is attaching, it does so after withdrawSubscription.
 func (b *queueBinding) fail(err *amqp.Error) {
 	if b.subscribing != nil {
-		b.withdrawSubscription(func() { b.fail(err) })
+		b.withdrawSubscription(err)
 		return
 	}
 	r, l, a := b.r, b.client, b.pendingAttach

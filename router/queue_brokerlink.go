@@ -2,6 +2,7 @@ package router
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -215,7 +216,8 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
 	case b.searchHasMissed(x.host, err):
-		b.searchLater()
+		b.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+			"%v was unavailable, and has a durable subscription of this name to another topic: attach again to replace it", x.host)})
 	case err.Condition == amqp.ErrCondResourceDeleted && b.hasPrimaryBesides(x.host):
 		b.linkFailed(errLinkLost)
 	default:

@@ -22,7 +22,7 @@ type subscriptionSearch uint8
 const (
 	searchNotStarted subscriptionSearch = iota
 	searchRunning
-	searchBlocked // it is repeated once that can give another result
+	searchBlocked // the subscription is new, and waits until all brokers of its topic can answer
 	searchDone
 )
 

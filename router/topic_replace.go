@@ -34,10 +34,10 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
 }
 
-// searchHasMissed reports whether a host's refusal is for a subscription to another topic that a new search may find.
+// searchHasMissed reports whether a host's refusal is for a subscription to another topic that the client's next attach may find and end.
 func (b *queueBinding) searchHasMissed(host queuelink.Host, err *amqp.Error) bool {
 	p := b.subscribing
-	return p != nil && b.pendingAttach != nil && b.searchStale && queuelink.IsReplacementDenied(err) && !slices.Contains(p.denied, host)
+	return queuelink.IsReplacementDenied(err) && (b.subscribed || (p != nil && b.searchStale && !slices.Contains(p.denied, host)))
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
@@ -90,22 +90,12 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.searchLater()
+		b.search = searchBlocked
+		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}
 	b.warnOfFailedSearch(err)
 	b.subscribing = p
-}
-
-// searchLater returns an attach that is not answered yet to its first step, which it repeats after a delay at the earliest. It withdraws
-// what the attach has created, which the next search would take for a confirmed subscription.
-func (b *queueBinding) searchLater() {
-	if b.subscribing != nil {
-		b.withdrawSubscription(b.searchLater)
-		return
-	}
-	b.search = searchBlocked
-	b.linkFailed(errSubscriptionUnavailable)
 }
 
 // searchBrokers asks the hosts for the client's subscriptions of the link's name. topic is the one that the client asks for. Where policy
@@ -232,31 +222,28 @@ func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
 	}
 }
 
-// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses. It starts
-// again if a prepared host does not answer.
+// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
+// a subscription may remain at a prepared host.
 func (b *queueBinding) endReplaced(p *pendingSubscription) {
 	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), p.replaced, func(answers brokerAnswers) {
 		err := answers.failure()
 		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
-		switch {
-		case blocked && isOutage(err) && b.pendingAttach != nil: // the subscription may have ended, so the client must not be refused
-			b.searchStale = true
-			b.searchLater()
-		case blocked || refusesReplacement(err):
+		if blocked || refusesReplacement(err) {
 			b.fail(err)
-		default:
-			b.warnOfRemainder(err)
-			p.replaced, p.prepared = nil, nil
+			return
 		}
+		b.warnOfRemainder(err)
+		p.replaced = nil
+		p.prepared = nil
 	})
 }
 
-// withdrawSubscription asks the brokers to end the subscriptions that an attach has created and no other link has used. It calls then
-// when they have answered.
-func (b *queueBinding) withdrawSubscription(then func()) {
+// withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created and no other link has used. It
+// then fails the binding with err. Copies of a subscription that existed stay, because a merge may have counted on them.
+func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	created := map[queuelink.Host]string{}
 	for _, x := range slices.Clone(b.links) {
-		if slices.Contains(b.subscribing.absent, x.host) {
+		if !b.subscribing.existed && slices.Contains(b.subscribing.absent, x.host) {
 			created[x.host] = b.name
 		}
 		x.retire()
@@ -266,14 +253,14 @@ func (b *queueBinding) withdrawSubscription(then func()) {
 	b.subscribing = nil
 	b.askAndWait(withdrawal, created, func(answers brokerAnswers) {
 		if left := answers.failure(); left != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was not confirmed, but remains at one of the topic's hosts: %s",
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
 		}
 		if answers.source(&b.r.queues) != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was not confirmed, but remains at a broker of an earlier "+
+			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
 				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}
-		then()
+		b.fail(err)
 	})
 }
 

@@ -589,8 +589,8 @@ func TestUnsubscribeBesideAnotherSitesSubscription(t *testing.T) {
 	})
 }
 
-// The first subscription at the edge router changes the directory. That is no reason to try again what policy has refused.
-func TestMoveFromADeniedTopicIsRefusedOnce(t *testing.T) {
+// The first subscription at the edge router changes the directory. A refusal by policy must not look like an outage for that.
+func TestMoveFromADeniedTopicIsRefused(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		hub, port := restrictingHub(t)
@@ -604,6 +604,5 @@ func TestMoveFromADeniedTopicIsRefusedOnce(t *testing.T) {
 		t.expectError(l.expectRefusal(), "may not replace")
 		site.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
 		home.agent(t).await("topic", "payroll", attributes{"subscriptionCount": 1})
-		expectOnce(t.T, strings.Join(site.process.Log(), "\n"), "Cannot check whether the durable subscription")
 	})
 }

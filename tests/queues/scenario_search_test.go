@@ -151,31 +151,6 @@ func TestMergeEndsDuringASearch(t *testing.T) {
 	})
 }
 
-// QUEUE 7.6: the router on the path fails during each round trip of a move. One of them ends the former subscription.
-func TestSubscriptionMovesThroughAnOutage(t *testing.T) {
-	t.Parallel()
-	for after := 75 * time.Millisecond; after < 400*time.Millisecond; after += 100 * time.Millisecond {
-		simulated(t, fmt.Sprint(after), func(t *simulation) {
-			hub := interior(t, "H")
-			home, site := interior(t, "A", storeSection(t), topicSection("news"), topicSection("sport")).join(hub), edge(t, "E").join(hub)
-			start(hub, home, site)
-			site.awaitOnline(home)
-			site.archive("news")
-			t.network.Delay(simnet.Between("H", "A"), 50*time.Millisecond)
-			l := dialAs(t, site.clients, "archive").session().requestReceiver("sport", durableSubscriber("news"))
-			if time.Sleep(after); locked(l.conn, l.isAnswered) {
-				t.Fatal("the move has not been interrupted")
-			}
-			hub.process.Kill()
-			start(hub)
-			l.await("the peer's attach", l.isAnswered)
-			site.publish("sport", "later")
-			l.expect("later")
-			home.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
-		})
-	}
-}
-
 // During a switchover, neither site has the subscription for a moment. A client may have to try again, but gets no other error.
 func TestSearchDuringASwitchover(t *testing.T) {
 	t.Parallel()
@@ -203,33 +178,69 @@ func TestSearchDuringASwitchover(t *testing.T) {
 				}
 				l := <-attached
 				if l.await("the peer's attach", l.isAnswered); l.refused() {
-					t.expectError(l.expectRefusal(), "unavailable")
+					t.expectError(l.expectRefusal(), "qd:queue-unavailable")
 				}
 			})
 		}
 	}
 }
 
-// The new topic's primary has made its subscription when the secondary fails. That one still has the former subscription.
-func TestInterruptedMoveWithdrawsTheNewSubscription(t *testing.T) {
+// The client has left a move early, and attaches again while the secondary with its former subscription is offline.
+func TestFormerSubscriptionReturnsAfterAMove(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		hub := interior(t, "H", storeSection(t), topicSection("sport"))
 		home := edge(t, "A", storeSection(t), topicSection("news"), topicSection("sport")).join(hub)
 		startInTurn("sport", hub, home)
 		hub.archive("news")
-		t.network.Delay(simnet.Between("H", "A"), 50*time.Millisecond)
-		l := dialAs(t, hub.clients, "archive").session().requestReceiver("sport", durableSubscriber("news"))
-		time.Sleep(225 * time.Millisecond) // the unsubscribe is on its way
+		t.network.Delay(simnet.Between("H", "A"), time.Second)
+		early := dialAs(t, hub.clients, "archive")
+		early.session().requestReceiver("sport", durableSubscriber("news"))
+		hub.agent(t).await("topic", "sport", attributes{"subscriptionCount": 2}) // with that of startInTurn
+		early.close()
 		home.process.Kill()
-		if l.within(5*time.Second, l.isAnswered) {
-			t.Fatal("the move was answered without the former subscription's broker")
-		}
-		hub.agent(t).await("topic", "sport", attributes{"subscriptionCount": 1}) // that of startInTurn
+		hub.agent(t).await("knownBroker", "A:broker", attributes{"online": false})
+
+		l := dialAs(t, hub.clients, "archive").session().receiver("sport", durableSubscriber("news"))
+		l.expectAttached()
+		hub.publish("sport", "kept")
 		start(home)
-		l.await("the peer's attach", l.isAnswered)
-		hub.publish("sport", "later")
-		l.expect("later")
+		l.awaitDetach()
+		t.expectError(l.peerDetach.Error, "qd:queue-unavailable")
+		hub.consume("sport", []linkOption{durableSubscriber("news")}, "kept")
 		home.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+	})
+}
+
+// The attach makes the primary's copy, which the merge then takes for its own. It is refused because the broker with a former subscription
+// of the name fails.
+func TestRefusedAttachKeepsTheCopyOfAMerge(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H", storeSection(t), topicSection("sport"))
+		former := edge(t, "C", storeSection(t), topicSection("news"), topicSection("sport")).join(hub)
+		merging, slow := edge(t, "B", storeSection(t), topicSection("sport")).join(hub), edge(t, "S").join(hub)
+		startInTurn("sport", hub, former)
+		start(slow)
+		slow.awaitOnline(hub)
+		hub.archive("news")
+		join := t.cutOff(merging)
+		start(merging)
+		subscriber := []linkOption{durableSubscriber("news")}
+		merging.consume("sport", subscriber)
+		heal := t.network.Block(simnet.Between("H", "S")) // this delays the merge
+		join()
+		hub.awaitOnline(merging)
+		t.network.Delay(simnet.Between("H", "C"), 50*time.Millisecond)
+		l := dialAs(t, hub.clients, "archive").session().requestReceiver("sport", subscriber...)
+		time.Sleep(250 * time.Millisecond) // the unsubscribe is under way
+		former.process.Kill()
+		heal()
+		l.await("the peer's attach", l.isAnswered)
+		l.expectRefusal()
+		hub.publish("sport", "kept")
+		start(former)
+		hub.awaitOnline(former)
+		hub.consume("sport", subscriber, "kept")
 	})
 }
