@@ -215,9 +215,9 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	case b.subscribing.awaitsReplacement(x.host, err):
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
-	case b.searchHasMissed(x.host, err):
+	case b.nextAttachMayReplace(x.host, err):
 		b.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"%v was unavailable, and has a durable subscription of this name to another topic: attach again to replace it", x.host)})
+			"%v still has a durable subscription of this name to another topic: subscribe again to replace it", x.host)})
 	case err.Condition == amqp.ErrCondResourceDeleted && b.hasPrimaryBesides(x.host):
 		b.linkFailed(errLinkLost)
 	default:

@@ -16,7 +16,7 @@ type pendingSubscription struct {
 	existed  bool                      // the topic's primary, or a broker that is merging with it, has the subscription as it is requested
 	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
 	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
-	denied   []queuelink.Host          // hosts whose answer a policy has withheld
+	denied   []queuelink.Host          // hosts that may have one which policy hides
 	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
 	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
 
@@ -34,10 +34,10 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
 }
 
-// searchHasMissed reports whether a host's refusal is for a subscription to another topic that the client's next attach may find and end.
-func (b *queueBinding) searchHasMissed(host queuelink.Host, err *amqp.Error) bool {
+// nextAttachMayReplace reports whether a host's refusal is for a subscription to another topic that this attach has missed.
+func (b *queueBinding) nextAttachMayReplace(host queuelink.Host, err *amqp.Error) bool {
 	p := b.subscribing
-	return queuelink.IsReplacementDenied(err) && (b.subscribed || (p != nil && b.searchStale && !slices.Contains(p.denied, host)))
+	return queuelink.IsReplacementDenied(err) && (b.subscribed || (p != nil && !slices.Contains(p.denied, host)))
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
@@ -48,7 +48,6 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 	}
 	b.searchStale = false
 	b.searchBrokers(append(b.r.queues.names.TopicHosts(), hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
-		b.searchStale = b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
 	})
 }
@@ -72,6 +71,9 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		case answer.err != nil:
 		case answer.found == nil:
 			p.absent = append(p.absent, host)
+			if d.names.IsSponsored(host) { // see isOutsider
+				p.denied = append(p.denied, host)
+			}
 		case topicOf(answer.found) == b.name:
 			p.present = append(p.present, host)
 		case !b.client.conn.mayReceive(answer.found.Address.V):
@@ -90,7 +92,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search = searchBlocked
+		b.search, b.searchStale = searchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}

@@ -113,13 +113,19 @@ func (answers brokerAnswers) coverTopic(topic *directory.Name) bool {
 	return topic.Hidden == nil && answers.cover(topic.Used(false))
 }
 
-// failure returns one of the errors, or nil. A refusal takes precedence over an outage.
+// failure returns one of the errors, or nil. A refusal takes precedence over an outage. A host that cannot be reached is
+// [queuelink.Unavailable], which tells a client to try again.
 func (answers brokerAnswers) failure() (err *amqp.Error) {
-	for _, answer := range answers {
-		if refusesReplacement(answer.err) {
+	for host, answer := range answers {
+		switch {
+		case refusesReplacement(answer.err):
 			return answer.err
+		case err != nil:
+		case answer.failedWith(errLinkLost), answer.failedWith(errNoRoute):
+			err = &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v is unavailable; try again later", host)}
+		default:
+			err = answer.err
 		}
-		err = cmp.Or(err, answer.err)
 	}
 	return err
 }

@@ -589,7 +589,7 @@ func TestUnsubscribeBesideAnotherSitesSubscription(t *testing.T) {
 	})
 }
 
-// The first subscription at the edge router changes the directory. A refusal by policy must not look like an outage for that.
+// Policy hides the former subscription from the search. The refusal must not look like an outage.
 func TestMoveFromADeniedTopicIsRefused(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -601,7 +601,7 @@ func TestMoveFromADeniedTopicIsRefused(t *testing.T) {
 		site.awaitOnline(home)
 		hub.archive("payroll")
 		l := dialAs(t, site.clients, "archive").session().receiver("site/news", durableSubscriber("payroll"))
-		t.expectError(l.expectRefusal(), "may not replace")
+		t.expectError(l.expectRefusal(), "amqp:unauthorized-access")
 		site.agent(t).await("topic", "site/news", attributes{"subscriptionCount": 0})
 		home.agent(t).await("topic", "payroll", attributes{"subscriptionCount": 1})
 	})

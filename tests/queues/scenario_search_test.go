@@ -154,11 +154,15 @@ func TestMergeEndsDuringASearch(t *testing.T) {
 // During a switchover, neither site has the subscription for a moment. A client may have to try again, but gets no other error.
 func TestSearchDuringASwitchover(t *testing.T) {
 	t.Parallel()
-	for name, source := range map[string]*amqp.Source{"resume": nil, "move": {Address: amqp.Some("sport"), Durable: amqp.Some(uint32(2))}} {
+	to := func(topic string) *amqp.Source {
+		return &amqp.Source{Address: amqp.Some(topic), Durable: amqp.Some(uint32(2))}
+	}
+	for name, source := range map[string]*amqp.Source{"resume": nil, "move": to("sport"), "move to a local topic": to("local")} {
 		for after := time.Duration(0); after < 500*time.Millisecond; after += 80 * time.Millisecond {
 			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
 				hub := interior(t, "H")
-				live, standby := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub), interior(t, "S").join(hub)
+				live := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub)
+				standby := interior(t, "S", topicSection("local")).join(hub)
 				formSites(live, standby)
 				start(hub, live, standby)
 				hub.awaitOnline(live, standby)
@@ -237,7 +241,7 @@ func TestRefusedAttachKeepsTheCopyOfAMerge(t *testing.T) {
 		former.process.Kill()
 		heal()
 		l.await("the peer's attach", l.isAnswered)
-		l.expectRefusal()
+		t.expectError(l.expectRefusal(), "qd:queue-unavailable")
 		hub.publish("sport", "kept")
 		start(former)
 		hub.awaitOnline(former)
