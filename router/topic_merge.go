@@ -255,7 +255,7 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action) ([]
 			x := &brokerRequest{r: r, near: m.near, host: m.To, topic: s.Topic}
 			x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(s.User)}
 			x.done = func(found *amqp.Source, err *amqp.Error) {
-				answers[i] = brokerAnswer{found, err}
+				answers[i] = brokerAnswer{found: found, err: err}
 				if left--; left == 0 {
 					close(done)
 				}

@@ -71,7 +71,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		case answer.err != nil:
 		case answer.found == nil:
 			p.absent = append(p.absent, host)
-			if d.names.IsSponsored(host) { // see isOutsider
+			if answer.hidden {
 				p.denied = append(p.denied, host)
 			}
 		case topicOf(answer.found) == b.name:

@@ -34,10 +34,11 @@ const brokerRequestTimeout = 10 * time.Second
 
 var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
 
-// A brokerAnswer is the result of a brokerRequest. Both fields are nil if the broker has no such subscription.
+// A brokerAnswer is the result of a brokerRequest. found and err are nil if the broker has no such subscription.
 type brokerAnswer struct {
-	found *amqp.Source
-	err   *amqp.Error
+	found  *amqp.Source
+	err    *amqp.Error
+	hidden bool // it has one that does not count; see isOutsider
 }
 
 func (a brokerAnswer) failedWith(err *amqp.Error) bool {
@@ -169,10 +170,11 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
 			Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
-			if (err != nil && err.Condition == amqp.ErrCondNotFound) || (s != nil && r.queues.isOutsider(host, topicOf(s))) {
+			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
+			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {
 				s, err = nil, nil
 			}
-			answers[host] = brokerAnswer{s, err}
+			answers[host] = brokerAnswer{s, err, hidden}
 			if len(answers) == len(topics) {
 				done(answers)
 			}

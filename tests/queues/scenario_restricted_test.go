@@ -606,3 +606,19 @@ func TestMoveFromADeniedTopicIsRefused(t *testing.T) {
 		home.agent(t).await("topic", "payroll", attributes{"subscriptionCount": 1})
 	})
 }
+
+// The edge router may not list the former topic, so another attach would be refused too.
+func TestMoveFromAnUnlistedTopicIsRefused(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t)
+		site := edge(t, "E", storeSection(t), topicSection("site/news"), topicSection("payroll"))
+		site.connectTo(port)
+		start(hub, site)
+		hub.awaitOnline(site)
+		site.archive("payroll")
+		l := dialAs(t, hub.clients, "archive").session().receiver("site/news", durableSubscriber("payroll"))
+		t.expectError(l.expectRefusal(), "amqp:unauthorized-access")
+		site.agent(t).await("topic", "payroll", attributes{"subscriptionCount": 1})
+	})
+}

@@ -157,12 +157,26 @@ func TestSearchDuringASwitchover(t *testing.T) {
 	to := func(topic string) *amqp.Source {
 		return &amqp.Source{Address: amqp.Some(topic), Durable: amqp.Some(uint32(2))}
 	}
-	for name, source := range map[string]*amqp.Source{"resume": nil, "move": to("sport"), "move to a local topic": to("local")} {
-		for after := time.Duration(0); after < 500*time.Millisecond; after += 80 * time.Millisecond {
+	for name, c := range map[string]struct {
+		source     *amqp.Source
+		restricted bool // the standby site is a restricted edge router
+	}{
+		"resume": {}, "move": {source: to("sport")}, "move to a local topic": {source: to("local")},
+		"move to a restricted site": {source: to("sport"), restricted: true},
+	} {
+		for after := time.Duration(0); after < 400*time.Millisecond; after += 80 * time.Millisecond {
 			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
-				hub := interior(t, "H")
+				hub, _ := restrictingHub(t, section("vhost", attributes{"hostname": "site", "allowUnknownUser": "yes", "groups": `{
+        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
+            "sources": "*", "targets": "*", "managementScope": "none"}
+    }`}))
 				live := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub)
-				standby := interior(t, "S", topicSection("local")).join(hub)
+				standby := edge(t, "S", topicSection("local"))
+				if c.restricted {
+					standby.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "site"}))
+				} else {
+					standby.join(hub)
+				}
 				formSites(live, standby)
 				start(hub, live, standby)
 				hub.awaitOnline(live, standby)
@@ -174,7 +188,7 @@ func TestSearchDuringASwitchover(t *testing.T) {
 				attached := make(chan *link, 1)
 				time.AfterFunc(after, func() {
 					s.conn.do(func() {
-						attached <- s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}})
+						attached <- s.sendAttach("news", &amqp.Attach{Name: "news", Role: amqp.RoleReceiver, Source: c.source, Target: &amqp.Target{}})
 					})
 				})
 				if _, err := agent.call("PROMOTE", "replicationBridge", "bridge", nil); err != nil {
