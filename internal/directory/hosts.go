@@ -193,6 +193,9 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 	d.changes.All = true
 	for _, id := range to {
 		if !slices.Contains(from, id) {
+			if !d.isOnline(id) {
+				d.returning[id] = d.wakeAt(d.Now() + replicaPatience)
+			}
 			d.serving[id] = append(slices.Clone(d.serving[id]), name)
 		}
 	}

@@ -17,9 +17,12 @@ type Holder struct {
 	Host     queuelink.Host
 	Online   []queuelink.Host // where it can be reached; none = it is offline
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
-	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
-	claims   bool             // see markClaims
-	byPrefix bool             // it has a template for a name that other brokers list
+	// Unsure is the host of an offline replica that may have been promoted in its place. Online is then empty.
+	Unsure queuelink.Host
+
+	older    bool // it is the topic of an online broker that states no list, and so cannot merge
+	claims   bool // see markClaims
+	byPrefix bool // it has a template for a name that other brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
@@ -108,6 +111,9 @@ func (d *Directory) resolveKey(key Key) *Name {
 		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
 			h.Role = Standby
 		}
+		if replica := d.awaitedReplica(l, key); replica != nil && h.serves() && len(h.Online) > 0 {
+			h.Online, h.Unsure = nil, replica.Host
+		}
 		holders = append(holders, h)
 	}
 	if len(holders) == 0 {
@@ -163,6 +169,23 @@ func (h *Holder) standsIn(o *Holder) bool {
 func (d *Directory) fences(l, o *list, key Key) bool {
 	a, b := l.entries[key], o.entries[key]
 	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && slices.Contains(d.copiesOf(l, key), o)
+}
+
+// replicaPatience is how long a site that has returned waits for its replicas' brokers. It outlasts the longest delay of a connector.
+const replicaPatience = 15_000
+
+// awaitedReplica returns the list of an offline replica of l's queue, if l has just come online. That replica may have been promoted while
+// l was offline, and l's router may be the only path to it. A replica that was offline long before l is not awaited.
+func (d *Directory) awaitedReplica(l *list, key Key) *list {
+	if d.returning[l.ID] == 0 || len(l.Logs) == 0 {
+		return nil
+	}
+	for _, o := range d.copiesOf(l, key)[1:] {
+		if o.entries[key].Role == Standby && !d.isOnline(o.ID) && o.offlineSince > l.offlineSince-replicaPatience {
+			return o
+		}
+	}
+	return nil
 }
 
 // copiesOf returns the lists whose queue of a key is related to l's by replication, through any number of sites.
