@@ -175,13 +175,16 @@ func (d *Directory) fences(l, o *list, key Key) bool {
 const replicaPatience = 15_000
 
 // awaitedReplica returns the list of an offline replica of l's queue, if l has just come online. That replica may have been promoted while
-// l was offline, and l's router may be the only path to it. A replica that was offline long before l is not awaited.
+// l was offline, and l's router may be the only path to it. A replica is not awaited if it was offline long before l, or has been online
+// since l returned.
 func (d *Directory) awaitedReplica(l *list, key Key) *list {
-	if d.returning[l.ID] == 0 || len(l.Logs) == 0 {
+	until, returning := d.returning[l.ID]
+	if !returning || len(l.Logs) == 0 {
 		return nil
 	}
 	for _, o := range d.copiesOf(l, key)[1:] {
-		if o.entries[key].Role == Standby && !d.isOnline(o.ID) && o.offlineSince > l.offlineSince-replicaPatience {
+		if o.entries[key].Role == Standby && !d.isOnline(o.ID) &&
+			o.offlineSince > l.offlineSince-replicaPatience && o.lostAt < until-replicaPatience {
 			return o
 		}
 	}
@@ -336,13 +339,15 @@ func (d *Directory) AwaitsTopic() bool {
 func (d *Directory) scanForAwaitedTopic() bool {
 	for _, l := range d.lists {
 		online := len(d.serving[l.ID]) > 0
-		if (online && l.standbyTopics == 0) || (!online && l.topics == 0) {
+		if (online && l.standbyTopics == 0 && d.returning[l.ID] == 0) || (!online && l.topics == 0) {
 			continue
 		}
 		for key, e := range l.entries {
 			switch {
 			case !e.Topic:
 			case !online && e.serves() && d.resolveKey(key).awaits(l):
+				return true
+			case online && e.serves() && d.awaitedReplica(l, key) != nil:
 				return true
 			case online && e.Role == Standby && !e.isOrphaned() && !d.isServed(key):
 				return true
