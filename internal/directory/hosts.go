@@ -213,6 +213,9 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 			continue
 		}
 		l.offlineSince, l.lostAt = d.Now(), d.Now()
+		if d.returning[id] == 0 {
+			l.failedAt = l.lostAt
+		}
 		for p := range d.peers {
 			if p.has[id].forgotten { // that was ignored while the broker was online
 				p.asking[id] = struct{}{}

@@ -184,7 +184,7 @@ func (d *Directory) awaitedReplica(l *list, key Key) *list {
 	}
 	for _, o := range d.copiesOf(l, key)[1:] {
 		if o.entries[key].Role == Standby && !d.isOnline(o.ID) &&
-			o.offlineSince > l.offlineSince-replicaPatience && o.lostAt < until-replicaPatience {
+			o.offlineSince > l.failedAt-replicaPatience && o.lostAt < until-replicaPatience {
 			return o
 		}
 	}

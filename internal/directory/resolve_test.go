@@ -218,6 +218,13 @@ func TestReturnedSiteAwaitsItsReplica(t *testing.T) {
 	}{
 		"replica offline": {want: "topic wait / wait"},
 		"time is up":      {after: func(n *network, _, _ *router) { n.wait(replicaPatience) }, want: "topic A / A"},
+		"second outage": {after: func(n *network, a, _ *router) {
+			a.isolate()
+			n.wait(2 * replicaPatience)
+			n.connect(n.routers[0], a)
+			a.isolate()
+			n.connect(n.routers[0], a)
+		}, want: "topic wait / wait"},
 		"replica returns": {after: func(n *network, a, b *router) { n.connect(b, a) }, want: "topic A / A"},
 		"replica returns and fails": {after: func(n *network, a, b *router) {
 			n.connect(b, a)
