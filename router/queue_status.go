@@ -94,11 +94,6 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case other != nil:
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
-	case away != nil && away.Unsure != "" && (q.IsTopic() || len(q.Hosts(false)) == 0):
-		router, _ := away.Unsure.Names()
-		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
-			"Clients of the %s %s wait for a few seconds: %v has just returned, and its replica at %v is offline and may have been promoted",
-			s.noun, name, away.Host, away.Unsure)}
 	case away != nil && d.names.IsFollower(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
 			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}

@@ -32,7 +32,6 @@ type Directory struct {
 
 	hosts      map[queuelink.Host]*host
 	serving    map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
-	returning  map[ID]int64            // of each list that has come online lately: when its replicaPatience ends
 	sources    map[Source]*source
 	relayed    bool // the records of other routers' names do not arrive, because the uplink sends lists instead
 	restricted bool // this is an edge router whose latest interior router has taken no lists from it
@@ -68,7 +67,7 @@ func New(c Config) *Directory {
 		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
 		holders: map[Key][]*list{}, contested: map[Key]struct{}{}, ownLineages: map[listedKey]*ownLineage{},
 		doubtfulReceipts: map[Key]struct{}{}, removedAt: map[string]int64{},
-		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, returning: map[ID]int64{}, sources: map[Source]*source{},
+		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
 	}
@@ -142,12 +141,6 @@ func (d *Directory) runTimers(now int64) {
 	for _, h := range d.hosts {
 		if isDue(&h.staleAt) {
 			h.stale, d.changes.All = true, true
-		}
-	}
-	for id, until := range d.returning {
-		if isDue(&until) {
-			delete(d.returning, id)
-			d.changes.All = d.changes.All || (d.lists[id] != nil && len(d.lists[id].Logs) > 0)
 		}
 	}
 	for id, w := range d.waves {

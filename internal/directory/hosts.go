@@ -193,9 +193,6 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 	d.changes.All = true
 	for _, id := range to {
 		if !slices.Contains(from, id) {
-			if !d.isOnline(id) {
-				d.returning[id] = d.wakeAt(d.Now() + replicaPatience)
-			}
 			d.serving[id] = append(slices.Clone(d.serving[id]), name)
 		}
 	}
@@ -212,10 +209,7 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 		if l == nil {
 			continue
 		}
-		l.offlineSince, l.lostAt = d.Now(), d.Now()
-		if d.returning[id] == 0 {
-			l.failedAt = l.lostAt
-		}
+		l.offlineSince = d.Now()
 		for p := range d.peers {
 			if p.has[id].forgotten { // that was ignored while the broker was online
 				p.asking[id] = struct{}{}

@@ -136,8 +136,6 @@ type list struct {
 	expired      bool     // it is forgotten at this router only
 	uplinks      []string // at an edge router: the interior routers that have had it
 	offlineSince int64
-	lostAt       int64 // when it was last online; 0 = never
-	failedAt     int64 // like lostAt, but of the times when it had been online for replicaPatience
 
 	owned     bool          // this router's broker states it
 	shown     uint64        // the highest version of an owned list that another router has shown

@@ -17,12 +17,9 @@ type Holder struct {
 	Host     queuelink.Host
 	Online   []queuelink.Host // where it can be reached; none = it is offline
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
-	// Unsure is the host of an offline replica that may have been promoted in its place. Online is then empty.
-	Unsure queuelink.Host
-
-	older    bool // it is the topic of an online broker that states no list, and so cannot merge
-	claims   bool // see markClaims
-	byPrefix bool // it has a template for a name that other brokers list
+	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
+	claims   bool             // see markClaims
+	byPrefix bool             // it has a template for a name that other brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
@@ -111,9 +108,6 @@ func (d *Directory) resolveKey(key Key) *Name {
 		if h.Replaced || slices.ContainsFunc(lists, func(other *list) bool { return other.outranks(l, key) }) {
 			h.Role = Standby
 		}
-		if replica := d.awaitedReplica(l, key); replica != nil && h.serves() && len(h.Online) > 0 {
-			h.Online, h.Unsure = nil, replica.Host
-		}
 		holders = append(holders, h)
 	}
 	if len(holders) == 0 {
@@ -169,26 +163,6 @@ func (h *Holder) standsIn(o *Holder) bool {
 func (d *Directory) fences(l, o *list, key Key) bool {
 	a, b := l.entries[key], o.entries[key]
 	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && slices.Contains(d.copiesOf(l, key), o)
-}
-
-// replicaPatience is how long a site that has returned waits for its replicas' brokers. It outlasts the longest delay of a connector.
-const replicaPatience = 15_000
-
-// awaitedReplica returns the list of an offline replica of l's queue, if l has just come online. That replica may have been promoted while
-// l was offline, and l's router may be the only path to it. A replica is not awaited if it was offline long before l, or has been online
-// since l returned.
-func (d *Directory) awaitedReplica(l *list, key Key) *list {
-	until, returning := d.returning[l.ID]
-	if !returning || len(l.Logs) == 0 {
-		return nil
-	}
-	for _, o := range d.copiesOf(l, key)[1:] {
-		if o.entries[key].Role == Standby && !d.isOnline(o.ID) &&
-			o.offlineSince > l.failedAt-replicaPatience && o.lostAt < until-replicaPatience {
-			return o
-		}
-	}
-	return nil
 }
 
 // copiesOf returns the lists whose queue of a key is related to l's by replication, through any number of sites.
@@ -339,15 +313,13 @@ func (d *Directory) AwaitsTopic() bool {
 func (d *Directory) scanForAwaitedTopic() bool {
 	for _, l := range d.lists {
 		online := len(d.serving[l.ID]) > 0
-		if (online && l.standbyTopics == 0 && d.returning[l.ID] == 0) || (!online && l.topics == 0) {
+		if (online && l.standbyTopics == 0) || (!online && l.topics == 0) {
 			continue
 		}
 		for key, e := range l.entries {
 			switch {
 			case !e.Topic:
 			case !online && e.serves() && d.resolveKey(key).awaits(l):
-				return true
-			case online && e.serves() && d.awaitedReplica(l, key) != nil:
 				return true
 			case online && e.Role == Standby && !e.isOrphaned() && !d.isServed(key):
 				return true

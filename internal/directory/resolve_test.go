@@ -209,62 +209,6 @@ func TestFenceOutlivesTheSuccessor(t *testing.T) {
 	}
 }
 
-// QUEUE 2.7: R reaches the replica's router B only through A.
-func TestReturnedSiteAwaitsItsReplica(t *testing.T) {
-	key := named("x")
-	for name, c := range map[string]struct {
-		before, after func(n *network, a, b *router)
-		want          string
-	}{
-		"replica offline": {want: "topic wait / wait"},
-		"time is up":      {after: func(n *network, _, _ *router) { n.wait(replicaPatience) }, want: "topic A / A"},
-		"second outage": {after: func(n *network, a, _ *router) {
-			a.isolate()
-			n.wait(2 * replicaPatience)
-			n.connect(n.routers[0], a)
-			a.isolate()
-			n.connect(n.routers[0], a)
-		}, want: "topic wait / wait"},
-		"replica returns": {after: func(n *network, a, b *router) { n.connect(b, a) }, want: "topic A / A"},
-		"replica returns and fails": {after: func(n *network, a, b *router) {
-			n.connect(b, a)
-			n.wait(1)
-			b.isolate()
-		}, want: "topic A / A"},
-		"replica was promoted": {after: func(n *network, a, b *router) {
-			b.put(key, Entry{Topic: true, Lineage: Lineage{Queue: 3, Epoch: 1, FromQueue: 7, From: "log"}})
-			n.connect(b, a)
-		}, want: "topic B / B"},
-		"replica failed long before": {before: func(n *network, _, b *router) {
-			b.isolate()
-			n.wait(2 * replicaPatience)
-		}, want: "topic A / A"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := newNetwork(t)
-			routers := n.chain("R", "A", "B")
-			r, a, b := routers[0], routers[1], routers[2]
-			a.header.Logs = []string{"log"}
-			a.put(key, Entry{Topic: true, Lineage: Lineage{Queue: 7}})
-			b.put(key, Entry{Topic: true, Role: Standby, Lineage: Lineage{Queue: 3, FromQueue: 7, From: "log"}})
-			n.wait(2 * replicaPatience)
-			if c.before != nil {
-				c.before(n, a, b)
-			}
-			a.isolate()
-			n.wait(1000)
-			n.connect(r, a)
-			if c.after != nil {
-				c.after(n, a, b)
-			}
-			n.expect("x", c.want, r)
-			if got := r.AwaitsTopic(); got != (c.want == "topic wait / wait") {
-				t.Errorf("AwaitsTopic is %v", got)
-			}
-		})
-	}
-}
-
 // QUEUE 2.6, 2.7: the entry that only keeps a fence does not hide a shorter template.
 func TestDeletedTemplateHidesNoOther(t *testing.T) {
 	n := newNetwork(t)

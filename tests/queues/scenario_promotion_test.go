@@ -2,7 +2,6 @@ package queues
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -76,45 +75,6 @@ func (p sitePair) expectReplication(standby *router) {
 	standby.awaitReplica(archiveOf("news"), 1)
 	p.hub.expectQueued("orders", "probe")
 	p.hub.expectArchived("news", "probe")
-}
-
-// QUEUE 2.7: the first site is its edge router's only path to the second, which reconnects later.
-func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
-	t.Parallel()
-	for name, promoted := range map[string]bool{"promoted": true, "replica stays offline": false} {
-		simulated(t, name, func(t *simulation) {
-			first := interior(t, "A", replicatedSection("queue", "orders"), queueSection("local"))
-			second, site := interior(t, "B").join(first), edge(t, "E").join(first)
-			formSites(first, second)
-			start(first, second, site)
-			site.awaitOnline(first, second)
-			site.publish("orders", "order")
-			second.awaitReplica("orders", 1)
-			time.Sleep(time.Minute)
-			first.process.Kill()
-			if promoted {
-				time.Sleep(time.Second)
-				second.promoteAll(true)
-				second.expectQueued("orders", "order")
-			}
-			reconnect := t.cutOff(second)
-			start(first)
-			site.awaitOnline(first)
-			site.publish("local", "not replicated")
-			workers := []*receiver{site.connect(t).requestReceiver("orders"), first.connect(t).requestReceiver("orders")}
-			time.Sleep(time.Second)
-			if status, err := site.agent(t).call("READ", "nameStatus", "orders", nil); !strings.Contains(fmt.Sprint(status), "may have been promoted") {
-				t.Errorf("the status is %v, %v", status, err)
-			}
-			if promoted {
-				reconnect()
-			}
-			time.Sleep(20 * time.Second)
-			if got := len(workers[0].unread()) + len(workers[1].unread()); (got == 0) != promoted {
-				t.Errorf("the consumers got %d messages", got)
-			}
-		})
-	}
 }
 
 // QUEUE 2.7: a site that returns after a promotion serves no client, becomes the standby, and can be promoted again.
