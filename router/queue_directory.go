@@ -101,6 +101,7 @@ func (d *queueDirectory) reconcile() {
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
 	if all || len(names) > 0 {
 		d.updateMerges()
+		d.updateReplicaWaits()
 	}
 	if all {
 		for name := range d.inferences {

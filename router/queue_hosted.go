@@ -31,6 +31,7 @@ type hostedBroker struct {
 	removals  map[directory.Key]struct{} // the names that stay until the last hold ends
 	claims    map[directory.Key]struct{} // the names that have a record of their claim
 	announced queuelink.Record
+	wait      *replicaWait // nil = none
 }
 
 func (d *queueDirectory) hostedBroker(name string) *hostedBroker {
@@ -177,6 +178,7 @@ func (r *Router) RemoveBroker(broker string) {
 		d := &r.queues
 		b := d.hostedBroker(broker)
 		delete(d.hosted, broker)
+		b.endReplicaWait()
 		maps.DeleteFunc(d.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, &e, nil)

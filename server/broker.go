@@ -109,6 +109,9 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		failover:    newFailover(target{defaultScheme, "in-process", name}),
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
+			if err := s.awaitReplicas(ctx, name, b); err != nil {
+				return err
+			}
 			ours, theirs := transport.NewPipe()
 			served := make(chan struct{})
 			go func() {
@@ -128,6 +131,15 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 			return out.Serve(ctx, ours, id, name, opened)
 		},
 	}
+}
+
+// awaitReplicas blocks while a broker that has just started may have been replaced by another site, and then hands over the queues that
+// were. It fails only if ctx has ended.
+func (s *Server) awaitReplicas(ctx context.Context, name string, b *broker.Broker) error {
+	for key, epoch := range s.router.AwaitReplicas(ctx, name) {
+		b.Demote(key, epoch)
+	}
+	return ctx.Err()
 }
 
 // connectBroker starts the router's connection to a broker, unless it is started already or the server is not running.
@@ -205,6 +217,11 @@ func (s *Server) brokerHandler(name string) func(net.Conn, *router.ConnOptions) 
 		b := s.Broker(name)
 		if b == nil {
 			return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "there is no broker " + name}
+		}
+		if b.Where() == nil {
+			if err := s.awaitReplicas(s.ctx, name, b); err != nil {
+				return err
+			}
 		}
 		peer := s.router.NewVisitor(o)
 		err := b.Serve(s.ctx, nc, peer)

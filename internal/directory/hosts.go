@@ -209,7 +209,7 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 		if l == nil {
 			continue
 		}
-		l.offlineSince = d.Now()
+		l.offlineSince, l.wasOnline = d.Now(), true
 		for p := range d.peers {
 			if p.has[id].forgotten { // that was ignored while the broker was online
 				p.asking[id] = struct{}{}

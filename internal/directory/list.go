@@ -136,6 +136,7 @@ type list struct {
 	expired      bool     // it is forgotten at this router only
 	uplinks      []string // at an edge router: the interior routers that have had it
 	offlineSince int64
+	wasOnline    bool // since this router's start, until offlineSince
 
 	owned     bool          // this router's broker states it
 	shown     uint64        // the highest version of an owned list that another router has shown

@@ -1,0 +1,89 @@
+package directory
+
+import "testing"
+
+// QUEUE 2.7: A's broker has stopped, and its router is about to start it again. B has the replica.
+func TestAwaitedReplica(t *testing.T) {
+	key := named("x")
+	replica := Entry{Role: Standby, Lineage: Lineage{Queue: 3, FromQueue: 7, From: "log"}}
+	promoted := Entry{Lineage: Lineage{Queue: 3, Epoch: 1, FromQueue: 7, From: "log"}}
+	restart := func(a *router) { a.restart(a.Save().Bytes()) }
+	for name, c := range map[string]struct {
+		steps func(n *network, a, b *router)
+		want  string
+	}{
+		"restart": {func(_ *network, a, _ *router) { restart(a) }, "B"},
+		"second restart": {func(_ *network, a, _ *router) {
+			restart(a)
+			restart(a)
+		}, "B"},
+		"no state file": {func(_ *network, a, _ *router) { a.restart(nil) }, ""},
+		"replica is online": {func(n *network, a, b *router) {
+			restart(a)
+			n.connect(b, a)
+		}, ""},
+		"replica was online": {func(n *network, a, b *router) {
+			restart(a)
+			n.connect(b, a)
+			b.isolate()
+		}, ""},
+		"replica is online before its list": {func(n *network, a, b *router) {
+			restart(a)
+			b.put(key, promoted)
+			n.dial(b, a).held = true
+			n.settle()
+		}, "B"},
+		"replica's list does not arrive": {func(n *network, a, b *router) {
+			restart(a)
+			b.put(key, promoted)
+			n.dial(b, a).held = true
+			n.settle()
+			n.wait(completeAfter)
+		}, ""},
+		"replica was forgotten": {func(_ *network, a, b *router) {
+			restart(a)
+			a.mustForget(b)
+		}, ""},
+		"promotion is known": {func(_ *network, a, b *router) {
+			b.put(key, promoted)
+			restart(a)
+		}, ""},
+		"replica of another queue": {func(_ *network, a, b *router) {
+			b.put(key, Entry{Role: Standby, Lineage: Lineage{Queue: 3, FromQueue: 7, From: "other log"}})
+			restart(a)
+		}, ""},
+		"a third site was promoted": {func(n *network, a, _ *router) {
+			n.connect(n.add("C").put(key, promoted), a)
+			restart(a)
+		}, ""},
+		"second replica is offline": {func(n *network, a, b *router) {
+			n.connect(n.add("C").put(key, replica), a)
+			restart(a)
+			n.connect(b, a)
+		}, "C"},
+		"election": {func(n *network, a, b *router) {
+			a.startBroker()
+			b.isolate()
+			n.wait(2 * ReplicaPatience)
+			a.stopBroker()
+		}, ""},
+		"long loss of a quorum": {func(n *network, _, b *router) {
+			b.isolate()
+			n.wait(ReplicaPatience)
+		}, "B"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNetwork(t)
+			routers := n.chain("A", "B")
+			a, b := routers[0], routers[1]
+			a.header.Logs = []string{"log"}
+			a.put(key, Entry{Lineage: Lineage{Queue: 7}})
+			b.put(key, replica)
+			a.stopBroker()
+			c.steps(n, a, b)
+			if got, _ := a.AwaitedReplica(a.header.ID).Names(); got != c.want {
+				t.Errorf("it waits for %q, want %q", got, c.want)
+			}
+		})
+	}
+}
