@@ -248,7 +248,7 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action) ([]
 			source, asker := s.Source(), s.Client
 			source.Address = amqp.Some(queuelink.Address{Host: m.To, Queue: s.Topic}.String())
 			if asker.Action = action; action == queuelink.Find {
-				source.Capabilities = amqp.AppendValue(nil, append(source.Capabilities.Symbols(), queuelink.Inspect))
+				markAsInspection(source)
 			} else {
 				asker.Attempt = m.attempt
 			}

@@ -80,7 +80,7 @@ func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Na
 		}
 		for _, host := range primary.Online {
 			if answer := answers[host]; answer.err != nil || answer.found == found {
-				return answer.err
+				return brokerAnswers{host: answer}.failure()
 			}
 		}
 	}
@@ -164,7 +164,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		} else if b := client.binding; b != nil && b.resumed { // it has no request yet
-			source.Capabilities = amqp.AppendValue(nil, append(source.Capabilities.Symbols(), queuelink.Inspect))
+			markAsInspection(source)
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
@@ -181,6 +181,11 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		}
 		x.send()
 	}
+}
+
+// markAsInspection adds [queuelink.Inspect] to the source of a search.
+func markAsInspection(s *amqp.Source) {
+	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))
 }
 
 // isOutsider reports whether a host is at a restricted edge router, and is not one of a topic's brokers. It has no say in the subscriptions

@@ -312,7 +312,7 @@ func (d *Directory) AwaitsTopic() bool {
 
 func (d *Directory) scanForAwaitedTopic() bool {
 	for _, l := range d.lists {
-		online := len(d.serving[l.ID]) > 0
+		online := d.isOnline(l.ID)
 		if (online && l.standbyTopics == 0) || (!online && l.topics == 0) {
 			continue
 		}
