@@ -82,6 +82,7 @@ func (s *session) sendAttach(address string, a *amqp.Attach) *link {
 	s.links = append(s.links, l)
 	a.Name, a.Handle = l.name, l.handle
 	c.write(s.channel, a)
+	c.changed.Broadcast() // for the writer
 	return l
 }
 

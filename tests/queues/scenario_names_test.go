@@ -32,6 +32,14 @@ func (r *router) awaitOnline(hosts ...*router) {
 	}
 }
 
+// awaitOffline waits until the router no longer reaches the broker of another router.
+func (r *router) awaitOffline(host *router) {
+	r.t.Helper()
+	a := r.agent(r.t)
+	defer a.requests.conn.cut()
+	a.await("knownBroker", host.id+":broker", attributes{"online": false})
+}
+
 // awaitAbsence waits until the router has no entity of a name.
 func (r *router) awaitAbsence(entityType, name string) {
 	r.t.Helper()
@@ -85,7 +93,6 @@ func (s *session) requestReceiver(address string, options ...linkOption) *receiv
 	return &receiver{locked(s.conn, func() *link {
 		l := s.sendAttach(address, a)
 		l.autoAccept = true
-		s.conn.changed.Broadcast() // for the writer
 		return l
 	})}
 }

@@ -13,16 +13,18 @@ import (
 	"qdrouter/tests/internal/simnet"
 )
 
-// restrictingHub returns an interior router, and the port for edge routers that may use only the names below "site".
-func restrictingHub(t *simulation, sections ...string) (hub *router, port int) {
-	vhost := func(name, rights string) string {
-		return section("vhost", attributes{"hostname": name, "allowUnknownUser": "yes", "groups": `{
+// routerVhost returns a policy with the given rights, and with those that every edge router needs.
+func routerVhost(name, rights string) string {
+	return section("vhost", attributes{"hostname": name, "allowUnknownUser": "yes", "groups": `{
         "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true, ` + rights + `}
     }`})
-	}
+}
+
+// restrictingHub returns an interior router, and the port for edge routers that may use only the names below "site".
+func restrictingHub(t *simulation, sections ...string) (hub *router, port int) {
 	hub = interior(t, "H", append(sections, section("policy", attributes{"enableVhostPolicy": "yes"}),
-		vhost("$default", `"sources": "*", "targets": "*"`),
-		vhost("sites", `"sources": "site/*, _$qd.*, E, A", "targets": "site/*, _$qd.*", "managementScope": "none"`))...)
+		routerVhost("$default", `"sources": "*", "targets": "*"`),
+		routerVhost("sites", `"sources": "site/*, _$qd.*, E, A", "targets": "site/*, _$qd.*", "managementScope": "none"`))...)
 	return hub, hub.listen(attributes{"role": "edge", "policyVhost": "sites"})
 }
 
@@ -565,10 +567,7 @@ func TestSubscriptionMovesBetweenEdgesWithDifferentSources(t *testing.T) {
 
 // edgeVhost returns the policy of an edge router that may have the given names.
 func edgeVhost(name, sources string) string {
-	return section("vhost", attributes{"hostname": name, "allowUnknownUser": "yes", "groups": `{
-        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
-            "sources": "_$qd.*, ` + sources + `", "targets": "_$qd.*"}
-    }`})
+	return routerVhost(name, `"sources": "_$qd.*, `+sources+`", "targets": "_$qd.*"`)
 }
 
 // The search finds the other site's subscription, which this site's policy does not let it end.

@@ -22,12 +22,12 @@ func startChainOfSites(t *simulation) chainOfSites {
 	c.hub.awaitOnline(c.first, c.second)
 	c.hub.publish("orders", "order")
 	c.second.awaitReplica("orders", 1)
-	c.first.awaitSaved()
+	time.Sleep(savedAfter)
 	return c
 }
 
-// awaitSaved leaves the router time to write its state file.
-func (r *router) awaitSaved() { time.Sleep(2 * time.Second) }
+// savedAfter is the simulated time after which a router's state file has a change.
+const savedAfter = 2 * time.Second
 
 // QUEUE 2.7: the first site's own routers reconnect before the promoted site does.
 func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
@@ -40,7 +40,7 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 			reconnect := t.cutOff(c.second)
 			for range starts - 1 {
 				start(c.first)
-				c.first.awaitSaved()
+				time.Sleep(savedAfter)
 				c.first.process.Kill()
 			}
 			start(c.first)
@@ -50,16 +50,24 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 				t.Errorf("the status is %v, %v", status, err)
 			}
 			time.AfterFunc(time.Second, reconnect)
-			direct := dial(t, c.direct).session().requestReceiver("orders")
 			c.hub.awaitOnline(c.first, c.second)
 			c.second.publish("orders", "later")
 			time.Sleep(time.Second)
 			if got := bodies(append(workers[0].unread(), workers[1].unread()...)); fmt.Sprint(got) != "[later]" {
 				t.Errorf("the consumers got %v", got)
 			}
-			direct.check(direct.unread(), nil)
 		})
 	}
+	simulated(t, "broker listener", func(t *simulation) {
+		c := startChainOfSites(t)
+		c.failOver()
+		c.second.expectQueued("orders", "order")
+		time.AfterFunc(time.Second, t.cutOff(c.second))
+		start(c.first)
+		worker := dial(t, c.direct).session().requestReceiver("orders")
+		c.first.awaitOnline(c.first, c.second)
+		worker.check(worker.unread(), nil)
+	})
 }
 
 // QUEUE 2.7: the wait has a limit, and does not begin again when another router starts.
@@ -92,7 +100,7 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		start(append([]*router{second}, c.members...)...)
 		c.awaitLeader().publish("orders", "order")
 		second.awaitReplica("orders", 1)
-		second.awaitSaved()
+		time.Sleep(savedAfter)
 		return c, second
 	}
 	follower := func(c *cluster, leader *router) *router {

@@ -166,10 +166,7 @@ func TestSearchDuringASwitchover(t *testing.T) {
 	} {
 		for after := time.Duration(0); after < 400*time.Millisecond; after += 80 * time.Millisecond {
 			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
-				hub, _ := restrictingHub(t, section("vhost", attributes{"hostname": "site", "allowUnknownUser": "yes", "groups": `{
-        "$default": {"remoteHosts": "*", "allowAnonymousSender": true, "allowDynamicSource": true, "allowUserIdProxy": true,
-            "sources": "*", "targets": "*", "managementScope": "none"}
-    }`}))
+				hub, _ := restrictingHub(t, routerVhost("site", `"sources": "*", "targets": "*", "managementScope": "none"`))
 				live := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub)
 				standby := edge(t, "S", topicSection("local"))
 				if c.restricted {
@@ -251,7 +248,7 @@ func TestRefusedAttachKeepsTheCopyOfAMerge(t *testing.T) {
 		hub.awaitOnline(merging)
 		t.network.Delay(simnet.Between("H", "C"), 50*time.Millisecond)
 		l := dialAs(t, hub.clients, "archive").session().requestReceiver("sport", subscriber...)
-		time.Sleep(250 * time.Millisecond) // the unsubscribe is under way
+		time.Sleep(250 * time.Millisecond) // the unsubscribe is in flight
 		former.process.Kill()
 		heal()
 		l.await("the peer's attach", l.isAnswered)
