@@ -176,7 +176,9 @@ func dial(ctx context.Context, network string, t target) (net.Conn, error) {
 		return nil, fmt.Errorf("proton:io %s - connect to %s", systemErrorText(err), t.hostPort())
 	}
 	d := net.Dialer{Timeout: defaultHandshakeTimeout, FallbackDelay: -1}
-	nc, err := d.DialContext(ctx, network, net.JoinHostPort(trimBrackets(t.host), strconv.Itoa(int(number))))
+	nc, err := withRedials(ctx, func(ctx context.Context) (net.Conn, error) {
+		return d.DialContext(ctx, network, net.JoinHostPort(trimBrackets(t.host), strconv.Itoa(int(number))))
+	})
 	if err != nil {
 		return nil, fmt.Errorf("proton:io %s - disconnected %s", systemErrorText(err), t.hostPort())
 	}
