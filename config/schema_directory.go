@@ -24,6 +24,8 @@ var directoryTypes = []EntityType{
 				Description: "whether the broker is known to have no dataDir"},
 			{Name: "follower", Type: Boolean, Wire: "boolean",
 				Description: "whether it is a follower of an online cluster, with names that the leader lacks"},
+			{Name: "starting", Type: Boolean, Wire: "boolean",
+				Description: "whether it has just started, and stays offline for up to 15 seconds until it reaches the sites with its replicas"},
 			{Name: "nameCount", Type: Integer, Wire: "ulong", Graph: true, Head: "names", Format: Grouped,
 				Description: "number of its queues, topics and templates"},
 			{Name: "awaitedCount", Type: Integer, Wire: "ulong", Graph: true, Head: "awaited", Format: Grouped,

@@ -35,6 +35,7 @@ var knownBrokerColumns = columns[knownBrokerRow]{
 	"online":         func(b *knownBrokerRow) any { return b.Online },
 	"offlineSeconds": func(b *knownBrokerRow) any { return secondsSince(b.now, b.OfflineSince) },
 	"inMemory":       func(b *knownBrokerRow) any { return b.InMemory },
+	"starting":       func(b *knownBrokerRow) any { return b.Starting },
 	"follower":       func(b *knownBrokerRow) any { return b.Follower },
 	"nameCount":      func(b *knownBrokerRow) any { return uint64(b.Names) },
 	"awaitedCount":   func(b *knownBrokerRow) any { return uint64(b.Awaited) },

@@ -177,11 +177,20 @@ func (r *core) updateJoin() {
 	r.releaseSubscribers()
 }
 
-// setPending sets joinState.pendingSize, and speeds up the exchange of addresses while that is not 0.
+// setPending sets joinState.pendingSize.
 func (r *core) setPending(size int32) {
 	r.join.pendingSize.Store(size)
+	r.updateEagerness()
+}
+
+// updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or a broker for its replicas.
+func (r *core) updateEagerness() {
+	eager := r.join.pendingSize.Load() != 0
+	for _, b := range r.queues.hosted {
+		eager = eager || (b.wait != nil && b.wait.awaited != "")
+	}
 	if r.linkState != nil {
-		r.linkState.SetEager(size != 0)
+		r.linkState.SetEager(eager)
 	}
 }
 

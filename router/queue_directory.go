@@ -99,9 +99,11 @@ func (d *queueDirectory) reconcile() {
 	d.update()
 	names, all := d.changed, d.changedAll
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
+	for _, b := range d.hosted {
+		d.updateReplicaWait(b)
+	}
 	if all || len(names) > 0 {
 		d.updateMerges()
-		d.updateReplicaWaits()
 	}
 	if all {
 		for name := range d.inferences {
@@ -146,6 +148,7 @@ func (d *queueDirectory) update() {
 	for again := true; again; {
 		for host := range d.changedHosts {
 			d.names.SetReachable(host, d.route(host) != nil)
+			d.names.SetStarting(host, d.isStarting(host))
 		}
 		clear(d.changedHosts)
 		d.mu.Lock()

@@ -265,13 +265,13 @@ func (d *queueDirectory) scheduleStaleSweep() {
 	}
 }
 
-// reachabilityChanged calls recordChanged for the hosts that n advertises as online, after n has become reachable or unreachable.
+// reachabilityChanged calls recordChanged for the hosts that n advertises as online or starting, after n has become reachable or unreachable.
 func (d *queueDirectory) reachabilityChanged(n *node) {
 	if !n.unreachable() {
 		d.checkNamesakes(n.id)
 	}
 	for rec, s := range d.records {
-		if rec.Kind == queuelink.Online && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
+		if rec.Kind.NeedsRoute() && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
 			d.recordChanged(rec)
 		}
 	}
@@ -328,6 +328,8 @@ func (d *queueDirectory) recordChanged(rec queuelink.Record) {
 		d.watchStale(rec.Host)
 		d.changedHosts[rec.Host] = struct{}{}
 		d.changedAll = true
+	case rec.Kind == queuelink.Starting:
+		d.changedHosts[rec.Host] = struct{}{}
 	case rec.Kind == queuelink.Temporaries:
 		d.changedAll = true
 	case rec.Kind == queuelink.Capable:

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"qdrouter/internal/directory"
@@ -15,29 +16,25 @@ const replicaPatience = directory.ReplicaPatience * time.Millisecond
 
 // A replicaWait keeps one of this router's brokers offline.
 type replicaWait struct {
-	replica queuelink.Host // one of those that it waits for
-	limit   *Timer
-	ended   chan struct{}
+	replicas *directory.ReplicaWait // nil until the broker is described
+	awaited  queuelink.Host         // one of them; "" until it is known that there is one
+	limit    *Timer
+	ended    chan struct{}
 }
 
 // AwaitReplicas blocks while one of this router's brokers must not serve clients, because a replica may have been promoted in its place.
 // That takes 15 s at most, and ends with ctx. It returns the epochs of the broker's names that are replaced.
 func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map[directory.Key]uint32) {
-	var w *replicaWait
-	r.callCore(func(r *core) {
-		if b := r.queues.hosted[broker]; b != nil {
-			w = r.queues.beginReplicaWait(b)
-		}
-	})
-	if w != nil {
-		select {
-		case <-w.ended:
-		case <-ctx.Done():
-		case <-r.coreDone:
-		}
+	var ended <-chan struct{}
+	r.callCore(func(r *core) { ended = r.queues.beginReplicaWait(r.queues.hostedBroker(broker)) })
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	case <-r.coreDone:
 	}
 	replaced = map[directory.Key]uint32{}
 	r.callCore(func(r *core) {
+		r.queues.reconcile() // for a broker that was just described
 		for name, s := range r.queues.standings {
 			if name.broker == broker && s.Replaced {
 				replaced[name.key] = s.Epoch
@@ -47,54 +44,59 @@ func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map
 	return replaced
 }
 
-// beginReplicaWait returns the wait of a broker, which may have begun already, or nil if it needs none.
-func (d *queueDirectory) beginReplicaWait(b *hostedBroker) *replicaWait {
+// beginReplicaWait begins a broker's wait unless it has one, and returns a channel that is closed at its end.
+func (d *queueDirectory) beginReplicaWait(b *hostedBroker) <-chan struct{} {
 	if b.wait != nil {
-		return b.wait
+		return b.wait.ended
 	}
-	replica := d.names.AwaitedReplica(b.ID)
-	if replica == "" {
-		return nil
-	}
-	_, name := b.Host.Names()
-	d.r.logf("ROUTER_CORE", Notice, "The broker %q waits for up to %v for %v, whose replicas may have been promoted", name, replicaPatience, replica)
-	b.wait = &replicaWait{replica: replica, ended: make(chan struct{})}
-	b.wait.limit = d.r.after(replicaPatience, func() {
-		if b.states {
-			d.r.logf("ROUTER_CORE", Warning, "The broker %q serves its queues, although %v has not been reached for %v. If its replicas were promoted, "+
-				"keep clients away from this site until it has reconnected. If it is gone permanently, run: %s",
-				name, b.wait.replica, replicaPatience, ForgetCommand(b.wait.replica))
+	w := &replicaWait{ended: make(chan struct{})}
+	b.wait, w.limit = w, d.r.after(replicaPatience, func() {
+		if b.states && w.awaited != "" {
+			d.r.logf("ROUTER_CORE", Warning, "Clients are admitted to %v, which has not reached %v for %v. If the replicas there were promoted, "+
+				"keep clients away from this site until it has reconnected. If that broker is gone permanently, run: %s",
+				b.Host, w.awaited, replicaPatience, ForgetCommand(w.awaited))
 		}
-		b.endReplicaWait()
+		d.endReplicaWait(b)
 	})
-	return b.wait
+	d.updateReplicaWait(b)
+	return w.ended
 }
 
-// updateReplicaWaits ends the waits that the directory no longer needs.
-func (d *queueDirectory) updateReplicaWaits() {
-	for _, b := range d.hosted {
-		if b.wait == nil {
-			continue
+// updateReplicaWait ends a broker's wait, if it has one, once the directory no longer needs it.
+func (d *queueDirectory) updateReplicaWait(b *hostedBroker) {
+	w := b.wait
+	if w == nil || !b.described {
+		return
+	}
+	if w.replicas == nil {
+		w.replicas = d.names.AwaitReplicas(b.ID)
+	}
+	was := w.awaited
+	switch w.awaited = w.replicas.Awaited(); {
+	case w.awaited == "":
+		if was != "" {
+			d.r.logf("ROUTER_CORE", Notice, "Clients are admitted to %v, which no longer waits for %v", b.Host, was)
 		}
-		if b.wait.replica = d.names.AwaitedReplica(b.ID); b.wait.replica == "" {
-			b.endReplicaWait()
-		}
+		d.endReplicaWait(b)
+	case was == "":
+		d.r.logf("ROUTER_CORE", Notice, "Clients of %v wait for up to %v for %v, whose replicas may have been promoted", b.Host, replicaPatience, w.awaited)
+		d.setOrigin(queuelink.Record{Kind: queuelink.Starting, Host: b.Host}, recordOrigin{}, true)
+		d.r.updateEagerness()
 	}
 }
 
-func (b *hostedBroker) endReplicaWait() {
+func (d *queueDirectory) endReplicaWait(b *hostedBroker) {
 	if w := b.wait; w != nil {
 		b.wait = nil
 		w.limit.Stop()
 		close(w.ended)
+		d.setOrigin(queuelink.Record{Kind: queuelink.Starting, Host: b.Host}, recordOrigin{}, false)
+		d.r.updateEagerness()
 	}
 }
 
-// replicaAwaitedAt returns the broker for which a host of this router stays offline, or "".
-func (d *queueDirectory) replicaAwaitedAt(host queuelink.Host) queuelink.Host {
-	_, name := host.Names()
-	if b := d.hosted[name]; b != nil && b.Host == host && b.wait != nil {
-		return b.wait.replica
-	}
-	return ""
+// isStarting reports whether a host says that it is in such a wait, and its router can be reached.
+func (d *queueDirectory) isStarting(host queuelink.Host) bool {
+	s := d.records[queuelink.Record{Kind: queuelink.Starting, Host: host}]
+	return s != nil && slices.ContainsFunc(s.origins, func(o recordOrigin) bool { return o.node == nil || !o.node.unreachable() })
 }

@@ -68,7 +68,7 @@ func (r *Rights) receivesTemplate(prefix, user string) bool {
 func (c *Conn) mayHost(rec queuelink.Record) bool {
 	rights := c.remote.Load().rights
 	switch {
-	case rights == nil, rec.Kind == queuelink.Online:
+	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.Starting:
 		return true
 	case isTemporaryNode(rec.Name):
 		return c.sponsor() == ""

@@ -94,12 +94,11 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case other != nil:
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
-	case away != nil && d.replicaAwaitedAt(away.Host) != "":
-		replica := d.replicaAwaitedAt(away.Host)
-		router, _ := replica.Names()
+	case away != nil && d.names.IsStarting(away):
+		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
-			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached %v, whose replicas may have been promoted",
-			s.noun, name, replicaPatience, away.Host, replica)}
+			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached a site whose replicas may have been promoted",
+			s.noun, name, replicaPatience, away.Host)}
 	case away != nil && d.names.IsFollower(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
 			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}

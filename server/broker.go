@@ -96,7 +96,8 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 
 // newBrokerConnector returns a connector that reaches an embedded broker through a pipe.
 func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
-	return &connector{
+	var c *connector
+	c = &connector{
 		identity:    "broker/" + name,
 		name:        "broker " + name,
 		hostPort:    "broker " + name,
@@ -109,8 +110,10 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		failover:    newFailover(target{defaultScheme, "in-process", name}),
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
-			if err := s.awaitReplicas(ctx, name, b); err != nil {
-				return err
+			c.awaitsReplicas.Store(true)
+			proceed := s.awaitReplicas(ctx, name, b)
+			if c.awaitsReplicas.Store(false); !proceed {
+				return nil
 			}
 			ours, theirs := transport.NewPipe()
 			served := make(chan struct{})
@@ -131,15 +134,21 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 			return out.Serve(ctx, ours, id, name, opened)
 		},
 	}
+	return c
 }
 
 // awaitReplicas blocks while a broker that has just started may have been replaced by another site, and then hands over the queues that
-// were. It fails only if ctx has ended.
-func (s *Server) awaitReplicas(ctx context.Context, name string, b *broker.Broker) error {
+// were. It reports false if ctx has ended or the server is closing.
+func (s *Server) awaitReplicas(ctx context.Context, name string, b *broker.Broker) bool {
 	for key, epoch := range s.router.AwaitReplicas(ctx, name) {
 		b.Demote(key, epoch)
 	}
-	return ctx.Err()
+	select {
+	case <-s.quit:
+		return false
+	default:
+		return ctx.Err() == nil
+	}
 }
 
 // connectBroker starts the router's connection to a broker, unless it is started already or the server is not running.
@@ -214,14 +223,12 @@ func (s *Server) closeBrokers() {
 // Policy applies to these connections too.
 func (s *Server) brokerHandler(name string) func(net.Conn, *router.ConnOptions) error {
 	return func(nc net.Conn, o *router.ConnOptions) error {
-		b := s.Broker(name)
+		if b := s.Broker(name); b != nil && b.Where() == nil && !s.awaitReplicas(s.ctx, name, b) {
+			return net.ErrClosed
+		}
+		b := s.Broker(name) // it may have changed during the wait
 		if b == nil {
 			return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "there is no broker " + name}
-		}
-		if b.Where() == nil {
-			if err := s.awaitReplicas(s.ctx, name, b); err != nil {
-				return err
-			}
 		}
 		peer := s.router.NewVisitor(o)
 		err := b.Serve(s.ctx, nc, peer)

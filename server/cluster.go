@@ -171,6 +171,9 @@ func (m *embeddedBroker) notReady() string {
 			return why + ", and is loading its queues"
 		}
 	}
+	if m.connector.awaitsReplicas.Load() {
+		return m.connector.name + " is not connected: it waits for the sites with its replicas"
+	}
 	if !m.connector.connected() {
 		return m.connector.name + " is not connected"
 	}

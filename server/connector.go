@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -56,6 +57,8 @@ type connector struct {
 	cancel context.CancelFunc // stops run; nil until the connector is started
 	quit   <-chan struct{}    // closed to stop further attempts
 	done   chan struct{}      // closed when run has returned
+
+	awaitsReplicas atomic.Bool // it leads to an embedded broker, and is in Server.awaitReplicas
 
 	mu        sync.Mutex // guards the fields below, which management reads
 	failover  *failover

@@ -25,6 +25,7 @@ const (
 var (
 	ErrUnknown    = errors.New("this router remembers no such broker")
 	ErrOnline     = errors.New("it is online")
+	ErrStarting   = errors.New("it has just started, and waits for the sites with its replicas")
 	ErrRestricted = errors.New("the policy of its interior router does not let this edge router forget a broker")
 )
 
@@ -34,6 +35,8 @@ func (d *Directory) Forget(id ID) error {
 	switch {
 	case l == nil || l.forgotten:
 		return ErrUnknown
+	case d.isStarting(l):
+		return ErrStarting
 	case l.owned || d.isOnline(id):
 		return ErrOnline
 	case d.restricted && !d.isLocal(l.Host):
@@ -152,6 +155,7 @@ type Broker struct {
 	Online       bool
 	InMemory     bool
 	Follower     bool  // see [Directory.IsFollower]
+	Starting     bool  // see [Directory.IsStarting]
 	Private      bool  // this is a restricted edge router, and the list is one of its own that no other router has
 	OfflineSince int64 // at this router, and at the earliest its start; 0 = online
 	Names        int
@@ -166,7 +170,7 @@ func (d *Directory) Brokers() (all []Broker) {
 			continue
 		}
 		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
-		b.Private = d.restricted && d.isLocal(l.Host)
+		b.Private, b.Starting = d.restricted && d.isLocal(l.Host), d.isStarting(l)
 		if !b.Online {
 			b.OfflineSince = l.offlineSince
 		}

@@ -42,9 +42,10 @@ func (d *Directory) Announcement(id ID) (_ Announcement, ok bool) {
 	return Announcement{id, l.version}, true
 }
 
-// A host is the state of one host, while it is reachable or announces a list.
+// A host is the state of one host, while it is reachable, is starting or announces a list.
 type host struct {
 	reachable bool
+	starting  bool           // see SetStarting
 	announced []Announcement // several, while one replaces another
 
 	// These are the conclusions of updateHost.
@@ -162,7 +163,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 			d.askFor(observedID)
 		}
 	}
-	if !h.reachable && len(h.announced) == 0 {
+	if !h.reachable && !h.starting && len(h.announced) == 0 {
 		delete(d.hosts, name)
 	}
 }

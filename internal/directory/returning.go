@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"slices"
 
 	"qdrouter/internal/queuelink"
@@ -12,30 +13,59 @@ import (
 // convergence of the routes.
 const ReplicaPatience = 15_000
 
-// AwaitedReplica returns a broker that may have been promoted in place of the broker of a list, or "". That broker has a replica of
-// one of the list's live queues, and this router has not heard from it lately. There is none if the list itself has been online lately,
-// as before an election.
-func (d *Directory) AwaitedReplica(id ID) (awaited queuelink.Host) {
-	l := d.lists[id]
+// A ReplicaWait is the brokers that may have been promoted in place of one that starts.
+type ReplicaWait struct {
+	d        *Directory
+	own      ID
+	replicas []*list // sorted by host
+}
+
+// AwaitReplicas begins the wait of a list's broker for those that have a replica of one of its live queues. It leaves out those that have
+// been online lately, and all if the list itself has, as before an election.
+func (d *Directory) AwaitReplicas(id ID) *ReplicaWait {
+	w, l := &ReplicaWait{d: d, own: id}, d.lists[id]
 	if l == nil || len(l.Logs) == 0 || d.isOnline(id) || d.wasJustOnline(l) {
-		return ""
+		return w
 	}
 	for _, o := range d.lists {
-		if (awaited == "" || o.Host < awaited) && !d.hasHeardFrom(o) && d.hasReplicaOf(o, l) {
-			awaited = o.Host
+		if !d.wasJustOnline(o) && !d.hearsFrom(o) && d.hasReplicaOf(o, l) {
+			w.replicas = append(w.replicas, o)
 		}
 	}
-	return awaited
+	slices.SortFunc(w.replicas, func(a, b *list) int { return cmp.Compare(a.Host, b.Host) })
+	return w
+}
+
+// Awaited returns a broker that this router has not heard from during the wait, or "" if the wait is over. It must be called after each
+// [Directory.Update].
+func (w *ReplicaWait) Awaited() queuelink.Host {
+	w.replicas = slices.DeleteFunc(w.replicas, func(o *list) bool { return o.forgotten || w.d.hearsFrom(o) || w.d.isOnline(w.own) })
+	if len(w.replicas) == 0 {
+		return ""
+	}
+	return w.replicas[0].Host
+}
+
+// SetStarting records whether a host is in such a wait, and its router can be reached.
+func (d *Directory) SetStarting(name queuelink.Host, starting bool) {
+	d.touchHost(name).starting = starting
+}
+
+// IsStarting reports whether a holder is offline only because of such a wait.
+func (d *Directory) IsStarting(h *Holder) bool { return d.isStarting(h.list) }
+
+func (d *Directory) isStarting(l *list) bool {
+	h := d.hosts[l.Host]
+	return h != nil && h.starting && h.announcement.ID == l.ID && !d.isOnline(l.ID)
 }
 
 func (d *Directory) wasJustOnline(l *list) bool {
 	return l.wasOnline && d.Now()-l.offlineSince < ReplicaPatience
 }
 
-// hasHeardFrom reports whether a list would show a recent promotion, as far as waiting can tell. A host may be online before its list
-// has arrived.
-func (d *Directory) hasHeardFrom(l *list) bool {
-	return d.wasJustOnline(l) || slices.ContainsFunc(d.serving[l.ID], func(name queuelink.Host) bool {
+// hearsFrom reports whether a list would show a promotion, as far as waiting can tell. A host may be online before its list has arrived.
+func (d *Directory) hearsFrom(l *list) bool {
+	return (d.isStarting(l) && d.hosts[l.Host].current) || slices.ContainsFunc(d.serving[l.ID], func(name queuelink.Host) bool {
 		return d.hosts[name].current || d.hosts[name].stale
 	})
 }
@@ -43,10 +73,10 @@ func (d *Directory) hasHeardFrom(l *list) bool {
 // hasReplicaOf reports whether o has a replica of a queue that l serves, and that is not fenced.
 func (d *Directory) hasReplicaOf(o, l *list) bool {
 	for key, replica := range o.entries {
-		if replica.Role != Standby {
+		if e, listed := l.entries[key]; replica.Role != Standby || !listed || !e.serves() {
 			continue
 		}
-		if e, listed := l.entries[key]; listed && e.serves() && slices.Contains(d.copiesOf(l, key), o) && !d.StandingOf(l.ID, key).Replaced {
+		if copies := d.copiesOf(l, key); slices.Contains(copies, o) && !slices.ContainsFunc(copies, func(c *list) bool { return d.fences(c, l, key) }) {
 			return true
 		}
 	}

@@ -7,7 +7,18 @@ func TestAwaitedReplica(t *testing.T) {
 	key := named("x")
 	replica := Entry{Role: Standby, Lineage: Lineage{Queue: 3, FromQueue: 7, From: "log"}}
 	promoted := Entry{Lineage: Lineage{Queue: 3, Epoch: 1, FromQueue: 7, From: "log"}}
-	restart := func(a *router) { a.restart(a.Save().Bytes()) }
+	var w *ReplicaWait
+	begin := func(a *router) { w = a.AwaitReplicas(a.header.ID) }
+	restart := func(a *router) {
+		a.restart(a.Save().Bytes())
+		begin(a)
+	}
+	// startsToo tells A that B's broker waits as well.
+	startsToo := func(a, b *router, version uint64) {
+		a.SetAnnounced(Announcement{b.header.ID, version}.Record(b.header.Host), true)
+		a.SetStarting(b.header.Host, true)
+		a.update()
+	}
 	for name, c := range map[string]struct {
 		steps func(n *network, a, b *router)
 		want  string
@@ -17,7 +28,22 @@ func TestAwaitedReplica(t *testing.T) {
 			restart(a)
 			restart(a)
 		}, "B"},
-		"no state file": {func(_ *network, a, _ *router) { a.restart(nil) }, ""},
+		"no state file": {func(_ *network, a, _ *router) {
+			a.restart(nil)
+			begin(a)
+		}, ""},
+		"replica starts too": {func(_ *network, a, b *router) {
+			restart(a)
+			startsToo(a, b, a.lists[b.header.ID].version)
+		}, ""},
+		"replica starts too, and its list has not arrived": {func(_ *network, a, b *router) {
+			restart(a)
+			startsToo(a, b, a.lists[b.header.ID].version+1)
+		}, "B"},
+		"another leader is online": {func(_ *network, a, _ *router) {
+			restart(a)
+			a.startBroker()
+		}, ""},
 		"replica is online": {func(n *network, a, b *router) {
 			restart(a)
 			n.connect(b, a)
@@ -26,6 +52,7 @@ func TestAwaitedReplica(t *testing.T) {
 			restart(a)
 			n.connect(b, a)
 			b.isolate()
+			begin(a)
 		}, ""},
 		"replica is online before its list": {func(n *network, a, b *router) {
 			restart(a)
@@ -66,10 +93,12 @@ func TestAwaitedReplica(t *testing.T) {
 			b.isolate()
 			n.wait(2 * ReplicaPatience)
 			a.stopBroker()
+			begin(a)
 		}, ""},
-		"long loss of a quorum": {func(n *network, _, b *router) {
+		"long loss of a quorum": {func(n *network, a, b *router) {
 			b.isolate()
 			n.wait(ReplicaPatience)
+			begin(a)
 		}, "B"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -81,7 +110,7 @@ func TestAwaitedReplica(t *testing.T) {
 			b.put(key, replica)
 			a.stopBroker()
 			c.steps(n, a, b)
-			if got, _ := a.AwaitedReplica(a.header.ID).Names(); got != c.want {
+			if got, _ := w.Awaited().Names(); got != c.want {
 				t.Errorf("it waits for %q, want %q", got, c.want)
 			}
 		})

@@ -20,8 +20,9 @@ const (
 	Temporaries   Kind = 'm' // the host is online and creates temporary queues and topics; the record has no name
 
 	// Routers that exchange no lists of names ignore these.
-	Serves  Kind = 'v' // the host belongs to the list of names that the record's name states
-	Capable Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
+	Serves   Kind = 'v' // the host belongs to the list of names that the record's name states
+	Capable  Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
+	Starting Kind = 'a' // the host has started, and waits for the sites with its replicas; the record has no name
 
 	TopicClaim    Kind = 'u' // the host's topic of this name claims the publishes
 	TemplateClaim Kind = 'w' // the host's template with this prefix claims those of its topics
@@ -61,7 +62,7 @@ func ParseRecord(s string) (r Record, ok bool) {
 	host, name, ok := strings.Cut(rest[2:], "/")
 	r = Record{Kind(rest[0]), Host(host), name}
 	switch r.Kind {
-	case Online, Temporaries, Capable:
+	case Online, Temporaries, Capable, Starting:
 		return r, ok && host != "" && name == ""
 	case External:
 		return r, host == "" && name != ""
@@ -70,6 +71,9 @@ func ParseRecord(s string) (r Record, ok bool) {
 	}
 	return r, false
 }
+
+// NeedsRoute reports whether a record counts only while its router can be reached.
+func (k Kind) NeedsRoute() bool { return k == Online || k == Starting }
 
 // IsRecord reports whether an address is in the name space of records, well formed or not.
 func IsRecord(address string) bool { return strings.HasPrefix(address, recordPrefix) }

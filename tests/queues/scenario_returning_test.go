@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,8 +15,9 @@ type chainOfSites struct {
 }
 
 // startChainOfSites starts the routers, and replicates one message of the queue "orders".
-func startChainOfSites(t *simulation) chainOfSites {
+func startChainOfSites(t *simulation, firstSettings attributes) chainOfSites {
 	first := interior(t, "A", replicatedSection("queue", "orders"))
+	first.settings = firstSettings
 	c := chainOfSites{sitePair{t, edge(t, "E").join(first), first, interior(t, "B").join(first)}, first.listen(attributes{"role": "broker"})}
 	formSites(c.first, c.second)
 	start(c.first, c.second, c.hub)
@@ -34,7 +36,7 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 	t.Parallel()
 	for _, starts := range []int{1, 2} {
 		simulated(t, fmt.Sprint(starts, " starts"), func(t *simulation) {
-			c := startChainOfSites(t)
+			c := startChainOfSites(t, nil)
 			c.failOver()
 			c.second.expectQueued("orders", "order")
 			reconnect := t.cutOff(c.second)
@@ -45,7 +47,12 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 			}
 			start(c.first)
 			workers := []*receiver{c.hub.connect(t).requestReceiver("orders"), c.first.connect(t).requestReceiver("orders")}
-			status, err := c.first.agent(t).call("READ", "nameStatus", "orders", nil)
+			manager := c.hub.agent(t)
+			manager.await("knownBroker", "A:broker", attributes{"online": false, "starting": true})
+			if _, err := manager.call("FORGET", "knownBroker", "A:broker", nil); !strings.Contains(fmt.Sprint(err), "has just started") {
+				t.Errorf("FORGET returned %v", err)
+			}
+			status, err := manager.call("READ", "nameStatus", "orders", nil)
 			if !strings.Contains(fmt.Sprint(status), "may have been promoted") {
 				t.Errorf("the status is %v, %v", status, err)
 			}
@@ -58,8 +65,25 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 			}
 		})
 	}
+	simulated(t, "broker added by a reload", func(t *simulation) {
+		c := startChainOfSites(t, attributes{"stateDir": t.TempDir()}) // the default is the dataDir of a broker that it has at its start
+		c.failOver()
+		c.second.expectQueued("orders", "order")
+		reconnect, all := t.cutOff(c.second), c.first.sections
+		c.first.sections = slices.DeleteFunc(slices.Clone(all), func(s string) bool {
+			return !strings.HasPrefix(s, "listener") || strings.Contains(s, "broker")
+		})
+		start(c.first)
+		c.first.sections = all
+		c.first.reload()
+		worker := c.first.connect(t).requestReceiver("orders")
+		time.AfterFunc(time.Second, reconnect)
+		c.hub.awaitOnline(c.first, c.second)
+		c.second.publish("orders", "later")
+		worker.expectOnly("later")
+	})
 	simulated(t, "broker listener", func(t *simulation) {
-		c := startChainOfSites(t)
+		c := startChainOfSites(t, nil)
 		c.failOver()
 		c.second.expectQueued("orders", "order")
 		time.AfterFunc(time.Second, t.cutOff(c.second))
@@ -74,7 +98,7 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 func TestReturnedSiteServesWithoutItsReplica(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		c := startChainOfSites(t)
+		c := startChainOfSites(t, nil)
 		c.second.process.Kill()
 		c.first.process.Kill()
 		start(c.first)
@@ -83,12 +107,47 @@ func TestReturnedSiteServesWithoutItsReplica(t *testing.T) {
 
 		c.hub.process.Kill()
 		start(c.hub)
-		began := time.Now()
-		c.hub.publish("orders", "later")
-		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("the send took %v of simulated time", took)
-		}
+		c.hub.publishWithin(3*time.Second, "orders")
 	})
+}
+
+// publishWithin sends a message, which must be accepted within a simulated time.
+func (r *router) publishWithin(limit time.Duration, name string) {
+	r.t.Helper()
+	began := time.Now()
+	r.publish(name, "later")
+	if took := time.Since(began); took > limit {
+		r.t.Errorf("the send to %s took %v of simulated time, want at most %v", name, took, limit)
+	}
+}
+
+// QUEUE 2.7: each site has a replica of a queue that is live at the other.
+func TestWaitForAReplicaEndsEarly(t *testing.T) {
+	t.Parallel()
+	for name, steps := range map[string]func(p sitePair){
+		"it is online": func(p sitePair) { start(p.first) },
+		"it starts too": func(p sitePair) {
+			p.second.process.Kill()
+			start(p.first, p.second)
+		},
+		"it is forgotten": func(p sitePair) {
+			p.second.process.Kill()
+			start(p.first)
+			manager := p.hub.agent(p.t)
+			manager.await("knownBroker", "A:broker", attributes{"starting": true})
+			p.hub.awaitOffline(p.second)
+			manager.must("FORGET", "knownBroker", "B:broker", nil)
+		},
+	} {
+		simulated(t, name, func(t *simulation) {
+			p := startSitePair(t, nil, []string{replicatedSection("queue", "invoices")})
+			p.first.awaitReplica("invoices", 0)
+			time.Sleep(savedAfter)
+			p.first.process.Kill()
+			steps(p)
+			p.hub.publishWithin(5*time.Second, "orders")
+		})
+	}
 }
 
 // QUEUE 2.7: a cluster's new leader waits for the other site only if the cluster has had no leader lately.
@@ -134,10 +193,6 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		time.Sleep(time.Minute)
 		leader := c.awaitLeader()
 		leader.process.Kill()
-		began := time.Now()
-		follower(c, leader).publish("orders", "later")
-		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("the send took %v of simulated time", took)
-		}
+		follower(c, leader).publishWithin(10*time.Second, "orders")
 	})
 }

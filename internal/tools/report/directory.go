@@ -83,6 +83,11 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 				b.text("broker"), b.text("router"), b.number("awaitedCount")), "give every member of the cluster the same queues, topics and templates")
 			continue
 		}
+		if b.isTrue("starting") {
+			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has just started and has not reached a site with its replicas, so its clients wait",
+				b.text("broker"), b.text("router")), "repeat this check in 15 seconds")
+			continue
+		}
 		next := s.forgetStep(b.text("name"))
 		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
 			next = "qdstat " + member.targetOption() + " --cluster"

@@ -27,6 +27,8 @@ func TestDoctorSuggestsAStepForAnAwaitedBroker(t *testing.T) {
 		"next: qdmanage -d E forget --name 'A:my broker'   #": offlineBroker,
 		"at least 30s, so clients wait for 2 of its queues, topics and templates\n        next: qdstat -d E --cluster": offlineBroker +
 			`, "brokerCluster": {"attributeNames": ["name", "broker", "status"], "results": [["c", "my broker", "STALLED"]]}`,
+		"has not reached a site with its replicas, so its clients wait\n        next: repeat this check": `"knownBroker": {
+			"attributeNames": ["name", "router", "broker", "starting", "awaitedCount"], "results": [["A:main", "A", "main", true, 2]]}`,
 	} {
 		var out strings.Builder
 		healthy, err := Doctor(t.Context(), routerWith(t, "", tables).open, "$management", Options{Now: time.Now}, &out)
