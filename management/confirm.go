@@ -24,7 +24,7 @@ const (
 	maxHeldReplies = 1000
 )
 
-const unconfirmedWarning = "not every router has confirmed the name yet, so it may not work everywhere at once; qdstat --doctor shows unreachable routers"
+const unconfirmedWarning = "not every router has confirmed the name yet, so it may not work everywhere at once; qdstat --doctor shows unreachable routers and brokers"
 
 const followerWarning = "this router is not its cluster's leader, and a template works only while the leader has it: create it at every member"
 

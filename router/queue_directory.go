@@ -99,9 +99,6 @@ func (d *queueDirectory) reconcile() {
 	d.update()
 	names, all := d.changed, d.changedAll
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
-	for _, b := range d.hosted {
-		d.updateReplicaWait(b)
-	}
 	if all || len(names) > 0 {
 		d.updateMerges()
 	}
@@ -166,9 +163,13 @@ func (d *queueDirectory) update() {
 		if c.Forgotten {
 			d.purgeUnsupported()
 		}
-		if again = c.Lists; again {
+		if c.Lists {
 			d.listsChanged()
 		}
+		for _, b := range d.hosted {
+			d.updateReplicaWait(b)
+		}
+		again = c.Lists || len(d.changedHosts) > 0
 	}
 	if at := d.names.Due(); at != d.dueAt {
 		if d.timer != nil {

@@ -178,7 +178,6 @@ func (r *Router) RemoveBroker(broker string) {
 		d := &r.queues
 		b := d.hostedBroker(broker)
 		delete(d.hosted, broker)
-		d.endReplicaWait(b)
 		maps.DeleteFunc(d.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, &e, nil)

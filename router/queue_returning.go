@@ -23,10 +23,15 @@ type replicaWait struct {
 }
 
 // AwaitReplicas blocks while one of this router's brokers must not serve clients, because a replica may have been promoted in its place.
-// That takes 15 s at most, and ends with ctx. It returns the epochs of the broker's names that are replaced.
+// That takes 15 s at most, and ends with ctx. It returns the epochs of the broker's names that are replaced. Calls for one broker must not
+// overlap.
 func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map[directory.Key]uint32) {
+	var b *hostedBroker
 	var ended <-chan struct{}
-	r.callCore(func(r *core) { ended = r.queues.beginReplicaWait(r.queues.hostedBroker(broker)) })
+	r.callCore(func(r *core) {
+		b = r.queues.hostedBroker(broker)
+		ended = r.queues.beginReplicaWait(b)
+	})
 	select {
 	case <-ended:
 	case <-ctx.Done():
@@ -34,7 +39,7 @@ func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map
 	}
 	replaced = map[directory.Key]uint32{}
 	r.callCore(func(r *core) {
-		r.queues.reconcile() // for a broker that was just described
+		r.queues.endReplicaWait(b)
 		for name, s := range r.queues.standings {
 			if name.broker == broker && s.Replaced {
 				replaced[name.key] = s.Epoch
@@ -44,21 +49,18 @@ func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map
 	return replaced
 }
 
-// beginReplicaWait begins a broker's wait unless it has one, and returns a channel that is closed at its end.
+// beginReplicaWait begins a broker's wait, and returns a channel that is closed at its end.
 func (d *queueDirectory) beginReplicaWait(b *hostedBroker) <-chan struct{} {
-	if b.wait != nil {
-		return b.wait.ended
-	}
 	w := &replicaWait{ended: make(chan struct{})}
 	b.wait, w.limit = w, d.r.after(replicaPatience, func() {
-		if b.states && w.awaited != "" {
+		if w.awaited != "" {
 			d.r.logf("ROUTER_CORE", Warning, "Clients are admitted to %v, which has not reached %v for %v. If the replicas there were promoted, "+
 				"keep clients away from this site until it has reconnected. If that broker is gone permanently, run: %s",
 				b.Host, w.awaited, replicaPatience, ForgetCommand(w.awaited))
 		}
 		d.endReplicaWait(b)
 	})
-	d.updateReplicaWait(b)
+	d.scheduleReconcile()
 	return w.ended
 }
 

@@ -95,8 +95,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case isTemporaryNode(name):
 	case away != nil && d.names.IsStarting(away):
-		router, _ := away.Host.Names()
-		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
+		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached a site whose replicas may have been promoted",
 			s.noun, name, replicaPatience, away.Host)}
 	case away != nil && d.names.IsFollower(away):

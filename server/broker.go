@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"qdrouter/amqp"
@@ -96,8 +97,10 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 
 // newBrokerConnector returns a connector that reaches an embedded broker through a pipe.
 func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
-	var c *connector
-	c = &connector{
+	admitted := make(chan struct{})
+	admit := sync.OnceFunc(func() { close(admitted) })
+	return &connector{
+		admitted:    admitted,
 		identity:    "broker/" + name,
 		name:        "broker " + name,
 		hostPort:    "broker " + name,
@@ -110,11 +113,10 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		failover:    newFailover(target{defaultScheme, "in-process", name}),
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
-			c.awaitsReplicas.Store(true)
-			proceed := s.awaitReplicas(ctx, name, b)
-			if c.awaitsReplicas.Store(false); !proceed {
+			if !s.awaitReplicas(ctx, name, b) {
 				return nil
 			}
+			admit()
 			ours, theirs := transport.NewPipe()
 			served := make(chan struct{})
 			go func() {
@@ -134,7 +136,6 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 			return out.Serve(ctx, ours, id, name, opened)
 		},
 	}
-	return c
 }
 
 // awaitReplicas blocks while a broker that has just started may have been replaced by another site, and then hands over the queues that
@@ -219,14 +220,40 @@ func (s *Server) closeBrokers() {
 	}
 }
 
+// admissionPatience is how long a client of a listener of role broker waits for a broker that is starting. A longer wait would let clients
+// that have given up take the connections that the other site needs.
+const admissionPatience = 2 * time.Second
+
+// admittingBroker returns the broker with the given name, or nil. For one that has not passed awaitReplicas, it returns a placeholder that
+// refuses clients.
+func (s *Server) admittingBroker(name string) *broker.Broker {
+	s.mu.Lock()
+	m := s.brokers[name]
+	if m == nil {
+		s.mu.Unlock()
+		return nil
+	}
+	b, link := m.Broker, m.connector
+	s.mu.Unlock()
+	if link == nil {
+		return b
+	}
+	select {
+	case <-link.admitted:
+		return b
+	case <-time.After(admissionPatience):
+		why := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: link.name + isStarting} // clients reconnect after this one
+		return broker.Elsewhere(name, func() (string, uint16, error) { return "", 0, why })
+	}
+}
+
+const isStarting = " is not connected: it is starting, and may wait for the sites with its replicas"
+
 // brokerHandler returns the function that passes an authenticated connection of a listener of role broker to the named broker.
 // Policy applies to these connections too.
 func (s *Server) brokerHandler(name string) func(net.Conn, *router.ConnOptions) error {
 	return func(nc net.Conn, o *router.ConnOptions) error {
-		if b := s.Broker(name); b != nil && b.Where() == nil && !s.awaitReplicas(s.ctx, name, b) {
-			return net.ErrClosed
-		}
-		b := s.Broker(name) // it may have changed during the wait
+		b := s.admittingBroker(name)
 		if b == nil {
 			return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "there is no broker " + name}
 		}

@@ -171,8 +171,10 @@ func (m *embeddedBroker) notReady() string {
 			return why + ", and is loading its queues"
 		}
 	}
-	if m.connector.awaitsReplicas.Load() {
-		return m.connector.name + " is not connected: it waits for the sites with its replicas"
+	select {
+	case <-m.connector.admitted:
+	default:
+		return m.connector.name + isStarting
 	}
 	if !m.connector.connected() {
 		return m.connector.name + " is not connected"

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -58,7 +57,7 @@ type connector struct {
 	quit   <-chan struct{}    // closed to stop further attempts
 	done   chan struct{}      // closed when run has returned
 
-	awaitsReplicas atomic.Bool // it leads to an embedded broker, and is in Server.awaitReplicas
+	admitted <-chan struct{} // of an embedded broker: closed once it may serve clients
 
 	mu        sync.Mutex // guards the fields below, which management reads
 	failover  *failover

@@ -13,33 +13,52 @@ import (
 // convergence of the routes.
 const ReplicaPatience = 15_000
 
+// listDelay is how long a wait outlasts the contact with a replica. When the route to a router returns, its old records count again before
+// its new list has arrived.
+const listDelay = 1000
+
 // A ReplicaWait is the brokers that may have been promoted in place of one that starts.
 type ReplicaWait struct {
 	d        *Directory
 	own      ID
-	replicas []*list // sorted by host
+	replicas []awaitedReplica // sorted by host
+}
+
+type awaitedReplica struct {
+	*list
+	until int64 // 0 until this router has heard from it
 }
 
 // AwaitReplicas begins the wait of a list's broker for those that have a replica of one of its live queues. It leaves out those that have
-// been online lately, and all if the list itself has, as before an election.
+// just gone offline, and all if the list itself has, as before an election.
 func (d *Directory) AwaitReplicas(id ID) *ReplicaWait {
 	w, l := &ReplicaWait{d: d, own: id}, d.lists[id]
 	if l == nil || len(l.Logs) == 0 || d.isOnline(id) || d.wasJustOnline(l) {
 		return w
 	}
 	for _, o := range d.lists {
-		if !d.wasJustOnline(o) && !d.hearsFrom(o) && d.hasReplicaOf(o, l) {
-			w.replicas = append(w.replicas, o)
+		if !d.wasJustOnline(o) && d.hasReplicaOf(o, l) {
+			w.replicas = append(w.replicas, awaitedReplica{list: o})
 		}
 	}
-	slices.SortFunc(w.replicas, func(a, b *list) int { return cmp.Compare(a.Host, b.Host) })
+	slices.SortFunc(w.replicas, func(a, b awaitedReplica) int { return cmp.Compare(a.Host, b.Host) })
 	return w
 }
 
-// Awaited returns a broker that this router has not heard from during the wait, or "" if the wait is over. It must be called after each
-// [Directory.Update].
+// Awaited returns a broker that is still waited for, or "" if the wait is over. It must be called after each [Directory.Update], and
+// before [Directory.Due].
 func (w *ReplicaWait) Awaited() queuelink.Host {
-	w.replicas = slices.DeleteFunc(w.replicas, func(o *list) bool { return o.forgotten || w.d.hearsFrom(o) || w.d.isOnline(w.own) })
+	d := w.d
+	w.replicas = slices.DeleteFunc(w.replicas, func(o awaitedReplica) bool {
+		return o.forgotten || (o.until != 0 && o.until <= d.Now()) || d.isOnline(w.own)
+	})
+	for i := range w.replicas {
+		o := &w.replicas[i]
+		if o.until == 0 && d.hearsFrom(o.list) {
+			o.until = d.Now() + listDelay
+		}
+		d.wakeAt(o.until)
+	}
 	if len(w.replicas) == 0 {
 		return ""
 	}

@@ -20,86 +20,87 @@ func TestAwaitedReplica(t *testing.T) {
 		a.update()
 	}
 	for name, c := range map[string]struct {
-		steps func(n *network, a, b *router)
-		want  string
+		steps   func(n *network, a, b *router)
+		want    string
+		delayed bool // the wait ends after listDelay
 	}{
-		"restart": {func(_ *network, a, _ *router) { restart(a) }, "B"},
-		"second restart": {func(_ *network, a, _ *router) {
+		"restart": {steps: func(_ *network, a, _ *router) { restart(a) }, want: "B"},
+		"second restart": {steps: func(_ *network, a, _ *router) {
 			restart(a)
 			restart(a)
-		}, "B"},
-		"no state file": {func(_ *network, a, _ *router) {
+		}, want: "B"},
+		"no state file": {steps: func(_ *network, a, _ *router) {
 			a.restart(nil)
 			begin(a)
-		}, ""},
-		"replica starts too": {func(_ *network, a, b *router) {
+		}},
+		"replica starts too": {delayed: true, steps: func(_ *network, a, b *router) {
 			restart(a)
 			startsToo(a, b, a.lists[b.header.ID].version)
-		}, ""},
-		"replica starts too, and its list has not arrived": {func(_ *network, a, b *router) {
+		}},
+		"replica starts too, and its list has not arrived": {steps: func(_ *network, a, b *router) {
 			restart(a)
 			startsToo(a, b, a.lists[b.header.ID].version+1)
-		}, "B"},
-		"another leader is online": {func(_ *network, a, _ *router) {
+		}, want: "B"},
+		"another leader is online": {steps: func(_ *network, a, _ *router) {
 			restart(a)
 			a.startBroker()
-		}, ""},
-		"replica is online": {func(n *network, a, b *router) {
+		}},
+		"replica is online": {delayed: true, steps: func(n *network, a, b *router) {
 			restart(a)
 			n.connect(b, a)
-		}, ""},
-		"replica was online": {func(n *network, a, b *router) {
+		}},
+		"replica was online": {steps: func(n *network, a, b *router) {
 			restart(a)
 			n.connect(b, a)
 			b.isolate()
 			begin(a)
-		}, ""},
-		"replica is online before its list": {func(n *network, a, b *router) {
+		}},
+		"replica is online before its list": {steps: func(n *network, a, b *router) {
 			restart(a)
 			b.put(key, promoted)
 			n.dial(b, a).held = true
 			n.settle()
-		}, "B"},
-		"replica's list does not arrive": {func(n *network, a, b *router) {
+		}, want: "B"},
+		"replica's list does not arrive": {delayed: true, steps: func(n *network, a, b *router) {
 			restart(a)
 			b.put(key, promoted)
 			n.dial(b, a).held = true
 			n.settle()
 			n.wait(completeAfter)
-		}, ""},
-		"replica was forgotten": {func(_ *network, a, b *router) {
+		}},
+		"replica was forgotten": {steps: func(_ *network, a, b *router) {
 			restart(a)
 			a.mustForget(b)
-		}, ""},
-		"promotion is known": {func(_ *network, a, b *router) {
+		}},
+		"promotion is known": {steps: func(_ *network, a, b *router) {
 			b.put(key, promoted)
 			restart(a)
-		}, ""},
-		"replica of another queue": {func(_ *network, a, b *router) {
+		}},
+		"replica of another queue": {steps: func(_ *network, a, b *router) {
 			b.put(key, Entry{Role: Standby, Lineage: Lineage{Queue: 3, FromQueue: 7, From: "other log"}})
 			restart(a)
-		}, ""},
-		"a third site was promoted": {func(n *network, a, _ *router) {
+		}},
+		"a third site was promoted": {steps: func(n *network, a, _ *router) {
 			n.connect(n.add("C").put(key, promoted), a)
 			restart(a)
-		}, ""},
-		"second replica is offline": {func(n *network, a, b *router) {
+		}},
+		"second replica is offline": {steps: func(n *network, a, b *router) {
 			n.connect(n.add("C").put(key, replica), a)
 			restart(a)
 			n.connect(b, a)
-		}, "C"},
-		"election": {func(n *network, a, b *router) {
+		}, want: "C"},
+		"election": {steps: func(n *network, a, b *router) {
 			a.startBroker()
 			b.isolate()
 			n.wait(2 * ReplicaPatience)
 			a.stopBroker()
 			begin(a)
-		}, ""},
-		"long loss of a quorum": {func(n *network, a, b *router) {
+		}},
+		"long loss of a quorum": {steps: func(n *network, a, b *router) {
 			b.isolate()
 			n.wait(ReplicaPatience)
 			begin(a)
-		}, "B"},
+		}, want: "B"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t)
@@ -110,6 +111,10 @@ func TestAwaitedReplica(t *testing.T) {
 			b.put(key, replica)
 			a.stopBroker()
 			c.steps(n, a, b)
+			if first := w.Awaited(); (first != "") != (c.want != "" || c.delayed) {
+				t.Errorf("at first it waits for %q", first)
+			}
+			n.wait(listDelay)
 			if got, _ := w.Awaited().Names(); got != c.want {
 				t.Errorf("it waits for %q, want %q", got, c.want)
 			}

@@ -86,11 +86,66 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 		c := startChainOfSites(t, nil)
 		c.failOver()
 		c.second.expectQueued("orders", "order")
-		time.AfterFunc(time.Second, t.cutOff(c.second))
+		reconnect := t.cutOff(c.second)
 		start(c.first)
-		worker := dial(t, c.direct).session().requestReceiver("orders")
+		early := dial(t, c.direct)
+		early.await("the peer's close", func() bool { return early.peerClose != nil })
+		t.expectError(early.peerClose.Error, "amqp:connection:forced")
+		reconnect()
 		c.first.awaitOnline(c.first, c.second)
-		worker.check(worker.unread(), nil)
+		l := dial(t, c.direct).session().requestReceiver("orders")
+		l.await("the peer's attach", l.isAnswered)
+		l.expectRefusal()
+	})
+}
+
+// QUEUE 2.7: the hub still has the second site's old records, and passes them on before the new list.
+func TestReturnedEdgeSiteWaitsForTheNewList(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first, second := edge(t, "A", replicatedSection("queue", "orders")).join(hub), interior(t, "B").join(hub)
+		formSites(first, second)
+		start(hub, first, second)
+		first.publish("orders", "order")
+		second.awaitReplica("orders", 1)
+		time.Sleep(savedAfter)
+		first.process.Kill()
+		reconnect := t.cutOff(second)
+		second.promoteAll(true)
+		second.expectQueued("orders", "order")
+		start(first)
+		worker := first.connect(t).requestReceiver("orders")
+		reconnect()
+		hub.awaitOnline(second)
+		if early, err := first.agent(t).call("READ", "knownBroker", "A:broker", nil); !strings.Contains(fmt.Sprint(early), "{starting true}") {
+			t.Errorf("the first site does not wait any more: %v, %v", early, err)
+		}
+		first.awaitOnline(first, second)
+		second.publish("orders", "later")
+		worker.expectOnly("later")
+	})
+}
+
+// QUEUE 2.3: a broker counts as starting only while its router can be reached.
+func TestStartingNeedsARoute(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H")
+		first, second := interior(t, "A", replicatedSection("queue", "orders")).join(hub), interior(t, "B").join(hub)
+		site := edge(t, "E").join(hub)
+		formSites(first, second)
+		start(hub, first, second, site)
+		second.awaitReplica("orders", 0)
+		time.Sleep(savedAfter)
+		first.process.Kill()
+		second.process.Kill()
+		start(first)
+		site.agent(t).await("knownBroker", "A:broker", attributes{"starting": true})
+		t.cutOff(first)
+		for _, r := range []*router{hub, site} {
+			r.agent(t).await("knownBroker", "A:broker", attributes{"starting": false})
+		}
 	})
 }
 

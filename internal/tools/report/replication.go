@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"strings"
 
 	"qdrouter/internal/safetext"
 )
@@ -109,7 +110,8 @@ func (x *healthCheck) checkReplication(p *routerState) error {
 	x.applies = x.applies || bridges.Len()+p.sources.Len() > 0
 	for b := range bridges.all() {
 		if state := b.text("state"); state != "running" {
-			x.fail(p.router, fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
+			text := fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason"))
+			x.fail(p.router, strings.TrimSuffix(text, ": "), next)
 		}
 	}
 	queues, err := p.queryIfAllowed("queue", "name", "replicaState")
