@@ -91,7 +91,6 @@ func New(o Options) (*Broker, error) {
 
 // Elsewhere returns a placeholder for a broker whose queues are hosted by another cluster member. It has no queues, and refuses
 // every request with the error that where returns. A client that connects is redirected to host and port, unless host is "".
-// If the error is an [amqp.Error], the client gets that instead.
 func Elsewhere(name string, where func() (host string, port uint16, why error)) *Broker {
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
@@ -116,9 +115,6 @@ func (b *Broker) closedError() *amqp.Error {
 		return errStopped
 	}
 	host, port, why := b.elsewhere()
-	if err, ok := errors.AsType[*amqp.Error](why); ok {
-		return err
-	}
 	if host == "" {
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: why.Error()}
 	}

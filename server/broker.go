@@ -224,27 +224,26 @@ func (s *Server) closeBrokers() {
 // that have given up take the connections that the other site needs.
 const admissionPatience = 2 * time.Second
 
-// admittingBroker returns the broker with the given name, or nil. For one that has not passed awaitReplicas, it returns a placeholder that
-// refuses clients.
-func (s *Server) admittingBroker(name string) *broker.Broker {
+// admittingBroker returns the broker with the given name. It fails if there is none, or if that has not passed awaitReplicas.
+func (s *Server) admittingBroker(name string) (*broker.Broker, error) {
 	s.mu.Lock()
 	m := s.brokers[name]
 	if m == nil {
 		s.mu.Unlock()
-		return nil
+		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "there is no broker " + name}
 	}
 	b, link := m.Broker, m.connector
 	s.mu.Unlock()
 	if link == nil {
-		return b
+		return b, nil
 	}
 	select {
 	case <-link.admitted:
-		return b
+		return b, nil
+	case <-s.quit:
 	case <-time.After(admissionPatience):
-		why := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: link.name + isStarting} // clients reconnect after this one
-		return broker.Elsewhere(name, func() (string, uint16, error) { return "", 0, why })
 	}
+	return nil, &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: link.name + isStarting}
 }
 
 const isStarting = " is not connected: it is starting, and may wait for the sites with its replicas"
@@ -253,12 +252,12 @@ const isStarting = " is not connected: it is starting, and may wait for the site
 // Policy applies to these connections too.
 func (s *Server) brokerHandler(name string) func(net.Conn, *router.ConnOptions) error {
 	return func(nc net.Conn, o *router.ConnOptions) error {
-		b := s.admittingBroker(name)
-		if b == nil {
-			return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "there is no broker " + name}
+		b, err := s.admittingBroker(name)
+		if err != nil {
+			return err // without a frame: Proton does not reconnect after a forced close that follows a minimal open
 		}
 		peer := s.router.NewVisitor(o)
-		err := b.Serve(s.ctx, nc, peer)
+		err = b.Serve(s.ctx, nc, peer)
 		return cmp.Or(peer.Refused(), err)
 	}
 }

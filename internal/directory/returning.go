@@ -26,7 +26,7 @@ type ReplicaWait struct {
 
 type awaitedReplica struct {
 	*list
-	until int64 // 0 until this router has heard from it
+	until int64 // when a contact is checked again; 0 = there is none
 }
 
 // AwaitReplicas begins the wait of a list's broker for those that have a replica of one of its live queues. It leaves out those that have
@@ -48,14 +48,18 @@ func (d *Directory) AwaitReplicas(id ID) *ReplicaWait {
 // Awaited returns a broker that is still waited for, or "" if the wait is over. It must be called after each [Directory.Update], and
 // before [Directory.Due].
 func (w *ReplicaWait) Awaited() queuelink.Host {
-	d := w.d
+	d, now := w.d, w.d.Now()
 	w.replicas = slices.DeleteFunc(w.replicas, func(o awaitedReplica) bool {
-		return o.forgotten || (o.until != 0 && o.until <= d.Now()) || d.isOnline(w.own)
+		return o.forgotten || (o.until != 0 && o.until <= now && d.hearsFrom(o.list)) || d.isOnline(w.own)
 	})
 	for i := range w.replicas {
 		o := &w.replicas[i]
-		if o.until == 0 && d.hearsFrom(o.list) {
-			o.until = d.Now() + listDelay
+		switch {
+		case o.until > now:
+		case d.hearsFrom(o.list):
+			o.until = now + listDelay
+		default:
+			o.until = 0
 		}
 		d.wakeAt(o.until)
 	}

@@ -41,6 +41,18 @@ func TestAwaitedReplica(t *testing.T) {
 			restart(a)
 			startsToo(a, b, a.lists[b.header.ID].version+1)
 		}, want: "B"},
+		"replica announces a newer list after its old one": {steps: func(_ *network, a, b *router) {
+			restart(a)
+			startsToo(a, b, a.lists[b.header.ID].version)
+			w.Awaited()
+			startsToo(a, b, a.lists[b.header.ID].version+1)
+		}, want: "B"},
+		"contact is lost at once": {steps: func(n *network, a, b *router) {
+			restart(a)
+			n.connect(b, a)
+			w.Awaited()
+			b.isolate()
+		}, want: "B"},
 		"another leader is online": {steps: func(_ *network, a, _ *router) {
 			restart(a)
 			a.startBroker()

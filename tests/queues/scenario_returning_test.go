@@ -2,10 +2,13 @@ package queues
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // A chainOfSites is two sites, of which the first is its edge router's only path to the second.
@@ -88,9 +91,16 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 		c.second.expectQueued("orders", "order")
 		reconnect := t.cutOff(c.second)
 		start(c.first)
-		early := dial(t, c.direct)
-		early.await("the peer's close", func() bool { return early.peerClose != nil })
-		t.expectError(early.peerClose.Error, "amqp:connection:forced")
+		early, err := t.dial(c.direct)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer early.Close()
+		early.SetDeadline(time.Now().Add(5 * time.Second))
+		early.Write(amqp.HeaderAMQP[:])
+		if answer, err := io.ReadAll(early); len(answer) > 0 || err != nil {
+			t.Errorf("a client got %q and %v during the wait, want a closed socket", answer, err)
+		}
 		reconnect()
 		c.first.awaitOnline(c.first, c.second)
 		l := dial(t, c.direct).session().requestReceiver("orders")
