@@ -74,14 +74,28 @@ func (t memberTLS) authorize(ctx context.Context, c net.Conn, address string) er
 	// A client-only certificate probably belongs to an application on the member's host, but a member may use one too.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	back, err := t.dial(ctx, address)
-	if err == nil {
-		defer back.Close()
-		if member := back.(*tls.Conn); member.HandshakeContext(ctx) == nil && member.ConnectionState().PeerCertificates[0].Equal(caller) {
-			return nil
-		}
+	presented, err := t.certificateAt(ctx, address)
+	if err != nil {
+		return fmt.Errorf("the certificate is for client authentication only, and cannot be compared with that of the member at %s: %w", address, err)
 	}
-	return errors.New("the certificate is for client authentication only, and is not the one that the member presents")
+	if !presented.Equal(caller) {
+		return errors.New("the certificate is for client authentication only, and is not the one that the member presents")
+	}
+	return nil
+}
+
+// certificateAt returns the certificate that the member at an address presents.
+func (t memberTLS) certificateAt(ctx context.Context, address string) (*x509.Certificate, error) {
+	c, err := t.dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	member := c.(*tls.Conn)
+	if err := member.HandshakeContext(ctx); err != nil {
+		return nil, err
+	}
+	return member.ConnectionState().PeerCertificates[0], nil
 }
 
 func usableByServers(c *x509.Certificate) bool {

@@ -23,7 +23,7 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	if m.opt.Authorize == nil {
 		return nil
 	}
-	addresses := m.memberAddresses()
+	addresses := m.memberAddresses(h.Want)
 	if address, known := addresses[h.Member]; known {
 		if err := m.opt.Authorize(m.netCtx, c, address); err != nil {
 			m.logThrottled("caller "+h.Member, "the caller at %s claims to be member %s: %v", c.RemoteAddr(), h.Member, err)
@@ -41,8 +41,11 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	return unlistedError{h.Member, m.opt.Member}
 }
 
-// memberAddresses returns the address of each id that may connect as a member. Later sources override earlier ones.
-func (m *Member) memberAddresses() map[string]string {
+// memberAddresses returns the address of each id that may make this request as a member. Later sources override earlier ones.
+//
+// An invited router may only ask to join. If it could read the status, it would join by itself before the invitation reaches it,
+// and [Operator.Add] would fail because it is a member already.
+func (m *Member) memberAddresses(want string) map[string]string {
 	addresses := map[string]string{}
 	m.mu.Lock()
 	seen := m.peerStatuses
@@ -56,7 +59,11 @@ func (m *Member) memberAddresses() map[string]string {
 		}
 		maps.Copy(addresses, s.Addresses)
 	}
-	for _, p := range slices.Concat(m.peers(), m.invited.list(), m.opt.Members) {
+	var invited []Peer
+	if want == wantJoin {
+		invited = m.invited.list()
+	}
+	for _, p := range slices.Concat(m.peers(), invited, m.opt.Members) {
 		addresses[p.ID] = p.Address
 	}
 	return addresses

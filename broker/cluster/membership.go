@@ -10,7 +10,6 @@ import (
 // inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine its data and join as member id,
 // and waits for the answer. user is the operator who asked.
 func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
-	defer m.invited.add(Peer{id, address})()
 	s, err := m.statusAt(address)
 	if err != nil {
 		return fmt.Errorf("member %s must be running at %s: %w", id, address, err)
@@ -24,6 +23,7 @@ func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
 	if err := m.awaitCommit(node.Barrier(enqueueTimeout)); err != nil { // proves that a quorum has all entries without the invited member
 		return err
 	}
+	defer m.invited.add(Peer{id, address})()
 	_, err = m.callPeer(m.ctx, address, hello{Want: wantResync, About: id, Address: m.address(), User: user})
 	return err
 }
