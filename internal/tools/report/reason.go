@@ -147,7 +147,7 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 		return reason{}, false
 	}
 	why := reason{code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
-	why.option = "-r " + safetext.ShellWord(why.router)
+	why.option = cmp.Or(s.surveyed[why.router], &routerView{router: why.router}).targetOption()
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker

@@ -21,6 +21,8 @@ type snapshot struct {
 // A routerState holds the tables of one router that do not belong to one address. A table that the router lacks is empty.
 type routerState struct {
 	*routerView
+	surveyed map[string]*routerView // all routers of the survey, by id
+
 	older    bool // it has no blockedReason, like Qpid Dispatch 1.19
 	peers    map[string]peer
 	uplink   string       // of an edge router
@@ -104,12 +106,12 @@ func (e clientLink) isClient() bool { return !e.peer.router && !e.peer.broker }
 // takeSnapshot queries every router of the survey.
 func takeSnapshot(s *survey) *snapshot {
 	n := &snapshot{opts: s.opts, missing: slices.Clone(s.unreachable), addresses: map[string]*addressState{}, schemas: schemaCache{}}
-	surveyed := map[string]bool{}
+	surveyed := map[string]*routerView{}
 	for _, p := range s.routers {
-		surveyed[p.router] = true
+		surveyed[p.router] = p
 	}
 	for _, p := range s.routers {
-		if err := n.addRouter(&routerState{routerView: p}, surveyed); err != nil {
+		if err := n.addRouter(&routerState{routerView: p, surveyed: surveyed}); err != nil {
 			n.missing = append(n.missing, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
 		}
 	}
@@ -132,7 +134,7 @@ func (n *snapshot) address(name string) *addressState {
 }
 
 // addRouter queries one router, and adds it only if it has answered every query.
-func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err error) {
+func (n *snapshot) addRouter(s *routerState) (err error) {
 	if s.peers, err = s.routerView.peers(); err != nil {
 		return err
 	}
@@ -168,7 +170,7 @@ func (n *snapshot) addRouter(s *routerState, surveyed map[string]bool) (err erro
 	s.templates, s.topicTemplates = newTemplateSet(templates), newTemplateSet(topicTemplates)
 	n.addRefusals(s)
 	n.addEntries(s, addresses)
-	n.addLinks(s, links, surveyed)
+	n.addLinks(s, links)
 	n.addQueues(s, queues, subscriptions)
 	for t := range topics.all() {
 		a := n.address(t.text("name"))
@@ -214,7 +216,7 @@ func (a *addressState) addReported(why reason, at address) {
 	a.reasons = append(a.reasons, why)
 }
 
-func (n *snapshot) addLinks(s *routerState, links *rows, surveyed map[string]bool) {
+func (n *snapshot) addLinks(s *routerState, links *rows) {
 	option := s.targetOption()
 	for l := range links.all() {
 		at := parseAddress(l.get("owningAddr"))
@@ -229,7 +231,7 @@ func (n *snapshot) addLinks(s *routerState, links *rows, surveyed map[string]boo
 			credit: l.number("creditAvailable"), zeroCreditSeconds: l.number("zeroCreditSeconds"), ignored: joinItems(l.get("ignoredRequests")),
 			peer: s.peers[l.text("connectionId")], connection: l.text("connectionId"), option: option,
 		}
-		if !e.peer.router || !surveyed[e.peer.container] { // a router in the survey reports its own clients
+		if !e.peer.router || s.surveyed[e.peer.container] == nil { // a router in the survey reports its own clients
 			a.links = append(a.links, e)
 		}
 		if why, ok := s.blockedReason(l); ok {

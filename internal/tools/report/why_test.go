@@ -120,3 +120,17 @@ func TestUnreachableRouterComesFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestSuggestedCommandSelectsTheRouterOfTheReason(t *testing.T) {
+	hub := &routerView{router: "H"}
+	s := routerState{routerView: hub, surveyed: map[string]*routerView{"H": hub, "I": {router: "I"}, "E": {router: "E", edge: true}}}
+	for router, want := range map[string]string{"H": "-r H", "I": "-r I", "E": "-d E", "unknown": "-r unknown"} {
+		blocked, err := client.ParseJSON([]byte(`{"code": "queue-full", "router": "` + router + `"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if why, _ := s.parseReason(blocked); !strings.HasPrefix(why.nextStep(), "qdstat "+want+" --queues") {
+			t.Errorf("the step for router %s is %q, want the option %s", router, why.nextStep(), want)
+		}
+	}
+}
