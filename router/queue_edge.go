@@ -98,7 +98,7 @@ func (r *core) offerDirectory(c *Conn) {
 // needsRecord reports whether the edge router at c must be sent a record. One that gets lists needs no records about their names.
 func (c *Conn) needsRecord(rec queuelink.Record) bool {
 	if !c.exchangesLists() {
-		return rec.Kind != queuelink.Capable && rec.Kind != queuelink.Serves && rec.Kind != queuelink.Starting
+		return !rec.Kind.NeedsLists()
 	}
 	_, named := directory.KeyOf(rec)
 	return rec.Kind != queuelink.Capable && (!named || isTemporaryNode(rec.Name))
@@ -128,7 +128,7 @@ func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
 			if rec.Kind == queuelink.External && !r.queues.decidesSharing(o) {
 				return false
 			}
-			return o.conn != t.out.conn && !(rec.Kind.NeedsRoute() && o.node != nil && o.node.unreachable())
+			return o.conn != t.out.conn && !(rec.Kind.NeedsRoute() && o.unreachable())
 		})
 	}
 	for ; free > 0 && len(t.records) > 0; free-- {

@@ -50,6 +50,9 @@ type recordOrigin struct {
 	conn *Conn // to the edge router, or to the local broker that is online
 }
 
+// unreachable reports whether the origin is a router to which there is no route.
+func (o recordOrigin) unreachable() bool { return o.node != nil && o.node.unreachable() }
+
 type originKind uint8
 
 const (

@@ -100,5 +100,5 @@ func (d *queueDirectory) endReplicaWait(b *hostedBroker) {
 // isStarting reports whether a host says that it is in such a wait, and its router can be reached.
 func (d *queueDirectory) isStarting(host queuelink.Host) bool {
 	s := d.records[queuelink.Record{Kind: queuelink.Starting, Host: host}]
-	return s != nil && slices.ContainsFunc(s.origins, func(o recordOrigin) bool { return o.node == nil || !o.node.unreachable() })
+	return s != nil && slices.ContainsFunc(s.origins, func(o recordOrigin) bool { return !o.unreachable() })
 }
