@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -289,10 +290,9 @@ func TestSharedSubscriptionsThatDifferMeet(t *testing.T) {
 			consumers = append(consumers, dialAs(t, r.clients, "app").session().receiver("news", sharedSubscriber("work", false), withSelector(fmt.Sprint("n = ", i))))
 		}
 		heal()
-		time.Sleep(20 * time.Second)
-		if !slices.ContainsFunc(consumers, func(l *receiver) bool { return locked(l.conn, func() bool { return l.peerDetach != nil }) }) {
-			t.Error("both consumers are still attached")
-		}
+		rig.Eventually(t, 20*time.Second, func() bool {
+			return slices.ContainsFunc(consumers, func(l *receiver) bool { return locked(l.conn, func() bool { return l.peerDetach != nil }) })
+		}, func() string { return "both consumers are still attached" })
 	})
 }
 

@@ -246,11 +246,31 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		survivor := follower(c, leader)
 		worker := survivor.connect(t).requestReceiver("orders")
 		leader.process.Kill()
-		time.Sleep(8 * time.Second) // for the election
+		c.members = slices.DeleteFunc(c.members, func(r *router) bool { return r == leader })
+		survivor.agent(t).await("knownBroker", c.awaitLeader().id+":broker", attributes{"starting": true})
 		reconnect()
 		survivor.awaitOnline(second)
 		second.publish("orders", "later")
 		worker.expectOnly("later")
+	})
+	simulated(t, "later outage", func(t *simulation) {
+		c, second := startSites(t)
+		for _, member := range c.members {
+			member.process.Kill()
+		}
+		reconnect := t.cutOff(second)
+		start(c.members...)
+		leader := c.awaitLeader()
+		manager := leader.agent(t)
+		manager.await("knownBroker", leader.id+":broker", attributes{"starting": true})
+		reconnect()
+		second.awaitOnline(leader)
+		for _, member := range c.members {
+			if member != leader {
+				member.process.Kill()
+			}
+		}
+		second.agent(t).await("knownBroker", leader.id+":broker", attributes{"online": false, "starting": false})
 	})
 	simulated(t, "election", func(t *simulation) {
 		c, second := startSites(t)

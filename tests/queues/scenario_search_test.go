@@ -25,7 +25,7 @@ func TestBrokerReturnsDuringASearch(t *testing.T) {
 			hub.awaitOnline(late, slow)
 			hub.archive("news")
 			late.process.Terminate(t)
-			hub.agent(t).await("knownBroker", "E:broker", attributes{"online": false})
+			hub.awaitOffline(late)
 			heal := t.network.Block(simnet.Between("H", "S"))
 			s := dialAs(t, hub.clients, "archive").session()
 			l := locked(s.conn, func() *link {
@@ -159,16 +159,22 @@ func TestSearchDuringASwitchover(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		source     *amqp.Source
-		restricted bool // the standby site is a restricted edge router
+		standby    func(testing.TB, string, ...string) *router
+		restricted bool
 	}{
-		"resume": {}, "move": {source: to("sport")}, "move to a local topic": {source: to("local")},
-		"move to a restricted site": {source: to("sport"), restricted: true},
+		"resume":                         {standby: interior},
+		"move":                           {standby: interior, source: to("sport")},
+		"move to a local topic":          {standby: interior, source: to("local")},
+		"resume at an edge router":       {standby: edge},
+		"move to an edge router":         {standby: edge, source: to("sport")},
+		"move to an edge router's topic": {standby: edge, source: to("local")},
+		"move to a restricted site":      {standby: edge, source: to("sport"), restricted: true},
 	} {
-		for after := time.Duration(0); after < 400*time.Millisecond; after += 80 * time.Millisecond {
+		for after := time.Duration(0); after < 500*time.Millisecond; after += 80 * time.Millisecond {
 			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
 				hub, _ := restrictingHub(t, routerVhost("site", `"sources": "*", "targets": "*", "managementScope": "none"`))
 				live := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub)
-				standby := edge(t, "S", topicSection("local"))
+				standby := c.standby(t, "S", topicSection("local"))
 				if c.restricted {
 					standby.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "site"}))
 				} else {
@@ -214,7 +220,7 @@ func TestFormerSubscriptionReturnsAfterAMove(t *testing.T) {
 		hub.agent(t).await("topic", "sport", attributes{"subscriptionCount": 2}) // with that of startInTurn
 		early.close()
 		home.process.Kill()
-		hub.agent(t).await("knownBroker", "A:broker", attributes{"online": false})
+		hub.awaitOffline(home)
 
 		l := dialAs(t, hub.clients, "archive").session().receiver("sport", durableSubscriber("news"))
 		l.expectAttached()
