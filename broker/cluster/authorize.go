@@ -23,7 +23,7 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	if m.opt.Authorize == nil {
 		return nil
 	}
-	addresses := m.memberAddresses(h.Want)
+	addresses := m.memberAddresses(h)
 	if address, known := addresses[h.Member]; known {
 		if err := m.opt.Authorize(m.netCtx, c, address); err != nil {
 			m.logThrottled("caller "+h.Member, "the caller at %s claims to be member %s: %v", c.RemoteAddr(), h.Member, err)
@@ -43,9 +43,9 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 
 // memberAddresses returns the address of each id that may make this request as a member. Later sources override earlier ones.
 //
-// An invited router may only ask to join. If it could read the status, it would join by itself before the invitation reaches it,
-// and [Operator.Add] would fail because it is a member already.
-func (m *Member) memberAddresses(want string) map[string]string {
+// An invitation counts only for the join that answers it, which has the cluster id that the invitation brought. If the router could
+// join by itself before the invitation reaches it, [Operator.Add] would fail because it is a member already.
+func (m *Member) memberAddresses(h *hello) map[string]string {
 	addresses := map[string]string{}
 	m.mu.Lock()
 	seen := m.peerStatuses
@@ -60,7 +60,7 @@ func (m *Member) memberAddresses(want string) map[string]string {
 		maps.Copy(addresses, s.Addresses)
 	}
 	var invited []Peer
-	if want == wantJoin {
+	if h.Want == wantJoin && h.Cluster != "" {
 		invited = m.invited.list()
 	}
 	for _, p := range slices.Concat(m.peers(), invited, m.opt.Members) {

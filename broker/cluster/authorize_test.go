@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A router that is being added learns nothing that would make it join before the invitation reaches it.
-func TestInvitationAdmitsOnlyAJoin(t *testing.T) {
+// A router that is being added cannot join before the invitation has brought it the cluster id.
+func TestInvitationAdmitsOnlyItsAnswer(t *testing.T) {
 	invited := Peer{"B", "b:1"}
 	m := &Member{opt: Options{Member: "A", Members: []Peer{{"A", "a:1"}}, Authorize: func(_ context.Context, _ net.Conn, address string) error {
 		if address != invited.Address {
@@ -16,20 +16,23 @@ func TestInvitationAdmitsOnlyAJoin(t *testing.T) {
 		}
 		return nil
 	}}}
-	isUnlisted := func(want string) bool {
-		return errors.As(m.authorize(nil, &hello{Member: invited.ID, Want: want}), new(unlistedError))
+	isUnlisted := func(want, cluster string) bool {
+		return errors.As(m.authorize(nil, &hello{Member: invited.ID, Cluster: cluster, Want: want}), new(unlistedError))
 	}
 	withdraw := m.invited.add(invited)
-	if err := m.authorize(nil, &hello{Member: invited.ID, Want: wantJoin}); err != nil {
+	if err := m.authorize(nil, &hello{Member: invited.ID, Cluster: "id", Want: wantJoin}); err != nil {
 		t.Errorf("the invited router cannot join: %v", err)
 	}
+	if !isUnlisted(wantJoin, "") {
+		t.Error("the router can join before it has the invitation")
+	}
 	for _, want := range []string{wantStatus, wantRaft, wantPromote, wantRemove, wantStop} {
-		if !isUnlisted(want) {
+		if !isUnlisted(want, "id") {
 			t.Errorf("the request %q of an invited router is not refused as unlisted", want)
 		}
 	}
 	withdraw()
-	if !isUnlisted(wantJoin) {
+	if !isUnlisted(wantJoin, "id") {
 		t.Error("a withdrawn invitation still admits the router")
 	}
 }
