@@ -248,6 +248,7 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		leader.process.Kill()
 		c.members = slices.DeleteFunc(c.members, func(r *router) bool { return r == leader })
 		survivor.agent(t).await("knownBroker", c.awaitLeader().id+":broker", attributes{"starting": true})
+		time.Sleep(7 * time.Second) // the other site stays away for much of the wait
 		reconnect()
 		survivor.awaitOnline(second)
 		second.publish("orders", "later")
