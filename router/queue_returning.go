@@ -12,7 +12,7 @@ import (
 // A broker that starts may have been replaced by a replica at another site, and its router may be the only path to that site. It therefore
 // stays offline until that site has been heard from, for a limited time (QUEUE 2.7). No other router takes part in that decision.
 
-const replicaPatience = directory.ReplicaPatience * time.Millisecond
+const replicaPatience = queuelink.ReplicaPatience * time.Millisecond
 
 // A replicaWait keeps one of this router's brokers offline.
 type replicaWait struct {

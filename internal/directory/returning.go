@@ -9,10 +9,6 @@ import (
 
 // This file decides whether a broker that starts may have been replaced while it was offline (QUEUE 2.7).
 
-// ReplicaPatience is how many milliseconds such a broker waits for its replicas. It outlasts the longest delay of a connector and the
-// convergence of the routes.
-const ReplicaPatience = 15_000
-
 // listDelay is how long a wait outlasts the contact with a replica. When the route to a router returns, its old records count again before
 // its new list has arrived.
 const listDelay = 1000
@@ -83,7 +79,7 @@ func (d *Directory) isStarting(l *list) bool {
 }
 
 func (d *Directory) wasJustOnline(l *list) bool {
-	return l.wasOnline && d.Now()-l.offlineSince < ReplicaPatience
+	return l.wasOnline && d.Now()-l.offlineSince < queuelink.ReplicaPatience
 }
 
 // hearsFrom reports whether a list would show a promotion, as far as waiting can tell. A host may be online before its list has arrived.

@@ -1,6 +1,10 @@
 package directory
 
-import "testing"
+import (
+	"testing"
+
+	"qdrouter/internal/queuelink"
+)
 
 // QUEUE 2.7: A's broker has stopped, and its router is about to start it again. B has the replica.
 func TestAwaitedReplica(t *testing.T) {
@@ -104,13 +108,13 @@ func TestAwaitedReplica(t *testing.T) {
 		"election": {steps: func(n *network, a, b *router) {
 			a.startBroker()
 			b.isolate()
-			n.wait(2 * ReplicaPatience)
+			n.wait(2 * queuelink.ReplicaPatience)
 			a.stopBroker()
 			begin(a)
 		}},
 		"long loss of a quorum": {steps: func(n *network, a, b *router) {
 			b.isolate()
-			n.wait(ReplicaPatience)
+			n.wait(queuelink.ReplicaPatience)
 			begin(a)
 		}, want: "B"},
 	} {

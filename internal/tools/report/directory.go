@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
@@ -86,7 +86,7 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		}
 		if b.isTrue("starting") {
 			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has just started and has not reached a site with its replicas, so its clients wait",
-				b.text("broker"), b.text("router")), fmt.Sprintf("repeat this check in %d seconds", directory.ReplicaPatience/1000))
+				b.text("broker"), b.text("router")), fmt.Sprintf("repeat this check in %d seconds", queuelink.ReplicaPatience/1000))
 			continue
 		}
 		next := s.forgetStep(b.text("name"))
