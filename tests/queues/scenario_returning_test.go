@@ -3,12 +3,15 @@ package queues
 import (
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/tests/internal/rig"
 )
 
 // A chainOfSites is two sites, of which the first is its edge router's only path to the second.
@@ -27,12 +30,31 @@ func startChainOfSites(t *simulation, firstSettings attributes) chainOfSites {
 	c.hub.awaitOnline(c.first, c.second)
 	c.hub.publish("orders", "order")
 	c.second.awaitReplica("orders", 1)
-	time.Sleep(savedAfter)
+	awaitSavedReplica("orders", c.first, c.second, c.hub)
 	return c
 }
 
-// savedAfter is the simulated time after which a router's state file has a change.
-const savedAfter = 2 * time.Second
+// awaitSavedReplica waits until the state file of each router has a queue and its replica.
+func awaitSavedReplica(queue string, routers ...*router) {
+	for _, r := range routers {
+		r.t.Helper()
+		var err error
+		rig.Eventually(r.t, patience, func() bool {
+			saved := directory.New(directory.Config{Router: r.id, Now: func() int64 { return time.Now().UnixMilli() }})
+			var file []byte
+			if file, err = os.ReadFile(r.stateFile()); err == nil {
+				err = saved.Load(file)
+			}
+			name := saved.Resolve(queue)
+			has := func(role directory.Role) bool {
+				return slices.ContainsFunc(name.Holders, func(h directory.Holder) bool { return h.Role == role })
+			}
+			return err == nil && name != nil && has(directory.Live) && has(directory.Standby)
+		}, func() string {
+			return fmt.Sprintf("the state file of %s lacks %s or its replica: %v", r.id, queue, err)
+		})
+	}
+}
 
 // QUEUE 2.7: the first site's own routers reconnect before the promoted site does.
 func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
@@ -45,7 +67,7 @@ func TestReturnedSiteWaitsForItsReplica(t *testing.T) {
 			reconnect := t.cutOff(c.second)
 			for range starts - 1 {
 				start(c.first)
-				time.Sleep(savedAfter)
+				time.Sleep(2 * time.Second) // it crashes during its wait, after it could have written its state file
 				c.first.process.Kill()
 			}
 			start(c.first)
@@ -119,7 +141,7 @@ func TestReturnedEdgeSiteWaitsForTheNewList(t *testing.T) {
 		start(hub, first, second)
 		first.publish("orders", "order")
 		second.awaitReplica("orders", 1)
-		time.Sleep(savedAfter)
+		awaitSavedReplica("orders", first, second)
 		first.process.Kill()
 		reconnect := t.cutOff(second)
 		second.promoteAll(true)
@@ -147,7 +169,7 @@ func TestStartingNeedsARoute(t *testing.T) {
 		formSites(first, second)
 		start(hub, first, second, site)
 		second.awaitReplica("orders", 0)
-		time.Sleep(savedAfter)
+		awaitSavedReplica("orders", first)
 		first.process.Kill()
 		second.process.Kill()
 		start(first)
@@ -207,7 +229,8 @@ func TestWaitForAReplicaEndsEarly(t *testing.T) {
 		simulated(t, name, func(t *simulation) {
 			p := startSitePair(t, nil, []string{replicatedSection("queue", "invoices")})
 			p.first.awaitReplica("invoices", 0)
-			time.Sleep(savedAfter)
+			awaitSavedReplica("orders", p.first, p.second)
+			awaitSavedReplica("invoices", p.first, p.second)
 			p.first.process.Kill()
 			steps(p)
 			p.hub.publishWithin(5*time.Second, "orders")
@@ -224,7 +247,7 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		start(append([]*router{second}, c.members...)...)
 		c.awaitLeader().publish("orders", "order")
 		second.awaitReplica("orders", 1)
-		time.Sleep(savedAfter)
+		awaitSavedReplica("orders", c.members...)
 		return c, second
 	}
 	follower := func(c *cluster, leader *router) *router {
@@ -242,12 +265,10 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		second.expectQueued("orders", "order")
 		reconnect := t.cutOff(second)
 		start(c.members...)
-		leader := c.awaitLeader()
-		survivor := follower(c, leader)
+		survivor := follower(c, c.awaitLeader())
 		worker := survivor.connect(t).requestReceiver("orders")
-		leader.process.Kill()
-		c.members = slices.DeleteFunc(c.members, func(r *router) bool { return r == leader })
-		survivor.agent(t).await("knownBroker", c.awaitLeader().id+":broker", attributes{"starting": true})
+		successor := c.failOver()
+		survivor.agent(t).await("knownBroker", successor.id+":broker", attributes{"starting": true})
 		time.Sleep(7 * time.Second) // the other site stays away for much of the wait
 		reconnect()
 		survivor.awaitOnline(second)
