@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/bindstate"
 )
 
 // CheckInvariants returns an error that lists every broken invariant of the router's state, or nil. It is meant for tests: it
@@ -150,15 +151,15 @@ func (k *invariantCheck) checkBindings() {
 	holds := make(map[*addressEntry]int)
 	for name, bindings := range k.queues.bindings {
 		for b := range bindings {
-			k.require(b.name == name && !b.closed, b, "a registered binding must have its name and be open")
+			k.require(b.name == name && !b.isClosed(), b, "a registered binding must have its name and be open")
 			k.require(!b.client.removed, b, "it must end with its link")
 			owner := b.client.binding
-			if b.anonymous != nil {
+			if b.Kind == bindstate.Anonymous {
 				owner = b.client.conn.anonymous.byLink[b.client][name]
 			}
 			k.require(owner == b, b, "its link must refer back to it")
-			k.require(!b.waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
-			k.require(b.relay == "" || len(b.links) == 1, b, "a relay must have one broker link")
+			k.require(b.State != bindstate.Waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
+			k.require(b.Kind != bindstate.Relay || len(b.links) == 1, b, "a relay must have one broker link")
 			if b.entry != nil {
 				holds[b.entry]++
 			}
@@ -250,7 +251,7 @@ func (k *invariantCheck) checkLink(l *link) {
 		}
 	}
 	if x := l.brokerLink; x != nil && !x.retired {
-		k.require(!x.binding.closed && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
+		k.require(!x.binding.isClosed() && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
 	}
 	if l.closed {
 		k.require(l.counts.Unsettled == 0 && l.counts.Undelivered == 0, l, "a closed link must have no deliveries")

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A router without a state file cannot know whether its network has topics, as at its first start after an upgrade. It must not delay all
@@ -33,8 +34,8 @@ func (r *core) holdSubscriber(l *link, a *amqp.Attach, name string) bool {
 	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(name) != nil || r.opts.DefaultDistribution != Balanced {
 		return false
 	}
-	b := r.newClientBinding(l, a, name)
-	b.search = searchRunning // it does not reconcile
+	b := r.newClientBinding(bindstate.Receiver, l, a, name)
+	b.State = bindstate.Held
 	r.join.held[b] = struct{}{}
 	return true
 }
@@ -42,7 +43,7 @@ func (r *core) holdSubscriber(l *link, a *amqp.Attach, name string) bool {
 // isHolding reports whether a subscriber of a name is held.
 func (r *core) isHolding(name string) bool {
 	for b := range r.queues.bindings[name] {
-		if _, held := r.join.held[b]; held {
+		if b.State == bindstate.Held {
 			return true
 		}
 	}
@@ -62,7 +63,7 @@ func (r *core) releaseSubscribers() {
 		}
 		delete(r.join.held, b)
 		removeFromSet(r.queues.bindings, b.name, b)
-		b.closed, b.client.binding = true, nil
+		b.State, b.client.binding = bindstate.Closed, nil
 		r.handleAttach(b.client, b.pendingAttach, nil)
 		r.scheduleFlush(b.client.conn)
 	}

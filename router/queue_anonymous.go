@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/router/internal/bindstate"
 )
 
 // An anonymous sender gets a binding for each queue that it sends to (QUEUE 3.5), so each queue has its own flow control
@@ -79,7 +80,7 @@ func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute
 		if s.count > 0 && s.count%maxAnonymous == 0 {
 			s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load() != round })
 		}
-		b = r.newBinding(l, name)
+		b = r.newBinding(bindstate.Anonymous, l, name)
 		b.anonymous = &anonymousRoute{}
 		if s.byLink == nil {
 			s.byLink = map[*link]map[string]*queueBinding{}

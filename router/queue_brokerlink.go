@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A brokerLink is the link that a router attaches towards an embedded broker for one client link. Messages pass from in
@@ -75,7 +76,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	b.links = append(b.links, x)
 	r.withConnLocked(to, func(*lockedConn, *batch) {
 		link.brokerLink = x
-		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.relay != "", anonymous: b.anonymous != nil}
+		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
 		}
@@ -155,7 +156,7 @@ func (b *queueBinding) publishLinks() {
 		}
 	}
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		if b.anonymous != nil {
+		if b.Kind == bindstate.Anonymous {
 			b.anonymous.links = usable
 		} else if d := b.client.direct; d != nil {
 			d.links, d.attaching = usable, len(usable) < len(b.links)

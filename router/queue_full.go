@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A shard with a hard limit may refuse an anonymous sender's message only if no other shard has space (QUEUE 3.5). A lack of credit
@@ -34,15 +35,14 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
 			return
 		}
-		binding := x.binding
-		b.post(event{kind: eventCall, call: func(*core) { binding.passFull() }})
+		b.post(event{kind: eventCall, call: func(*core) { x.binding.passFull() }})
 	}
 }
 
 // shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
 // has messages that an anonymous sender has left at a hard limit; see detachWhenIdle.
 func (b *queueBinding) shardLinks() []*brokerLink {
-	if b.closed {
+	if b.isClosed() {
 		return slices.DeleteFunc(slices.Clone(b.leftLinks), func(x *brokerLink) bool { return x.ended })
 	}
 	return b.links
@@ -57,10 +57,10 @@ func (b *queueBinding) passFull() {
 	for _, x := range links {
 		switch {
 		case !x.up || !b.isSender():
-		case b.relay != "":
+		case b.Kind == bindstate.Relay:
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())
-		case b.anonymous != nil:
+		case b.Kind == bindstate.Anonymous:
 			x.passOthersFull(links)
 		}
 	}
@@ -85,7 +85,7 @@ func (x *brokerLink) passOthersFull(links []*brokerLink) {
 		x.setSpaceAt("")
 	case x.grace == nil:
 		x.grace = b.r.after(shardGrace, func() {
-			if !b.closed { // otherwise the messages block no sender
+			if !b.isClosed() { // otherwise the messages block no sender
 				x.setSpaceAt("")
 				b.passFull()
 			}

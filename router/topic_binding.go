@@ -10,21 +10,20 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A client's link to a topic has a queueBinding, as a link to a queue has. The broker keeps the subscription. This file has what the
 // client's router adds: the client's identity, and finding and ending durable subscriptions under the client's policy (QUEUE 7).
 
-// A subscriptionSearch is how far a binding has got in looking for the client's durable subscription. It is also
-// searchRunning while the binding ends a subscription.
-type subscriptionSearch uint8
-
-const (
-	searchNotStarted subscriptionSearch = iota
-	searchRunning
-	searchBlocked // the subscription is new, and waits until all brokers of its topic can answer
-	searchDone
-)
+// subscriberState is the part of a queueBinding that only a topic's receiver uses.
+type subscriberState struct {
+	searchStale bool                      // the directory has changed since the search began, or a host of the topic has not answered it
+	subscribed  bool                      // all online hosts have had the subscription
+	requests    int                       // counts the calls of askAndWait
+	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
+	foundAt     map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
+}
 
 // lockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
 // still be on its way to the broker.
@@ -41,7 +40,9 @@ func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.
 }
 
 // isSubscriber reports whether the link receives from a topic.
-func (b *queueBinding) isSubscriber() bool { return b.topic && !b.isSender() && b.relay == "" }
+func (b *queueBinding) isSubscriber() bool {
+	return b.Topic && !b.isSender() && b.Kind != bindstate.Relay
+}
 
 func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
@@ -51,13 +52,13 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	if b.search == searchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) {
-		b.search = searchNotStarted
+	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) {
+		b.Search = bindstate.NotSearched
 	}
 	switch {
-	case b.search == searchBlocked, b.pendingAttach != nil && len(b.links) == 0 && q.Offline(true) != nil:
+	case b.Search == bindstate.SearchBlocked, b.pendingAttach != nil && len(b.links) == 0 && q.Offline(true) != nil:
 		b.useBrokerLinks(nil)
-	case b.isDurableSubscriber() && b.search == searchNotStarted && len(hosts) > 0:
+	case b.isDurableSubscriber() && b.Search == bindstate.NotSearched && len(hosts) > 0:
 		b.findExisting(hosts)
 	default:
 		b.useBrokerLinks(slices.DeleteFunc(hosts, b.subscribing.defers))
@@ -84,7 +85,7 @@ func (b *queueBinding) lacksBroker() bool {
 // hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the
 // deletion of the topic at this one.
 func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
-	if !b.isSubscriber() || b.template || isTemporaryNode(b.name) {
+	if !b.isSubscriber() || b.Template || isTemporaryNode(b.name) {
 		return false
 	}
 	primary := b.r.queues.lookupTopic(b.name).Used(true)
@@ -100,7 +101,7 @@ func (c *Conn) mayReceive(full string) bool {
 // revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
 // search all topics is allowed to learn that.
 func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
-	return b.relay != "" && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
+	return b.Kind == bindstate.Relay && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
 		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.mayReceive(answer.Source.Address.V)
 }
 
@@ -113,8 +114,8 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 // and binds the link to its topic. It refuses the link if none is found or policy forbids the topic. JMS clients unsubscribe by
 // such an attach and a closing detach.
 func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
-	b := r.newClientBinding(l, a, "")
-	b.topic, b.resumed, b.foundAt = true, true, map[queuelink.Host]string{}
+	b := r.newClientBinding(bindstate.Resumer, l, a, "")
+	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
 	names := r.queues.names
 	b.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
@@ -162,7 +163,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		answer(errNeverConnected)
 		return true
 	}
-	if b == nil || b.closed || b.pendingAttach != nil || !b.isDurableSubscriber() {
+	if b == nil || b.isClosed() || b.pendingAttach != nil || !b.isDurableSubscriber() {
 		return false
 	}
 	topic := r.queues.lookupTopic(b.name)
@@ -186,7 +187,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 			return topics[host] != b.name && a.failedWith(errUnauthorized)
 		})
 		err := answers.failure()
-		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && !b.resumed {
+		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
 			err = nil // one of several consumers has left
 		}
 		answer(err)

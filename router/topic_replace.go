@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A pendingSubscription is a durable subscriber's attach between the search and the answer. Its steps that can be undone come
@@ -92,7 +93,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
 	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
-		b.search, b.searchStale = searchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
+		b.Search, b.searchStale = bindstate.SearchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}
@@ -144,7 +145,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	attaching := b.retry != nil || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
 	p := b.subscribing
 	switch {
-	case b.closed || attaching || b.search == searchRunning:
+	case b.isClosed() || attaching || b.Search == bindstate.Searching:
 	case p != nil && len(p.present) > 0:
 		p.present = nil
 		b.reconcile()
@@ -199,7 +200,7 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 				finish(nil)
 			case topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V):
 				finish(nil)
-			case b.closed:
+			case b.isClosed():
 				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})
 			default:
 				ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { finish(answers.failure()) })
@@ -269,14 +270,14 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 // askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
 // has closed, or has made a later request.
 func (b *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	b.search = searchRunning
+	b.Search = bindstate.Searching
 	b.requests++
 	request := b.requests
 	b.r.askBrokers(b.client, b.requested, asker, topics, func(answers brokerAnswers) {
-		if b.closed || b.requests != request {
+		if b.isClosed() || b.requests != request {
 			return
 		}
-		b.search = searchDone
+		b.Search = bindstate.Searched
 		done(answers)
 		b.reconcile()
 	})

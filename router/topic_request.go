@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // This file asks brokers about a durable subscription, and evaluates their answers (QUEUE 7.4).
@@ -163,7 +164,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
-		} else if b := client.binding; b != nil && b.resumed { // it has no request yet
+		} else if b := client.binding; b != nil && b.Kind == bindstate.Resumer { // it has no request yet
 			markAsInspection(source)
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}

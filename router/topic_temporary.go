@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A temporary queue or topic is a node at an embedded broker that ends with the client's link that created it (QUEUE 8). Its name
@@ -60,8 +61,8 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	}
 	name := queuelink.TemporaryName(RandomName(), topic, host)
 	a.Target.Address = amqp.Some("amqp:/" + name)
-	b := r.newClientBinding(l, a, name)
-	b.creates, b.topic = host, topic
+	b := r.newClientBinding(bindstate.Creator, l, a, name)
+	b.host, b.Topic = host, topic
 	r.queues.created[name] = b
 	b.reconcile()
 	return true
@@ -71,19 +72,19 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 // at the nearest one.
 func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
-	if d.route(b.creates) == nil {
-		b.creates = cmp.Or(d.nearestHost(), b.creates)
+	if d.route(b.host) == nil {
+		b.host = cmp.Or(d.nearestHost(), b.host)
 	}
-	if d.route(b.creates) == nil {
+	if d.route(b.host) == nil {
 		b.useBrokerLinks(nil)
 	} else {
-		b.useBrokerLinks([]queuelink.Host{b.creates})
+		b.useBrokerLinks([]queuelink.Host{b.host})
 	}
 }
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
 func (b *queueBinding) hasLocalCreator() bool {
-	return b.r.queues.created[b.name] != nil && b.creates == ""
+	return b.r.queues.created[b.name] != nil && b.Kind != bindstate.Creator
 }
 
 // awaitsLocalCreator reports whether that link is about to create the node again. The end of its former broker link deletes the node,

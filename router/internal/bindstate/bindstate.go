@@ -1,0 +1,174 @@
+// Package bindstate decides how a link is bound to an embedded queue or topic (QUEUE 3). It has no clock and no locks: the router
+// describes what it knows about the link's name in [Facts], calls [Machine.Decide], and carries out the [Action].
+package bindstate
+
+// A Kind is the purpose of a binding. It never changes.
+type Kind uint8
+
+// The kinds.
+const (
+	Sender    Kind = iota // a client's sender with a target address
+	Receiver              // a client's receiver; at a topic, a subscriber
+	Resumer               // a receiver without a source, which resumes a durable subscription
+	Anonymous             // one address of a client's anonymous sender
+	Creator               // the sender that keeps a temporary node in existence
+	Relay                 // another router's broker link, which this router extends by one hop
+)
+
+// A State says where a link's messages go.
+//
+//	New      -> Held                 the router does not know yet whether the name is a topic
+//	New      -> Direct, Waypoint
+//	Direct  <-> Waypoint             the name becomes shared or is deleted, and the reverse
+//	any      -> Closed
+type State uint8
+
+// The states.
+const (
+	New      State = iota // no decision has been made
+	Held                  // the attach waits, and is later handled from the start by another binding or none
+	Direct                // the link uses broker links, or waits for a host to come online
+	Waypoint              // the link is bound to the address table
+	Closed
+)
+
+// A Search is how far a subscriber has got in asking the brokers about its durable subscription. It is independent of the [State],
+// because broker links may be attached between two requests.
+//
+//	NotSearched -> Searching <-> Searched -> SearchBlocked -> NotSearched
+type Search uint8
+
+// The steps of a search.
+const (
+	NotSearched   Search = iota
+	Searching            // a request is under way, to find a subscription or to end one
+	SearchBlocked        // the subscription is new, and waits until all brokers of its topic can answer
+	Searched
+)
+
+// A Node is what has last served a binding's name.
+type Node struct {
+	Topic    bool // a topic, and not a queue
+	Template bool // a template, and not a declared queue or topic
+	Served   bool // it still does, so the kind of the name is known
+}
+
+// A Machine is the part of a binding that decides its next action.
+type Machine struct {
+	Kind   Kind
+	State  State
+	Search Search
+	Node
+}
+
+// A Listing is what the queue directory says about a name.
+type Listing uint8
+
+// The listings.
+const (
+	Unlisted Listing = iota
+	Awaited          // no broker lists it, and the configuration says to wait for one
+	Queue
+	Topic
+	TwoKinds // a queue at one broker and a topic at another
+)
+
+// Facts are what a decision depends on besides the [Machine].
+type Facts struct {
+	Listing     Listing
+	Shared      bool // a waypoint serves the name (QUEUE 4.2)
+	Unbalanced  bool // the name is an ordinary address again, and that is not balanced
+	Unreachable bool // there is no route to a relay's host
+	HasLinks    bool // the binding has broker links
+	NeedsTopic  bool // the source is a subscription that a queue cannot keep
+	Selective   bool // the link browses or has a selector, which only a broker link supports
+}
+
+// An Action is the result of a decision.
+type Action uint8
+
+// The actions. Those whose names start with Fail refuse or detach the link.
+const (
+	Keep            Action = iota // nothing changes
+	KeepLinks                     // the broker links stay and no others are attached, as with a removed link route (RT L4)
+	UseHosts                      // one broker link for each online host of the name
+	UseCreatingHost               // one broker link to the host of the temporary node, or to its replacement
+	AwaitBroker                   // no broker link until a broker lists the name
+	AwaitOneKind                  // no broker link until the name is only a queue or only a topic
+	UseWaypoint                   // the link moves to the address table
+	Close                         // the binding ends, and the link's next message is routed like any other
+
+	FailLinkLost
+	FailNoRoute
+	FailTwoKinds
+	FailNoLongerTopic
+	FailNotATopic
+	FailShared
+	FailQueueDeleted
+	FailTopicDeleted
+)
+
+// Decide returns what the router must do with the binding.
+func (m Machine) Decide(f Facts) Action {
+	switch {
+	case m.State == Closed, m.State == Held, m.Search == Searching:
+		return Keep
+	case m.Kind == Creator:
+		return UseCreatingHost
+	case m.Kind == Relay && f.Unreachable:
+		return FailLinkLost
+	case m.Kind == Relay:
+		return Keep
+	case f.Listing == Unlisted, f.Listing == Awaited:
+		return m.decideUnlisted(f)
+	case f.Listing != TwoKinds:
+		return m.decideListed(f.Listing == Topic, f)
+	case m.KeepsKind():
+		return m.decideListed(m.Topic, f)
+	case m.Kind == Anonymous:
+		return AwaitOneKind
+	}
+	return FailTwoKinds
+}
+
+// KeepsKind reports whether the binding stays with its queue or topic while the name has [TwoKinds].
+func (m Machine) KeepsKind() bool { return m.Served || m.Kind == Resumer }
+
+func (m Machine) decideListed(topic bool, f Facts) Action {
+	boundToTopic := m.Topic && !m.Template && m.Kind != Anonymous
+	switch {
+	case !topic && boundToTopic:
+		return FailNoLongerTopic
+	case !topic && f.NeedsTopic:
+		return FailNotATopic
+	case f.Shared:
+		return m.withoutBrokerLinks(f, FailShared)
+	}
+	return UseHosts
+}
+
+func (m Machine) decideUnlisted(f Facts) Action {
+	switch named := m.Kind != Anonymous; {
+	case named && m.Template && f.HasLinks:
+		return KeepLinks
+	case named && m.Template:
+		return FailNoRoute
+	case named && m.Topic:
+		return FailTopicDeleted
+	case f.Listing == Awaited:
+		return AwaitBroker
+	}
+	return m.withoutBrokerLinks(f, FailQueueDeleted)
+}
+
+// withoutBrokerLinks moves a link to the address table. The result is failure if the link browses or has a selector, or if the address
+// that takes the queue's place is not balanced: the queue's entry in the table would keep it so.
+func (m Machine) withoutBrokerLinks(f Facts, failure Action) Action {
+	switch {
+	case m.Kind == Anonymous:
+		return Close
+	case f.Selective, f.Unbalanced:
+		return failure
+	}
+	return UseWaypoint
+}

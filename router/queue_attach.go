@@ -1,0 +1,141 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// This file has the attach frames of a binding: those of its broker links, and the answer to its client (QUEUE 3.1, 3.2).
+
+// queueSourceOptions returns the fields of a source that a queue or topic may apply, or nil if none is set.
+func queueSourceOptions(s *amqp.Source) *amqp.Source {
+	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() && !queuelink.IsDurable(s) && !queuelink.IsShared(s) {
+		return nil
+	}
+	return &amqp.Source{
+		Filter: s.Filter.Clone(), DistributionMode: s.DistributionMode, DefaultOutcome: s.DefaultOutcome.Clone(),
+		Durable: s.Durable, Capabilities: s.Capabilities.Clone(),
+	}
+}
+
+// sourceInForce returns the parts of a source that the queue or topic honours.
+func (b *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
+	if b.Topic {
+		return queuelink.TopicSourceInForce(asked)
+	}
+	return queuelink.SourceInForce(asked)
+}
+
+// brokerAttach returns the attach frame for a broker link to host.
+func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
+	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
+	user := queuelink.UserProperties(b.client.conn.quotaUser())
+	if b.isSender() {
+		if b.Kind == bindstate.Creator {
+			user = b.client.topicClient(nil, queuelink.Create).Properties(b.client.conn.quotaUser())
+		} else if b.Topic {
+			user = b.client.topicClient(nil, "").Properties(b.client.conn.quotaUser())
+		}
+		source := &amqp.Source{}
+		if b.Kind == bindstate.Anonymous {
+			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
+		}
+		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: b.withKind(user)}
+	}
+	source := &amqp.Source{}
+	if b.requested != nil {
+		source = b.sourceInForce(b.requested)
+	}
+	if b.Topic {
+		client := b.client.topicClient(source, "")
+		if b.subscribing != nil {
+			client.Attempt = b.subscribing.attempt
+		}
+		user = client.Properties(b.client.conn.quotaUser())
+	}
+	source.Address = where
+	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(user)}
+}
+
+// withKind adds the kind of the name to a broker link's properties. A template may cover a stored queue of the other kind.
+func (b *queueBinding) withKind(properties amqp.Raw) amqp.Raw {
+	if b.Template {
+		return properties
+	}
+	return queuelink.WithExpectedKind(properties, b.Topic)
+}
+
+// attachReply returns the reply to the pending attach. far is the reply that a broker link has received, or nil. A relay needs far,
+// and passes on its termini and properties.
+func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
+	a, l := b.pendingAttach, b.client
+	reply := b.r.attachReply(a)
+	reply.OfferedCapabilities = queuelink.OfferedOnLink(a)
+	switch {
+	case b.Kind == bindstate.Relay:
+		reply.Source, reply.Target, reply.Properties = far.Source, far.Target, far.Properties
+	case l.in != nil && b.Topic:
+		reply.Target = queuelink.TopicTargetInForce(a.Target)
+	case l.in != nil:
+		reply.Target = queuelink.TargetInForce(a.Target)
+	default:
+		reply.Source = b.sourceInForce(a.Source)
+		if b.Topic && far != nil { // a stored queue may have a name that a topic template covers
+			reply.Source.Durable, reply.Source.ExpiryPolicy = far.Source.Durable, far.Source.ExpiryPolicy
+		}
+		reply.RcvSettleMode.V = a.RcvSettleMode.Or(amqp.RcvSettleModeFirst) // the queue settles once the receiver has sent its outcome
+		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
+	}
+	reply.MaxMessageSize.V = l.maxMessageSize()
+	return reply
+}
+
+// replyFits reports whether the client can take the reply to its pending attach, if there is one.
+func (b *queueBinding) replyFits() bool {
+	if b.pendingAttach == nil {
+		return true
+	}
+	reply := b.attachReply(nil)
+	s := b.client.conn.lock()
+	defer s.unlock()
+	return b.client.l.TakesAnswer(reply)
+}
+
+// replyToAttach sends attachReply if an attach is pending, and fails the link if the reply is too large.
+func (b *queueBinding) replyToAttach(far *amqp.Attach) {
+	a, l, r := b.pendingAttach, b.client, b.r
+	if a == nil {
+		return
+	}
+	reply := b.attachReply(far)
+	fits := true
+	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
+		if s.dead || l.l.Session.Ended() || l.closed {
+			return // the event for the link's end follows
+		}
+		if fits = l.l.TakesAnswer(reply); !fits {
+			return
+		}
+		b.pendingAttach = nil
+		l.l.Attach(reply)
+		s.recordTermini(l, a)
+		l.up = true
+		s.refreshDirect(l, work)
+	})
+	if !fits {
+		b.fail(errReplyTooLarge)
+	} else if b.pendingAttach == nil {
+		r.logAttach(l, a)
+	}
+}
+
+// replyIfUnavailable answers the pending attach if there is no broker link: the client need not wait for a queue that is unavailable.
+// A receiver does wait for a topic, and for a name that may turn out to be one.
+func (b *queueBinding) replyIfUnavailable() {
+	if b.isSubscriber() {
+		b.confirmSubscription(nil)
+	} else if len(b.links) == 0 && (b.Served || b.isSender()) {
+		b.replyToAttach(nil)
+	}
+}

@@ -1,0 +1,138 @@
+package router
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// reconcile updates the binding to match the directory. Package bindstate decides how.
+func (b *queueBinding) reconcile() {
+	q, facts := b.observe()
+	switch action := b.Decide(facts); action {
+	case bindstate.Keep:
+	case bindstate.KeepLinks:
+		if b.isSubscriber() {
+			b.confirmSubscription(nil)
+		}
+	case bindstate.UseHosts:
+		b.useHosts(q)
+	case bindstate.UseCreatingHost:
+		b.reconcileCreator()
+	case bindstate.AwaitBroker, bindstate.AwaitOneKind:
+		b.Served = false
+		b.useBrokerLinks(nil)
+	case bindstate.UseWaypoint:
+		b.Served = false
+		b.useWaypoint()
+	case bindstate.Close:
+		b.close()
+	default:
+		b.fail(b.failureOf(action, q))
+	}
+}
+
+// observe returns what serves the binding's name, which may be nil, and the facts for a decision. If the name has two kinds, a binding
+// that knows its own gets only the brokers of that one.
+func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
+	d := &b.r.queues
+	if b.Kind == bindstate.Relay {
+		return nil, bindstate.Facts{Unreachable: d.route(b.host) == nil}
+	}
+	switch q = d.lookup(b.name); {
+	case q == nil:
+		f.Listing = bindstate.Unlisted
+	case len(q.Holders) == 0:
+		f.Listing = bindstate.Awaited
+	case q.OtherKind() != nil:
+		f.Listing = bindstate.TwoKinds
+		if b.KeepsKind() {
+			q = q.AsKind(b.Topic)
+		}
+	case q.IsTopic():
+		f.Listing = bindstate.Topic
+	default:
+		f.Listing = bindstate.Queue
+	}
+	f.Shared = q != nil && len(q.Holders) > 0 && d.isShared(q)
+	if q == nil || f.Shared {
+		v, ordinary := b.ordinaryAddress()
+		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced, b.isSelective()
+	}
+	f.HasLinks = len(b.links) > 0
+	f.NeedsTopic = b.requested != nil && queuelink.NeedsTopic(b.requested)
+	return q, f
+}
+
+// failureOf returns the error for an action that refuses or detaches the link. q is the result of observe.
+func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *amqp.Error {
+	deleted := func(format string) *amqp.Error {
+		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(format, b.name)}
+	}
+	switch action {
+	case bindstate.FailNoRoute:
+		return errNoRoute
+	case bindstate.FailTwoKinds:
+		return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: describeTwoKinds(b.name, &q.Holders[0], q.OtherKind())}
+	case bindstate.FailNoLongerTopic:
+		return deleted("%q is no longer a topic")
+	case bindstate.FailNotATopic:
+		return queuelink.NotATopic(b.name)
+	case bindstate.FailShared:
+		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
+				"an older router or a multicast address shares the queue's name", b.name)}
+	case bindstate.FailQueueDeleted:
+		return deleted("the queue %q was deleted, or its broker forgotten")
+	case bindstate.FailTopicDeleted:
+		return deleted("the topic %q was deleted, or its broker forgotten")
+	}
+	return errLinkLost
+}
+
+// useHosts binds the link to the online hosts of the queue or topic q.
+func (b *queueBinding) useHosts(q *directory.Name) {
+	if b.Topic != q.IsTopic() { // the links were attached for the other kind
+		for _, x := range slices.Clone(b.links) {
+			x.retire()
+		}
+	}
+	b.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, Served: true}
+	if b.isSubscriber() {
+		b.reconcileSubscriber(q)
+	} else {
+		b.useBrokerLinks(b.r.queues.onlineHosts(q, b.name, b.isSender()))
+	}
+}
+
+// useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host. It attaches none while a
+// retry is pending.
+func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
+	if b.State != bindstate.Direct {
+		b.leaveWaypoint()
+	}
+	if len(hosts) == 0 {
+		b.missingSince = time.Time{}
+	}
+	for _, x := range slices.Clone(b.links) {
+		switch {
+		case b.r.queues.route(x.host) == nil:
+			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is unreachable"})
+		case !slices.Contains(hosts, x.host):
+			x.retire()
+		}
+	}
+	for _, host := range hosts {
+		mayAttach := b.retry == nil && !b.isClosed() && b.Search != bindstate.Searching
+		if mayAttach && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
+			b.attachBrokerLink(host, b.brokerAttach(host))
+		}
+	}
+	b.passFull() // the hosts can change while the links do not
+	b.replyIfUnavailable()
+}

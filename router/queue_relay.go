@@ -1,0 +1,27 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// relayToBroker extends a broker link that another router has attached by one hop towards its broker.
+func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
+	b := r.newBinding(bindstate.Relay, l, to.Queue)
+	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
+	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
+		b.fail(errNoRoute)
+		return
+	}
+	if l.in != nil {
+		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
+	} else {
+		b.requested = queueSourceOptions(b.pendingAttach.Source)
+	}
+	if q := r.queues.lookup(to.Queue); q != nil {
+		b.Template = q.Template
+	}
+	b.leaveWaypoint()
+	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.pendingAttach.Source, Target: b.pendingAttach.Target, Properties: b.pendingAttach.Properties})
+}

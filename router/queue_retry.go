@@ -1,0 +1,78 @@
+package router
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// This file decides whether a client's link outlives the end of a broker link, and when the router attaches again (QUEUE 3.4).
+
+// The range of the exponential backoff between attempts to attach a broker link.
+const (
+	minBrokerLinkBackoff = 20 * time.Millisecond
+	maxBrokerLinkBackoff = 2 * time.Second
+)
+
+func nextBackoff(last time.Duration) time.Duration {
+	return min(max(2*last, minBrokerLinkBackoff), maxBrokerLinkBackoff)
+}
+
+// creatorPatience is how long a link waits for a temporary node to be created again. Its creator may be in its longest backoff.
+const creatorPatience = 2 * maxBrokerLinkBackoff
+
+// linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
+// retry with backoff. Otherwise, and always for a relay, it ends the binding.
+func (b *queueBinding) linkFailed(err *amqp.Error) {
+	if err.Condition != amqp.ErrCondNotFound {
+		b.missingSince = time.Time{}
+	} else if b.missingSince.IsZero() {
+		b.missingSince = time.Now()
+	}
+	switch {
+	case b.isClosed():
+	case b.Kind == bindstate.Relay:
+		b.fail(err)
+	case !b.survives(err) && b.Kind == bindstate.Anonymous:
+		b.close() // the next message tries again
+	case !b.survives(err):
+		b.fail(err)
+	case b.retry == nil:
+		b.backoff = nextBackoff(b.backoff)
+		b.retry = b.r.after(b.backoff, func() {
+			b.retry = nil
+			b.reconcile()
+		})
+		fallthrough
+	default:
+		b.replyIfUnavailable()
+	}
+}
+
+// survives reports whether the client's link stays attached when a broker link ends with err.
+func (b *queueBinding) survives(err *amqp.Error) bool {
+	switch err.Condition {
+	case amqp.ErrCondResourceDeleted:
+		if isTemporaryNode(b.name) {
+			return b.awaitsLocalCreator()
+		}
+		return !b.Template && !b.isSubscriber() // another attach would create the queue again
+	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
+		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
+	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
+		return isTemporaryNode(b.name) && b.Kind != bindstate.Anonymous && time.Since(b.missingSince) < creatorPatience &&
+			(b.pendingAttach == nil || b.hasLocalCreator())
+	}
+	return isOutage(err)
+}
+
+// isOutage reports whether a broker link has ended with an error that may pass. err may be nil.
+func isOutage(err *amqp.Error) bool {
+	return err != nil && slices.Contains([]amqp.Symbol{
+		queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
+		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced,
+	}, err.Condition)
+}
