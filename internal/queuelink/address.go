@@ -33,17 +33,21 @@ const addressPrefix = "$broker/"
 // Prefix returns the link route prefix that covers every link to the host.
 func (h Host) Prefix() string { return addressPrefix + string(h) }
 
-// An Address is the terminus address of a broker link. Exactly one of Queue and Client is set.
+// An Address is the terminus address of a broker link. Exactly one of Queue, Client and Claimant is set.
 type Address struct {
-	Host   Host
-	Queue  string // the link sends to this queue or receives from it
-	Client string // the link is the control link for this client's transactions
+	Host     Host
+	Queue    string // the link sends to this queue or receives from it
+	Client   string // the link is the control link for this client's transactions
+	Claimant string // the link carries the claims of the consumer with this binding
 }
 
 // String returns the address as it appears in a terminus.
 func (a Address) String() string {
 	if a.Client != "" {
 		return a.Host.Prefix() + "/txn/" + a.Client
+	}
+	if a.Claimant != "" {
+		return a.Host.Prefix() + "/claims/" + a.Claimant
 	}
 	return a.Host.Prefix() + "/queue/" + a.Queue
 }
@@ -65,6 +69,8 @@ func ParseAddress(s string) (a Address, ok bool) {
 		a.Queue = name
 	case "txn":
 		a.Client = name
+	case "claims":
+		a.Claimant = name
 	default:
 		return a, false
 	}

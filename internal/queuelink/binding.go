@@ -1,0 +1,102 @@
+package queuelink
+
+import "qdrouter/amqp"
+
+// Resume is the capability that a broker link desires if its router can resume it after a loss (QUEUE 9.1). Older routers do not pass
+// on desired capabilities, so a broker sees it only if the whole path supports it.
+const Resume amqp.Symbol = "qd.resume"
+
+// ResumeCapabilities is the desired-capabilities field of such a link.
+var ResumeCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{Resume}))
+
+// The conditions with which a router detaches a broker link whose client may still be attached (QUEUE 9.2).
+const (
+	PathLost   amqp.Symbol = "qd:path-lost"   // the next router may wait for the link's successor
+	ClientLost amqp.Symbol = "qd:client-lost" // a router has waited already
+)
+
+// IsLoss reports whether a detach has one of those conditions. err may be nil.
+func IsLoss(err *amqp.Error) bool {
+	return err != nil && (err.Condition == PathLost || err.Condition == ClientLost)
+}
+
+// SendInDoubt is the condition of a rejected message that may have been stored.
+const SendInDoubt amqp.Symbol = "qd:send-in-doubt"
+
+// A LinkID identifies one broker link in the network.
+type LinkID struct {
+	Binding string // random; the same for all broker links of one client link and queue
+	Serial  uint64 // counts the binding's broker links
+}
+
+// A Binding is the link property by which a broker link names the client link that it serves.
+type Binding struct {
+	LinkID
+	Generation uint64 // counts the losses; a link replaces those of lower generations
+	Router     string // the id of the client's router
+	Process    uint64 // differs for each start of that router
+	Claims     bool   // the consumer gets no messages until its claims have arrived
+	Leaving    bool   // the client has detached; the link only completes its outcomes, and creates nothing
+}
+
+const (
+	propertyBinding amqp.Symbol = "qd.binding"
+	propertyStore   amqp.Symbol = "qd.store"
+)
+
+// AddTo returns link properties with the binding added.
+func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
+	return withProperty(properties, propertyBinding, amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving})
+}
+
+// maxBindingText bounds the length of a binding's id and of its router's id, in bytes.
+const maxBindingText = 256
+
+// ParseBinding reads the result of [Binding.AddTo]. ok is false if the link names no valid binding.
+func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
+	f := propertyFields(properties, propertyBinding)
+	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
+	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
+	b.Claims, b.Leaving = field[bool](f, 5), field[bool](f, 6)
+	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {
+		return Binding{}, false
+	}
+	return b, true
+}
+
+// A Store is the link property with which a broker agrees to resume a link. It says which brokers can answer for that link later.
+type Store struct {
+	ID       string   // the same for all members of a cluster, and after a restart
+	Lineages []string // names that the queue shares with its replicas at other sites
+}
+
+// AddTo returns link properties with the store added.
+func (s Store) AddTo(properties amqp.Raw) amqp.Raw {
+	fields := amqp.List{s.ID}
+	for _, name := range s.Lineages {
+		fields = append(fields, name)
+	}
+	return withProperty(properties, propertyStore, fields)
+}
+
+// ParseStore reads the result of [Store.AddTo]. The id is "" if the link cannot be resumed.
+func ParseStore(properties amqp.Raw) (s Store) {
+	f := propertyFields(properties, propertyStore)
+	s.ID = field[string](f, 0)
+	for i := 1; i < len(f); i++ {
+		s.Lineages = append(s.Lineages, field[string](f, i))
+	}
+	return s
+}
+
+// HasMessagesOf reports whether a queue has the messages of another under the same numbers: it is the same queue, or a replica.
+func (s Store) HasMessagesOf(other Store) bool {
+	for _, name := range s.Lineages {
+		for _, otherName := range other.Lineages {
+			if name == otherName {
+				return true
+			}
+		}
+	}
+	return s.ID != "" && s.ID == other.ID
+}

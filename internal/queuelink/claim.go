@@ -1,0 +1,98 @@
+package queuelink
+
+import (
+	"encoding/binary"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// The delivery tags of a consumer's broker link identify the messages. After the link's loss, the router claims those that its client
+// has had, and the broker answers each claim with a delivery that has no content (QUEUE 9.4).
+
+const (
+	// ConsumerGrace is how long a consumer's messages, groups and active role wait for it after a loss.
+	ConsumerGrace = 2 * time.Second
+	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
+	NodeGrace = time.Minute
+)
+
+// A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
+type Mark struct {
+	Seq   uint64
+	Stamp uint64 // the arrival time in Unix milliseconds, and the flags below
+	Group uint64 // the hash of its group; 0 = none
+}
+
+// The flags in [Mark.Stamp].
+const (
+	Suspect uint64 = 1 << 63 // the message was sent as a possible redelivery
+	Claimed uint64 = 1 << 62 // the delivery answers a claim
+)
+
+// Arrived returns the arrival time of the message.
+func (m Mark) Arrived() int64 { return int64(m.Stamp &^ (Suspect | Claimed)) }
+
+const (
+	markSize   = 24
+	markTagMin = 8 + 8 + 4
+	// MaxMarkTag is the largest size of a delivery tag with a mark.
+	MaxMarkTag = markTagMin + 8
+)
+
+// AppendTag appends the delivery tag of a message. behind is how many of the link's deliveries, including this one, have no stored
+// outcome yet.
+func (m Mark) AppendTag(b []byte, behind uint32) []byte {
+	b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.Seq), m.Stamp)
+	b = binary.LittleEndian.AppendUint32(b, behind)
+	if m.Group != 0 {
+		b = binary.LittleEndian.AppendUint64(b, m.Group)
+	}
+	return b
+}
+
+// ParseTag reads the result of [Mark.AppendTag]. The sequence number is 0 if the tag has no mark.
+func ParseTag(tag []byte) (m Mark, behind uint32) {
+	if len(tag) < markTagMin {
+		return m, 0
+	}
+	m.Seq, m.Stamp = binary.LittleEndian.Uint64(tag), binary.LittleEndian.Uint64(tag[8:])
+	if len(tag) >= MaxMarkTag {
+		m.Group = binary.LittleEndian.Uint64(tag[markTagMin:])
+	}
+	return m, binary.LittleEndian.Uint32(tag[16:])
+}
+
+// EmptyMessage is the content of a delivery that answers a claim.
+var EmptyMessage = []byte{0, 0x53, amqp.CodeValue, 0x40}
+
+// Claims is the encoding of the marks that a consumer claims. A mark without a sequence number claims only its group, and gets no
+// answer.
+type Claims []byte
+
+// Add appends a claim.
+func (c Claims) Add(m Mark) Claims {
+	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(c, m.Seq), m.Stamp), m.Group)
+}
+
+// Cut returns the first claim and the others. c must not be empty.
+func (c Claims) Cut() (Mark, Claims) {
+	return Mark{binary.LittleEndian.Uint64(c), binary.LittleEndian.Uint64(c[8:]), binary.LittleEndian.Uint64(c[16:])}, c[markSize:]
+}
+
+// claimsHead starts a message whose body is a data section with a 32-bit length.
+const claimsHead = "\x00\x53\x75\xb0"
+
+// Message returns the message that carries the claims.
+func (c Claims) Message() []byte {
+	return append(binary.BigEndian.AppendUint32([]byte(claimsHead), uint32(len(c))), c...)
+}
+
+// ParseClaims reads the result of [Claims.Message]. The claims share its memory.
+func ParseClaims(message []byte) (Claims, *amqp.Error) {
+	const start = len(claimsHead) + 4
+	if len(message) < start || string(message[:len(claimsHead)]) != claimsHead || (len(message)-start)%markSize != 0 {
+		return nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is no list of claims"}
+	}
+	return Claims(message[start:]), nil
+}

@@ -1,0 +1,162 @@
+package queuelink
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// The router numbers the unsettled messages of a sender's broker link from 1, in their delivery tags. After the link's loss it asks the
+// broker which of the numbers it has enqueued (QUEUE 9.3).
+
+const (
+	// SendPatience is how long a router holds a message that no broker takes or answers for.
+	SendPatience = time.Minute
+	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
+	SendMemory = 10 * time.Minute
+)
+
+// numberTagSize is the size of a delivery tag with a number. Other tags of a router have 8 bytes.
+const numberTagSize = 7
+
+const resentFlag = 1 << (8*numberTagSize - 1)
+
+// AppendNumber appends the delivery tag of a numbered message. resent says that a broker may have had it in memory before.
+func AppendNumber(b []byte, number uint64, resent bool) []byte {
+	if resent {
+		number |= resentFlag
+	}
+	return binary.LittleEndian.AppendUint64(b, number)[:len(b)+numberTagSize]
+}
+
+// ParseNumber reads the result of [AppendNumber]. The number is 0 if the tag has none.
+func ParseNumber(tag []byte) (number uint64, resent bool) {
+	if len(tag) != numberTagSize {
+		return 0, false
+	}
+	number = uint64(binary.LittleEndian.Uint32(tag)) | uint64(binary.LittleEndian.Uint32(tag[3:]))<<24
+	return number &^ resentFlag, number&resentFlag != 0
+}
+
+// Numbers is a set of message numbers. It keeps a bounded number of ranges, and says which lower numbers it no longer knows about.
+type Numbers struct {
+	known  uint64 // the set says nothing about this number and lower ones
+	ranges []numberRange
+}
+
+type numberRange struct{ first, last uint64 }
+
+// maxRanges exceeds the gaps that the messages of a link's credit window can have between them.
+const maxRanges = 256
+
+// UnknownNumbers is the set that says nothing about any number.
+var UnknownNumbers = Numbers{known: math.MaxUint64}
+
+// Add adds a number, which is usually the highest.
+func (s *Numbers) Add(n uint64) {
+	if last := len(s.ranges) - 1; last >= 0 && s.ranges[last].last+1 == n {
+		s.ranges[last].last = n
+		return
+	}
+	i, found := s.search(n)
+	if found || n <= s.known {
+		return
+	}
+	s.ranges = slices.Insert(s.ranges, i, numberRange{n, n})
+	if len(s.ranges) > maxRanges {
+		s.known = s.ranges[0].last
+		s.ranges = slices.Delete(s.ranges, 0, 1)
+	}
+}
+
+func (s *Numbers) search(n uint64) (int, bool) {
+	return slices.BinarySearchFunc(s.ranges, n, func(r numberRange, n uint64) int {
+		switch {
+		case r.last < n:
+			return -1
+		case r.first > n:
+			return 1
+		}
+		return 0
+	})
+}
+
+// Has reports whether the set has a number, and whether that answer is reliable.
+func (s *Numbers) Has(n uint64) (has, known bool) {
+	_, has = s.search(n)
+	return has, n > s.known
+}
+
+// IsEmpty reports whether no number was ever added.
+func (s *Numbers) IsEmpty() bool { return s.known == 0 && len(s.ranges) == 0 }
+
+// Clone returns a copy that shares no memory with s.
+func (s *Numbers) Clone() Numbers { return Numbers{s.known, slices.Clone(s.ranges)} }
+
+// Append appends the encoding of the set: the distances between its bounds, as varints.
+func (s *Numbers) Append(b []byte) []byte {
+	b = binary.AppendUvarint(b, s.known)
+	previous := s.known
+	for _, r := range s.ranges {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, r.first-previous), r.last-r.first)
+		previous = r.last
+	}
+	return b
+}
+
+// ParseNumbers reads the result of [Numbers.Append]. A malformed set gives [UnknownNumbers].
+func ParseNumbers(b []byte) (s Numbers) {
+	var bounds []uint64
+	for sum := uint64(0); len(b) > 0; {
+		distance, n := binary.Uvarint(b)
+		if n <= 0 || sum+distance < sum {
+			return UnknownNumbers
+		}
+		sum += distance
+		bounds, b = append(bounds, sum), b[n:]
+	}
+	if len(bounds)%2 == 0 {
+		return UnknownNumbers
+	}
+	s.known = bounds[0]
+	for r := range slices.Chunk(bounds[1:], 2) {
+		s.ranges = append(s.ranges, numberRange{r[0], r[1]})
+	}
+	return s
+}
+
+// An Inquiry is the link property that asks a broker for the numbers of a lost link. The link that has it carries no messages.
+type Inquiry struct {
+	LinkID
+	Store string // the [Store.ID] that the lost link was given
+}
+
+const (
+	propertyInquiry  amqp.Symbol = "qd.inquiry"
+	propertyEnqueued amqp.Symbol = "qd.enqueued"
+)
+
+// AddTo returns link properties with the inquiry added.
+func (q Inquiry) AddTo(properties amqp.Raw) amqp.Raw {
+	return withProperty(properties, propertyInquiry, amqp.List{q.Binding, q.Serial, q.Store})
+}
+
+// ParseInquiry reads the result of [Inquiry.AddTo]. ok is false if the link is no inquiry.
+func ParseInquiry(properties amqp.Raw) (q Inquiry, ok bool) {
+	f := propertyFields(properties, propertyInquiry)
+	return Inquiry{LinkID{field[string](f, 0), field[uint64](f, 1)}, field[string](f, 2)}, f != nil
+}
+
+// WithEnqueued returns the link properties of a broker's answer to an inquiry.
+func WithEnqueued(properties amqp.Raw, s *Numbers) amqp.Raw {
+	return withProperty(properties, propertyEnqueued, s.Append(nil))
+}
+
+// ParseEnqueued reads the result of [WithEnqueued]. ok is false if the peer has not answered the inquiry.
+func ParseEnqueued(properties amqp.Raw) (s Numbers, ok bool) {
+	encoded, ok := property(properties, propertyEnqueued).([]byte)
+	return ParseNumbers(encoded), ok
+}

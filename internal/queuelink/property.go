@@ -1,0 +1,39 @@
+package queuelink
+
+import "qdrouter/amqp"
+
+// withProperty returns link properties with one more entry.
+func withProperty(properties amqp.Raw, key amqp.Symbol, value any) amqp.Raw {
+	v, _ := properties.Value()
+	m, _ := v.(amqp.Map)
+	return amqp.AppendValue(nil, append(m, amqp.MapEntry{Key: key, Value: value}))
+}
+
+// property returns the value of one link property, or nil.
+func property(properties amqp.Raw, key amqp.Symbol) any {
+	it, err := amqp.IterMap(properties)
+	if err != nil {
+		return nil
+	}
+	for k, value, ok := it.Next(); ok; k, value, ok = it.Next() {
+		if name, _ := k.Text(); string(name) == string(key) {
+			v, _ := value.Value()
+			return v
+		}
+	}
+	return nil
+}
+
+// propertyFields returns the value of a link property that is a list, or nil.
+func propertyFields(properties amqp.Raw, key amqp.Symbol) amqp.List {
+	fields, _ := property(properties, key).(amqp.List)
+	return fields
+}
+
+// field returns an element of a list, or the zero value if it is missing or has another type.
+func field[T any](fields amqp.List, i int) (v T) {
+	if i < len(fields) {
+		v, _ = fields[i].(T)
+	}
+	return v
+}
