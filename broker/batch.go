@@ -16,6 +16,8 @@ type batch struct {
 	settles   []pendingSettle
 	returns   []returnedMessage
 	callbacks []func(error) // called with nil once the batch is applied, or with the store's error
+
+	confirmations []pendingConfirmation // only in a store batch; they may be added after it is submitted
 }
 
 // A pendingAccept is the outcome that a sender is due for the deliveries first to last.
@@ -70,6 +72,8 @@ func (b *batch) reset() {
 	clear(b.settles)
 	clear(b.returns)
 	clear(b.callbacks)
+	clear(b.confirmations)
+	b.confirmations = b.confirmations[:0]
 	b.ops, b.nodes, b.messages, b.accepts = b.ops[:0], b.nodes[:0], b.messages[:0], b.accepts[:0]
 	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
 }
@@ -97,6 +101,9 @@ func (k *core) joinStoreBatch(n *node) {
 // releaseNodes records in the batch's nodes that it is no longer pending, lifts the hold for the messages that it has returned, and
 // schedules the nodes.
 func (b *batch) releaseNodes(k *core) {
+	for _, c := range b.confirmations {
+		c.l.storedOutcomes, c.l.confirming = c.outcomes, false
+	}
 	for _, n := range b.nodes {
 		n.pendingBatches--
 		n.finishReturns(b)

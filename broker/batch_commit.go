@@ -16,7 +16,11 @@ func (k *core) submitBatches() bool {
 		return false
 	}
 	if slow {
-		k.storeBatch.offerNewMessages()
+		if k.storeBatch.needsSync() {
+			k.storeBatch.offerNewMessages()
+			k.extendReaches()
+			k.writeLedger()
+		}
 		k.recordEvents(k.storeBatch)
 		b := k.storeBatch
 		k.storeBatch = k.newBatch()

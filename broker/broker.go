@@ -60,6 +60,7 @@ func New(o Options) (*Broker, error) {
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
 	k.records = map[string]*node{}
+	k.resumption.init()
 	k.configured, k.inherited, k.volatile = map[string]*Template{}, map[string]*Template{}, map[string]bool{}
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
@@ -127,8 +128,14 @@ func (b *Broker) recoverFrom(s Store) error {
 	k := b.lock()
 	k.state.Memory = b.opts.Memory
 	k.updateMemoryLimit()
+	suspects := map[queue.ID]bool{}
 	err := s.Load(func(ops []queue.Op) error {
 		k.state.Apply(ops)
+		for i := range ops {
+			if m := ops[i].Message; m != nil && m.Suspect {
+				suspects[ops[i].Queue] = true
+			}
+		}
 		return nil
 	})
 	if err != nil {
@@ -137,12 +144,16 @@ func (b *Broker) recoverFrom(s Store) error {
 	}
 	k.store, k.diskFull = s, s.Full()
 	b.commits.wake = make(chan struct{}, 1)
-	b.running.Go(b.applyCommitted)
 	for _, q := range k.state.All() {
 		n := k.addNode(q)
 		n.flowStopped = q.Stopped()
 		k.proposeOps(n, q.Definition.Durable, q.Flow)
 	}
+	if err := k.recoverLedger(suspects); err != nil {
+		b.mu.Unlock() // without submitting anything
+		return errors.Join(err, s.Close())
+	}
+	b.running.Go(b.applyCommitted)
 	k.unlock()
 	return nil
 }
@@ -162,12 +173,23 @@ func (b *Broker) Close() (err error) {
 		k.unlock()
 		b.serving.Wait()
 		if b.core.store != nil {
+			b.storeForRestart()
 			err = b.core.store.Close()
 		}
 		close(b.stop)
 		b.running.Wait()
 	})
 	return err
+}
+
+// storeForRestart stores what a single broker needs to resume the links that it has just lost.
+func (b *Broker) storeForRestart() {
+	k := b.lock()
+	defer k.unlock()
+	if k.opts.Store == nil {
+		k.trimReaches()
+		k.storeVolatile()
+	}
 }
 
 var errStopped = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the broker is stopped"}

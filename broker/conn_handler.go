@@ -41,6 +41,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	if e.uplink {
 		e.core().uplink = e.conn
+		e.core().routerConnected()
 		for _, b := range e.core().bridges {
 			b.poll(e.core())
 		}

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
+	"qdrouter/internal/queuelink"
 )
 
 // core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock. The invariants
@@ -37,6 +38,7 @@ type core struct {
 	topics          topicIndex
 
 	templateSet
+	resumption
 	discardReads discardReads
 
 	startTime      time.Time
@@ -55,7 +57,8 @@ type core struct {
 	deferredNodes []*node
 	freeBatches   []*batch        // empty batches for reuse
 	creditChanges []*queue.Sender // reusable buffer for the result of Budget.Balance
-	dirty         []*conn         // connections that may have output to write
+	tagBuffer     [queuelink.MaxMarkTag]byte
+	dirty         []*conn // connections that may have output to write
 }
 
 // lock takes the broker's lock, reads the clock, resets the work counters, and returns the guarded state.

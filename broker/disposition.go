@@ -108,6 +108,7 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	k.work++
 	n := d.l.n
 	d.l.counts.Outcome(outcome, 1)
+	d.l.outcomes++
 	b := k.memoryBatch
 	switch code, _ := amqp.StateCode(outcome); {
 	case d.l.consumer.Browse:

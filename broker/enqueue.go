@@ -12,7 +12,7 @@ import (
 // full or has parked messages, it is parked instead: held in memory until unpark finds space. own means that the broker may keep
 // payload without copying it.
 func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	a := incomingMessage{l: l, id: id, settled: settled}
+	a := incomingMessage{l: l, id: id, settled: settled, number: l.number, resent: l.resent}
 	if err := parseMessage(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
@@ -42,15 +42,20 @@ func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	b := k.batchFor(n, in.m.Durable)
 	m := b.newMessage()
 	*m = in.m
+	m.Suspect = in.resent && !n.stores(m)
 	var v queue.Verdict
 	b.ops, v = n.q.Propose(b.ops, m)
 	n.schedule(k)
 	if v != queue.OK && v != queue.Duplicate {
 		return errFull(n, v)
 	}
+	in.noteEnqueued(k, b == k.storeBatch && n.stores(m))
 	b.addAccept(in.accept(n))
 	return nil
 }
+
+// stores reports whether a message outlasts a restart in the queue of n.
+func (n *node) stores(m *queue.Message) bool { return m.Durable && n.q.Definition.Durable }
 
 // accept returns the outcome that the sender is due once n has the message.
 func (in *incomingMessage) accept(n *node) pendingAccept {

@@ -40,7 +40,7 @@ func (f *filter) match(m *queue.Message) bool {
 	if f.failure != nil {
 		return false
 	}
-	matches := f.selector.MatchQueued(m.Payload, m.DeliveryCount, m.Expires)
+	matches := f.selector.MatchQueued(m.Payload, shownDeliveryCount(m), m.Expires)
 	steps, budget := f.selector.Cost()
 	f.state.Spend(steps / stepsPerMessage)
 	if steps > budget {

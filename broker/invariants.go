@@ -20,6 +20,7 @@ func (b *Broker) CheckInvariants() error {
 		k: &b.core, users: map[string]userUsage{}, templates: map[string]int{},
 		transactions: map[*node]int32{}, uncommitted: map[*node]map[string]int64{}, links: map[*node]int{},
 	}
+	a.checkResumption()
 	for c := range a.k.conns {
 		a.checkConn(c)
 	}
@@ -50,7 +51,10 @@ type audit struct {
 	transactions map[*node]int32
 	uncommitted  map[*node]map[string]int64
 	links        map[*node]int
+	waiting      map[*node]waitingBindings
 }
+
+type waitingBindings struct{ absent, awaited int32 }
 
 func (a *audit) require(holds bool, format string, args ...any) {
 	if !holds {
@@ -67,6 +71,31 @@ func (a *audit) addUsage(user string, memory int64, queues int) {
 }
 
 func (a *audit) addAccount(c *account) { a.addUsage(c.user, c.charged, 0) }
+
+func (a *audit) checkResumption() {
+	k := a.k
+	a.waiting = map[*node]waitingBindings{}
+	for b := range k.waiting {
+		a.require(b.link == nil || b.awaited, "the binding %q waits for nothing", b.id)
+		a.addAccount(&b.account)
+		counts := a.waiting[b.n]
+		if b.link == nil {
+			counts.absent++
+		}
+		if b.awaited {
+			counts.awaited++
+		}
+		a.waiting[b.n] = counts
+	}
+	for id, b := range k.bindings {
+		_, waits := k.waiting[b]
+		a.require(waits || b.link != nil, "the binding %q has neither a link nor a time limit", id)
+	}
+	for id, r := range k.senders {
+		a.addAccount(&r.account)
+		a.require((r.link == nil) == (r.forgetAt != 0), "the sender record %v must have either a link or a time limit", id)
+	}
+}
 
 func (a *audit) checkConn(c *conn) {
 	a.addAccount(&c.account)
@@ -90,6 +119,7 @@ func (a *audit) checkConn(c *conn) {
 		a.checkSender(l)
 	}, func(l *outLink) {
 		a.addAccount(&l.linkAccount)
+		a.addAccount(&l.claimsAccount)
 		a.links[l.n]++
 		_, registered := l.n.receivers[l]
 		a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
@@ -156,7 +186,9 @@ func (a *audit) checkNode(name string, n *node) {
 	a.require(a.k.state.Queue(name) == n.q, "the node %q has a deleted queue", name)
 	a.require(stats.Count >= 0 && stats.Size >= 0 && stats.Acquired >= 0, "the queue %q has the statistics %+v", name, stats)
 	a.require(n.pendingBatches >= 0, "the queue %q has %d pending batches", name, n.pendingBatches)
-	a.require(n.producers == len(n.senders), "the queue %q counts %d producers and has %d", name, n.producers, len(n.senders))
+	waiting := a.waiting[n]
+	a.require(n.absent == waiting.absent, "the queue %q counts %d absent bindings and has %d", name, n.absent, waiting.absent)
+	a.require(n.awaited == waiting.awaited, "the queue %q counts %d awaited bindings and has %d", name, n.awaited, waiting.awaited)
 	a.require(stats.Consumers == len(n.receivers), "the queue %q counts %d consumers and has %d", name, stats.Consumers, len(n.receivers))
 	waypoints := n.waypoints
 	for _, l := range n.senders {

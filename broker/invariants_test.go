@@ -18,7 +18,7 @@ func TestCheckInvariantsReportsEveryViolation(t *testing.T) {
 	}
 	k := b.lock()
 	n := k.nodes["q"]
-	n.producers++
+	n.absent++
 	n.transactions++
 	n.suspended++
 	n.addUncommitted("u", 7)
@@ -26,7 +26,7 @@ func TestCheckInvariantsReportsEveryViolation(t *testing.T) {
 	k.quotas.add("u", 9, 1)
 	k.unlock()
 	err = b.CheckInvariants()
-	for _, want := range []string{"1 producers", "1 transactions", "suspended", "uncommitted", "1 open transactions", `user "u"`, "9 bytes", "1 on-demand queues"} {
+	for _, want := range []string{"1 absent bindings", "1 transactions", "suspended", "uncommitted", "1 open transactions", `user "u"`, "9 bytes", "1 on-demand queues"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the result lacks %q: %v", want, err)
 		}

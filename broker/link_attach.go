@@ -42,11 +42,15 @@ func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *a
 		r.Properties = queuelink.Properties(k.host(), nil)
 	}
 	var refusal *amqp.Error
+	_, forClient := e.brokerAddress(k, a)
+	inquiry, inquires := queuelink.ParseInquiry(a.Properties)
 	switch {
 	case denial != nil:
 		refusal = denial
 	case !el.TakesAnswer(r):
 		refusal = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "the attach response does not fit the peer's max-frame-size"}
+	case forClient && inquires && el.Role == amqp.RoleReceiver:
+		s.answerInquiry(k, el, r, inquiry)
 	case el.Role == amqp.RoleReceiver:
 		refusal = s.attachIn(k, el, a, r)
 	default:
@@ -90,6 +94,10 @@ func (c *conn) maxMessageSize() uint64 {
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	user := account{user: s.c.userOf(k, a)}
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
+	bound, refusal := s.c.requestedBinding(k, a)
+	if refusal != nil {
+		return refusal
+	}
 	if refusal = s.c.chargeLink(k, &l.linkAccount, a, nil); refusal != nil {
 		return refusal
 	}
@@ -114,7 +122,10 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			r.Properties = queuelink.Properties(k.host(), k.journal().position())
 			break
 		}
-		n, err := s.c.resolveTerminus(k, &user, a, client.Action)
+		if l.claimant = to.Claimant; l.claimant != "" {
+			break
+		}
+		n, err := s.c.resolveTerminus(k, &user, a, client.Action, &bound)
 		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
 			l.uncreatedQueue = to.Queue
 			break
@@ -143,6 +154,11 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		r.Target = queuelink.TargetInForce(a.Target)
 	}
 	l.sender.Refusable = l.n == nil
+	l.binding = bound.bind(k, l, l.n, l.createdQueue)
+	if bound.resumes && k.offerResumption(el, r, nil) {
+		l.record = k.newSenderRecord(bound.LinkID)
+		l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
+	}
 	el.Owner = l
 	el.Attach(r)
 	l.budget().Attach(&l.sender, a.InitialDeliveryCount.V, k.elapsed)
@@ -155,7 +171,6 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		l.n.senders = map[*queue.Sender]*inLink{}
 	}
 	l.n.senders[&l.sender] = l
-	l.n.producers++
 	l.reportsFull = l.forClient && isAnonymousSender(a)
 	l.watchLimit(k)
 	if l.waypoint {
@@ -200,15 +215,21 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.filter != nil {
 		l.consumer.Match = l.filter.match
 	}
+	bound, err := s.c.requestedBinding(k, a)
+	if err != nil {
+		return err
+	}
 	l.linkAccount.user = s.c.userOf(k, a)
 	if err = s.c.chargeLink(k, &l.linkAccount, a, l.filter); err != nil {
 		return err
 	}
 	defer l.linkAccount.closeIfRefused(k, &refusal)
-	if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, ""); err != nil {
-		return err
+	if bound.Leaving {
+		l.n, err = s.c.findForLeaving(k, a, &bound, from.Queue)
+	} else if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, "", &bound); err == nil && !src.Dynamic {
+		err = l.n.checkKind(a, forClient)
 	}
-	if err = l.n.checkKind(a, forClient); err != nil && !src.Dynamic {
+	if err != nil {
 		return err
 	}
 	l.createdQueue, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
@@ -218,7 +239,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.logPeer, err = s.c.admitToLog(l.n, a, forClient); err != nil {
 		return err
 	}
-	l.consumer.Browse = src.DistributionMode == "copy" && l.n.topic == nil
+	l.consumer.Browse = src.DistributionMode == "copy" && l.n.topic == nil && l.n.subscription == nil
 	if err = l.n.checkRole(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
 		return asTemporary(err, forClient)
 	}
@@ -226,7 +247,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
 	}
 	if topic := l.n; topic.topic != nil {
-		if l.n, err = topic.subscribe(k, s.c, a, &l.linkAccount); err != nil {
+		if l.n, err = topic.subscribe(k, s.c, a, &l.linkAccount, bound.keptNode()); err != nil {
 			return err
 		}
 		if l.n.subscription.storing {
@@ -242,9 +263,17 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.waypoint {
 		l.n.waypoints.consumers++
 	}
+	bound.resumes = bound.resumes && !l.consumer.Browse && k.offerResumption(el, r, l.n)
 	el.Owner = l
 	el.Attach(r)
 	l.n.q.Attach(&l.consumer)
+	l.resume(k, &bound)
+	if !l.consumer.Browse {
+		l.reach = k.reachOf(l.n)
+	}
+	if l.reach != nil {
+		l.consumer.Reach = &l.reach.allowed
+	}
 	if l.n.receivers == nil {
 		l.n.receivers = map[*outLink]struct{}{}
 	}
@@ -258,7 +287,7 @@ var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // resolveTerminus returns the queue or topic at the broker's end of the link that a attaches. On behalf of creator, it creates a
 // dynamic node, one that a template covers, or a temporary one if a router's action is Create.
-func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action queuelink.Action) (*node, *amqp.Error) {
+func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action queuelink.Action, r *bindingRequest) (*node, *amqp.Error) {
 	var dynamic bool
 	var properties, capabilities amqp.Raw
 	if a.Role == amqp.RoleSender {
@@ -268,7 +297,7 @@ func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action
 	}
 	switch at, forClient := c.brokerAddress(k, a); {
 	case forClient && action == queuelink.Create:
-		return k.createTemporary(at.Queue, creator)
+		return k.createTemporary(at.Queue, creator, r)
 	case forClient:
 		return k.findForClient(at.Queue, creator)
 	case !dynamic:
@@ -323,10 +352,18 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if w, ok := el.Owner.(*waitingAttach); ok && !w.ended {
 		el.Attach(&amqp.Attach{}) // the broker's detach must follow an attach
 	}
+	if q, ok := el.Owner.(*inquiryLink); ok && !q.sent {
+		el.Attach(&amqp.Attach{})
+	} else if ok && d.Error == nil {
+		q.acknowledge(k)
+	}
+	if l, ok := el.Owner.(*inLink); ok && !l.detached {
+		l.end = e.endOf(d.Error)
+	}
 	consumer, consumed := el.Owner.(*outLink)
 	consumed = consumed && !consumer.detached
 	if consumed {
-		consumer.orderly = d.Error == nil
+		consumer.orderly, consumer.end = d.Error == nil, e.endOf(d.Error)
 	}
 	if l, ok := el.Owner.(linkOwner); ok {
 		l.cleanUp(k, e.yielder())

@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/queuelink"
 )
 
 // An inLink is a link on which the peer sends: to one queue, to the address in each message, or to the transaction coordinator.
@@ -29,6 +30,11 @@ type inLink struct {
 	container      string     // of the client, for the no-local filter of subscriptions
 	logPeer        *logPeer   // nil unless the link leads to a replicationSource
 
+	binding  *binding      // nil unless the link names one
+	record   *senderRecord // nil unless its router numbers the messages
+	claimant string        // the binding whose claims the link carries
+	end      linkEnd
+
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
 
@@ -41,6 +47,8 @@ type inLink struct {
 
 	// The first frame of the latest delivery decides these.
 	format   uint32
+	number   uint64 // see queuelink.ParseNumber
+	resent   bool
 	inCredit bool // the delivery is covered by the link's credit
 }
 
@@ -99,6 +107,9 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	}
 	if l.partial == nil {
 		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit()
+		if l.record != nil {
+			l.number, l.resent = queuelink.ParseNumber(t.DeliveryTag)
+		}
 	}
 	if t.State != nil {
 		l.state = t.State.Clone()
@@ -180,6 +191,10 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 		l.handleTxnCommand(k, y, id, t.Settled.V, payload)
 		return
 	}
+	if l.claimant != "" && !dropped {
+		l.handleClaims(k, id, t.Settled.V, payload, own)
+		return
+	}
 	tx, unknown := l.s.c.transactionOf(k, state)
 	n, refusal := l.n, (*amqp.Error)(nil)
 	if guard := l.s.c.guard; dropped {
@@ -253,14 +268,17 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 	l.dropPartial(k)
 	l.linkAccount.close(k)
 	l.budget().Detach(&l.sender)
+	if l.record != nil {
+		l.record.linkEnded(k)
+	}
+	stays := l.binding != nil && l.binding.linkEnded(k, l.end, l.ownAccount.user, false)
 	if n := l.n; n != nil {
 		delete(n.senders, &l.sender)
 		l.unwatchLimit()
-		n.producers--
 		if l.waypoint {
 			n.waypoints.producers--
 		}
-		n.deleteWithCreator(k, l.createdQueue)
+		n.deleteWithCreator(k, l.createdQueue && !stays)
 		n.schedule(k)
 	} else {
 		delete(l.s.unboundLinks, &l.sender)

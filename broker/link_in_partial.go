@@ -28,7 +28,7 @@ const longMessage = 256 << 10
 // not add that frame.
 func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
 	p := &partialMessage{target: l.n, expected: expectedSize(first)}
-	if l.n == nil && !l.control {
+	if l.n == nil && !l.control && l.claimant == "" {
 		p.target, _ = l.resolveRecipient(k, first) // an error recurs when the message is complete
 	}
 	return p

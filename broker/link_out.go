@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
@@ -29,6 +31,9 @@ type outLink struct {
 	forClient       bool     // a router attached it for one of its clients
 	waypoint        bool     // the router's own link for message-routed traffic
 	resumeQueue     func()   // after the link has ended, ends the suspension of n; nil = there is none
+
+	reach *reach // of n; nil if it has none, or the link browses
+	consumerResumption
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
@@ -89,6 +94,12 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if k.work >= k.maxDispatchWork() {
 		return deliverDeferred
 	}
+	if l.expectsClaims {
+		return l.answerClaim(k)
+	}
+	if l.n.awaited > 0 && !l.consumer.Browse {
+		return l.completeDrain(k)
+	}
 	seq, m, ok := l.consumer.Next()
 	if !ok {
 		if l.filter != nil && l.filter.failure != nil {
@@ -98,15 +109,10 @@ func (l *outLink) deliver(k *core) deliverResult {
 		if k.state.Tired() {
 			return deliverDeferred
 		}
-		if l.proposeOffers(k) || l.n.q.Held() {
+		if l.proposeOffers(k) || l.reach.awaits(k, l) || l.n.q.Held() || l.n.prefetch(k, l) {
 			return deliverNoMessage
 		}
-		if !l.n.prefetch(k, l) && l.e.Drain {
-			l.s.c.markDirty(k)
-			l.e.Drained()
-			return deliverBlocked
-		}
-		return deliverNoMessage
+		return l.completeDrain(k)
 	}
 	k.work++
 	if m.Expires != 0 && m.Expires <= k.now && !l.consumer.Browse {
@@ -121,18 +127,33 @@ func (l *outLink) deliver(k *core) deliverResult {
 	l.s.c.delivered = k.elapsed + 1
 	k.lastTag++
 	d := amqp.OutDelivery{Tag: k.lastTag, Settled: l.presettled, Format: m.Format}
+	if l.resumes {
+		d.RawTag = l.markTag(k, seq, &m)
+	}
+	l.reach.noteDelivery(k, seq)
 	after := delivery{l: l, seq: seq, durable: m.Durable}
 	p := deliveryParts(&m, k.now)
 	if l.e.Fits(len(p[0]) + len(p[1]) + len(p[2])) {
 		l.finishSend(k, l.e.Send(&d, p[0], p[1], p[2]), after)
 		return deliverSent
 	}
+	d.RawTag = slices.Clone(d.RawTag)
 	l.sending, l.started, l.current, l.unsent, l.currentDelivery = true, false, d, p, after
 	id := l.e.Start(&l.current)
 	if !l.presettled {
 		l.trackUnsettled(id, after)
 	}
 	return l.continueDelivery(k)
+}
+
+// completeDrain answers the drain of a consumer for which no message is available, if it has asked for one.
+func (l *outLink) completeDrain(k *core) deliverResult {
+	if !l.e.Drain {
+		return deliverNoMessage
+	}
+	l.s.c.markDirty(k)
+	l.e.Drained()
+	return deliverBlocked
 }
 
 // continueDelivery sends more frames of a multi-frame delivery. It always returns deliverSent; l.sending says whether frames
@@ -228,6 +249,10 @@ func (l *outLink) detachConsumer(k *core) {
 	l.detached = true
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
 	l.linkAccount.close(k)
+	l.claimsAccount.close(k)
+	if l.binding != nil {
+		l.binding.linkEnded(k, l.end, l.linkAccount.user, l.resumes && l.unsettled > 0)
+	}
 	n := l.n
 	n.q.Detach(&l.consumer)
 	delete(n.receivers, l)
@@ -267,7 +292,7 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 		l.s.abandoned.Add(id, d.stateInTxn(deliveryKey{l.s, id}))
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.storeFailed(k) {
-			d.applyOutcome(k, d.abandonedOutcome(), nil)
+			d.abandon(k)
 		}
 	}
 	n := l.n

@@ -17,18 +17,27 @@ import (
 // identityName is the record whose origin is the random id of the store.
 const identityName = queuelink.InternalPrefix + "identity"
 
-// ListHeader returns the store's id and the replication logs for the broker's list. It gives a store an id if it has none, and does not
-// wait until that is stored.
-func (b *Broker) ListHeader() (h directory.Header) {
-	k := b.lock()
-	defer k.unlock()
-	if k.store != nil && k.records[identityName] == nil && !k.closed {
+// storeID returns the id of the store, or the host of a broker without one. It gives a store an id if it has none, and does not wait until
+// that is stored.
+func (k *core) storeID() string {
+	if k.store == nil {
+		return string(k.host())
+	}
+	if k.records[identityName] == nil && !k.closed {
 		k.declareRecord(queue.Definition{Name: identityName, Durable: true, Feed: queue.Feed{Origin: rand.Text()}})
 	}
 	if n := k.records[identityName]; n != nil {
-		h.Store = n.q.Definition.Feed.Origin
-	} else if k.store != nil { // it has failed
-		h.Store = "unknown-" + string(k.host())
+		return n.q.Definition.Feed.Origin
+	}
+	return "unknown-" + string(k.host()) // the store has failed
+}
+
+// ListHeader returns the store's id and the replication logs for the broker's list.
+func (b *Broker) ListHeader() (h directory.Header) {
+	k := b.lock()
+	defer k.unlock()
+	if k.store != nil {
+		h.Store = k.storeID()
 	}
 	for _, n := range k.replicationLogs {
 		h.Logs = append(h.Logs, n.q.Definition.Feed.Origin, n.q.Definition.Name)

@@ -87,7 +87,7 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 
 // info returns the queue's definition and statistics. Waypoint links do not count as producers or consumers.
 func (n *node) info(k *core) QueueInfo {
-	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
+	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.undeliverable}
 	i.Replica = k.replicaState(n.q)
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)

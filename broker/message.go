@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/fnv"
+	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -136,12 +137,21 @@ func duplicateID(id amqp.Raw) uint64 {
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
+// shownDeliveryCount returns the delivery-count that a consumer sees. It is the only mark of a redelivery that all libraries show.
+func shownDeliveryCount(m *queue.Message) uint32 {
+	if m.Suspect && m.DeliveryCount < math.MaxUint32 {
+		return m.DeliveryCount + 1
+	}
+	return m.DeliveryCount
+}
+
 // deliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be empty or share m.Payload. They
 // are the bytes that arrived, except for a header, annotations or expiry time that have changed since. The ttl is reduced to the
 // time left at now, in Unix milliseconds.
 func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
-	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
+	count := shownDeliveryCount(m)
+	unchanged := !m.Returned && count == 0 && m.Annotations == nil
 	if unchanged && m.Lacks&queue.ExpiryFields != 0 {
 		return p
 	}
@@ -169,8 +179,8 @@ func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	} else if h.TTL.Set {
 		h.TTL.V = uint32(min(int64(h.TTL.V), max(0, m.Expires-now)))
 	}
-	h.DeliveryCount = m.DeliveryCount
-	h.FirstAcquirer = h.FirstAcquirer && !m.Returned && m.DeliveryCount == 0
+	h.DeliveryCount = count
+	h.FirstAcquirer = h.FirstAcquirer && !m.Returned && count == 0
 	p[0] = h.Append(make([]byte, 0, 64))
 	if m.Annotations != nil {
 		all := m.Annotations

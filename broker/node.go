@@ -35,7 +35,9 @@ type node struct {
 	topic        *topic        // nil unless the node is a topic
 	subscription *subscription // nil unless the queue is a subscription
 
-	producers     int // len(senders)
+	absent  int32 // bindings without a broker link; they count as links for the lifetime policy
+	awaited int32 // bindings whose return or claims the consumers wait for
+
 	budget        queue.Budget
 	parked        parkedMessages
 	senders       map[*queue.Sender]*inLink // exactly the attached links that send to the queue

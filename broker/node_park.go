@@ -19,6 +19,8 @@ type incomingMessage struct {
 	l       *inLink
 	id      amqp.Serial
 	settled bool
+	resent  bool   // an earlier process or leader may have delivered it from memory
+	number  uint64 // given by the client's router; 0 = none
 	m       queue.Message
 }
 
@@ -151,7 +153,7 @@ func (n *node) unpark(k *core) {
 		}
 		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
 		k.work++
-		if refusal == nil {
+		if refusal == nil && !a.isWithdrawn() {
 			refusal = n.enqueue(k, &a)
 		}
 		if refusal != nil && !a.l.detached {

@@ -48,6 +48,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 // removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge, if it has one.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
+	k.forgetReach(n)
 	k.topics.remove(k, n)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
@@ -211,7 +212,7 @@ func (n *node) applyLifetimePolicy(k *core) {
 	if n.followContent(k); n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
 	}
-	links := n.producers + len(n.receivers)
+	links := len(n.senders) + len(n.receivers) + int(n.absent)
 	if n.topic != nil {
 		links += len(n.topic.subscriptions) + len(n.parked.messages)
 	}

@@ -44,19 +44,23 @@ func (b *batch) offerNewMessages() {
 }
 
 // RetractOffers prepares a planned change of leader, after the consumers' credit has been revoked. It stores that the messages which
-// were about to be sent have not been, so that the next leader does not count them as failed deliveries.
+// were about to be sent have not been, so that the next leader does not mark them as redelivered.
 func (b *Broker) RetractOffers() error {
 	return b.execute(func(k *core) error {
-		for _, n := range k.nodes {
-			n.hasUnclaimedOffers = n.q.Offers()
-			n.retractOffers(k)
-		}
+		k.retractAllOffers()
 		return nil
 	})
 }
 
+func (k *core) retractAllOffers() {
+	for _, n := range k.nodes {
+		n.hasUnclaimedOffers = n.q.Offers()
+		n.retractOffers(k)
+	}
+}
+
 // retractOffers withdraws the offers of messages that were never sent, once no consumer has credit and no batch of the queue is
-// pending. A new leader would count them as failed deliveries.
+// pending. A new leader would mark them as redelivered.
 func (n *node) retractOffers(k *core) {
 	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
 		return

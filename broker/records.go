@@ -6,8 +6,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The broker keeps its own records as queues without messages that have the role queue.Counting, because every release can store and
-// replicate those: the store's id, the commit journal, the applied sections, the templates, and the counters of bridges. Their nodes are
+// The broker keeps its own records as queues that have the role queue.Counting, because every release can store and replicate those: the
+// store's id, the commit journal, the applied sections, the templates, the counters of bridges, the ledger and a handover. Their nodes are
 // in core.records, where no client, template or management request looks.
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
@@ -40,4 +40,45 @@ func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	d.Role = queue.Counting
 	_, err := k.declare(&d)
 	return err
+}
+
+// appendToRecord adds a message to the store batch, for a record whose name no user's queue has. It creates the record if necessary.
+func (k *core) appendToRecord(name string, content []byte) queue.Seq {
+	if k.records[name] == nil {
+		k.declareRecord(queue.Definition{Name: name, Durable: true})
+	}
+	n := k.records[name]
+	seq, b := n.q.Next(), k.batchFor(n, true)
+	m := b.newMessage()
+	*m = queue.Message{Payload: content, Size: uint32(len(content)), Durable: true, Arrived: k.now}
+	b.ops, _ = n.q.Propose(b.ops, m)
+	return seq
+}
+
+// readRecord calls f with each message of a record that has just been loaded, in no particular order. A damaged one is empty.
+func (k *core) readRecord(name string, f func(queue.Seq, []byte)) error {
+	n := k.records[name]
+	if n == nil {
+		return nil
+	}
+	var missing []queue.Seq
+	for seq, m := range n.q.Waiting(0) {
+		if m.Payload == nil {
+			missing = append(missing, seq)
+		} else {
+			f(seq, m.Payload)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return k.store.Read(n.q.ID, missing, f)
+}
+
+// deleteRecord deletes a record, if it exists.
+func (k *core) deleteRecord(name string) {
+	if n := k.records[name]; n != nil {
+		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return k.state.Delete(ops, n.q) })
+		delete(k.records, name)
+	}
 }

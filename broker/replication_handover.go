@@ -56,7 +56,9 @@ func (n *node) completeHandover(k *core) {
 // applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role
 // does not allow.
 func (n *node) applyRoleChange(k *core) {
-	n.role = n.q.Definition.Role
+	if n.role = n.q.Definition.Role; n.role == queue.Live {
+		n.awaitClaims(k)
+	}
 	k.quotas.stale = k.quotas.stale || n.unclassified
 	for _, l := range n.senders {
 		if e := n.checkRole(amqp.RoleSender, false); e != nil {

@@ -25,6 +25,17 @@ func (d *delivery) abandonedOutcome() amqp.Raw {
 	return d.l.defaultOutcome
 }
 
+// abandon ends a delivery that is unsettled when its link ends. If the link was lost, the client may still have the message.
+func (d *delivery) abandon(k *core) {
+	l, outcome := d.l, d.abandonedOutcome()
+	code, _ := amqp.StateCode(outcome)
+	if l.end.isLoss() && (l.resumes || code == amqp.CodeReleased) && !l.consumer.Browse && l.n.log == nil {
+		d.returnAsSuspect(k)
+	} else {
+		d.applyOutcome(k, outcome, nil)
+	}
+}
+
 // requeue returns a message that was released or modified to its queue, with the changes in m. A message that has reached its
 // delivery limit is discarded instead. The result is the batch that does so.
 func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {

@@ -50,6 +50,9 @@ func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 		}
 	})
 	for _, l := range in {
+		if s.c.uplink && !l.detached {
+			l.end = pathLost
+		}
 		l.cleanUp(k, y)
 		k.work++
 		y.yieldIfDue()
@@ -57,6 +60,9 @@ func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.detached })
 	for _, l := range out {
 		l.orderly = orderly
+		if s.c.uplink {
+			l.end = pathLost
+		}
 		l.detachConsumer(k)
 	}
 	for _, l := range out {

@@ -26,6 +26,11 @@ func (b *Broker) runTicker() {
 		k.checkDiskSpace(y)
 		k.checkTimedNodes(y)
 		k.expireTransactions()
+		k.expireBindings()
+		k.expireSenders()
+		if !k.diskFull && !k.closed {
+			k.writeLedger()
+		}
 		for _, b := range k.bridges {
 			b.poll(k)
 		}

@@ -144,7 +144,7 @@ func (n *node) serviceSubscription(k *core) {
 		return
 	}
 	t := s.topic.node
-	stopped := n.q.Stopped() && n.role == queue.Live
+	stopped := n.q.Stopped() && n.role == queue.Live && !n.isAbandoned()
 	if t != nil && (stopped != s.stopped || t.hasCountLimit()) {
 		t.schedule(k)
 	}
@@ -200,7 +200,7 @@ func (n *node) room() int64 {
 	}
 	room := n.q.Room()
 	for _, s := range n.topic.subscriptions {
-		if s.role == queue.Live {
+		if s.role == queue.Live && !s.isAbandoned() {
 			room = min(room, s.q.Room())
 		}
 	}

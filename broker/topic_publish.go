@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -27,7 +28,7 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 			continue
 		}
 		s.q.CountRefusal()
-		if !n.q.Definition.Topic.Drop {
+		if !n.q.Definition.Topic.Drop && !s.isAbandoned() {
 			k.updateCharges(takers)
 			return e
 		}
@@ -38,6 +39,8 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	}
 	b := k.batchForAll(takers, in.m.Durable)
 	k.markShared(&in.m, len(takers))
+	stored := slices.ContainsFunc(takers, func(s *node) bool { return s.stores(&in.m) })
+	in.m.Suspect = in.resent && !stored
 	for _, s := range takers {
 		m := b.newMessage()
 		*m = in.m
@@ -46,6 +49,7 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	}
 	n.topic.published++
 	n.schedule(k)
+	in.noteEnqueued(k, b == k.storeBatch && stored)
 	b.addAccept(in.accept(n))
 	return nil
 }
@@ -245,7 +249,7 @@ func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *am
 		}
 		if e := n.errNoSpace(k, &p.m, count, size); e != nil {
 			n.q.CountRefusal()
-			if p.n.q.Definition.Topic.Drop {
+			if p.n.q.Definition.Topic.Drop || n.isAbandoned() {
 				continue
 			}
 			return e

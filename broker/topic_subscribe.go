@@ -77,8 +77,9 @@ func (n *node) durableSource(written string) *amqp.Source {
 }
 
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
-// with the same name but other settings is deleted with its messages and replaced, unless the request is refused.
-func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*node, *amqp.Error) {
+// with the same name but other settings is deleted with its messages and replaced, unless the request is refused. kept is the node that
+// the link's binding has kept alive, or nil.
+func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kept *node) (*node, *amqp.Error) {
 	client := c.topicClient(k, a)
 	s := requestedSubscription(client, a.Source)
 	s.Topic = n.q.Definition.Name
@@ -87,6 +88,8 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the topic %q is moving to another site", s.Topic)}
 	case (s.Durable || s.Shared) && s.Name == "":
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a durable or shared subscription needs a link name"}
+	case kept != nil && !s.Durable && kept.q.Definition.Subscription == s:
+		return kept, nil
 	case s.Shared && s.NoLocal:
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a shared subscription cannot have the no-local filter"}
 	}
@@ -131,7 +134,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account) (*n
 
 // takesConsumerOf reports whether the subscription n is s, and can take another consumer.
 func (n *node) takesConsumerOf(s *queue.Subscription) bool {
-	return n.q.Definition.Subscription == *s && n.role == queue.Live && (s.Shared || len(n.receivers) == 0)
+	return n.q.Definition.Subscription == *s && n.role == queue.Live && (s.Shared || !n.hasConsumer())
 }
 
 // checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
@@ -140,7 +143,7 @@ func (n *node) checkReplacement(s *queue.Subscription) *amqp.Error {
 	switch {
 	case n.role != queue.Live:
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", s.Name)}
-	case len(n.receivers) > 0 || n.subscription.storing: // the attach that has created it waits for the store
+	case n.hasConsumer() || n.subscription.storing: // the attach that has created it waits for the store
 		e := errSubscriptionInUse(s.Name)
 		switch {
 		case !old.Shared || !s.Shared:
@@ -250,7 +253,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return nil
 	case n.storeFailed(k):
 		return k.errStoreFailed()
-	case len(n.receivers) > 0:
+	case n.hasConsumer():
 		return errSubscriptionInUse(client.Name)
 	}
 	n.endSubscription(k)
@@ -299,7 +302,7 @@ func (l *outLink) unsubscribe(k *core) {
 	case l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live:
 	case n.storeFailed(k):
 		failure = k.errStoreFailed()
-	case len(n.receivers) == 0:
+	case !n.hasConsumer():
 		n.endSubscription(k)
 		l.s.afterCommit(k, n, func(err error) {
 			if err != nil {
@@ -357,13 +360,18 @@ func (w *waitingAttach) cleanUp(*core, yielder) {
 	}
 }
 
-// createTemporary creates a temporary queue or topic under the name that the client's router has chosen (QUEUE 8).
-func (k *core) createTemporary(name string, creator *account) (*node, *amqp.Error) {
+// createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
+// kept it (QUEUE 8).
+func (k *core) createTemporary(name string, creator *account, r *bindingRequest) (*node, *amqp.Error) {
 	_, topic, ok := queuelink.ParseTemporaryName(name)
 	if !ok {
 		return nil, errNotAllowed("%q is not the name of a temporary queue or topic", name)
 	}
-	if k.lookup(name) != nil { // the creator's earlier link has not ended yet
+	if n := k.lookup(name); n != nil && n == r.keptNode() && r.absent.creates {
+		return n, nil
+	} else if r.Leaving {
+		return k.findForClient(name, creator)
+	} else if n != nil { // the creator's earlier link has not ended yet
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
 	}
 	d := k.opts.Dynamic

@@ -95,6 +95,8 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
 			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
 		}
+		finish := m.prepareTransfer()
+		defer func() { finish(node.State() == raft.Leader) }()
 		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
@@ -105,6 +107,14 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 	}
 	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.requestedBy, result)
 	return err
+}
+
+// prepareTransfer calls Options.BeforeTransfer, if that is set.
+func (m *Member) prepareTransfer() (finish func(leads bool)) {
+	if m.opt.BeforeTransfer == nil {
+		return func(bool) {}
+	}
+	return m.opt.BeforeTransfer()
 }
 
 // Timeouts for a command to enter the Raft log, and then to commit. The requester waits for handshakeTimeout.

@@ -11,6 +11,9 @@ type Consumer struct {
 	// the active consumer, only while it has unsettled messages.
 	Relay bool
 
+	// Reach, unless nil, is the highest sequence number of a durable message that the consumer may get. See [Consumer.Beyond].
+	Reach *Seq
+
 	queue       *Queue
 	position    int                 // index in queue.consumers
 	cursors     *[priorities]cursor // by priority; nil for a consumer that never skips a message
@@ -20,6 +23,7 @@ type Consumer struct {
 	groups      map[*group]struct{} // the message groups that it owns
 
 	awaits, proposed bool // see Awaits
+	beyond           Seq  // see Beyond
 }
 
 // A cursor is a consumer's position among the messages of one priority. The consumer has seen all messages before next, except
@@ -91,12 +95,12 @@ func (c *Consumer) exclude(s Seq) {
 	c.notHere[s] = struct{}{}
 }
 
-// Next acquires the next message for c; a browser only sees it. It returns false if no message is available to c, and in three
+// Next acquires the next message for c; a browser only sees it. It returns false if no message is available to c, and in four
 // cases in which the caller must act and try again: the payload is not in memory (see Missing), the message must be offered first
-// (see Awaits), or the work budget is used up (see [State.Tired]).
+// (see Awaits) or is beyond Reach (see Beyond), or the work budget is used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
-	c.awaits = false
+	c.awaits, c.beyond = false, 0
 	if q == nil || q.gone || (q.Definition.SingleActiveConsumer && !c.activate()) {
 		return 0, Message{}, false
 	}
@@ -117,6 +121,10 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 		takes = takes && c.matches(b, i, s)
 		if st := b.entries[i].state; takes && q.Offers() && st&offered == 0 && !c.Browse {
 			c.awaits, c.proposed = true, st&offering != 0
+			return 0, Message{}, false
+		}
+		if takes && c.Reach != nil && s > *c.Reach && b.entries[i].state&durable != 0 {
+			c.beyond = s
 			return 0, Message{}, false
 		}
 		if c.cursors != nil {

@@ -82,6 +82,15 @@ func (q *Queue) readGroup(b *block, i int, s Seq) *group {
 
 // joinGroup makes a message a member of a group, which it creates if needed.
 func (q *Queue) joinGroup(s Seq, id uint64) *group {
+	g := q.ensureGroup(id)
+	q.groups.removeIdle(g)
+	g.members++
+	q.groups.members[s] = member{group: g}
+	return g
+}
+
+// ensureGroup returns a group, which it creates if needed. The caller must give a new one a member or an owner.
+func (q *Queue) ensureGroup(id uint64) *group {
 	if q.groups == nil {
 		q.groups = &groupTable{byID: map[uint64]*group{}, members: map[Seq]member{}}
 		q.groups.idle.older, q.groups.idle.newer = &q.groups.idle, &q.groups.idle
@@ -92,9 +101,6 @@ func (q *Queue) joinGroup(s Seq, id uint64) *group {
 		g = &group{id: id}
 		t.byID[id] = g
 	}
-	t.removeIdle(g)
-	g.members++
-	t.members[s] = member{group: g}
 	return g
 }
 
@@ -117,22 +123,33 @@ func (q *Queue) leaveGroup(s Seq) {
 	case g.owner == nil:
 		q.forgetGroup(g)
 	default:
-		g.skipped = nil
-		t.addIdle(g)
-		if t.idlers > MaxIdleGroups {
-			q.disown(t.idle.newer)
-		}
+		q.makeIdle(g)
 	}
+}
+
+// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one beyond MaxIdleGroups.
+func (q *Queue) makeIdle(g *group) {
+	t := q.groups
+	g.skipped = nil
+	t.addIdle(g)
+	if t.idlers > MaxIdleGroups {
+		q.disown(t.idle.newer)
+	}
+}
+
+// own gives a group without an owner to c.
+func (q *Queue) own(c *Consumer, g *group) {
+	if c.groups == nil {
+		c.groups = map[*group]struct{}{}
+	}
+	g.owner, c.groups[g] = c, struct{}{}
+	q.stats.Groups++
 }
 
 // assignGroup records that c acquires a message of g, and so owns the group.
 func (q *Queue) assignGroup(c *Consumer, g *group, s Seq) {
 	if g.owner == nil {
-		if c.groups == nil {
-			c.groups = map[*group]struct{}{}
-		}
-		g.owner, c.groups[g] = c, struct{}{}
-		q.stats.Groups++
+		q.own(c, g)
 	}
 	m := q.groups.members[s]
 	m.unsettled = true

@@ -42,6 +42,8 @@ const (
 	offered                          // its Offer is applied
 	delayed                          // it is not due yet
 
+	suspect entryState = 1 << 10 // see Message.Suspect
+
 	lacksShift    = 8 // of Message.Lacks
 	priorityShift = 12
 

@@ -8,8 +8,8 @@ import (
 // MostOffered bounds how many messages are examined for offers at once.
 const MostOffered = 2048
 
-// Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on, the store records the delivery
-// as failed, which is the correct state if another cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver]
+// Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on, the store records the message
+// as suspect, which is the correct state if another cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver]
 // withdraws the offer.
 func (q *Queue) Offers() bool {
 	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone

@@ -17,7 +17,7 @@ const (
 	Set                       // Definition, which replaces the previous one
 	Enqueue                   // Seq, Message
 	Dequeue                   // Seq, Reason
-	Redeliver                 // Seq, and the new DeliveryCount and Annotations
+	Redeliver                 // Seq, and the new DeliveryCount, Suspect and Annotations
 	SetFlow                   // the new Stopped and StoppedCount
 	Remember                  // adds Message.Duplicate to the duplicate window
 	Advance                   // Seq: the next message gets a higher number
@@ -42,6 +42,7 @@ type Op struct {
 	Kind          Kind
 	Reason        Reason
 	Stopped       bool
+	Suspect       bool
 	Queue         ID
 	DeliveryCount uint32
 	StoppedCount  uint64
@@ -61,6 +62,7 @@ type Message struct {
 	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
 	Returned      bool   // a consumer has acquired it before; not stored
+	Suspect       bool   // a consumer may have had it whose link was lost; that does not count as a failed delivery
 	Lacks         Fields // what the payload is known not to have; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // Unix milliseconds; 0 = never

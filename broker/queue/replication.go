@@ -10,7 +10,7 @@ const (
 	Former        // it was Live until it was handed over to a replica at another site
 	Log           // a replication log: it holds the events of other queues, for one bridge
 	Bridging      // it has no messages; its sequence number is that of the last event that a bridge has applied
-	Counting      // it has no messages; its sequence number is that of the last message that a bridge has brought for one queue
+	Counting      // a record of the broker; for a bridge, its sequence number is that of the last message brought for one queue
 )
 
 // Elsewhere reports whether the queue is live at another site.

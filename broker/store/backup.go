@@ -91,11 +91,12 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 			return nil
 		}
 		w.Bucket(name, bucket.Sequence())
+		internal := isBookkeepingBucket(b.tx, name)
 		return bucket.ForEach(func(key, record []byte) error {
 			if bytes.Equal(name, bucketMeta) && !bytes.Equal(key, keyFormat) {
 				return nil // the other keys tie the file to its journals and its cluster
 			}
-			countRecord(&summary, name, key, record)
+			countRecord(&summary, name, key, record, internal)
 			if mapped += len(record); mapped > backupReleaseEvery {
 				f.releaseMappedPages()
 				mapped = 0
@@ -118,8 +119,8 @@ func (b *backup) Write(chunk []byte) (int, error) {
 	return n, errors.Join(err, b.cancelled)
 }
 
-// countRecord verifies a record and adds it to the summary.
-func countRecord(s *backupfile.Summary, bucket, key, record []byte) {
+// countRecord verifies a record and adds it to the summary. The messages of an internal bucket do not count.
+func countRecord(s *backupfile.Summary, bucket, key, record []byte, internal bool) {
 	if bytes.Equal(bucket, bucketQueues) {
 		if _, q, err := parseQueueRecord(key, record); err != nil {
 			s.Damaged++
@@ -129,7 +130,7 @@ func countRecord(s *backupfile.Summary, bucket, key, record []byte) {
 	} else if k, id, ok := parseBucketName(bucket); ok {
 		if _, ok := verifyRecord(k, id, key, record); !ok {
 			s.Damaged++
-		} else if k == frameMessage && id != payloadQueue {
+		} else if k == frameMessage && id != payloadQueue && !internal {
 			s.Messages++
 		}
 	}
@@ -138,6 +139,16 @@ func countRecord(s *backupfile.Summary, bucket, key, record []byte) {
 // isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the state of a bridge.
 func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
+}
+
+// isBookkeepingBucket reports whether a bucket belongs to such a queue.
+func isBookkeepingBucket(tx *bbolt.Tx, name []byte) bool {
+	_, id, ok := parseBucketName(name)
+	if !ok {
+		return false
+	}
+	_, q, err := parseQueueRecord(queueKey(id), tx.Bucket(bucketQueues).Get(queueKey(id)))
+	return err == nil && isBookkeeping(&q.Definition)
 }
 
 // parseBucketName is the inverse of bucketNameOf. ok is false for any other name, or a kind that the queue cannot have.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"math"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/format"
@@ -233,23 +234,42 @@ func parseMessage(b []byte, m *queue.Message) error {
 // inPieces reports whether the payload of a message is in the next frames.
 func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 
-// appendChange appends the frame of a Redeliver or Offer: the delivery-count, followed by 1 and the annotations if there are any.
+// The byte that may follow the delivery-count of a change record.
+const (
+	changeAnnotations = 1 // the annotations follow
+	changeSuspect     = 2 // the count includes 1 for [queue.Message.Suspect]; older releases skip this byte
+)
+
+// appendChange appends the frame of a Redeliver or Offer. It cannot say that a message with annotations is suspect, so the offer of
+// such a message counts as a failed delivery.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
-	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), uint64(op.DeliveryCount))
+	count := op.DeliveryCount
+	if op.Suspect && count < math.MaxUint32 {
+		count++
+	}
+	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), uint64(count))
 	if op.Annotations != nil {
-		b = append(append(b, 1), op.Annotations...)
+		b = append(append(b, changeAnnotations), op.Annotations...)
+	} else if op.Suspect || op.Kind == queue.Offer {
+		b = append(b, changeSuspect)
 	}
 	return finishFrame(b, at)
 }
 
-// parseChange sets the DeliveryCount and Annotations of m from the content of a change record. Annotations alias b.
+// parseChange sets the DeliveryCount, Suspect and Annotations of m from the content of a change record. Annotations alias b.
 func parseChange(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	m.DeliveryCount = uint32(r.uvarint())
-	m.Annotations = nil
-	if len(r.b) > 0 && r.readByte() == 1 {
+	m.Annotations, m.Suspect = nil, false
+	if len(r.b) == 0 {
+		return r.end()
+	}
+	switch r.readByte() {
+	case changeAnnotations:
 		m.Annotations = r.readBytes(uint64(len(r.b)))
+	case changeSuspect:
+		m.DeliveryCount, m.Suspect = max(m.DeliveryCount, 1)-1, true
 	}
 	return r.end()
 }

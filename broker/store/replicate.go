@@ -227,15 +227,18 @@ type Contents struct {
 
 // Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged messages.
 func (s *Store) Verify() (c Contents, err error) {
+	internal := false // the current queue is a record of the broker, such as the commit journal
 	l := loader{store: s, memory: math.MaxInt64, apply: func(ops []queue.Op) error {
 		for _, op := range ops {
 			switch op.Kind {
 			case queue.Declare:
-				if op.Definition.Role != queue.Counting { // internal bookkeeping, such as the commit journal
+				if internal = op.Definition.Role == queue.Counting; !internal {
 					c.Queues++
 				}
 			case queue.Enqueue:
-				c.Messages++
+				if !internal {
+					c.Messages++
+				}
 			}
 		}
 		return nil

@@ -68,10 +68,10 @@ func Inspect(dir string) (c Contents, mark []byte, err error) {
 		for id, q := range s.queues {
 			if !isBookkeeping(&q.record.Definition) {
 				c.Queues++
+				c.Messages += len(q.messages)
 			}
 			c.Digest += digest(id, 0)
 			for seq := range q.messages {
-				c.Messages++
 				c.Digest += digest(id, seq)
 			}
 		}

@@ -1,0 +1,157 @@
+package broker
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// The ledger is the record of what a broker's successor must know about links (QUEUE 9.6): the numbers that senders have had enqueued,
+// the bindings that may return, and how far delivery may have got. It is a queue whose messages are pages of entries. A changed page is
+// replaced in the next store batch, and so atomically with the messages that it describes.
+
+const (
+	ledgerName     = queuelink.InternalPrefix + "ledger"
+	entriesPerPage = 8
+)
+
+// An entryKind is the first byte of an entry. The length of its content and the content follow.
+type entryKind byte
+
+const (
+	entrySender  entryKind = 's'
+	entryReach   entryKind = 'r'
+	entryBinding entryKind = 'b'
+)
+
+// A ledgerEntry is part of the value that it stores.
+type ledgerEntry struct {
+	kind  entryKind
+	value interface{ appendEntry([]byte) []byte }
+	page  *ledgerPage // nil while it is not in the ledger
+}
+
+type ledgerPage struct {
+	entries []*ledgerEntry
+	seq     queue.Seq // of its latest message; 0 = none
+	dirty   bool
+}
+
+type ledger struct {
+	filling map[entryKind]*ledgerPage // the pages that get new entries; the kinds change at different rates
+	dirty   []*ledgerPage
+	scratch []byte
+}
+
+// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue under the ledger's name.
+func (k *core) hasLedger() bool {
+	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
+}
+
+// put adds an entry, or notes that its value has changed.
+func (g *ledger) put(e *ledgerEntry) {
+	if e.page == nil {
+		p := g.filling[e.kind]
+		if p == nil || len(p.entries) == entriesPerPage {
+			p = &ledgerPage{}
+			g.filling[e.kind] = p
+		}
+		p.entries, e.page = append(p.entries, e), p
+	}
+	g.touch(e.page)
+}
+
+// remove removes an entry, if the ledger has it.
+func (g *ledger) remove(e *ledgerEntry) {
+	if p := e.page; p != nil {
+		p.entries = slices.DeleteFunc(p.entries, func(other *ledgerEntry) bool { return other == e })
+		e.page = nil
+		g.touch(p)
+	}
+}
+
+func (g *ledger) touch(p *ledgerPage) {
+	if !p.dirty {
+		p.dirty = true
+		g.dirty = append(g.dirty, p)
+	}
+}
+
+// writeLedger adds the changed pages to the store batch.
+func (k *core) writeLedger() {
+	g := &k.ledger
+	for _, p := range g.dirty {
+		p.dirty = false
+		if k.hasLedger() && (p.seq != 0 || len(p.entries) > 0) {
+			k.writePage(p)
+		}
+	}
+	clear(g.dirty)
+	g.dirty = g.dirty[:0]
+}
+
+func (k *core) writePage(p *ledgerPage) {
+	g := &k.ledger
+	if p.seq != 0 {
+		k.records[ledgerName].removeMessage(k, p.seq, true, queue.Taken)
+		p.seq = 0
+	}
+	if len(p.entries) == 0 {
+		return
+	}
+	page := make([]byte, 0, 40*len(p.entries))
+	for _, e := range p.entries {
+		g.scratch = e.value.appendEntry(g.scratch[:0])
+		page = appendSized(append(page, byte(e.kind)), g.scratch)
+	}
+	p.seq = k.appendToRecord(ledgerName, page)
+}
+
+// confirmLeadership makes the store batch one that a deposed leader cannot commit.
+func (k *core) confirmLeadership() {
+	if k.opts.Store != nil && k.hasLedger() && len(k.storeBatch.ops) == 0 {
+		seq := k.appendToRecord(ledgerName, nil)
+		k.records[ledgerName].removeMessage(k, seq, true, queue.Taken)
+	}
+}
+
+// readLedger returns the contents of the stored entries by kind, and has their pages removed with the next write. The caller puts the
+// entries that are still needed.
+func (k *core) readLedger() (map[entryKind][][]byte, error) {
+	entries := map[entryKind][][]byte{}
+	err := k.readRecord(ledgerName, func(seq queue.Seq, page []byte) {
+		k.ledger.touch(&ledgerPage{seq: seq})
+		for len(page) > 0 {
+			kind := entryKind(page[0])
+			var content []byte
+			content, page = cutSized(page[1:])
+			entries[kind] = append(entries[kind], content)
+		}
+	})
+	return entries, err
+}
+
+// appendSized appends the length of content, and content.
+func appendSized[T string | []byte](b []byte, content T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(content))), content...)
+}
+
+// cutSized reads the result of appendSized. Both results are empty if b is malformed.
+func cutSized(b []byte) (content, rest []byte) {
+	size, b := cutUvarint(b)
+	if size > uint64(len(b)) {
+		return nil, nil
+	}
+	return b[:size:size], b[size:]
+}
+
+// cutUvarint reads a varint. The results are 0 and nil if b is malformed.
+func cutUvarint(b []byte) (v uint64, rest []byte) {
+	v, n := binary.Uvarint(b)
+	if n <= 0 {
+		return 0, nil
+	}
+	return v, b[n:]
+}

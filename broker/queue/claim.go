@@ -1,0 +1,78 @@
+package queue
+
+// This file lets a consumer whose link was lost continue on a new link.
+
+// Beyond returns the message that the last Next has not acquired because of Reach, or 0.
+func (c *Consumer) Beyond() Seq { return c.beyond }
+
+// SetSuspect sets [Message.Suspect] of a message, if the queue has it.
+func (q *Queue) SetSuspect(s Seq) {
+	if b, i := q.index.find(s); b != nil {
+		b.entries[i].state |= suspect
+	}
+}
+
+// GroupOf returns the hash of an acquired message's group, or 0 if it has none.
+func (q *Queue) GroupOf(s Seq) uint64 { return q.groups.idOf(s) }
+
+// IsActive reports whether c is the single active consumer of its queue.
+func (c *Consumer) IsActive() bool { return c.queue != nil && c.queue.active == c }
+
+// HasGroups reports whether c owns a message group.
+func (c *Consumer) HasGroups() bool { return len(c.groups) > 0 }
+
+// A Claim names a message that a consumer has had on an earlier link.
+type Claim struct {
+	Seq     Seq
+	Arrived int64  // tells the message from another that has had the same number
+	Group   uint64 // see [Queue.GroupOf]
+	Suspect bool   // as it was at that delivery
+}
+
+// Claim acquires a message for c out of turn, with its group and the role of the active consumer unless another consumer has those. It
+// fails if the message is not available.
+func (c *Consumer) Claim(claim Claim) (Message, bool) {
+	q, s := c.queue, claim.Seq
+	if q == nil || q.gone || c.Browse {
+		return Message{}, false
+	}
+	b, i := q.index.find(s)
+	if b == nil || !b.entries[i].available() || b.entries[i].arrived() != claim.Arrived {
+		return Message{}, false
+	}
+	c.ClaimActiveRole()
+	if !claim.Suspect {
+		b.entries[i].state &^= suspect
+	}
+	g := q.readGroup(b, i, s)
+	if g == nil && claim.Group != 0 && b.entries[i].state&noGroup == 0 { // the payload is not in memory
+		g = q.joinGroup(s, claim.Group)
+	}
+	if g != nil && (g.owner == nil || g.owner == c) {
+		q.assignGroup(c, g, s)
+	}
+	return q.acquire(b, i, s), true
+}
+
+// ClaimActiveRole makes c the single active consumer, unless the queue has another or no such role.
+func (c *Consumer) ClaimActiveRole() {
+	if q := c.queue; q != nil && q.Definition.SingleActiveConsumer && q.active == nil && !c.Browse {
+		q.active = c
+	}
+}
+
+// ClaimGroup makes c the owner of a group, unless another consumer owns it or still has one of its messages.
+func (c *Consumer) ClaimGroup(id uint64) {
+	q := c.queue
+	if q == nil || q.gone || c.Browse || id == 0 {
+		return
+	}
+	g := q.ensureGroup(id)
+	if g.owner != nil || g.unsettled > 0 {
+		return
+	}
+	q.own(c, g)
+	if g.members == 0 {
+		q.makeIdle(g)
+	}
+}

@@ -1,0 +1,342 @@
+package broker
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// A binding is a client's link at a router, as the broker sees it through one broker link after another (QUEUE 9.2). Without a broker
+// link it is absent: it keeps a node alive that ends with its links, and may hold back the deliveries of its queue.
+type binding struct {
+	id         string
+	generation uint64
+	router     routerProcess
+	n          *node
+	consumes   bool
+	creates    bool // n ends with it
+	exclusive  bool // the consumer has had groups or the active role
+	entry      ledgerEntry
+
+	link    fencedLink // nil while it is absent
+	account account    // charged while it is absent
+
+	// These apply while it is in core.waiting. The times are in ticks, and 0 until the router has connected.
+	awaited    bool // counted in n.awaited
+	awaitUntil int64
+	keepUntil  int64
+}
+
+// A routerProcess is one start of a router.
+type routerProcess struct {
+	id      string
+	process uint64
+}
+
+// A fencedLink is a link that its successor can end.
+type fencedLink interface{ fence(*core) }
+
+// A linkEnd says why a link has ended.
+type linkEnd uint8
+
+const (
+	endedHere     linkEnd = iota // by the broker, or not yet
+	endedByRouter                // by its peer, on behalf of the client
+	pathLost                     // a successor may follow at any moment
+	clientLost                   // a router has waited for a successor in vain
+)
+
+// endOf returns the meaning of a peer's detach.
+func (c *conn) endOf(err *amqp.Error) linkEnd {
+	switch {
+	case !c.uplink || !queuelink.IsLoss(err):
+		return endedByRouter
+	case err.Condition == queuelink.PathLost:
+		return pathLost
+	}
+	return clientLost
+}
+
+func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
+
+// resumption is the part of core that lets routers resume their links.
+type resumption struct {
+	ledger       ledger
+	bindings     map[string]*binding
+	waiting      map[*binding]struct{}  // absent, or awaited
+	returned     map[routerProcess]bool // routers that have attached a link while bindings were waiting
+	senders      map[queuelink.LinkID]*senderRecord
+	lostSenders  []*senderRecord    // oldest first; may include forgotten ones
+	parkedLosses map[*node]struct{} // queues that may have parked messages of lost links
+	reaches      map[*node]*reach
+	hasJoined    bool // the router has connected since the start
+}
+
+func (r *resumption) init() {
+	r.ledger.filling = map[entryKind]*ledgerPage{}
+	r.bindings, r.waiting, r.returned = map[string]*binding{}, map[*binding]struct{}{}, map[routerProcess]bool{}
+	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
+}
+
+const (
+	// restartGrace replaces queuelink.ConsumerGrace after the start of a single broker, because other routers must connect to its
+	// router first.
+	restartGrace = 10 * time.Second
+	// claimPatience is how long a queue waits for the claims of a consumer that has returned.
+	claimPatience = 10 * time.Second
+)
+
+func ticksIn(d time.Duration) int64 { return int64(d / tickInterval) }
+
+var errReplaced = &amqp.Error{Condition: amqp.ErrCondStolen, Description: "a later link of the same client has replaced this one"}
+
+func (l *inLink) fence(k *core) {
+	l.end = pathLost
+	l.detachWithError(k, errReplaced)
+}
+
+func (l *outLink) fence(k *core) {
+	l.end = pathLost
+	l.detachWithError(k, errReplaced)
+}
+
+// A bindingRequest is what the attach of a broker link says about its binding. The zero value is for any other link.
+type bindingRequest struct {
+	queuelink.Binding
+	resumes bool     // the whole path can resume the link
+	absent  *binding // the binding whose earlier link has ended, or nil
+}
+
+// requestedBinding reads the binding of a broker link, and ends the link that this one replaces.
+func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refusal *amqp.Error) {
+	var ok bool
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		r.Binding, ok = queuelink.ParseBinding(a.Properties)
+	}
+	if !ok {
+		return r, nil
+	}
+	r.resumes = a.DesiredCapabilities.HasSymbol(queuelink.Resume) && k.nodes[ledgerName] == nil
+	k.noteRouter(routerProcess{r.Router, r.Process})
+	switch b := k.bindings[r.LinkID.Binding]; {
+	case b == nil:
+	case b.generation > r.Generation || b.consumes != (a.Role == amqp.RoleReceiver):
+		return r, errReplaced
+	case b.link == nil:
+		r.absent = b
+	case b.generation < r.Generation:
+		b.link.fence(k)
+		r.absent = k.bindings[b.id]
+	}
+	return r, nil
+}
+
+// keptNode returns the node that the binding has kept alive, or nil.
+func (r *bindingRequest) keptNode() *node {
+	if b := r.absent; b != nil && !b.n.q.Gone() {
+		return b.n
+	}
+	return nil
+}
+
+// bind makes a link that has attached to n that of its binding, and returns the binding. The result is nil if the link has none.
+func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *binding {
+	if r.LinkID.Binding == "" || n == nil {
+		return nil
+	}
+	b := r.absent
+	if b != nil && b.n == n {
+		b.setAbsent(k, false)
+	} else {
+		if b != nil {
+			b.end(k)
+		}
+		b = k.newBinding(r.LinkID.Binding, routerProcess{r.Router, r.Process}, n)
+	}
+	_, b.consumes = l.(*outLink)
+	b.link, b.generation, b.creates = l, r.Generation, creates
+	if b.awaited && r.Claims {
+		b.awaitUntil = k.ticks + ticksIn(claimPatience)
+	} else {
+		b.stopAwaiting(k)
+	}
+	if r.resumes && k.hasLedger() && (b.keepsNode() || (b.consumes && n.outlastsLeader())) {
+		k.ledger.put(&b.entry)
+	}
+	return b
+}
+
+func (k *core) newBinding(id string, router routerProcess, n *node) *binding {
+	b := &binding{id: id, router: router, n: n}
+	b.entry = ledgerEntry{kind: entryBinding, value: b}
+	k.bindings[id] = b
+	return b
+}
+
+// keepsNode reports whether the node may end with the binding's link.
+func (b *binding) keepsNode() bool {
+	lifetime := b.n.q.Definition.Lifetime
+	return b.creates || (lifetime != queue.Manual && lifetime != queue.WithLink)
+}
+
+// linkEnded handles the end of the binding's link. After a loss the binding stays, and the result is true. hasMessages says that the
+// consumer may claim some.
+func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool) (stays bool) {
+	b.link = nil
+	stays = k.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
+	b.account.user = user
+	b.setAbsent(k, true)
+	switch {
+	case !stays:
+		b.creates = false // the link deletes the node
+		b.end(k)
+	case why == clientLost:
+		b.giveUpWaiting(k)
+	case hasMessages || b.exclusive:
+		b.await()
+	}
+	return stays
+}
+
+// setAbsent counts the binding as absent from its node, or undoes that.
+func (b *binding) setAbsent(k *core, absent bool) {
+	b.n.schedule(k)
+	if !absent {
+		b.n.absent--
+		b.account.close(k)
+		return
+	}
+	b.n.absent++
+	b.account.charge(k, linkOverhead)
+	k.waiting[b] = struct{}{}
+	b.awaitUntil, b.keepUntil = 0, 0
+	if k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() {
+		b.startTimers(k, queuelink.ConsumerGrace)
+	}
+}
+
+func (b *binding) startTimers(k *core, grace time.Duration) {
+	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(grace), k.ticks+ticksIn(queuelink.NodeGrace)
+}
+
+// await holds back the deliveries of the binding's queue until stopAwaiting.
+func (b *binding) await() {
+	if !b.awaited {
+		b.awaited = true
+		b.n.awaited++
+	}
+}
+
+func (b *binding) stopAwaiting(k *core) {
+	if b.awaited {
+		b.awaited = false
+		b.n.awaited--
+		b.n.schedule(k)
+	}
+	if b.link != nil {
+		delete(k.waiting, b)
+	}
+}
+
+// giveUpWaiting lets other consumers have the messages, groups and role of the binding. It ends an absent one that keeps no node.
+func (b *binding) giveUpWaiting(k *core) {
+	b.stopAwaiting(k)
+	switch {
+	case b.link != nil:
+	case !b.keepsNode():
+		b.end(k)
+	case b.exclusive:
+		b.setExclusive(k, false)
+	}
+}
+
+func (b *binding) setExclusive(k *core, exclusive bool) {
+	b.exclusive = exclusive
+	if b.entry.page != nil {
+		k.ledger.put(&b.entry)
+	}
+}
+
+// end forgets an absent binding, and deletes a node that it has created.
+func (b *binding) end(k *core) {
+	b.stopAwaiting(k)
+	b.setAbsent(k, false)
+	delete(k.waiting, b)
+	if k.bindings[b.id] == b {
+		delete(k.bindings, b.id)
+	}
+	k.ledger.remove(&b.entry)
+	b.n.deleteWithCreator(k, b.creates)
+}
+
+// routerConnected starts the time in which absent bindings must return.
+func (k *core) routerConnected() {
+	grace := queuelink.ConsumerGrace
+	if k.opts.Store == nil && !k.hasJoined {
+		grace = restartGrace
+	}
+	k.hasJoined = true
+	for b := range k.waiting {
+		if b.awaitUntil == 0 {
+			b.startTimers(k, grace)
+		}
+	}
+}
+
+// noteRouter stops waiting for the consumers of a router's earlier processes.
+func (k *core) noteRouter(r routerProcess) {
+	if len(k.waiting) == 0 || k.returned[r] {
+		return
+	}
+	k.returned[r] = true
+	for b := range k.waiting {
+		if b.router.id == r.id && b.router != r {
+			b.giveUpWaiting(k)
+		}
+	}
+}
+
+// expireBindings ends the waits whose time is over.
+func (k *core) expireBindings() {
+	clear(k.returned)
+	for b := range k.waiting {
+		switch {
+		case b.link == nil && b.n.q.Gone():
+			b.end(k)
+		case b.awaitUntil == 0:
+		case b.link == nil && k.ticks >= b.keepUntil:
+			b.end(k)
+		case k.ticks >= b.awaitUntil:
+			b.giveUpWaiting(k)
+		}
+	}
+}
+
+// awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
+func (n *node) awaitClaims(k *core) {
+	if k.uplink != nil && n.q.Stats().Count > 0 {
+		b := &binding{n: n}
+		b.setAbsent(k, true)
+		b.await()
+	}
+}
+
+// isAbandoned reports whether n is a non-durable subscription that only waits for a lost link. It does not stop publishers.
+func (n *node) isAbandoned() bool {
+	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && n.subscription != nil && !n.q.Definition.Subscription.Durable
+}
+
+// offerResumption adds to the answer to a link that it can be resumed, and reports whether that fits. n is a consumer's queue, or nil.
+func (k *core) offerResumption(el *amqp.Link, reply *amqp.Attach, n *node) bool {
+	store, plain := queuelink.Store{ID: k.storeID()}, reply.Properties
+	if n != nil {
+		store.Lineages = n.lineageNames(k)
+	}
+	if reply.Properties = store.AddTo(plain); !el.TakesAnswer(reply) {
+		reply.Properties = plain
+		return false
+	}
+	return true
+}

@@ -1,0 +1,199 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// consumerResumption is the part of an outLink that lets its router resume it (QUEUE 9.4).
+type consumerResumption struct {
+	binding *binding // nil unless the link names one
+	resumes bool     // its delivery tags have marks
+	leaving bool     // see queuelink.Binding.Leaving
+	end     linkEnd
+
+	expectsClaims bool             // it gets no other deliveries until it has answered them
+	claims        queuelink.Claims // those that have arrived and are not answered yet
+	claimsAccount account
+
+	// A router keeps each outcome until it is stored. The counts may wrap around.
+	outcomes, storedOutcomes uint32
+	confirming               bool // a store batch will raise storedOutcomes
+}
+
+// A pendingConfirmation says that a link's first outcomes are stored once a batch is applied.
+type pendingConfirmation struct {
+	l        *outLink
+	outcomes uint32
+}
+
+// resume applies the binding of a consumer's broker link, which has attached to its queue.
+func (l *outLink) resume(k *core, r *bindingRequest) {
+	r.Claims = r.Claims && r.resumes
+	l.resumes, l.leaving, l.expectsClaims = r.resumes, r.Leaving, r.Claims
+	l.claimsAccount.user = l.linkAccount.user
+	l.binding = r.bind(k, l, l.n, false)
+	if l.binding != nil && l.binding.exclusive {
+		l.consumer.ClaimActiveRole()
+	}
+}
+
+// findForLeaving returns the queue or subscription of a consumer whose client has detached.
+func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name string) (*node, *amqp.Error) {
+	n := k.lookup(name)
+	if n != nil && n.topic != nil {
+		topic := n.topic
+		if n = cmp.Or(r.keptNode(), k.findDurable(c.topicClient(k, a), a.Source)); n != nil && n.subscription != nil && n.subscription.topic == topic {
+			return n, nil
+		}
+	} else if n != nil && n.subscription == nil && !n.isAnchor && !n.storeFailed(k) {
+		return n, nil
+	}
+	return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
+}
+
+// hasConsumer reports whether a client receives from n.
+func (n *node) hasConsumer() bool {
+	for l := range n.receivers {
+		if !l.leaving {
+			return true
+		}
+	}
+	return false
+}
+
+// markTag returns the delivery tag of a message on a link that can be resumed. It is valid until the next call.
+func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
+	mark := queuelink.Mark{Seq: uint64(seq), Stamp: uint64(m.Arrived)}
+	if m.Suspect {
+		mark.Stamp |= queuelink.Suspect
+	}
+	if l.n.q.HasGroups() {
+		mark.Group = l.n.q.GroupOf(seq)
+	}
+	return l.tagOf(k, mark)
+}
+
+func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
+	switch n := l.n; {
+	case l.outcomes == l.storedOutcomes || l.confirming:
+	case n.pendingBatches == 0:
+		l.storedOutcomes = l.outcomes
+	default:
+		l.confirming = true
+		n.lastBatch.confirmations = append(n.lastBatch.confirmations, pendingConfirmation{l, l.outcomes})
+	}
+	if b := l.binding; !b.exclusive && (l.consumer.IsActive() || l.consumer.HasGroups()) {
+		b.setExclusive(k, true)
+	}
+	return mark.AppendTag(k.tagBuffer[:0], uint32(l.unsettled)+1+l.outcomes-l.storedOutcomes)
+}
+
+// returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
+// the queue's reach.
+func (d *delivery) returnAsSuspect(k *core) {
+	n := d.l.n
+	k.work++
+	n.q.SetSuspect(d.seq)
+	if r := d.l.reach; r != nil {
+		r.suspects = max(r.suspects, d.seq)
+	}
+	n.returnWith(k, k.memoryBatch, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
+	n.schedule(k)
+}
+
+// handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for parseMessage.
+func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
+	var consumer *outLink
+	if b := k.bindings[l.claimant]; b != nil {
+		consumer, _ = b.link.(*outLink)
+	}
+	claims, refusal := queuelink.ParseClaims(payload)
+	switch {
+	case refusal != nil:
+	case consumer == nil || !consumer.expectsClaims || len(consumer.claims) > 0:
+		refusal = &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
+	default:
+		refusal = k.checkMemory(&consumer.claimsAccount, int64(len(claims)))
+	}
+	if refusal != nil {
+		l.reject(k, id, settled, refusal)
+		return
+	}
+	if !own {
+		claims = append(queuelink.Claims(nil), claims...)
+	}
+	consumer.takeClaims(k, claims)
+	l.settleUnaccepted(k, id, settled, amqp.StateAccepted)
+}
+
+// takeClaims gives the consumer the groups with which its claims start. answerClaim handles the others.
+func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
+	for range queue.MaxIdleGroups {
+		if len(claims) == 0 {
+			break
+		}
+		mark, rest := claims.Cut()
+		if mark.Seq != 0 {
+			break
+		}
+		l.consumer.ClaimGroup(mark.Group)
+		claims = rest
+	}
+	l.claims = claims
+	l.claimsAccount.charge(k, int64(len(claims)))
+	if len(claims) == 0 {
+		l.endClaims(k)
+	}
+	l.markReady(k)
+}
+
+// answerClaim sends a delivery without content for the next claim. It is unsettled if the consumer has the message again, and settled
+// if the message is gone or another consumer has it.
+func (l *outLink) answerClaim(k *core) deliverResult {
+	if len(l.claims) == 0 {
+		return deliverNoMessage
+	}
+	k.work++
+	var mark queuelink.Mark
+	mark, l.claims = l.claims.Cut()
+	seq := queue.Seq(mark.Seq)
+	m, ok := l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Stamp&queuelink.Suspect != 0})
+	mark.Stamp |= queuelink.Claimed
+	l.s.c.markDirty(k)
+	id := l.e.Send(&amqp.OutDelivery{RawTag: l.tagOf(k, mark), Settled: !ok}, queuelink.EmptyMessage, nil, nil)
+	if ok {
+		l.trackUnsettled(id, delivery{l: l, seq: seq, durable: m.Durable})
+		l.reach.cover(k, seq)
+	}
+	if len(l.claims) == 0 {
+		l.endClaims(k)
+	}
+	return deliverSent
+}
+
+func (l *outLink) endClaims(k *core) {
+	l.expectsClaims, l.claims = false, nil
+	l.claimsAccount.close(k)
+	if l.binding != nil {
+		l.binding.stopAwaiting(k)
+	}
+}
+
+// lineageNames returns the names that a replicated queue shares with its source and its replicas.
+func (n *node) lineageNames(k *core) (names []string) {
+	d := n.q.Definition
+	if d.Feed.Origin != "" {
+		names = append(names, fmt.Sprint(d.Feed.Origin, "/", d.Feed.Queue))
+	}
+	if d.Events == queue.AllEvents {
+		for _, log := range k.replicationLogs {
+			names = append(names, fmt.Sprint(log.q.Definition.Feed.Origin, "/", n.q.ID))
+		}
+	}
+	return names
+}

@@ -1,0 +1,116 @@
+package broker
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// Before a planned change of leader or an orderly stop, the broker stores the messages of the volatile nodes whose bindings may return.
+// Each is a message of the record handoverName: the node's name, the message's own fields, and its payload.
+
+const handoverName = queuelink.InternalPrefix + "handover"
+
+// StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and non-durable subscriptions for the next
+// leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
+func (b *Broker) StoreVolatile() error {
+	return b.execute(func(k *core) error {
+		k.retractAllOffers()
+		k.storeVolatile()
+		return nil
+	})
+}
+
+// DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages that have been consumed since.
+func (b *Broker) DiscardVolatile() error {
+	return b.execute(func(k *core) error {
+		k.deleteRecord(handoverName)
+		return nil
+	})
+}
+
+func (k *core) storeVolatile() {
+	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
+		return
+	}
+	k.deleteRecord(handoverName)
+	kept := map[*node]bool{}
+	for _, b := range k.bindings {
+		if n := b.n; b.entry.page != nil && b.keepsNode() && n.isVolatile() && !n.q.Gone() && !kept[n] {
+			kept[n] = true
+			for seq, m := range n.q.Waiting(0) {
+				k.appendToRecord(handoverName, appendHandedOver(nil, n.q.Definition.Name, seq, &m))
+			}
+		}
+	}
+	for _, r := range k.senders {
+		if r.volatile {
+			r.stored = r.enqueued.Clone()
+			k.ledger.put(&r.entry)
+		}
+	}
+	k.writeLedger()
+}
+
+// The flags of a message that is handed over.
+const (
+	handedDurable = 1 << iota
+	handedReturned
+	handedSuspect
+)
+
+func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []byte {
+	var flags uint64
+	for bit, set := range []bool{m.Durable, m.Returned, m.Suspect} {
+		if set {
+			flags |= 1 << bit
+		}
+	}
+	b = appendSized(slices.Grow(b, len(name)+len(m.Annotations)+len(m.Payload)+64), name)
+	for _, v := range []uint64{
+		uint64(seq), flags, uint64(m.DeliveryCount), uint64(m.Priority), uint64(m.Format), uint64(m.Expires), uint64(m.Arrived),
+	} {
+		b = binary.AppendUvarint(b, v)
+	}
+	return append(appendSized(b, m.Annotations), m.Payload...)
+}
+
+func parseHandedOver(b []byte) (name string, seq queue.Seq, m *queue.Message) {
+	text, b := cutSized(b)
+	var v [7]uint64
+	for i := range v {
+		v[i], b = cutUvarint(b)
+	}
+	m = &queue.Message{
+		Durable: v[1]&handedDurable != 0, Returned: v[1]&handedReturned != 0, Suspect: v[1]&handedSuspect != 0,
+		DeliveryCount: uint32(v[2]), Priority: uint8(v[3]), Format: uint32(v[4]), Expires: int64(v[5]), Arrived: int64(v[6]),
+	}
+	if m.Annotations, m.Payload = cutSized(b); len(m.Annotations) == 0 {
+		m.Annotations = nil
+	}
+	m.Size = uint32(len(m.Payload))
+	return string(text), queue.Seq(v[0]), m
+}
+
+// recoverHandover puts the stored messages into the nodes that were created again, and deletes the record. It adds the queues with suspect
+// messages to suspects.
+func (k *core) recoverHandover(suspects map[queue.ID]bool) error {
+	record := k.records[handoverName]
+	if record == nil {
+		return nil
+	}
+	defer k.deleteRecord(handoverName)
+	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
+	if k.opts.Store != nil && k.now-record.q.Stats().Oldest > queuelink.NodeGrace.Milliseconds() {
+		return nil
+	}
+	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {
+		name, seq, m := parseHandedOver(content)
+		if n := k.nodes[name]; n != nil && n.isVolatile() && n.topic == nil && seq != 0 {
+			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
+			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect
+		}
+	})
+}

@@ -1,0 +1,159 @@
+package broker
+
+import (
+	"encoding/binary"
+	"math"
+
+	"qdrouter/broker/queue"
+)
+
+// A reach is how far delivery from a single broker's durable queue may have got (QUEUE 9.5). It is stored before a consumer gets a
+// message, and after a crash the messages up to it are suspect. A cluster stores an offer for each message instead.
+type reach struct {
+	n        *node
+	allowed  queue.Seq // consumers may get the messages up to this one
+	proposed queue.Seq // the value of the entry
+	suspects queue.Seq // no later message is suspect
+	entry    ledgerEntry
+
+	// A backlog is covered in steps that start at the consumers' credit, and grow while the consumers are fast.
+	step       queue.Seq
+	extendedAt int64 // core.elapsed
+	fast       bool
+}
+
+const (
+	maxReachStep = 1 << 14
+	// fastReachInterval is the time in milliseconds within which consumers must use up a step for the next one to be larger.
+	fastReachInterval = 100
+)
+
+// reachOf returns the reach of a queue, which it creates if necessary. It returns nil if the queue needs none.
+func (k *core) reachOf(n *node) *reach {
+	if k.opts.Store != nil || !k.hasLedger() || !n.q.Definition.Durable || n.role != queue.Live {
+		return nil
+	}
+	r := k.reaches[n]
+	if r == nil {
+		r = &reach{n: n}
+		r.entry = ledgerEntry{kind: entryReach, value: r}
+		k.reaches[n] = r
+	}
+	return r
+}
+
+// extendFrom proposes a reach that covers seq and the next step. credit is that of the consumer which needs the message.
+func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
+	r.fast = r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval
+	r.extendedAt = k.elapsed
+	if r.fast {
+		r.step = min(2*r.step, maxReachStep)
+	} else {
+		r.step = queue.Seq(max(1, credit, r.n.offerCredit()))
+	}
+	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
+}
+
+// awaits reports whether the consumer must wait for the store before it gets its next message, and has that stored. r may be nil.
+func (r *reach) awaits(k *core, l *outLink) bool {
+	seq := l.consumer.Beyond()
+	if seq > 0 && seq > r.proposed {
+		r.extendFrom(k, seq, l.offerCredit())
+	}
+	if seq > 0 && k.diskFull { // consumers must not wait for the space that only they can free
+		r.allowed = r.proposed
+		r.n.deferService(k)
+	}
+	return seq > 0
+}
+
+// noteDelivery extends the reach in advance while consumers work fast through a backlog. r may be nil.
+func (r *reach) noteDelivery(k *core, seq queue.Seq) {
+	if r != nil && r.fast && seq+r.step/2 > r.proposed && r.proposed < r.n.q.Last() && r.allowed >= r.proposed {
+		r.extendFrom(k, r.proposed+1, 1)
+	}
+}
+
+// cover extends the reach to a message that a consumer already has. r may be nil.
+func (r *reach) cover(k *core, seq queue.Seq) {
+	if r != nil && seq > r.proposed {
+		r.propose(k, seq)
+	}
+}
+
+func (r *reach) propose(k *core, seq queue.Seq) {
+	r.proposed = seq
+	k.ledger.put(&r.entry)
+	if !k.diskFull {
+		k.joinStoreBatch(r.n)
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { r.allowed = max(r.allowed, seq) })
+	}
+}
+
+// extendReaches covers the new messages of the store batch as far as consumers have credit for them, which saves a commit.
+func (k *core) extendReaches() {
+	for _, n := range k.storeBatch.nodes {
+		r := k.reaches[n]
+		if r == nil || r.proposed >= n.q.Last() {
+			continue
+		}
+		credit := int64(0)
+		for _, l := range n.readyConsumers {
+			switch {
+			case l.detached || l.reach == nil || l.consumer.Standby():
+			case l.consumer.Match != nil: // it may skip any number of messages
+				credit += math.MaxInt32
+			default:
+				credit += int64(l.e.Credit())
+			}
+		}
+		if credit > 0 && credit >= n.q.Available() {
+			r.propose(k, n.q.Last())
+		}
+	}
+}
+
+func (r *reach) appendEntry(b []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.n.q.ID)), uint64(r.proposed))
+}
+
+// recoverReach marks the messages that an earlier process may have delivered, and adds their queue to suspects if there are any.
+func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
+	id, content := cutUvarint(content)
+	limit, _ := cutUvarint(content)
+	q := k.state.ByID(queue.ID(id))
+	if q == nil || k.nodes[q.Definition.Name] == nil {
+		return
+	}
+	var last queue.Seq
+	for seq := range q.Waiting(0) {
+		if seq > queue.Seq(limit) {
+			break
+		}
+		q.SetSuspect(seq)
+		last, suspects[q.ID] = seq, true
+	}
+	if r := k.reachOf(k.nodes[q.Definition.Name]); r != nil && last > 0 {
+		r.allowed, r.proposed, r.suspects = last, last, last
+		k.ledger.put(&r.entry)
+	}
+}
+
+// forgetReach removes the reach of a deleted queue, if it has one.
+func (k *core) forgetReach(n *node) {
+	if r := k.reaches[n]; r != nil {
+		k.ledger.remove(&r.entry)
+		delete(k.reaches, n)
+	}
+}
+
+// trimReaches lowers each reach to the messages that are suspect. No consumer may be attached.
+func (k *core) trimReaches() {
+	for _, r := range k.reaches {
+		if r.proposed = min(r.proposed, r.suspects); r.proposed == 0 {
+			k.ledger.remove(&r.entry)
+		} else {
+			k.ledger.put(&r.entry)
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package broker
+
+import (
+	"encoding/json"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// This file stores bindings, and restores them and their temporary nodes in a new leader or a restarted broker (QUEUE 9.6).
+
+// A storedBinding is the content of a binding's entry in the ledger, as JSON.
+type storedBinding struct {
+	ID         string
+	Generation uint64
+	Router     string
+	Process    uint64
+	Node       string
+	Consumes   bool              `json:",omitempty"`
+	Exclusive  bool              `json:",omitempty"`
+	Creates    bool              `json:",omitempty"`
+	Definition *queue.Definition `json:",omitempty"` // of a node that is not stored, and ends with its links
+	User       string            `json:",omitempty"` // who is charged for that node
+}
+
+// isVolatile reports whether n is a temporary node or a non-durable subscription.
+func (n *node) isVolatile() bool {
+	d := n.q.Definition
+	_, _, temporary := queuelink.ParseTemporaryName(d.Name)
+	return !d.Durable && (temporary || (n.subscription != nil && !d.Subscription.Durable))
+}
+
+// outlastsLeader reports whether the messages of n survive a planned change of leader.
+func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
+
+func (b *binding) appendEntry(content []byte) []byte {
+	s := storedBinding{
+		ID: b.id, Generation: b.generation, Router: b.router.id, Process: b.router.process, Node: b.n.q.Definition.Name,
+		Consumes: b.consumes, Exclusive: b.exclusive, Creates: b.creates,
+	}
+	if n := b.n; n.isVolatile() && b.keepsNode() && n.onDemand != nil {
+		s.Definition, s.User = n.q.Definition, n.onDemand.user
+	}
+	text, err := json.Marshal(s)
+	if err != nil {
+		panic(err) // it has strings and numbers only
+	}
+	return append(content, text...)
+}
+
+// recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered.
+func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
+	entries, err := k.readLedger()
+	if err != nil {
+		return err
+	}
+	for _, content := range entries[entrySender] {
+		k.recoverSender(content)
+	}
+	for _, content := range entries[entryReach] {
+		k.recoverReach(content, suspects)
+	}
+	var stored []storedBinding
+	for _, content := range entries[entryBinding] {
+		var s storedBinding
+		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.bindings[s.ID] == nil {
+			k.recoverNode(&s)
+			stored = append(stored, s)
+		}
+	}
+	if err := k.recoverHandover(suspects); err != nil {
+		return err
+	}
+	for _, s := range stored {
+		if n := k.nodes[s.Node]; n != nil && s.Exclusive {
+			suspects[n.q.ID] = true
+		}
+	}
+	for i := range stored {
+		k.recoverBinding(&stored[i], suspects)
+	}
+	return nil
+}
+
+// hasOutlived reports whether a binding has certainly ended: a single broker has restarted with its router.
+func (k *core) hasOutlived(s *storedBinding) bool {
+	return k.opts.Store == nil && s.Router == k.opts.Router
+}
+
+// recoverNode creates the volatile node of a binding again, without messages.
+func (k *core) recoverNode(s *storedBinding) {
+	if d := s.Definition; d != nil && !d.Durable && k.lookup(d.Name) == nil {
+		if n, e := k.declare(d); e == nil {
+			n.startMetering(k, s.User, nil)
+		}
+	}
+}
+
+func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
+	n := k.nodes[s.Node]
+	if n == nil || k.bindings[s.ID] != nil {
+		return
+	}
+	b := k.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
+	b.generation, b.consumes, b.exclusive, b.creates = s.Generation, s.Consumes, s.Exclusive, s.Creates
+	b.setAbsent(k, true)
+	if b.consumes && (suspects[n.q.ID] || (n.subscription != nil && n.isVolatile())) {
+		b.await()
+	}
+	k.ledger.put(&b.entry)
+}

@@ -1,0 +1,177 @@
+package broker
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A senderRecord has the numbers of the messages that a sender's broker link has had enqueued (QUEUE 9.3). It outlives a link that is
+// lost, so that the client's router can ask which of its messages it must send again.
+type senderRecord struct {
+	id       queuelink.LinkID
+	link     *inLink // nil once it has ended
+	enqueued queuelink.Numbers
+	stored   queuelink.Numbers // those whose messages outlast a restart
+	volatile bool              // the link leads to a topic or a temporary queue, whose other messages outlast a handover
+	entry    ledgerEntry
+
+	// Set once the link has ended.
+	account  account
+	forgetAt int64 // in ticks
+}
+
+// senderRecordSize is the memory that the record of a lost link is charged, in bytes.
+const senderRecordSize = 256
+
+func (k *core) newSenderRecord(id queuelink.LinkID) *senderRecord {
+	r := &senderRecord{id: id}
+	r.entry = ledgerEntry{kind: entrySender, value: r}
+	if old := k.senders[id]; old != nil { // a router has reused the id
+		old.forget(k)
+	}
+	k.senders[id] = r
+	return r
+}
+
+// noteEnqueued records that a message is proposed. stored says that the store batch has it.
+func (in *incomingMessage) noteEnqueued(k *core, stored bool) {
+	r := in.l.record
+	if in.number == 0 || r == nil {
+		return
+	}
+	r.enqueued.Add(in.number)
+	if stored {
+		r.stored.Add(in.number)
+		k.ledger.put(&r.entry)
+	}
+}
+
+// linkEnded forgets the record if the router has closed its link, and otherwise keeps it for an inquiry. The link's parked messages are
+// then dropped, because the router still has them.
+func (r *senderRecord) linkEnded(k *core) {
+	l := r.link
+	r.link = nil
+	if l.end != endedByRouter && l.n != nil && len(l.n.parked.messages) > 0 {
+		k.parkedLosses[l.n] = struct{}{}
+	}
+	if l.end == endedByRouter || r.enqueued.IsEmpty() {
+		l.record = nil
+		r.forget(k)
+		return
+	}
+	r.account.user = l.ownAccount.user
+	r.retain(k)
+}
+
+// retain keeps a record without a link for queuelink.SendMemory.
+func (r *senderRecord) retain(k *core) {
+	r.account.charge(k, senderRecordSize)
+	r.forgetAt = k.ticks + ticksIn(queuelink.SendMemory) + 1
+	k.lostSenders = append(k.lostSenders, r)
+}
+
+func (r *senderRecord) forget(k *core) {
+	if k.senders[r.id] == r {
+		delete(k.senders, r.id)
+	}
+	if r.link != nil {
+		r.link.record, r.link = nil, nil
+	}
+	r.account.close(k)
+	k.ledger.remove(&r.entry)
+}
+
+// expireSenders forgets the records that no router can ask for any more, and frees the parked messages of lost links.
+func (k *core) expireSenders() {
+	for len(k.lostSenders) > 0 && k.lostSenders[0].forgetAt <= k.ticks {
+		k.lostSenders[0].forget(k)
+		k.lostSenders[0], k.lostSenders = nil, k.lostSenders[1:]
+	}
+	for n := range k.parkedLosses {
+		p := &n.parked
+		p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
+			if a.isWithdrawn() {
+				p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
+			}
+			return a.isWithdrawn()
+		})
+		n.schedule(k)
+	}
+	clear(k.parkedLosses)
+}
+
+// isWithdrawn reports whether a parked message must not be enqueued, because an inquiry may have found that it is not.
+func (in *incomingMessage) isWithdrawn() bool {
+	return in.number != 0 && in.l.detached && in.l.end != endedByRouter
+}
+
+func (r *senderRecord) appendEntry(b []byte) []byte {
+	return r.stored.Append(binary.AppendUvarint(appendSized(b, r.id.Binding), r.id.Serial))
+}
+
+// recoverSender restores the record of a link that an earlier process or leader has had.
+func (k *core) recoverSender(content []byte) {
+	binding, content := cutSized(content)
+	serial, content := cutUvarint(content)
+	r := k.newSenderRecord(queuelink.LinkID{Binding: string(binding), Serial: serial})
+	r.stored = queuelink.ParseNumbers(content)
+	r.enqueued = r.stored.Clone()
+	r.retain(k)
+	k.ledger.put(&r.entry)
+}
+
+// An inquiryLink has asked for the numbers of a lost link.
+type inquiryLink struct {
+	record   *senderRecord // nil if the broker has none
+	sent     bool          // the broker has sent its attach
+	answered bool          // that had the numbers
+	ended    bool
+}
+
+func (q *inquiryLink) cleanUp(*core, yielder) { q.ended = true }
+
+// acknowledge forgets the record once the router has closed the link, and so has the answer.
+func (q *inquiryLink) acknowledge(k *core) {
+	if q.answered && q.record != nil {
+		q.record.forget(k)
+	}
+}
+
+// answerInquiry ends the link that a router asks about, and answers with reply once the messages that it has brought are committed.
+func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, asked queuelink.Inquiry) {
+	q := &inquiryLink{record: k.senders[asked.LinkID]}
+	el.Owner = q
+	if q.record != nil && q.record.link != nil {
+		q.record.link.fence(k)
+	}
+	reply = reply.Clone()
+	answer := func(err error) {
+		numbers := &queuelink.Numbers{}
+		switch {
+		case q.ended || s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil): // a cluster member closes its connections
+			return
+		case k.storeErr != nil:
+			numbers = &queuelink.UnknownNumbers
+		case q.record != nil:
+			numbers = &q.record.enqueued
+		}
+		if properties := reply.Properties; asked.Store == k.storeID() {
+			if reply.Properties = queuelink.WithEnqueued(properties, numbers); !el.TakesAnswer(reply) {
+				reply.Properties = queuelink.WithEnqueued(nil, &queuelink.UnknownNumbers)
+			}
+			q.answered = true
+		}
+		q.sent = true
+		s.c.markDirty(k)
+		el.Attach(reply)
+	}
+	if k.store == nil || k.storeErr != nil {
+		answer(nil)
+		return
+	}
+	k.confirmLeadership()
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, answer)
+}
