@@ -127,6 +127,7 @@ type outTransfer struct {
 	ingressRouter int32  // for a copy to a client, the index of its ingress router; 0 = this router
 	state         amqp.Raw
 	parts         [3][]byte // on a routed link, the last part is the delivery tag
+	tag           []byte    // that identifies a message to or from a queue
 	stream        *stream
 	via           *brokerLink // the broker link that counts this transfer
 	span          *Span       // nil if the message is not traced

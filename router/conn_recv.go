@@ -2,6 +2,7 @@ package router
 
 import (
 	"errors"
+	"slices"
 
 	"qdrouter/amqp"
 )
@@ -209,9 +210,9 @@ func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 	}
 	p := in.partial
 	tag := t.DeliveryTag
-	if in.pair == nil {
+	if in.pair == nil && (!in.keepsTags || len(tag) > amqp.MaxTag) {
 		tag = nil
-	} else if tag == nil {
+	} else if in.pair != nil && tag == nil {
 		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
 	}
 	if in.pair != nil {
@@ -235,6 +236,9 @@ func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 			m.format, m.state, m.payload, m.tag = t.MessageFormat.V, state, payload, tag
 			c.in.parseMessage(m)
 			return nil
+		}
+		if in.keepsTags {
+			tag = slices.Clone(tag)
 		}
 		p = c.in.newPartial()
 		*p = partialDelivery{in: in, startedAt: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
@@ -293,13 +297,22 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
 	in.counts.Deliveries++
+	var buffer *sendBuffer
 	if in.direct != nil || m.route != nil || m.state != nil {
-		c.assignBrokerLink(m, b)
+		buffer = c.assignBrokerLink(m, b)
 	}
 	if m.settled {
 		in.counts.countPresettled(m.hasConsumer(), b.second)
-		return
+	} else {
+		c.registerDelivery(m, b)
 	}
+	if buffer != nil {
+		c.keep(buffer, m, b)
+	}
+}
+
+func (c *lockedConn) registerDelivery(m *message, b *batch) {
+	in := m.in
 	var d *delivery
 	if n := len(c.freeDeliveries); n > 0 {
 		d = c.freeDeliveries[n-1]

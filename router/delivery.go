@@ -27,6 +27,7 @@ type delivery struct {
 	traced         bool   // in lockedConn.spans
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // its credit was granted in advance
+	kept           bool   // in sessionResumption.kept
 	arriving       *deferredSettlement
 
 	multicast *multicast // retained when the delivery is recycled
@@ -104,6 +105,9 @@ func (out *outLink) addUnsettled(id amqp.Serial, st *deliveryCopy) {
 
 // removeUnsettled unregisters a copy that addUnsettled registered.
 func (out *outLink) removeUnsettled(st *deliveryCopy) {
+	if out.hasReceipts {
+		out.endReceipt(st)
+	}
 	if st.silence != copyAwaited {
 		st.clearUnresponsive()
 	}
@@ -134,6 +138,9 @@ func (out *outLink) removeUnsettled(st *deliveryCopy) {
 func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.out.endSpan(d, state)
+	}
+	if d.kept {
+		in.conn.out.forgetKept(d.keptMessage())
 	}
 	if d.creditAdvanced {
 		in.advancedCredit++

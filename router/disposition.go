@@ -196,8 +196,11 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 	}
 	d.senderUpdated = true
 	if settled {
+		waits := d.settledBySender()
 		d.in.removeUnsettled(d, nil)
-		e.out.returnCredit(d.in, 1)
+		if !waits {
+			e.out.returnCredit(d.in, 1)
+		}
 		e.in.b.scheduleFlush(e.Conn)
 	}
 	e.forwardSenderDisposition(d, state, settled)
@@ -220,6 +223,10 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	st := e.copy
 	out := st.out
 	if out.closed {
+		return
+	}
+	if e.orphan && st.receipt().mark.Seq != 0 && out.sess.out.Get(st.id) == st {
+		c.cutOff(st.source(), b)
 		return
 	}
 	if e.orphan || (e.settled && e.state == nil && st.d.in.brokerLink != nil) { // a queue settles with an outcome; an intermediate router settles without one
@@ -290,7 +297,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		d := s.in.Get(id)
 		report := d != nil
 		if d != nil && r.settled {
-			if d.arriving != nil {
+			if d.kept && c.takeBack(d, r.state, b.now) {
+				report = false
+			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state
 				s.s.Dispose(amqp.RoleReceiver, id, id, false, r.state) // RT F57
 				report = false

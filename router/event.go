@@ -41,7 +41,7 @@ var eventGroupOf = map[string]int{
 	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, SlowConsumer: 1,
 	ConnectionFailed: 2, ConnectorFailed: 2, LinkDetached: 2,
 	RouterReached: 3, RouterLost: 3, DuplicateRouter: 3,
-	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4, TopicBypassed: 4,
+	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4, TopicBypassed: 4, ConsumerNotResumed: 4,
 	RouterStarted: 5, RequestedChange: 5, ConfigurationRead: 5, CertificateRead: 5, ProfileWarning: 5,
 }
 

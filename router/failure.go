@@ -13,13 +13,14 @@ import (
 
 // The kinds of [Failure].
 const (
-	LinkRefused       = "link refused"       // the router answered an attach with a detach
-	ConnectionRefused = "connection refused" // refused before or at its open frame
-	ConnectionFailed  = "connection failed"  // ended with an error after its open
-	ConnectorFailed   = "connector failed"   // a connection attempt failed, or the connection that it made
-	DuplicateRouter   = "router id twice"    // two routers have the id that is in Container
-	MessagesRefused   = "messages refused"   // message memory ran out; the connection is the one that held the most
-	TopicBypassed     = "topic bypassed"     // messages went straight to consumers before the router knew that the address is a topic
+	LinkRefused        = "link refused"         // the router answered an attach with a detach
+	ConnectionRefused  = "connection refused"   // refused before or at its open frame
+	ConnectionFailed   = "connection failed"    // ended with an error after its open
+	ConnectorFailed    = "connector failed"     // a connection attempt failed, or the connection that it made
+	DuplicateRouter    = "router id twice"      // two routers have the id that is in Container
+	MessagesRefused    = "messages refused"     // message memory ran out; the connection is the one that held the most
+	ConsumerNotResumed = "consumer not resumed" // messages that a consumer holds did not stay its own through an outage
+	TopicBypassed      = "topic bypassed"       // messages went straight to consumers before the router knew that the address is a topic
 )
 
 // A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.

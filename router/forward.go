@@ -19,6 +19,9 @@ type leg struct {
 
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
 func (c *connReader) routeMessage(m *message) {
+	if m.held {
+		return
+	}
 	legs := c.planLegs(m, c.b.legs[:0])
 	if m.span != nil {
 		m.span.recordLegs(m, legs)
@@ -277,7 +280,7 @@ func (m *message) hasConsumer() bool {
 	if m.in.pair != nil {
 		return m.refusal == nil
 	}
-	return m.via != nil || m.fwd.paths() > 0 || m.usableFallback() != nil
+	return m.via != nil || m.held || m.fwd.paths() > 0 || m.usableFallback() != nil
 }
 
 // usableFallback returns the address's fallback if it is reachable and the message may use it, otherwise nil. A duplicate multicast

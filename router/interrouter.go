@@ -196,6 +196,7 @@ func (r *core) performAction(a linkstate.Action) {
 		if r.routing != nil {
 			r.routing.CostsChanged()
 		}
+		r.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
 		if n := r.nodes[a.Router]; n != nil && !r.queues.learnAddress(address.Key(a.Key), n, true) {
 			r.mapAddress(address.Key(a.Key), n, a.Hint)

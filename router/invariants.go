@@ -151,8 +151,9 @@ func (k *invariantCheck) checkBindings() {
 	holds := make(map[*addressEntry]int)
 	for name, bindings := range k.queues.bindings {
 		for b := range bindings {
-			k.require(b.name == name && !b.isClosed(), b, "a registered binding must have its name and be open")
-			k.require(!b.client.removed, b, "it must end with its link")
+			k.require(b.name == name && b.State != bindstate.Closed, b, "a registered binding must have its name and be open")
+			k.require(b.client.removed == (b.State == bindstate.Leaving), b, "it must end with its link")
+			k.require(b.State != bindstate.Leaving || b.departure != nil, b, "it must leave within a time limit")
 			owner := b.client.binding
 			if b.Kind == bindstate.Anonymous {
 				owner = b.client.conn.anonymous.byLink[b.client][name]
@@ -251,7 +252,7 @@ func (k *invariantCheck) checkLink(l *link) {
 		}
 	}
 	if x := l.brokerLink; x != nil && !x.retired {
-		k.require(!x.binding.isClosed() && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
+		k.require(x.binding.State != bindstate.Closed && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
 	}
 	if l.closed {
 		k.require(l.counts.Unsettled == 0 && l.counts.Undelivered == 0, l, "a closed link must have no deliveries")
@@ -268,6 +269,7 @@ func (k *invariantCheck) checkInLink(in *inLink) {
 	unsettled, old, advanced := 0, 0, 0
 	var prev *delivery
 	for d := in.first; d != nil && d.prev == prev; d = d.next {
+		k.require(d.kept == (d.keptMessage() != nil), l, "a kept delivery must have an entry in its buffer")
 		k.require(d.in == in && in.sess.in.Get(d.id) == d, l, "an unsettled delivery must be in its session's table")
 		unsettled++
 		old += oneIf(d.old)

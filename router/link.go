@@ -44,8 +44,10 @@ type link struct {
 	counted       bool           // counts towards the peer's link limits
 	blocked       bool
 	up            bool
+	peerDetached  bool
 	noCreditSince int64 // since when the sending end has had no credit, in nanoseconds; 0 = it has credit
 	counts        linkCounts
+	peerError     *amqp.Error // of the peer's detach
 }
 
 // inLink is a link on which the peer sends.
@@ -55,6 +57,7 @@ type inLink struct {
 	addr          atomic.Pointer[addressEntry]   // nil = anonymous, set by the core before any credit
 	lastQueuedOn  atomic.Pointer[budget.Account] // the account that last queued a message of this link while memory was scarce
 	anonymous     bool
+	keepsTags     bool          // part of a path to a queue that can be resumed, on which delivery tags identify the messages
 	toQueues      bool          // a client's anonymous link, whose messages may be addressed to queues
 	fromRouter    bool          // carries another router's traffic for many addresses; credit is returned on receipt (RT E46)
 	edgeConn      *Conn         // conn if it is an edge connection, else nil; messages are never sent back on it (RT F50)
@@ -128,7 +131,9 @@ type outLink struct {
 	streaming         bool     // a streaming link whose current message is still arriving
 	idle              bool     // in streamLinks.idle
 	blocksLane        bool     // counted in lane.stuck
-	carriesHeartbeats bool     // carries an edge router's heartbeats
+	hasReceipts       bool     // it has had deliveries in sessionResumption.receipts
+	onLoss            lossPolicy
+	carriesHeartbeats bool // carries an edge router's heartbeats
 
 	onCredit func(*core) // called when credit arrives on a link on which the core itself sends
 
@@ -259,7 +264,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 			out.counts.Presettled++
 			out.counts.DroppedPresettled++
 		} else {
-			b.reportOutcome(it.copy, amqp.StateReleased, true)
+			b.reportLoss(it.copy, amqp.StateReleased, false)
 		}
 	}
 	out.queue = linkQueue{}
@@ -273,18 +278,22 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	out.counts.Undelivered = 0
 	for out.first != nil {
 		st := out.first
-		out.removeUnsettled(st)
 		st.noteAbandoned()
 		out.releaseLoad(st)
-		state := stateModifiedFailed
-		if st.terminal && st.isUnicast() {
+		state, decided := stateModifiedFailed, st.terminal && st.isUnicast()
+		if decided {
 			state = st.state // the receiver sent an outcome but did not settle
 		} else if st.fromQueue() {
-			if state = c.abandonedOutcome(st); state == nil {
-				continue
+			if state = c.abandonedOutcome(st); state != nil {
+				st.state = state // for its receipt
 			}
 		}
-		b.reportOutcome(st, state, true)
+		out.removeUnsettled(st)
+		if decided {
+			b.reportOutcome(st, state, true)
+		} else if state != nil {
+			b.reportLoss(st, state, true)
+		}
 	}
 }
 
@@ -358,13 +367,18 @@ func (e frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	e.in.b.detachPending = e.in.b.detachPending || l.Session.Ordered
 	switch k := l.Owner.(type) {
 	case *inLink:
+		k.peerDetached, k.peerError = true, d.Error.Clone()
 		e.closeIn(k)
-		e.in.b.post(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: d.Error.Clone()})
+		e.in.b.post(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: k.peerError})
 	case *outLink:
+		k.peerDetached, k.peerError = true, d.Error.Clone()
+		if k.brokerLink == nil && !queuelink.IsLoss(d.Error) { // the client has ended a relayed consumer
+			k.onLoss = settleOnLoss
+		}
 		e.out.closingCleanly = d.Error == nil
 		e.out.closeOut(k, e.in.b)
 		e.out.closingCleanly = false
-		e.in.b.postOutLinkEnd(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: d.Error.Clone()})
+		e.in.b.postOutLinkEnd(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: k.peerError})
 	}
 }
 

@@ -44,10 +44,15 @@ const noMemory = "queued messages have reached the router's messageMemory limit"
 // broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another
 // router, which may have come from a broker.
 func memoryRefusal(in *inLink) amqp.Raw {
-	if in.fromRouter || in.own != nil || in.conn.o.Role == RoleRouteContainer {
+	if in.isFromBroker() {
 		return amqp.StateReleased
 	}
 	return rejectNoMemory
+}
+
+// isFromBroker reports whether the link's messages may come from a broker.
+func (in *inLink) isFromBroker() bool {
+	return in.fromRouter || in.own != nil || in.conn.o.Role == RoleRouteContainer
 }
 
 // memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast gets the weakest outcome,
@@ -213,6 +218,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
+	snd.dropKept()
 	snd.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			if out, ok := l.Owner.(*outLink); ok && out.pair == nil && out.kind != linkControl {

@@ -20,12 +20,14 @@ type message struct {
 	owned       bool // payload is not in a read buffer
 	redirected  bool // forwarded to another address than it was sent to; notes has that address
 	delayed     bool // asks for a delay that the router has offered, and so needs a broker
+	kept        bool // it is in a sendBuffer
+	held        bool // it waits there
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
 	startedAt   int64    // arrival of the first frame, on the router's clock; 0 = now
 	span        *Span    // nil if the message is not traced
-	tag         []byte   // on a routed link, the delivery tag to forward
+	tag         []byte   // the delivery tag to forward, on a routed link or a path to a queue
 	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
 	d           *delivery
 	to          *addressEntry // nil = unknown address

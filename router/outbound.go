@@ -18,6 +18,7 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 		o.via.arrived++
 	}
 	switch out := o.out; {
+	case o.via != nil && o.via.feedsClient && c.intercept(o, b):
 	case out.pair != nil && !out.closed && c.mustWaitInLane(out.sess, false):
 		c.deferTransfer(o, b)
 	case o.kind != transferWhole:
@@ -43,7 +44,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
-	var tag []byte
+	tag := o.tag
 	if out.pair != nil {
 		tag, o.parts[2] = o.parts[2], nil
 	}
@@ -51,15 +52,18 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
-		(out.pair == nil || (out.up && !c.mustDeferCommit(out))) {
+		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferCommit(out)) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
-			Tag: c.lastTag, RawTag: tag, Format: o.format, Settled: o.settled || out.presettles, State: o.state,
+			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: o.state,
 		}, o.parts[0], o.parts[1], o.parts[2])
 		out.credit.Add(-1)
 		out.noteZeroCredit(out.l.Credit(), b.now)
 		if o.copy != nil && !out.presettles {
 			out.addUnsettled(id, o.copy)
+		}
+		if o.tag != nil && o.via.feedsClient {
+			c.noteReceipt(out, o.copy, o.tag)
 		}
 		c.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
@@ -71,6 +75,9 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	}
 	it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 	it.span, o.span = o.span, nil
+	if o.tag != nil {
+		it.tag, tag = slices.Clone(o.tag), nil
+	}
 	size := o.size()
 	contiguous := size == len(o.parts[0])
 	pooled := out.pair == nil && size >= bufpool.Min && size <= bufpool.Max
@@ -94,6 +101,17 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.addRoutedBacklog(out, len(it.data), b)
 	}
 	c.sendQueued(out, b)
+}
+
+// awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far end has not attached (RT L7).
+func (out *outLink) awaitsAnswer() bool { return !out.up && (out.pair != nil || out.brokerLink != nil) }
+
+// tagOnWire returns the tag with which a delivery is sent, or nil to generate one. A client does not see the tags of queues.
+func (c *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
+	if tag != nil && out.pair == nil && c.servesClients() {
+		return nil
+	}
+	return tag
 }
 
 // sendThenEnqueue sends a message of several frames straight from borrowed bytes, and copies only the part that has to wait. The
@@ -153,7 +171,9 @@ func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled boo
 		c.r.droppedLate.Add(1)
 		return
 	}
-	if st != nil {
+	if st != nil && sameRaw(outcome, amqp.StateReleased) {
+		b.reportLoss(st, outcome, false)
+	} else if st != nil {
 		b.reportOutcome(st, outcome, true)
 	}
 }
@@ -277,7 +297,7 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 // sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
 // pending drain, and registers the link as blocked if it has to wait for window or space.
 func (c *lockedConn) sendQueued(out *outLink, b *batch) {
-	if out.pair != nil && !out.up { // the far end is not attached yet (RT L7)
+	if out.awaitsAnswer() {
 		return
 	}
 	c.unblockLane(out)
@@ -397,7 +417,7 @@ func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.Ou
 		return false
 	}
 	c.lastTag++
-	od.Tag, od.RawTag = c.lastTag, it.tag
+	od.Tag, od.RawTag = c.lastTag, c.tagOnWire(out, it.tag)
 	id := out.l.Start(od)
 	out.noteZeroCredit(out.l.Credit(), b.now)
 	it.started = true
@@ -406,6 +426,9 @@ func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.Ou
 	}
 	if it.copy != nil && !out.presettles {
 		out.addUnsettled(id, it.copy)
+	}
+	if it.tag != nil && od.RawTag == nil {
+		c.noteReceipt(out, it.copy, it.tag)
 	}
 	return true
 }

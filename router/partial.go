@@ -25,6 +25,7 @@ type partialDelivery struct {
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
 	copies    []*stream      // set once the message is streamed
+	kept      bool           // its frames are added to a sendBuffer
 	discard   bool           // the message has no destination; drop its remaining frames
 	failure   routingFailure // set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
@@ -241,6 +242,10 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		m.span.recordLegs(m, legs)
 		defer m.span.unref()
 	}
+	if p.kept = m.kept; m.held {
+		p.copies = []*stream{}
+		return
+	}
 	if len(legs) == 0 {
 		m.countFailure()
 		p.discard, p.failure = true, m.routingFailure()
@@ -295,6 +300,10 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 	}
 	if n := int64(p.size); in.sess.longestStream.Load() < n {
 		in.sess.longestStream.Store(n)
+	}
+	if p.kept {
+		c.lock().keepFrame(p.d, payload, !t.More)
+		c.unlock()
 	}
 	for _, s := range p.copies {
 		o := b.addTransfer(s.out.conn)

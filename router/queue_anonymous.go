@@ -81,7 +81,7 @@ func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute
 			s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load() != round })
 		}
 		b = r.newBinding(bindstate.Anonymous, l, name)
-		b.anonymous = &anonymousRoute{}
+		b.anonymous = &anonymousRoute{directEnd: directEnd{kept: b.kept}}
 		if s.byLink == nil {
 			s.byLink = map[*link]map[string]*queueBinding{}
 		}
@@ -136,7 +136,9 @@ func (s *anonymousBindings) closeIdle(unused func(*anonymousRoute) bool) {
 func (b *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	route := b.anonymous
 	route.closed.Store(true)
-	idle := unused(route)
+	b.client.conn.lock()
+	idle := unused(route) && b.kept.first == nil
+	b.client.conn.unlock()
 	for _, x := range b.links {
 		idle = idle && x.idle()
 	}

@@ -27,6 +27,27 @@ func (b *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
 	return queuelink.SourceInForce(asked)
 }
 
+// nameInAttach adds the binding's identity to the attach of its new link x, and asks for resumption (QUEUE 9.1).
+func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
+	if b.id == "" {
+		b.id = RandomName()
+	}
+	b.serial++
+	x.serial, x.feedsClient, x.mayResume = b.serial, !b.isSender(), b.wasResumable
+	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed()
+	named := queuelink.Binding{
+		LinkID: queuelink.LinkID{Binding: b.id, Serial: x.serial}, Generation: b.generation,
+		Router: b.r.opts.ID, Process: uint64(b.r.start.UnixNano()), Claims: x.announced, Leaving: x.leaving,
+	}
+	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
+}
+
+// plainAttach returns the attach frame for a sender to host that creates nothing.
+func (b *queueBinding) plainAttach(host queuelink.Host) *amqp.Attach {
+	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())}
+	return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
+}
+
 // brokerAttach returns the attach frame for a broker link to host.
 func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())

@@ -31,16 +31,31 @@ type queueBinding struct {
 	links        []*brokerLink
 	retry        *Timer
 	backoff      time.Duration // the most recent retry delay
+	hadOutage    bool          // it has been without a host or a broker link
 	missingSince time.Time     // since when every broker link is refused with not-found, without an outage; zero = not so
 
+	id           string // see queuelink.Binding
+	serial       uint64
+	generation   uint64
+	wasResumable bool             // its latest link that came up could be resumed
+	hosts        []queuelink.Host // the latest to which it was to attach
+	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
+
 	// The rest depends on the kind.
+	kept    *sendBuffer // of a client's sender
+	expiry  *Timer      // for the messages that wait in it
+	recheck *Timer      // runs while the host of a temporary node is offline
+	leavingState
 	subscriberState
 	host      queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
 	anonymous *anonymousRoute // of an anonymous sender
 	leftLinks []*brokerLink   // the links that such a binding had when it closed; see shardLinks
 }
 
-func (b *queueBinding) isClosed() bool { return b.State == bindstate.Closed }
+// isClosed reports whether the client no longer uses the binding.
+func (b *queueBinding) isClosed() bool {
+	return b.State == bindstate.Closed || b.State == bindstate.Leaving
+}
 
 // servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
 func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
@@ -57,6 +72,9 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 // newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
 func (r *core) newBinding(kind bindstate.Kind, near *link, name string) *queueBinding {
 	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name}
+	if near.in != nil && kind != bindstate.Relay {
+		b.kept = &sendBuffer{binding: b, in: near.in}
+	}
 	addToSet(r.queues.bindings, name, b, struct{}{})
 	return b
 }
@@ -146,10 +164,14 @@ func (b *queueBinding) isSelective() bool {
 	return selector != "" || b.requested.DistributionMode == "copy"
 }
 
-// fail refuses or detaches the client's link. For a durable subscriber that is attaching, it does so after withdrawSubscription.
+// fail refuses or detaches the client's link, or refuses the messages of an anonymous sender. For a durable subscriber that is attaching, it does so after withdrawSubscription.
 func (b *queueBinding) fail(err *amqp.Error) {
 	if b.subscribing != nil {
 		b.withdrawSubscription(err)
+		return
+	}
+	if b.setRefusal(err); b.Kind == bindstate.Anonymous { // the next message tries again
+		b.close()
 		return
 	}
 	r, l, a := b.r, b.client, b.pendingAttach
@@ -178,21 +200,23 @@ func (b *queueBinding) close() {
 	if b.isClosed() {
 		return
 	}
-	b.State = bindstate.Closed
+	b.State = bindstate.Leaving
 	r, l := b.r, b.client
-	removeFromSet(r.queues.bindings, b.name, b)
 	delete(r.join.held, b)
 	if b.Kind == bindstate.Creator {
 		delete(r.queues.created, b.name)
 	}
-	if b.retry != nil {
-		b.retry.Stop()
+	if b.kept != nil && b.kept.refusal == nil {
+		b.setRefusal(b.errRebound())
 	}
 	if b.Kind == bindstate.Anonymous {
 		b.leftLinks = slices.Clone(b.links)
 	}
-	for _, x := range slices.Clone(b.links) {
-		x.retire()
+	stays := false
+	if b.Kind != bindstate.Relay {
+		stays = b.startLeaving()
+	} else if len(b.links) > 0 {
+		b.links[0].endRelay()
 	}
 	if b.Kind == bindstate.Anonymous {
 		b.anonymous.closed.Store(true)
@@ -205,10 +229,41 @@ func (b *queueBinding) close() {
 			}
 		})
 	}
+	if b.pendingAttach = nil; stays {
+		b.reconcile()
+	} else {
+		b.finishClose()
+	}
+}
+
+// finishClose ends the state Leaving.
+func (b *queueBinding) finishClose() {
+	if b.State == bindstate.Closed {
+		return
+	}
+	b.State = bindstate.Closed
+	d := &b.r.queues
+	removeFromSet(d.bindings, b.name, b)
+	if b.departure != nil {
+		d.unconfirmed = slices.DeleteFunc(d.unconfirmed, func(other *queueBinding) bool { return other == b })
+	}
+	for _, t := range []*Timer{b.retry, b.recheck, b.departure} {
+		if t != nil {
+			t.Stop()
+		}
+	}
+	for _, x := range slices.Clone(b.links) {
+		x.retire()
+	}
+	if !b.isSender() {
+		for _, x := range slices.Clone(b.lost) {
+			x.dropClaims("the client has left, and their broker has not returned")
+		}
+	}
 	b.releaseEntry()
 }
 
-// withConnLocked calls f with a connection locked, then runs the work that f added to the batch.
+// withConnLocked calls f with a connection locked, then runs the work that f added to the batch, and posts its events.
 func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 	b := r.newBatch()
 	s := c.lock()
@@ -216,5 +271,9 @@ func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 	f(s, b)
 	s.unlock()
 	r.scheduleFlush(c)
+	for _, ev := range b.events {
+		r.postCall(func(r *core) { r.handleEvent(&ev) })
+	}
+	b.events = nil
 	b.finish()
 }

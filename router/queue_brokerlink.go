@@ -32,6 +32,11 @@ type brokerLink struct {
 	full       atomic.Bool // from the broker
 	othersFull atomic.Bool // from the client's router, at a relay
 
+	// At the client's router, guarded by the client's connection.
+	feedsClient bool   // it leads to a consumer; set before any credit
+	numbered    uint64 // the number of a sender's latest message
+	consumerRecord
+
 	hasReported atomic.Bool // a flow has had the property
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
 
@@ -46,6 +51,18 @@ type brokerLink struct {
 	failure *amqp.Error     // why it ended, unless it was retired first
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // runs while spaceAt is offline; see shardGrace
+
+	// Also owned by the core, for resumption.
+	serial       uint64          // see queuelink.LinkID
+	store        queuelink.Store // the id is "" unless the link can be resumed
+	announced    bool            // its attach has announced claims
+	mayResume    bool            // its attach has asked for resumption, and its predecessor had it
+	leaving      bool            // it was attached after the client had left
+	answer       *amqp.Attach    // the broker's, until the link is in service
+	claiming     *claimLink      // set until its claims are answered
+	inquiry      *inquiry        // about a sender's link that was lost
+	clientRouter string          // at a relay
+	farewell     *amqp.Error     // for its detach; nil = the client has ended the link, or the queue has moved
 }
 
 // brokerLinkPrefix starts the names of broker links and control links.
@@ -67,6 +84,12 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	}
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
 	x.creates = to.o.Broker != "" && isTemporaryNode(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
+	if b.Kind == bindstate.Relay {
+		named, _ := queuelink.ParseBinding(a.Properties)
+		x.clientRouter = named.Router
+	} else {
+		b.nameInAttach(x, a)
+	}
 	link, err := r.attachToBroker(to, b.client.sess, a, x)
 	if err != nil {
 		b.linkFailed(err)
@@ -79,6 +102,9 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
+			link.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
+		} else if b.kept != nil {
+			link.out.onLoss = returnOnLoss
 		}
 	})
 	b.publishLinks()
@@ -151,11 +177,14 @@ func (r *core) releaseSession(sess *session) {
 func (b *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, x := range b.links {
-		if x.up || b.isSender() { // a sender's messages can wait in the link while it attaches
+		if (x.up && x.claiming == nil) || b.isSender() { // a sender's messages can wait in the link while it attaches
 			usable = append(usable, x)
 		}
 	}
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
+		if b.kept != nil && b.kept.first != nil { // until resend has found that no message must go first
+			b.kept.hold()
+		}
 		if b.Kind == bindstate.Anonymous {
 			b.anonymous.links = usable
 		} else if d := b.client.direct; d != nil {
@@ -179,6 +208,15 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	}
 	x.up, b.backoff = true, 0
 	b.missingSince = time.Time{}
+	x.store = queuelink.ParseStore(a.Properties)
+	b.wasResumable = x.store.ID != ""
+	if b.Kind == bindstate.Relay && x.store.ID != "" {
+		b.r.withConnLocked(x.out.conn, func(*lockedConn, *batch) {
+			if !x.out.closed {
+				x.out.onLoss = ignoreOnLoss
+			}
+		})
+	}
 	if x.creates && b.isSender() {
 		x.inlet = b.r.openInlet(x)
 	}
@@ -187,14 +225,34 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		s.recordTermini(x.link.link, a)
 		s.refreshDirect(x.link.link, work)
 	})
-	if !x.retired {
-		b.publishLinks()
-		if b.isSubscriber() {
-			b.confirmSubscription(a)
-		} else {
-			b.replyToAttach(a)
-		}
+	if x.retired {
+		b.r.resumeCommits(b.client.conn)
+		return
 	}
+	if x.answer = a; x.announced && x.store.ID != "" {
+		x.startClaims()
+	} else {
+		x.enterService()
+	}
+}
+
+// enterService lets a link that is up, and has no claims left, carry the client's messages.
+func (x *brokerLink) enterService() {
+	b, a := x.binding, x.answer
+	x.answer = nil
+	switch {
+	case x.leaving:
+		b.visited = append(b.visited, x.host)
+		x.retire()
+		b.reconcile()
+	case b.isSubscriber():
+		b.publishLinks()
+		b.confirmSubscription(a)
+	default:
+		b.publishLinks()
+		b.replyToAttach(a)
+	}
+	b.reviewLosses()
 	b.r.resumeCommits(b.client.conn)
 }
 
@@ -208,11 +266,21 @@ func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 // retired or only waits for a replacement, it passes err to the binding's linkFailed.
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
+	if x.ended {
+		return
+	}
 	x.failure = err
+	if x.farewell == nil && (x.store.ID != "" || (!x.up && x.mayResume)) {
+		x.farewell = errPathLost
+	}
+	b.generation++
 	x.stopNewDeliveries()
+	b.noteLoss(x)
 	x.detach()
 	switch {
 	case retired:
+	case b.isClosed():
+		b.linkFailed(err)
 	case b.subscribing.awaitsReplacement(x.host, err):
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
@@ -224,6 +292,7 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	default:
 		b.linkFailed(err)
 	}
+	b.reviewLosses()
 	b.r.resumeCommits(b.client.conn)
 }
 
@@ -245,6 +314,11 @@ func (x *brokerLink) stopNewDeliveries() {
 // retire stops new deliveries, and detaches the link once those in flight have arrived and, if the client is still attached, are
 // settled. It does not block.
 func (x *brokerLink) retire() {
+	if x.claiming != nil { // the broker must keep the claimed messages for the next link
+		x.stopNewDeliveries()
+		x.abandon(errLinkLost)
+		return
+	}
 	x.stopNewDeliveries()
 	x.detachWhenIdle(time.Millisecond)
 }
@@ -281,9 +355,9 @@ func (x *brokerLink) idle() bool {
 	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)
 }
 
-// detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. The detach
-// carries no error: the deliveries that a client has seen already have their outcomes, and the broker must not count the unseen
-// ones as failed.
+// detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. Unless it reports
+// a loss, the detach carries no error: the deliveries that a client has seen already have their outcomes, and the broker must not count
+// the unseen ones as failed.
 func (x *brokerLink) detach() {
 	if x.ended {
 		return
@@ -293,6 +367,17 @@ func (x *brokerLink) detach() {
 	if x.inlet != nil {
 		x.inlet.close()
 	}
-	l.Detach(true, nil)
+	if x.claiming != nil {
+		x.claiming.close()
+		x.claiming = nil
+	}
+	if grace := r.queues.graces[x]; grace != nil {
+		grace.Stop()
+		delete(r.queues.graces, x)
+	}
+	l.Detach(true, x.farewell)
 	r.releaseSession(l.sess)
+	if x.failure == nil {
+		x.binding.noteOrderlyEnd(x)
+	}
 }

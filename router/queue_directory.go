@@ -42,10 +42,13 @@ type queueDirectory struct {
 	confirmations map[string]chan<- directory.Confirmation // by wave
 	inferences    map[string]*inference                    // by queue name
 
-	bindings map[string]map[*queueBinding]struct{} // by queue name
-	controls map[*controlLink]struct{}
-	requests map[*brokerRequest]struct{} // those that wait for an answer
-	created  map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
+	bindings    map[string]map[*queueBinding]struct{} // by queue name
+	controls    map[*controlLink]struct{}
+	requests    map[*brokerRequest]struct{} // those that wait for an answer
+	graces      map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
+	unconfirmed []*queueBinding             // those that have left, and wait for confirmWait; oldest first
+	lostAt      map[queuelink.Host]int64    // when hosts went offline, on the router's clock; see offlineFor
+	created     map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -60,7 +63,7 @@ func (d *queueDirectory) init(r *core) {
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
-	d.merges = map[directory.Merge]*merge{}
+	d.merges, d.graces, d.lostAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
 }
 
@@ -144,6 +147,7 @@ func (d *queueDirectory) reconcile() {
 func (d *queueDirectory) update() {
 	for again := true; again; {
 		for host := range d.changedHosts {
+			d.noteReachable(host, d.route(host) != nil)
 			d.names.SetReachable(host, d.route(host) != nil)
 			d.names.SetStarting(host, d.isStarting(host))
 		}

@@ -24,7 +24,8 @@ type directEnd struct {
 	paused bool // the router is about to close the connection, or to give up the queue
 
 	defaultOutcome amqp.Raw     // of a consumer's source
-	control        *controlLink // set if the link is a control link
+	control        commandOwner // set if the router sends its own messages on the link
+	kept           *sendBuffer  // of a client's sender
 }
 
 const (
@@ -114,7 +115,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	for _, x := range in.direct.links {
 		credit = min(credit+x.availableCredit(), maxOffer)
 	}
-	credit = in.applyProducerPause(credit)
+	credit = c.limitByMemory(in, in.applyProducerPause(credit))
 	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}
@@ -167,8 +168,9 @@ func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
 }
 
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
-// m.via to the chosen broker link (nil if there is none or m is refused), and uses one credit of that link.
-func (c *lockedConn) assignBrokerLink(m *message, b *batch) {
+// m.via to the chosen broker link (nil if m is refused or held), and uses one credit of that link. It returns the buffer that must keep
+// the message, or nil.
+func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 	d := m.in.direct
 	if m.route != nil {
 		d = &m.route.directEnd
@@ -179,16 +181,29 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) {
 	}
 	if d != nil {
 		m.fwd = noForwarding
-		if m.refusal == nil {
+		switch {
+		case m.refusal != nil:
+		case d.kept == nil || !d.isHolding():
 			m.via = d.chooseLink(t)
+		case d.kept.refusal != nil:
+			m.refusal = m.in.refusalOf(d.kept.refusal)
+		case (m.incomplete && (m.settled || t != nil)) || (t != nil && t.failure != nil):
+			m.via = d.chooseLink(t)
+		default:
+			m.held, m.enlisted = true, t
+			return d.kept
 		}
 	}
 	if t != nil {
 		c.enlistTransfer(t, m, d != nil, b)
 	}
-	if m.via != nil {
-		m.via.routed++
+	if m.via == nil {
+		return nil
 	}
+	if m.via.routed++; m.settled || t != nil {
+		return nil
+	}
+	return d.kept
 }
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
@@ -224,26 +239,36 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 // composeDirect fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
 // router's annotations, which a queue does not store.
 func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
-	x := m.via
-	o.via = x
-	if x.entry != nil {
-		counts := b.countsFor(x.entry)
-		if x.in.conn.o.Role != RoleInterRouter {
-			counts.ingress++
-		}
-		if x.out.conn.o.Role != RoleInterRouter {
-			counts.egress++
-		} else {
-			counts.transit++
-		}
-	}
-	if !m.notes.HasRouterEntries {
+	o.via, o.tag = m.via, m.tag
+	m.via.countDelivery(b)
+	if m.notes.HasRouterEntries {
+		o.parts = m.strippedParts(b)
+	} else {
 		o.parts[0], o.owned = m.payload, m.owned
-		return
 	}
+}
+
+// strippedParts returns the message without the router's annotations. The middle part is in b.arena.
+func (m *message) strippedParts(b *batch) [3][]byte {
 	start := len(b.arena)
 	b.arena = m.notes.AppendStripped(b.arena)
-	o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]
+	return [3][]byte{m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]}
+}
+
+// countDelivery counts a message for the address of the link's queue.
+func (x *brokerLink) countDelivery(b *batch) {
+	if x.entry == nil {
+		return
+	}
+	counts := b.countsFor(x.entry)
+	if x.in.conn.o.Role != RoleInterRouter {
+		counts.ingress++
+	}
+	if x.out.conn.o.Role != RoleInterRouter {
+		counts.egress++
+	} else {
+		counts.transit++
+	}
 }
 
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when

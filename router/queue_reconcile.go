@@ -24,12 +24,19 @@ func (b *queueBinding) reconcile() {
 		b.useHosts(q)
 	case bindstate.UseCreatingHost:
 		b.reconcileCreator()
-	case bindstate.AwaitBroker, bindstate.AwaitOneKind:
+	case bindstate.AwaitBroker:
 		b.Served = false
 		b.useBrokerLinks(nil)
+	case bindstate.AwaitOneKind:
+		b.useBrokerLinks(nil)
+		b.setRefusal(b.failureOf(bindstate.FailTwoKinds, q))
+	case bindstate.Leave:
+		b.continueLeaving()
 	case bindstate.UseWaypoint:
 		b.Served = false
 		b.useWaypoint()
+		b.setRefusal(b.errRebound())
+		b.reviewLosses()
 	case bindstate.Close:
 		b.close()
 	default:
@@ -64,6 +71,7 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 		v, ordinary := b.ordinaryAddress()
 		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced, b.isSelective()
 	}
+	f.Vanished = b.hasVanished(q)
 	f.HasLinks = len(b.links) > 0
 	f.NeedsTopic = b.requested != nil && queuelink.NeedsTopic(b.requested)
 	return q, f
@@ -75,6 +83,9 @@ func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *am
 		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(format, b.name)}
 	}
 	switch action {
+	case bindstate.FailVanished:
+		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
+			"the temporary queue or topic %q no longer exists: its broker has been offline for %v", b.name, queuelink.NodeGrace)}
 	case bindstate.FailNoRoute:
 		return errNoRoute
 	case bindstate.FailTwoKinds:
@@ -110,15 +121,15 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 	}
 }
 
-// useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host. It attaches none while a
-// retry is pending.
+// useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host.
 func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	if b.State != bindstate.Direct {
 		b.leaveWaypoint()
 	}
 	if len(hosts) == 0 {
-		b.missingSince = time.Time{}
+		b.missingSince, b.hadOutage = time.Time{}, true
 	}
+	b.setRefusal(nil)
 	for _, x := range slices.Clone(b.links) {
 		switch {
 		case b.r.queues.route(x.host) == nil:
@@ -127,12 +138,26 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 			x.retire()
 		}
 	}
-	for _, host := range hosts {
-		mayAttach := b.retry == nil && !b.isClosed() && b.Search != bindstate.Searching
-		if mayAttach && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
-			b.attachBrokerLink(host, b.brokerAttach(host))
-		}
+	if !b.isClosed() {
+		b.attachTo(hosts)
 	}
 	b.passFull() // the hosts can change while the links do not
 	b.replyIfUnavailable()
+	b.reviewLosses()
+}
+
+// attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A host that has come online ends that
+// pause.
+func (b *queueBinding) attachTo(hosts []queuelink.Host) {
+	if b.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(b.hosts, h) }) {
+		b.retry.Stop()
+		b.retry, b.backoff = nil, 0
+	}
+	b.hosts = hosts
+	for state := b.State; len(hosts) > 0; hosts = hosts[1:] {
+		mayAttach := b.retry == nil && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
+		if mayAttach && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == hosts[0] }) {
+			b.attachBrokerLink(hosts[0], b.brokerAttach(hosts[0]))
+		}
+	}
 }

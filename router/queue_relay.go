@@ -16,6 +16,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	}
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
+		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
 	}
@@ -23,5 +24,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.Template = q.Template
 	}
 	b.leaveWaypoint()
-	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.pendingAttach.Source, Target: b.pendingAttach.Target, Properties: b.pendingAttach.Properties})
+	next := &amqp.Attach{Role: a.Role, Source: b.pendingAttach.Source, Target: b.pendingAttach.Target, Properties: b.pendingAttach.Properties}
+	if a.DesiredCapabilities.HasSymbol(queuelink.Resume) {
+		next.DesiredCapabilities = queuelink.ResumeCapabilities
+	}
+	b.attachBrokerLink(to.Host, next)
 }

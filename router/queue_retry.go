@@ -28,17 +28,18 @@ const creatorPatience = 2 * maxBrokerLinkBackoff
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
 	if err.Condition != amqp.ErrCondNotFound {
+		b.hadOutage = true
 		b.missingSince = time.Time{}
 	} else if b.missingSince.IsZero() {
 		b.missingSince = time.Now()
 	}
 	switch {
-	case b.isClosed():
+	case b.State == bindstate.Closed:
+	case b.State == bindstate.Leaving && !isOutage(err):
+		b.finishClose()
 	case b.Kind == bindstate.Relay:
 		b.fail(err)
-	case !b.survives(err) && b.Kind == bindstate.Anonymous:
-		b.close() // the next message tries again
-	case !b.survives(err):
+	case !b.isClosed() && !b.survives(err):
 		b.fail(err)
 	case b.retry == nil:
 		b.backoff = nextBackoff(b.backoff)
@@ -63,8 +64,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
 		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && b.Kind != bindstate.Anonymous && time.Since(b.missingSince) < creatorPatience &&
-			(b.pendingAttach == nil || b.hasLocalCreator())
+		return isTemporaryNode(b.name) && time.Since(b.missingSince) < creatorPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return isOutage(err)
 }
@@ -73,6 +73,6 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 func isOutage(err *amqp.Error) bool {
 	return err != nil && slices.Contains([]amqp.Symbol{
 		queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
-		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced,
+		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced, amqp.ErrCondStolen,
 	}, err.Condition)
 }

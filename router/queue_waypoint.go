@@ -70,7 +70,7 @@ func (b *queueBinding) leaveWaypoint() {
 	if b.Kind == bindstate.Anonymous {
 		return
 	}
-	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: l.out != nil, entry: a}
+	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: l.out != nil, entry: a, kept: b.kept}
 	if b.requested != nil {
 		end.defaultOutcome = b.requested.DefaultOutcome
 	}

@@ -300,9 +300,9 @@ type denial struct {
 // checkAttach returns nil if a user with these rights may attach the link (CFG 7.3, RT E26, E27). links is how many the peer
 // already has in that direction. This check precedes all others (RT E17).
 func (r *Rights) checkAttach(a *amqp.Attach, user string, links int) *denial {
-	t := terminusOf(a)
+	t, claims := terminusOf(a), false
 	if to, ok := queuelink.ParseAddress(t.address); ok { // a queue link of an edge router; a control link counts as a coordinator link
-		t.address = to.Queue
+		t.address, claims = to.Queue, to.Claimant != "" && a.Role == amqp.RoleSender
 	}
 	side, kind, most, list, lists := "sender", "target", r.MaxSenders, r.Targets, "targets"
 	if a.Role == amqp.RoleReceiver {
@@ -314,6 +314,8 @@ func (r *Rights) checkAttach(a *amqp.Attach, user string, links int) *denial {
 		return &denial{errTooManyLinks, fmt.Sprintf("%s %d", limit, most), side, " based on " + limit + " limit"}
 	}
 	switch routed := DynamicAddress(a); {
+	case claims && !t.dynamic: // the link acts only for a receiver that has passed this check
+		return nil
 	case routed != "" && !list.Has(routed, user):
 		return &denial{errUnauthorized, lists, side + " link '" + routed + "'", " based on dynamic " + kind + " address"}
 	case a.Role == amqp.RoleReceiver && t.dynamic:

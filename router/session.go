@@ -9,10 +9,11 @@ import (
 
 // session is the router's half of an AMQP session. Guarded by the connection's mutex.
 type session struct {
-	conn *Conn
-	s    *amqp.Session
-	in   amqp.Unsettled[*delivery]     // received, by incoming delivery id
-	out  amqp.Unsettled[*deliveryCopy] // sent, by outgoing delivery id
+	resume *sessionResumption // nil until the session has a delivery to or from a queue
+	conn   *Conn
+	s      *amqp.Session
+	in     amqp.Unsettled[*delivery]     // received, by incoming delivery id
+	out    amqp.Unsettled[*deliveryCopy] // sent, by outgoing delivery id
 
 	inDispositionCache                      dispositionCache // for received deliveries
 	outDispositionCache                     dispositionCache // for sent deliveries

@@ -117,6 +117,8 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		it.span, o.span = o.span, nil
 		if out.pair != nil {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
+		} else {
+			it.tag = slices.Clone(o.tag)
 		}
 		if c.messageLog != 0 {
 			c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), o.last)
@@ -165,7 +167,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 // delivery and sends those queued behind it.
 func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
-	if out.queue.n == 0 || (out.pair != nil && !out.up) {
+	if out.queue.n == 0 || out.awaitsAnswer() {
 		return false
 	}
 	head := out.queue.at(0)

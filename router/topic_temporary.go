@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -24,7 +25,7 @@ func (d *queueDirectory) temporaryNode(name string) *directory.Name {
 	}
 	hosts := slices.Collect(maps.Keys(d.movedTemporaries[name]))
 	if len(hosts) == 0 {
-		hosts = append(hosts, first)
+		hosts = d.hostsInPlaceOf(first)
 	}
 	return directory.Temporary(name, topic, slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return d.route(h) == nil }))
 }
@@ -68,18 +69,69 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	return true
 }
 
-// reconcileCreator keeps a temporary node in existence. If its host is lost, as in a cluster's failover, it is created again, empty,
-// at the nearest one.
+// hostsInPlaceOf returns host if it is online, and otherwise the leader of its cluster, if there is one.
+func (d *queueDirectory) hostsInPlaceOf(host queuelink.Host) []queuelink.Host {
+	if d.route(host) != nil {
+		return []queuelink.Host{host}
+	}
+	return slices.DeleteFunc(d.names.FellowMembers(host), func(h queuelink.Host) bool { return d.route(h) == nil })
+}
+
+// noteReachable records when a host goes offline. It must precede [directory.Directory.SetReachable].
+func (d *queueDirectory) noteReachable(host queuelink.Host, reachable bool) {
+	now := d.r.now()
+	if !reachable && d.names.IsReachable(host) {
+		maps.DeleteFunc(d.lostAt, func(_ queuelink.Host, at int64) bool { return now-at > int64(queuelink.NodeGrace) })
+		d.lostAt[host] = now
+	}
+}
+
+// offlineFor returns for how long a host and its cluster have been offline, or a time above queuelink.NodeGrace.
+func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
+	since := d.lostAt[host]
+	for _, member := range d.names.FellowMembers(host) {
+		since = max(since, d.lostAt[member])
+	}
+	return time.Duration(d.r.now() - since)
+}
+
+// hostPatience is how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker.
+const hostPatience = 10 * time.Second
+
+// reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one.
 func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
-	if d.route(b.host) == nil {
-		b.host = cmp.Or(d.nearestHost(), b.host)
+	hosts := d.hostsInPlaceOf(b.host)
+	if nearest := d.nearestHost(); len(hosts) == 0 && nearest != "" && b.hasWaitedFor(b.host, hostPatience) {
+		hosts = append(hosts, nearest)
 	}
-	if d.route(b.host) == nil {
-		b.useBrokerLinks(nil)
-	} else {
-		b.useBrokerLinks([]queuelink.Host{b.host})
+	if len(hosts) > 0 {
+		b.host, hosts = hosts[0], hosts[:1]
 	}
+	b.useBrokerLinks(hosts)
+}
+
+// hasWaitedFor reports whether a host has been offline for that long. If not, it has the binding reconciled then.
+func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bool {
+	left := wait - b.r.queues.offlineFor(host)
+	if left > 0 && b.recheck == nil {
+		b.recheck = b.r.after(left, func() {
+			b.recheck = nil
+			b.reconcile()
+		})
+	}
+	return left <= 0
+}
+
+// hasVanished reports whether the binding's name is that of a temporary node whose creator would have moved it to an online broker by
+// now. q is what serves the name, or nil.
+func (b *queueBinding) hasVanished(q *directory.Name) bool {
+	d := &b.r.queues
+	first, _, temporary := queuelink.ParseTemporaryName(b.name)
+	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || len(d.movedTemporaries[b.name]) > 0 {
+		return false
+	}
+	return d.nearestHost() != "" && b.hasWaitedFor(first, queuelink.NodeGrace)
 }
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.

@@ -50,15 +50,25 @@ func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	c.next++
 	c.pending[c.next], d.control = d, c
-	b := c.r.newBatch()
-	out := c.link.out
-	sent := &delivery{id: c.next, arrivedAt: b.second}
+	c.link.sendCommand(c.next, command.Message())
+}
+
+// A commandOwner gets the outcomes of the messages that the router sends to a broker by itself.
+type commandOwner interface {
+	commandSettled(id amqp.Serial, state amqp.Raw)
+}
+
+// sendCommand sends a message on a link whose directEnd has a commandOwner.
+func (l *Link) sendCommand(id amqp.Serial, message []byte) {
+	b := l.r.newBatch()
+	out := l.out
+	sent := &delivery{id: id, arrivedAt: b.second}
 	st := &sent.single[0]
 	st.d, st.out = sent, out
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
 	o.owned, o.out, o.copy, o.arrivedAt = true, out, st, b.second
-	o.parts[0] = command.Message()
+	o.parts[0] = message
 	b.finish()
 }
 

@@ -35,7 +35,8 @@ type discharge struct {
 type dischargeState uint8
 
 const (
-	dischargeWaiting    dischargeState = iota // waits for its links to attach; no answer is awaited
+	dischargeCollecting dischargeState = iota // waits for work that has no broker link yet
+	dischargeWaiting                          // waits for its links to attach; no answer is awaited
 	dischargePreparing                        // a prepare is sent for others[prepared]
 	dischargeAborting                         // the abort is sent
 	dischargeCommitting                       // the commit is sent
@@ -79,14 +80,7 @@ func (r *core) resumeCommits(c *Conn) {
 // answered when the discharge ends; it is nil if the client has detached.
 func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
 	d := &discharge{coordinator: x, t: t, request: request, rollback: fail}
-	if len(t.branches) > 0 {
-		d.primary = cmp.Or(t.branchAt(t.host), t.branches[0])
-	}
-	for _, branch := range t.branches {
-		if branch != d.primary {
-			d.others = append(d.others, branch)
-		}
-	}
+	t.rollingBack = fail
 	x.transactions.discharges[d] = struct{}{}
 	if t.failure == nil {
 		t.failure = t.checkDeferred()
@@ -94,9 +88,37 @@ func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest
 	d.advance()
 }
 
+// collect waits for the work that an outage has delayed, for at most resolveTimeout, and then chooses the primary branch.
+func (d *discharge) collect() {
+	t := d.t
+	if t.awaited > 0 && t.failure == nil && !d.rollback {
+		if d.expiry == nil {
+			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
+				d.markRolledBack("a queue of the transaction has been unavailable for %v", resolveTimeout)
+				d.advance()
+			})
+		}
+		return
+	}
+	if d.expiry != nil {
+		d.expiry.Stop()
+	}
+	if d.state = dischargeWaiting; len(t.branches) > 0 {
+		d.primary = cmp.Or(t.branchAt(t.host), t.branches[0])
+	}
+	for _, branch := range t.branches {
+		if branch != d.primary {
+			d.others = append(d.others, branch)
+		}
+	}
+}
+
 // advance sends the next command: an abort, a prepare or the commit once the transaction's links are attached, or a query after a
 // lost answer. It finishes the discharge at once if the transaction has no broker or its primary broker is unreachable.
 func (d *discharge) advance() {
+	if d.state == dischargeCollecting {
+		d.collect()
+	}
 	if d.state == dischargeResolving {
 		d.resolve()
 	}

@@ -41,6 +41,9 @@ type transaction struct {
 	branches []*txnBranch           // one for each broker that has work of it
 	streamed map[*inLink]*txnBranch // the branch of the latest streamed message of each link
 
+	awaited     int  // pieces of work that wait for a broker link; a commit waits for them
+	rollingBack bool // its discharge is a rollback
+
 	deferred []*deferredMessage
 	charged  int // bytes charged to the connection for the deferred messages
 }
@@ -51,6 +54,13 @@ type txnBranch struct {
 	queue string        // the first queue that it touched, if possible not a temporary one; used to find the broker's successor
 	work  uint64        // transfers and acknowledgements that went to the broker
 	links []*brokerLink // the links that carried the work
+}
+
+// noteRouted records the queue of work that has taken a link route. The branch may be nil.
+func (branch *txnBranch) noteRouted(queue string) {
+	if branch != nil && branch.queue == "" {
+		branch.queue = address.Plain(queue)
+	}
 }
 
 // branchAt returns the transaction's branch at a broker, or nil.
@@ -144,6 +154,7 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 		t.fail("the queue %q is unavailable", m.address())
 	case m.in.host != "":
 		branch = c.addWork(t, m.in.host, nil, b)
+		branch.noteRouted(m.address())
 	case m.in.pair == nil && m.isVolatile():
 		c.deferMessage(t, m)
 	default:
@@ -192,6 +203,31 @@ func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLin
 		}
 	}
 	return branch
+}
+
+// addAwaitedWork is addWork for a piece that has waited for the broker link via. It reports false if the transaction will not commit, and
+// the piece must not be sent. It runs in the core.
+func (c *lockedConn) addAwaitedWork(t *transaction, via *brokerLink, b *batch) bool {
+	t.awaited--
+	if t.failure != nil || t.rollingBack {
+		return false
+	}
+	discharging := t.discharging
+	t.discharging = false // so that it can still fail
+	defer func() { t.discharging = discharging }()
+	return c.addWork(t, via.host, via, b) != nil
+}
+
+// failAwaitedWork fails a transaction for a piece of work that has waited for a broker link in vain.
+func (r *core) failAwaitedWork(t *transaction, reason string) {
+	c := t.coordinator.conn
+	c.lock()
+	t.awaited--
+	if t.failure == nil {
+		t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: reason}
+	}
+	c.unlock()
+	r.resumeCommits(c)
 }
 
 // withdrawTransfer removes a message that its sender has aborted from its transaction.
@@ -255,10 +291,16 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	case t.discharging:
 		a.refuseUnknown(st, b)
 	case t.failure != nil && host == "": // a queue keeps its message until the rollback, so that it fails only once
+	case st.receipt().claim != nil:
+		st.receipt().claim.awaitIn(t)
+		return a.state
 	case host != "" && st.isOrphan():
 		t.fail(queuelink.AbandonedReason)
 	case host != "":
-		if c.addWork(t, host, via, b) != nil {
+		if branch := c.addWork(t, host, via, b); branch != nil {
+			if via == nil {
+				branch.noteRouted(st.out.pair.address())
+			}
 			return a.state
 		}
 	case st.out.pair == nil && st.out.addr != nil && st.out.addr.isVolatile():
@@ -351,11 +393,13 @@ func isDynamic(key address.Key) bool {
 	return key.Class() != address.Mobile || strings.HasPrefix(key.Text(), address.Temporary)
 }
 
+func (p *linkPair) address() string { return strings.TrimPrefix(p.owningAddr, "M0") }
+
 // address returns the address of a client's message, for error messages and for anonymous links.
 func (m *message) address() string {
 	switch {
 	case m.in.pair != nil:
-		return strings.TrimPrefix(m.in.pair.owningAddr, "M0")
+		return m.in.pair.address()
 	case !m.in.anonymous:
 		return string(m.in.targetAddress)
 	}

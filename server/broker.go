@@ -23,6 +23,7 @@ import (
 // An embeddedBroker is a broker in this process and the router's connection to it. The router treats that connection like any
 // connector of role route-container.
 type embeddedBroker struct {
+	changing chan struct{} // of a clustered one: a lock that is held while it opens, and during a transfer of the leadership
 	*broker.Broker
 	connector *connector      // nil while this cluster member is not the leader
 	cluster   *cluster.Member // nil if the broker is not clustered

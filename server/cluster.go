@@ -23,7 +23,7 @@ const clusterCacheSize = 64 << 20
 // members, creates the member and registers the broker in s.brokers. While the member is the leader, the broker is open and
 // connected to the router like a standalone one.
 func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) error {
-	m := &embeddedBroker{}
+	m := &embeddedBroker{changing: make(chan struct{}, 1)}
 	opt := cluster.Options{
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
@@ -32,7 +32,8 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		Logf: func(format string, args ...any) {
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
 		},
-		Lead: func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t) },
+		Lead:           func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t) },
+		BeforeTransfer: func() func(bool) { return s.prepareTransfer(m, o.Name) },
 	}
 	if o.Fault != nil {
 		opt.Fault = func() error { return o.Fault(store.StepWrite) }
@@ -129,30 +130,62 @@ func notLeaderError(name string, s cluster.Status) error {
 // leadership term. It then closes the broker. If the broker cannot be opened, it logs the error and closes t.
 func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term) {
 	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
+	m.changing <- struct{}{}
 	b, err := broker.New(o)
 	if err != nil {
+		<-m.changing
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
 		t.Close()
 		return
 	}
-	link := s.newBrokerConnector(o.Name, b)
 	s.mu.Lock()
 	away := m.Broker
-	m.Broker, m.connector = b, link
+	m.Broker, m.connector = b, s.newBrokerConnector(o.Name, b)
 	s.mu.Unlock()
 	s.agent.BrokerOpened(o.Name)
 	s.logf(logging.Container, logging.Info, "Broker %s: serving %d queues as the cluster leader", o.Name, b.Info().Queues)
 	s.connectBroker(m)
+	<-m.changing
 	<-ctx.Done()
-	s.disconnectBroker(link)
 	s.mu.Lock()
+	link := m.connector
 	m.Broker, m.connector = away, nil
 	s.mu.Unlock()
+	s.disconnectBroker(link)
 	if err := b.Close(); err != nil {
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: no longer the cluster leader, stopped serving its queues", o.Name)
 	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
+}
+
+// prepareTransfer disconnects a leader's broker from the router, and has it store what the next leader needs to resume its links. The
+// result connects it again if the leadership stays.
+func (s *Server) prepareTransfer(m *embeddedBroker, name string) (finish func(leads bool)) {
+	m.changing <- struct{}{}
+	s.mu.Lock()
+	b, link := m.Broker, m.connector
+	s.mu.Unlock()
+	if link == nil {
+		return func(bool) { <-m.changing }
+	}
+	s.disconnectBroker(link)
+	if err := b.StoreVolatile(); err != nil {
+		s.logf(logging.Container, logging.Warning, "Broker %s: temporary queues and non-durable subscriptions may lose their messages: %v", name, err)
+	}
+	return func(leads bool) {
+		defer func() { <-m.changing }()
+		if !leads {
+			return
+		}
+		b.DiscardVolatile() // a failure ends the term
+		s.mu.Lock()
+		if m.connector == link {
+			m.connector = s.newBrokerConnector(name, b)
+		}
+		s.mu.Unlock()
+		s.connectBroker(m)
+	}
 }
 
 // notReady returns why a broker keeps its router from being ready, or "". The caller holds Server.mu.

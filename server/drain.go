@@ -159,9 +159,6 @@ func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if b := s.Broker(broker); b != nil {
-			b.RetractOffers() // after a failure, the next leader only counts some deliveries that were not made
-		}
 		if err = m.Transfer(next.Member); err == nil {
 			return nil
 		}

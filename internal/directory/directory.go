@@ -166,6 +166,11 @@ func (d *Directory) ensure(h Header) *list {
 	if l == nil {
 		l = &list{Header: h, entries: map[Key]Entry{}, merges: map[Key]Merge{}, offlineSince: d.Now()}
 		d.lists[h.ID] = l
+		for name, known := range d.hosts {
+			if known.announcement.ID == h.ID {
+				l.noteMember(name)
+			}
+		}
 		d.account(l, 1)
 		d.indexByRouter(l, true)
 		d.scheduleSweep()

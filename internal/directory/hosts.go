@@ -71,6 +71,37 @@ func (d *Directory) SetReachable(name queuelink.Host, reachable bool) {
 	d.touchHost(name).reachable = reachable
 }
 
+// IsReachable returns what [Directory.SetReachable] has recorded.
+func (d *Directory) IsReachable(name queuelink.Host) bool {
+	h := d.hosts[name]
+	return h != nil && h.reachable
+}
+
+// maxMembers bounds the hosts that a cluster's list remembers.
+const maxMembers = 16
+
+// noteMember remembers that a host belongs to the cluster of a list.
+func (l *list) noteMember(name queuelink.Host) {
+	if l.Term != 0 && !slices.Contains(l.members, name) {
+		l.members = append(l.members[max(0, len(l.members)+1-maxMembers):], name)
+	}
+}
+
+// FellowMembers returns the other hosts that this router has seen in the cluster of a host, whether or not they are online.
+func (d *Directory) FellowMembers(name queuelink.Host) (others []queuelink.Host) {
+	for _, l := range d.lists {
+		if l.Term == 0 || (d.listAt(name) != l.ID && !slices.Contains(l.members, name)) {
+			continue
+		}
+		for _, h := range append([]queuelink.Host{l.Host}, l.members...) {
+			if h != name && !slices.Contains(others, h) && cmp.Or(d.listAt(h), l.ID) == l.ID {
+				others = append(others, h)
+			}
+		}
+	}
+	return others
+}
+
 // SetAnnounced records whether a record of kind [queuelink.Serves] exists.
 func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 	a, ok := parseAnnouncement(rec)
@@ -139,6 +170,9 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		d.remove(l)
 		d.askFor(l.ID)
 		l = nil
+	}
+	if l != nil {
+		l.noteMember(name)
 	}
 	was := h.current
 	h.current = l != nil && h.announcement.Version != 0 && l.version >= h.announcement.Version

@@ -133,8 +133,9 @@ type list struct {
 	encoded       [][]byte // the entries as records; nil until needed
 
 	// The rest is this router's own knowledge.
-	expired      bool     // it is forgotten at this router only
-	uplinks      []string // at an edge router: the interior routers that have had it
+	expired      bool             // it is forgotten at this router only
+	uplinks      []string         // at an edge router: the interior routers that have had it
+	members      []queuelink.Host // of a cluster: the hosts that have announced it
 	offlineSince int64
 	wasOnline    bool // since this router's start, until offlineSince
 

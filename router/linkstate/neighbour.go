@@ -241,3 +241,9 @@ func (e *Engine) expireLinks(n *node) {
 		}
 	}
 }
+
+// HasNeighbourOn reports whether a neighbour has recently been heard on a link.
+func (e *Engine) HasNeighbourOn(id LinkID) bool {
+	l := e.links[id]
+	return l != nil && l.node != nil
+}

@@ -20,6 +20,7 @@ const (
 //	New      -> Held                 the router does not know yet whether the name is a topic
 //	New      -> Direct, Waypoint
 //	Direct  <-> Waypoint             the name becomes shared or is deleted, and the reverse
+//	Direct   -> Leaving              the link has ended, and a broker has yet to hear of that or of its last outcomes
 //	any      -> Closed
 type State uint8
 
@@ -29,6 +30,7 @@ const (
 	Held                  // the attach waits, and is later handled from the start by another binding or none
 	Direct                // the link uses broker links, or waits for a host to come online
 	Waypoint              // the link is bound to the address table
+	Leaving               // broker links are attached only to complete the end of the link
 	Closed
 )
 
@@ -78,6 +80,7 @@ type Facts struct {
 	Listing     Listing
 	Shared      bool // a waypoint serves the name (QUEUE 4.2)
 	Unbalanced  bool // the name is an ordinary address again, and that is not balanced
+	Vanished    bool // the name is that of a temporary node that nobody has restored in time
 	Unreachable bool // there is no route to a relay's host
 	HasLinks    bool // the binding has broker links
 	NeedsTopic  bool // the source is a subscription that a queue cannot keep
@@ -96,6 +99,7 @@ const (
 	AwaitBroker                   // no broker link until a broker lists the name
 	AwaitOneKind                  // no broker link until the name is only a queue or only a topic
 	UseWaypoint                   // the link moves to the address table
+	Leave                         // the work of the state Leaving continues
 	Close                         // the binding ends, and the link's next message is routed like any other
 
 	FailLinkLost
@@ -106,11 +110,14 @@ const (
 	FailShared
 	FailQueueDeleted
 	FailTopicDeleted
+	FailVanished
 )
 
 // Decide returns what the router must do with the binding.
 func (m Machine) Decide(f Facts) Action {
 	switch {
+	case m.State == Leaving:
+		return Leave
 	case m.State == Closed, m.State == Held, m.Search == Searching:
 		return Keep
 	case m.Kind == Creator:
@@ -119,6 +126,8 @@ func (m Machine) Decide(f Facts) Action {
 		return FailLinkLost
 	case m.Kind == Relay:
 		return Keep
+	case f.Vanished:
+		return FailVanished
 	case f.Listing == Unlisted, f.Listing == Awaited:
 		return m.decideUnlisted(f)
 	case f.Listing != TwoKinds:

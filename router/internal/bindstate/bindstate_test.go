@@ -15,6 +15,8 @@ func TestDecide(t *testing.T) {
 		{"held", Machine{Kind: Receiver, State: Held}, Facts{Listing: Topic}, Keep},
 		{"searching", Machine{Kind: Receiver, Search: Searching, Node: topic}, Facts{}, Keep},
 		{"blocked search", Machine{Kind: Receiver, Search: SearchBlocked, Node: topic}, Facts{Listing: Topic}, UseHosts},
+		{"leaving", Machine{Kind: Creator, State: Leaving}, Facts{}, Leave},
+		{"vanished temporary queue", Machine{Node: queue}, Facts{Listing: Queue, Vanished: true}, FailVanished},
 		{"creator", Machine{Kind: Creator}, Facts{}, UseCreatingHost},
 		{"relay of an unknown name", Machine{Kind: Relay, State: Direct}, Facts{}, Keep},
 		{"relay without a route", Machine{Kind: Relay, State: Direct}, Facts{Listing: Queue, Unreachable: true}, FailLinkLost},

@@ -1,0 +1,229 @@
+package router
+
+import (
+	"cmp"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A claimLink brings a consumer's claims to the broker (QUEUE 9.4). It carries one message. The core owns it.
+type claimLink struct {
+	x        *brokerLink // the consumer's, on which the answers arrive
+	lost     []*brokerLink
+	link     *Link // nil once the broker has accepted the claims
+	timeout  *Timer
+	answered bool
+}
+
+// startClaims claims the messages of the lost links whose queue the new link x leads to. x gets no other messages until that is done.
+func (x *brokerLink) startClaims() {
+	b, r := x.binding, x.binding.r
+	k := &claimLink{x: x}
+	x.claiming = k
+	for _, lost := range b.lost {
+		if x.store.HasMessagesOf(lost.store) && !b.isBeingClaimed(lost) {
+			k.lost = append(k.lost, lost)
+		}
+	}
+	var claims queuelink.Claims
+	r.withConnLocked(b.client.conn, func(_ *lockedConn, work *batch) {
+		for _, lost := range k.lost {
+			for group := range lost.groups {
+				x.noteGroup(group)
+			}
+			x.claimed = append(x.claimed, lost.claims...)
+		}
+		for group := range x.groups {
+			claims = claims.Add(queuelink.Mark{Group: group})
+		}
+		for _, c := range x.claimed {
+			claims = claims.Add(c.mark)
+		}
+		k.answered = len(x.claimed) == 0
+		x.publishOffer(uint32(len(x.claimed)), false, work)
+	})
+	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Claimant: b.id}.String())}
+	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
+	var err *amqp.Error
+	if k.link, err = r.attachToBroker(x.link.conn, b.client.sess, a, k); err != nil {
+		k.fail(err)
+		return
+	}
+	k.timeout = r.after(brokerRequestTimeout, func() { k.fail(errLinkLost) })
+	r.withConnLocked(k.link.conn, func(*lockedConn, *batch) { k.link.direct = &directEnd{control: k} })
+	k.link.sendCommand(1, claims.Message())
+}
+
+func (b *queueBinding) isBeingClaimed(lost *brokerLink) bool {
+	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.claiming != nil && slices.Contains(x.claiming.lost, lost) })
+}
+
+// Attached implements LinkOwner.
+func (k *claimLink) Attached(a *amqp.Attach) {
+	if !k.link.isRefusal(a) {
+		k.link.putInService()
+	}
+}
+
+// Detached implements LinkOwner.
+func (k *claimLink) Detached(_ bool, err *amqp.Error) { k.fail(cmp.Or(err, errLinkLost)) }
+
+// Lost implements LinkOwner.
+func (k *claimLink) Lost(bool) { k.fail(errLinkLost) }
+
+// commandSettled implements commandOwner.
+func (k *claimLink) commandSettled(_ amqp.Serial, state amqp.Raw) {
+	k.x.binding.r.postCall(func(*core) {
+		refusal, _ := amqp.DecodeRejected(state)
+		switch code, _ := amqp.StateCode(state); {
+		case k.link == nil:
+		case code == amqp.CodeAccepted:
+			k.close()
+			k.complete()
+		default:
+			k.fail(cmp.Or(refusal, errLinkLost))
+		}
+	})
+}
+
+func (k *claimLink) close() {
+	if k.timeout != nil {
+		k.timeout.Stop()
+	}
+	if l := k.link; l != nil {
+		k.link = nil
+		l.Detach(true, nil)
+		l.r.releaseSession(l.sess)
+	}
+}
+
+// fail replaces the consumer's link. Unless err may pass, the next one claims nothing.
+func (k *claimLink) fail(err *amqp.Error) {
+	if !isOutage(err) {
+		for _, lost := range k.lost {
+			lost.dropClaims(err.Description)
+		}
+	}
+	k.x.abandon(errLinkLost)
+}
+
+// completeClaims is called when the last answer has arrived.
+func (x *brokerLink) completeClaims() {
+	if k := x.claiming; k != nil {
+		k.answered = true
+		k.complete()
+	}
+}
+
+// complete moves the client's deliveries to the new link and passes on their outcomes, once the claims are accepted and answered.
+func (k *claimLink) complete() {
+	x := k.x
+	b := x.binding
+	if !k.answered || k.link != nil {
+		return
+	}
+	missing := 0
+	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
+		for _, c := range x.claimed {
+			if c.answer == nil {
+				missing += s.dropClaim(x.out, c, work)
+			} else {
+				s.resumeClaim(x, c, work)
+			}
+		}
+		x.claimed, x.answered = nil, 0
+	})
+	x.claiming = nil
+	for _, lost := range k.lost {
+		b.forgetLoss(lost)
+	}
+	b.warnOfMissing(missing, "they are gone, or another consumer has them")
+	x.enterService()
+}
+
+// resumeClaim replaces the delivery of a claim by the one that has granted it on x.
+func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
+	out, st, state := x.out, k.answer, k.state
+	var old *deliveryCopy
+	if !k.settled {
+		old = out.sess.out.Get(k.id)
+		state = old.state
+	}
+	if t := k.txn; t != nil && !c.addAwaitedWork(t, x, b) && isTransactional(state) {
+		if state = nil; k.settled {
+			state = stateModifiedFailed // as after a rollback
+		}
+	}
+	if k.settled {
+		x.noteOutcome(k.mark, state)
+		b.reportOutcome(st, state, true)
+		return
+	}
+	out.removeUnsettled(old)
+	st.state, st.terminal = state, old.terminal
+	out.addUnsettled(k.id, st)
+	out.putReceipt(st, k.mark)
+	if out.queue.n > 0 && out.queue.at(0).copy == old {
+		out.queue.at(0).copy = st
+	}
+	if state != nil {
+		b.reportOutcome(st, state, false)
+	}
+}
+
+// dropClaim orphans the delivery of a claim that will not be granted, and fails the transaction that has acknowledged it. The result is 1
+// if the broker has not had its outcome, and otherwise 0.
+func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
+	if t := k.txn; t != nil {
+		c.r.postCall(func(r *core) { r.failAwaitedWork(t, queuelink.AbandonedReason) })
+	}
+	if !k.settled {
+		out.sess.resume.receipts.Take(k.id)
+		c.applySenderDisposition(&senderDisposition{copy: out.sess.out.Get(k.id), orphan: true}, b)
+	}
+	return oneIf(k.isOpen)
+}
+
+// dropClaims gives up the claims of the lost link x.
+func (x *brokerLink) dropClaims(why string) {
+	b, missing := x.binding, 0
+	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
+		for _, c := range x.claims {
+			missing += s.dropClaim(x.out, c, work)
+		}
+		x.claims = nil
+	})
+	b.forgetLoss(x)
+	b.warnOfMissing(missing, why)
+}
+
+// reviewClaims gives up the claims that no broker will answer.
+func (b *queueBinding) reviewClaims() {
+	if len(b.lost) == 0 || b.isClosed() || (b.usesBrokerLinks() && b.mayReachMoreBrokers()) {
+		return
+	}
+	for _, lost := range slices.Clone(b.lost) {
+		if !b.isBeingClaimed(lost) {
+			lost.dropClaims("their broker no longer serves the link, or is of an earlier release")
+		}
+	}
+}
+
+// mayReachMoreBrokers reports whether a broker link may still come up.
+func (b *queueBinding) mayReachMoreBrokers() bool {
+	return len(b.links) == 0 || b.awaitsHost() || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
+}
+
+// warnOfMissing reports the messages that a consumer has had and could not keep.
+func (b *queueBinding) warnOfMissing(count int, why string) {
+	if c := b.client.conn; count > 0 {
+		b.r.NoteFailure(Failure{
+			What: ConsumerNotResumed, Address: b.name, Count: uint64(count), Reason: why,
+			Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User,
+		})
+		b.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] The consumer of %q could not keep %d messages through an outage, "+
+			"so they may be processed twice: %s", c.o.ID, b.client.id, b.name, count, why)
+	}
+}

@@ -1,0 +1,338 @@
+package router
+
+import (
+	"math/bits"
+	"slices"
+	"sync"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/bufpool"
+	"qdrouter/internal/queuelink"
+)
+
+// The client's router keeps a copy of each message to a queue until it has an outcome, so that it can send the message again after a
+// loss (QUEUE 9.3). This file has the part on the forwarding path, which the lock of the client's connection guards. The core's part is
+// in queue_resend.go.
+
+// A sendBuffer has the messages of one binding that have no outcome yet, in the order of their arrival.
+type sendBuffer struct {
+	binding     *queueBinding
+	in          *inLink
+	first, last *keptMessage
+	count       int
+
+	holding   bool        // new messages wait behind earlier ones
+	resendDue bool        // a call of resend is posted
+	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
+}
+
+type keptState uint8
+
+const (
+	keptWaiting keptState = iota // no broker has it
+	keptSent                     // it is on a broker link
+	keptInDoubt                  // its broker link was lost before the outcome arrived
+)
+
+// A keptMessage is an entry of a sendBuffer.
+type keptMessage struct {
+	prev, next *keptMessage
+	buffer     *sendBuffer
+	d          *delivery // nil if it is presettled; it is then kept only while it waits
+
+	state      keptState
+	incomplete bool // it is streamed, and has not arrived whole yet
+	dropped    bool // its content is not kept, so it cannot be sent again
+	wasSent    bool // a broker may have had it
+	format     uint32
+	via        *brokerLink // on which it was last sent
+	number     uint64      // on that link
+	sentAt     int64       // on the router's clock
+	heldSince  int64
+
+	txn      *transaction // of a message that waits for its first broker link
+	txnState amqp.Raw
+
+	content []byte            // the start of the message, or all of it
+	pooled  *bufpool.Buffer   // holds content, unless that is small
+	rest    []*bufpool.Buffer // of a streamed message
+	charged int
+	small   []byte // stays with the entry when that is reused
+}
+
+// keptOverhead approximates the bytes that a keptMessage uses besides the message.
+const keptOverhead = 192
+
+// keptPools has free entries by the capacity of their small buffers: none, 128 bytes, 256 bytes and so on.
+var keptPools [7]sync.Pool
+
+const minSmallBits = 7
+
+// newKept returns an entry with space for size bytes of content.
+func newKept(size int) *keptMessage {
+	class := 0
+	if size > 0 && size <= bufpool.Min {
+		class = max(bits.Len(uint(size-1)), minSmallBits) - minSmallBits + 1
+	}
+	k, _ := keptPools[class].Get().(*keptMessage)
+	if k == nil {
+		k = &keptMessage{}
+		if class > 0 {
+			k.small = make([]byte, 0, 1<<(class+minSmallBits-1))
+		}
+	}
+	switch {
+	case size <= bufpool.Min:
+		k.content = k.small
+	case size <= bufpool.Max:
+		k.pooled = bufpool.Get(size)
+		k.content = k.pooled.B
+	default:
+		k.content = make([]byte, 0, size)
+	}
+	return k
+}
+
+// isHolding reports whether a new message must wait in the buffer of d, which must have one.
+func (d *directEnd) isHolding() bool { return d.kept.holding || len(d.links) == 0 }
+
+// keep adds a message that has just arrived to its buffer. It is on its way to m.via, or else waits.
+func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
+	parts := [3][]byte{m.payload}
+	if m.notes.HasRouterEntries {
+		parts = m.strippedParts(b)
+	}
+	size := len(parts[0]) + len(parts[1]) + len(parts[2])
+	fits := c.mayKeep(m.in, size, m.held)
+	if !fits {
+		size = 0
+	}
+	k := newKept(size)
+	if fits {
+		k.content = append(append(append(k.content, parts[0]...), parts[1]...), parts[2]...)
+	}
+	k.buffer, k.d, k.format, k.incomplete, k.dropped = s, m.d, m.format, m.incomplete, !fits
+	c.chargeKept(k, cap(k.content)+keptOverhead)
+	if k.prev = s.last; k.prev == nil {
+		s.first = k
+	} else {
+		k.prev.next = k
+	}
+	s.last = k
+	s.count++
+	if m.d != nil {
+		m.kept, m.d.kept = true, true
+		m.in.sess.resumption().kept.Put(m.d.id, k)
+	}
+	if !m.held {
+		m.tag = k.send(m.via, b)
+		return
+	}
+	if m.enlisted != nil {
+		k.txn, k.txnState = m.enlisted, m.state
+		k.txn.awaited++
+	}
+	k.heldSince = b.now
+	s.hold()
+}
+
+// mayKeep reports whether there is memory for n more bytes of a message. A copy of one that is on its way is only a precaution, and
+// leaves half of the budget to others.
+func (c *lockedConn) mayKeep(in *inLink, n int, waits bool) bool {
+	budget := &c.r.budget
+	if !budget.Tight() {
+		return true
+	}
+	in.lastQueuedOn.Store(&c.account)
+	if waits {
+		return c.account.Fits(n)
+	}
+	return budget.Used.Load()+int64(n) <= budget.Limit.Load()/2
+}
+
+func (c *lockedConn) chargeKept(k *keptMessage, n int) {
+	k.charged += n
+	c.account.Charge(n)
+}
+
+// send numbers the message for a broker link, and returns its delivery tag.
+func (k *keptMessage) send(x *brokerLink, b *batch) []byte {
+	x.numbered++
+	k.state, k.via, k.number, k.sentAt = keptSent, x, x.numbered, b.now
+	start := len(b.arena)
+	b.arena = queuelink.AppendNumber(b.arena, k.number, k.wasSent)
+	return b.arena[start:len(b.arena):len(b.arena)]
+}
+
+// keepFrame adds a frame to the copy of a streamed message. One message may take the share of one connection.
+func (c *lockedConn) keepFrame(d *delivery, payload []byte, last bool) {
+	k := d.keptMessage()
+	if k == nil {
+		return
+	}
+	if !k.dropped && (int64(k.charged+len(payload)) > c.r.budget.Share() || !c.mayKeep(d.in, len(payload), k.state == keptWaiting)) {
+		c.dropContent(k)
+	}
+	for len(payload) > 0 && !k.dropped {
+		if n := len(k.rest); n == 0 || len(k.rest[n-1].B) == cap(k.rest[n-1].B) {
+			k.rest = append(k.rest, bufpool.Get(streamThreshold))
+			c.chargeKept(k, streamThreshold)
+		}
+		piece := k.rest[len(k.rest)-1]
+		n := min(len(payload), cap(piece.B)-len(piece.B))
+		piece.B, payload = append(piece.B, payload[:n]...), payload[n:]
+	}
+	if k.incomplete = !last; last && k.state != keptSent {
+		k.buffer.requestResend()
+	}
+}
+
+// whole returns a new copy of the message.
+func (k *keptMessage) whole() []byte {
+	parts := [][]byte{k.content}
+	for _, piece := range k.rest {
+		parts = append(parts, piece.B)
+	}
+	return slices.Concat(parts...)
+}
+
+// dropContent frees the copy of the message, and keeps the entry.
+func (c *lockedConn) dropContent(k *keptMessage) {
+	k.releaseBuffers()
+	k.dropped = true
+	c.chargeKept(k, keptOverhead+cap(k.small)-k.charged)
+}
+
+func (k *keptMessage) releaseBuffers() {
+	k.pooled.Release()
+	for _, piece := range k.rest {
+		piece.Release()
+	}
+	k.content, k.pooled, k.rest = nil, nil, nil
+}
+
+// keptMessage returns the entry of an unsettled delivery, or nil.
+func (d *delivery) keptMessage() *keptMessage {
+	if !d.kept {
+		return nil
+	}
+	return d.in.sess.resume.kept.Get(d.id)
+}
+
+// detachDelivery ends the relation between an entry and its delivery, if it has one.
+func (k *keptMessage) detachDelivery() {
+	if d := k.d; d != nil {
+		d.kept, k.d = false, nil
+		d.in.sess.resume.kept.Take(d.id)
+	}
+}
+
+// forgetKept removes an entry from its buffer and frees it. If it has waited for a transaction, that fails.
+func (c *lockedConn) forgetKept(k *keptMessage) {
+	s := k.buffer
+	k.detachDelivery()
+	if k.prev == nil {
+		s.first = k.next
+	} else {
+		k.prev.next = k.next
+	}
+	if k.next == nil {
+		s.last = k.prev
+	} else {
+		k.next.prev = k.prev
+	}
+	s.count--
+	if t := k.txn; t != nil {
+		c.r.postCall(func(r *core) { r.failAwaitedWork(t, "a message of the transaction did not reach its queue") })
+	}
+	if s.holding || k.state != keptSent {
+		s.requestResend()
+	}
+	c.account.Charge(-k.charged)
+	k.releaseBuffers()
+	small := k.small
+	*k = keptMessage{small: small}
+	keptPools[max(bits.Len(uint(cap(small)))-minSmallBits, 0)].Put(k)
+}
+
+// hold makes new messages wait, and has the core look at the buffer.
+func (s *sendBuffer) hold() {
+	s.holding = true
+	s.requestResend()
+}
+
+func (s *sendBuffer) requestResend() {
+	if !s.resendDue {
+		s.resendDue = true
+		s.in.conn.r.postCall(func(*core) { s.binding.resend() })
+	}
+}
+
+// The states with which the messages of a broker link return to the client's connection when the link ends. They equal released and
+// modified, but are told from the broker's outcomes by their identity.
+var (
+	stateUnsent     = amqp.StateReleased.Clone()
+	stateUnanswered = stateModifiedFailed.Clone()
+)
+
+// takeBack makes a kept message wait if state says that its broker link has ended, and reports whether it does.
+func (c *lockedConn) takeBack(d *delivery, state amqp.Raw, now int64) bool {
+	unsent := sameRaw(state, stateUnsent)
+	if !unsent && !sameRaw(state, stateUnanswered) {
+		return false
+	}
+	k := d.keptMessage()
+	if k.state = keptInDoubt; unsent || k.incomplete {
+		k.state = keptWaiting
+	}
+	if d.senderUpdated { // another connection may still use the copy
+		c.dropContent(k)
+	} else {
+		d.single[0] = deliveryCopy{}
+	}
+	if k.heldSince == 0 {
+		k.heldSince = now
+	}
+	k.buffer.hold()
+	return true
+}
+
+// settledBySender lets a waiting message go on as a presettled one, and reports whether it does. It then still holds its credit.
+func (d *delivery) settledBySender() bool {
+	k := d.keptMessage()
+	if k == nil || k.state != keptWaiting || k.incomplete {
+		return false
+	}
+	k.detachDelivery()
+	return true
+}
+
+// limitByMemory returns the credit for a sender whose messages are kept. While memory is scarce it gets a portion at a time, and loses
+// none that it has.
+func (c *lockedConn) limitByMemory(in *inLink, credit uint32) uint32 {
+	s := in.direct.kept
+	switch {
+	case s == nil:
+		return credit
+	case s.holding:
+		return min(credit, in.l.CreditOut())
+	case c.r.budget.Tight():
+		return min(credit, max(in.l.CreditOut(), in.creditPortion()-min(in.creditPortion(), uint32(s.count))))
+	}
+	return credit
+}
+
+// dropKept frees the copies of all messages that the connection's client has sent to queues. Those that wait are then refused.
+func (c *lockedConn) dropKept() {
+	c.forEachLink(func(l *link) {
+		if l.in == nil {
+			return
+		}
+		for d := l.in.first; d != nil; d = d.next {
+			if k := d.keptMessage(); k != nil {
+				c.dropContent(k)
+				k.buffer.requestResend()
+			}
+		}
+	})
+}

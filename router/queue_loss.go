@@ -1,0 +1,238 @@
+package router
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// This file has what senders, consumers and relays have in common when a broker link is lost (QUEUE 9.2).
+
+var (
+	errPathLost   = &amqp.Error{Condition: queuelink.PathLost, Description: "the link's path was lost"}
+	errClientLost = &amqp.Error{Condition: queuelink.ClientLost, Description: "the client's router cannot be reached"}
+)
+
+// A lossPolicy says what happens to the unsettled deliveries of an outgoing link when it ends.
+type lossPolicy uint8
+
+const (
+	settleOnLoss lossPolicy = iota // they get an outcome from this router
+	returnOnLoss                   // they return to their sendBuffer
+	ignoreOnLoss                   // the two ends of the path resolve them
+)
+
+// reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it.
+func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
+	switch out := st.out; {
+	case out.onLoss == ignoreOnLoss && out.closed:
+		return
+	case out.onLoss != returnOnLoss:
+	case sent:
+		outcome = stateUnanswered
+	default:
+		outcome = stateUnsent
+	}
+	b.reportOutcome(st, outcome, true)
+}
+
+// usesBrokerLinks reports whether the client's link is attached, and not bound to the address table.
+func (b *queueBinding) usesBrokerLinks() bool { return b.State == bindstate.Direct }
+
+// awaitsHost reports whether one of the name's brokers is offline, or has refused a link for the moment.
+func (b *queueBinding) awaitsHost() bool {
+	q := b.r.queues.lookup(b.name)
+	return b.retry != nil || (q != nil && q.Offline(b.isSender()) != nil)
+}
+
+// noteLoss keeps a link that has ended until the fate of its deliveries is known.
+func (b *queueBinding) noteLoss(x *brokerLink) {
+	if b.Kind == bindstate.Relay || x.store.ID == "" {
+		return
+	}
+	if !b.isSender() {
+		b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+	}
+	if x.claiming == nil { // otherwise it has had nothing of its own
+		b.lost = append(b.lost, x)
+	}
+}
+
+func (b *queueBinding) forgetLoss(x *brokerLink) {
+	b.lost = slices.DeleteFunc(b.lost, func(y *brokerLink) bool { return y == x })
+}
+
+// reviewLosses continues with the deliveries of lost links after the binding's links or hosts have changed.
+func (b *queueBinding) reviewLosses() {
+	switch {
+	case b.Kind == bindstate.Relay:
+	case !b.isSender():
+		b.reviewClaims()
+	case len(b.lost) > 0 || b.isHoldingMessages():
+		b.resend()
+	}
+}
+
+func (b *queueBinding) isHoldingMessages() bool {
+	b.client.conn.lock()
+	defer b.client.conn.unlock()
+	return b.kept.holding
+}
+
+// checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that they move to the new route. It also
+// ends those that wait for a router which is gone.
+func (r *core) checkPaths() {
+	for _, near := range r.neighbourByLink {
+		if r.linkState.HasNeighbourOn(near.link) {
+			continue
+		}
+		var silent []*Link
+		near.c.lock().forEachLink(func(l *link) {
+			if l.own != nil && strings.HasPrefix(l.l.Name, brokerLinkPrefix) {
+				silent = append(silent, l.own)
+			}
+		})
+		near.c.unlock()
+		for _, l := range silent {
+			l.notifyOwner(func(o LinkOwner) { o.Detached(false, errLinkLost) })
+		}
+	}
+	for x := range r.queues.graces {
+		x.checkGrace()
+	}
+	for _, b := range slices.Clone(r.queues.unconfirmed) {
+		b.reconcile()
+	}
+}
+
+// endRelay ends the broker link of a relay whose previous link has ended. If that was lost, a consumer's link stays for
+// queuelink.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor.
+func (x *brokerLink) endRelay() {
+	r, near := x.binding.r, x.binding.client
+	s := near.conn.lock()
+	detached, err := near.peerDetached, near.peerError
+	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && s.dead && !s.leaving && !r.stopping.Load()
+	s.unlock()
+	switch {
+	case x.store.ID == "" || (detached && !queuelink.IsLoss(err)):
+		x.retire()
+	case x.binding.isSender() || edgeGone || (detached && err.Condition == queuelink.ClientLost):
+		x.farewell = errClientLost
+		x.retire()
+	default:
+		x.stopNewDeliveries()
+		r.queues.graces[x] = r.after(queuelink.ConsumerGrace, x.endGrace)
+		x.checkGrace()
+	}
+}
+
+// checkGrace ends the wait for a successor if the client's router is unreachable.
+func (x *brokerLink) checkGrace() {
+	if n := x.binding.r.nodes[x.clientRouter]; n != nil && n.unreachable() {
+		x.endGrace()
+	}
+}
+
+func (x *brokerLink) endGrace() {
+	if x.farewell = errClientLost; x.binding.r.stopping.Load() { // it is this router that goes away
+		x.farewell = errPathLost
+	}
+	x.detach()
+}
+
+const (
+	// confirmWait is how long the last outcomes of a consumer that has detached are kept, in case their broker fails before it stores them.
+	// It covers the time to notice a silent path.
+	confirmWait = 10 * time.Second
+	// maxUnconfirmed bounds the bindings that wait in this way.
+	maxUnconfirmed = 1024
+)
+
+// leavingState is the part of a queueBinding for the state [bindstate.Leaving].
+type leavingState struct {
+	unconfirmed []*brokerLink    // closed in good order, with outcomes that their brokers may not have stored
+	visited     []queuelink.Host // they have had a link since the client has left
+	departure   *Timer
+}
+
+// startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
+// consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
+func (b *queueBinding) startLeaving() bool {
+	creatorLost := b.Kind == bindstate.Creator && b.wasResumable && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
+	for _, x := range slices.Clone(b.links) {
+		if creatorLost || (!b.isSender() && (x.claiming != nil || (!x.up && len(b.lost) > 0))) {
+			x.abandon(errLinkLost)
+		} else {
+			x.retire()
+		}
+	}
+	d, wait := &b.r.queues, queuelink.NodeGrace
+	switch {
+	case b.r.stopping.Load():
+		return false
+	case creatorLost || (!b.isSender() && len(b.lost) > 0):
+	case len(b.unconfirmed) > 0:
+		if wait, d.unconfirmed = confirmWait, append(d.unconfirmed, b); len(d.unconfirmed) > maxUnconfirmed {
+			d.unconfirmed[0].finishClose()
+		}
+	default:
+		return false
+	}
+	b.leaveWithin(wait)
+	return true
+}
+
+func (b *queueBinding) leaveWithin(wait time.Duration) {
+	if b.departure != nil {
+		b.departure.Stop()
+	}
+	b.departure = b.r.after(wait, b.finishClose)
+}
+
+// noteOrderlyEnd keeps the outcomes of a consumer's link that the router has closed, if the broker may not have stored them all.
+func (b *queueBinding) noteOrderlyEnd(x *brokerLink) {
+	if b.isSender() || b.Kind == bindstate.Relay || x.store.ID == "" {
+		return
+	}
+	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+	switch {
+	case len(x.claims) == 0:
+	case !b.isClosed(): // the queue has moved
+		b.lost = append(b.lost, x)
+	case !x.leaving:
+		b.unconfirmed = append(b.unconfirmed, x)
+	}
+}
+
+// continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
+func (b *queueBinding) continueLeaving() {
+	d := &b.r.queues
+	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(x *brokerLink) bool {
+		to, _ := d.routeAndCost(x.host, b.name)
+		if to != x.link.conn {
+			b.lost = append(b.lost, x)
+			b.leaveWithin(queuelink.NodeGrace)
+		}
+		return to != x.link.conn
+	})
+	needed := len(b.lost) > 0 && !b.isSender()
+	var hosts []queuelink.Host
+	if q := d.lookup(b.name); b.Kind == bindstate.Creator {
+		needed, hosts = len(b.visited) == 0, d.hostsInPlaceOf(b.host)
+	} else if q != nil {
+		hosts = d.onlineHosts(q, b.name, false)
+	} else {
+		needed = false
+	}
+	if !needed {
+		if len(b.unconfirmed) == 0 {
+			b.finishClose()
+		}
+		return
+	}
+	b.attachTo(slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }))
+}

@@ -1,0 +1,221 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// The client's router remembers which messages a consumer has, and the outcomes that the broker may not have stored yet. When the broker
+// link ends, those become claims (QUEUE 9.4). This file has the part on the forwarding path, which the lock of the client's connection
+// guards. The core's part is in queue_claim.go.
+
+// sessionResumption has what the router keeps for a client's unsettled deliveries to and from queues, by delivery id.
+type sessionResumption struct {
+	kept     amqp.Unsettled[*keptMessage]
+	receipts amqp.Unsettled[receipt]
+}
+
+func (s *session) resumption() *sessionResumption {
+	if s.resume == nil {
+		s.resume = &sessionResumption{}
+	}
+	return s.resume
+}
+
+// A receipt identifies the message of a delivery that a consumer has not settled.
+type receipt struct {
+	mark  queuelink.Mark // the sequence number is 0 if there is no receipt
+	claim *claim         // set once the broker link has ended
+}
+
+// A claim is a message that the consumer has had on a broker link that has ended.
+type claim struct {
+	mark    queuelink.Mark
+	id      amqp.Serial // of the delivery to the client, unless that is settled
+	settled bool
+	state   amqp.Raw     // with which it was settled
+	txn     *transaction // in which it was acknowledged since the link has ended
+	isOpen  bool         // it had no outcome when the link ended
+
+	answer *deliveryCopy // the delivery by which the next broker link has granted it
+}
+
+// A pastOutcome is that of a settled delivery.
+type pastOutcome struct {
+	mark  queuelink.Mark
+	state amqp.Raw
+}
+
+// consumerRecord is the part of a brokerLink that the claims are made from.
+type consumerRecord struct {
+	receipts int
+	outcomes []pastOutcome // from stored on, they may not be stored; oldest first
+	stored   int
+	groups   map[uint64]struct{}
+
+	cut    bool // the link has ended, and claims has replaced receipts and outcomes
+	claims []*claim
+
+	claimed  []*claim // what this link has claimed for its predecessors, until all are answered
+	answered int
+}
+
+// maxClaimedGroups bounds the groups that a consumer claims besides those of its messages.
+const maxClaimedGroups = 10_000
+
+// source returns the broker link on which a copy has arrived, or nil.
+func (st *deliveryCopy) source() *brokerLink {
+	if in := st.d.in; in != nil {
+		return in.brokerLink
+	}
+	return nil
+}
+
+// receipt returns the receipt of a copy that was sent.
+func (st *deliveryCopy) receipt() (r receipt) {
+	if st.out.hasReceipts && st.started {
+		r = st.out.sess.resume.receipts.Get(st.id)
+	}
+	return r
+}
+
+// intercept handles a transfer towards a client that the client must not see, and reports whether it did: one from a link that has ended,
+// or the answer to a claim.
+func (c *lockedConn) intercept(o *outTransfer, b *batch) bool {
+	x := o.via
+	mark, _ := queuelink.ParseTag(o.tag)
+	if !x.cut && mark.Stamp&queuelink.Claimed == 0 {
+		return false
+	}
+	if o.stream != nil {
+		o.stream.dead = true
+	}
+	if x.cut || x.answered == len(x.claimed) || x.claimed[x.answered].mark.Seq != mark.Seq {
+		c.abandonCopy(o.copy, nil, false, o.out, amqp.StateReleased, b)
+		return true
+	}
+	o.out.releaseLoad(o.copy)
+	x.claimed[x.answered].answer = o.copy
+	if x.answered++; x.answered == len(x.claimed) {
+		c.r.postCall(func(*core) { x.completeClaims() })
+	}
+	return true
+}
+
+// noteReceipt records a delivery to a client that has started. tag is the one with which st has arrived.
+func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
+	mark, behind := queuelink.ParseTag(tag)
+	if st == nil || mark.Seq == 0 {
+		return
+	}
+	x := st.source()
+	if mark.Group != 0 {
+		x.noteGroup(mark.Group)
+	}
+	x.forgetOutcomes(int(behind) - 1 - x.receipts)
+	if out.presettles {
+		x.outcomes = append(x.outcomes, pastOutcome{mark, amqp.StateAccepted})
+	} else {
+		out.putReceipt(st, mark)
+	}
+}
+
+func (out *outLink) putReceipt(st *deliveryCopy, mark queuelink.Mark) {
+	st.source().receipts++
+	out.hasReceipts = true
+	out.sess.resumption().receipts.Put(st.id, receipt{mark: mark})
+}
+
+func (r *consumerRecord) noteGroup(id uint64) {
+	if _, known := r.groups[id]; known {
+		return
+	}
+	if r.groups == nil {
+		r.groups = map[uint64]struct{}{}
+	}
+	if len(r.groups) == maxClaimedGroups {
+		for any := range r.groups {
+			delete(r.groups, any)
+			break
+		}
+	}
+	r.groups[id] = struct{}{}
+}
+
+// forgetOutcomes keeps only the latest n outcomes.
+func (r *consumerRecord) forgetOutcomes(n int) {
+	r.stored = max(r.stored, len(r.outcomes)-max(n, 0))
+	if left := len(r.outcomes) - r.stored; left < r.stored {
+		copy(r.outcomes, r.outcomes[r.stored:])
+		r.outcomes, r.stored = r.outcomes[:left], 0
+	}
+}
+
+// noteOutcome remembers an outcome that removes the message. Any other needs no claim, because the message returns in either case.
+func (r *consumerRecord) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
+	if !sameRaw(state, amqp.StateAccepted) {
+		if code, _ := amqp.StateCode(state); code != amqp.CodeAccepted && code != amqp.CodeRejected {
+			return
+		}
+	}
+	r.outcomes = append(r.outcomes, pastOutcome{mark, state})
+}
+
+// endReceipt records that a delivery is settled with st.state.
+func (out *outLink) endReceipt(st *deliveryCopy) {
+	switch r := out.sess.resume.receipts.Take(st.id); {
+	case r.claim != nil:
+		r.claim.settled, r.claim.state = true, st.state
+	case r.mark.Seq != 0:
+		x := st.source()
+		x.receipts--
+		x.noteOutcome(r.mark, st.state)
+	}
+}
+
+// cutOff turns the outcomes and the receipts of a consumer's broker link into claims, and drops the messages that the client has not
+// had whole. A delivery that is part of a transaction is orphaned instead. A second call does nothing.
+func (c *lockedConn) cutOff(x *brokerLink, b *batch) {
+	if x.cut {
+		return
+	}
+	out := x.out
+	x.cut = true
+	arrivedHere := func(it *queuedDelivery) bool { return it.copy != nil && it.copy.source() == x }
+	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && arrivedHere(it) })
+	if out.queue.n > 0 {
+		if head := out.queue.at(0); head.stream != nil && !head.stream.ended && arrivedHere(head) {
+			c.abandonStream(out, head.stream, b)
+		}
+	}
+	for _, o := range x.outcomes[x.stored:] {
+		x.claims = append(x.claims, &claim{mark: o.mark, settled: true, state: o.state})
+	}
+	x.outcomes, x.stored = nil, 0
+	for st := out.first; st != nil; st = st.next {
+		r := st.receipt()
+		switch {
+		case r.mark.Seq == 0 || st.source() != x:
+		case isTransactional(st.state):
+			out.sess.resume.receipts.Take(st.id)
+			st.silence = copyOrphaned
+		default:
+			r.claim = &claim{mark: r.mark, id: st.id, isOpen: !st.terminal}
+			x.claims = append(x.claims, r.claim)
+			out.sess.resume.receipts.Put(st.id, r)
+		}
+	}
+	c.refreshDirect(&out.link, b)
+}
+
+// awaitIn makes a transaction wait for the claim of a delivery that it acknowledges.
+func (k *claim) awaitIn(t *transaction) {
+	if k.txn == t {
+		return
+	}
+	if earlier := k.txn; earlier != nil {
+		t.coordinator.r.postCall(func(r *core) { r.failAwaitedWork(earlier, queuelink.AbandonedReason) })
+	}
+	k.txn = t
+	t.awaited++
+}

@@ -1,0 +1,365 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// resend goes through a sender's buffer. It settles the messages whose fate is known or that have waited too long, and sends those that
+// wait unless an earlier one is in doubt (QUEUE 9.3).
+func (b *queueBinding) resend() {
+	s := b.kept
+	var p resendPass
+	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
+		s.resendDue = true // the entries that this pass frees need no other
+		p = resendPass{lockedConn: c, binding: b, work: work}
+		p.settle()
+		p.send()
+		s.resendDue = false
+		if s.holding = p.blocked || p.sent; p.sent { // new messages must not overtake the batch
+			s.requestResend()
+		} else if !s.holding && s.in.direct != nil {
+			c.updateCredit(s.in)
+		}
+	})
+	for _, x := range slices.Clone(b.lost) {
+		if x.ended && slices.Contains(p.awaited, x) {
+			x.inquire()
+		} else {
+			x.endInquiry()
+			b.forgetLoss(x)
+		}
+	}
+	b.expireAt(p.expiry)
+	if p.enlisted {
+		b.r.resumeCommits(b.client.conn)
+	}
+}
+
+// expireAt schedules resend for a time on the router's clock, unless that is 0 or an earlier call is scheduled.
+func (b *queueBinding) expireAt(at int64) {
+	switch {
+	case at == 0 && b.expiry != nil:
+		b.expiry.Stop()
+		b.expiry = nil
+	case at != 0 && b.expiry == nil:
+		b.expiry = b.r.after(time.Duration(at-b.r.now()), func() {
+			b.expiry = nil
+			b.resend()
+		})
+	}
+}
+
+// A resendPass is one call of resend. It runs in the core, with the client's connection locked.
+type resendPass struct {
+	*lockedConn
+	binding *queueBinding
+	work    *batch
+
+	awaited  []*brokerLink // the lost links whose messages have no result yet
+	blocked  bool          // messages wait, and so must new ones
+	sent     bool
+	enlisted bool  // a transaction has got its message
+	expiry   int64 // when the next message has waited too long; 0 = none waits
+}
+
+// settle ends the messages that will not be sent, and finds out whether the others may be.
+func (p *resendPass) settle() {
+	for k, next := p.binding.kept.first, (*keptMessage)(nil); k != nil; k = next {
+		next = k.next
+		if k.state == keptSent && k.via.ended { // it is on its way back
+			p.await(k.via, true)
+		}
+		if k.state == keptInDoubt && p.resolve(k) {
+			continue
+		}
+		if k.state == keptWaiting {
+			p.checkWaiting(k)
+		}
+	}
+}
+
+func (p *resendPass) await(x *brokerLink, blocks bool) {
+	p.blocked = p.blocked || blocks
+	if !slices.Contains(p.awaited, x) {
+		p.awaited = append(p.awaited, x)
+	}
+}
+
+// hasExpired reports whether a message has waited too long, and otherwise notes when it will have.
+func (p *resendPass) hasExpired(k *keptMessage) bool {
+	at := k.heldSince + int64(queuelink.SendPatience)
+	if at > p.work.now && (p.expiry == 0 || at < p.expiry) {
+		p.expiry = at
+	}
+	return at <= p.work.now
+}
+
+// resolve applies what is known about a message in doubt. It reports whether that has ended the message.
+func (p *resendPass) resolve(k *keptMessage) bool {
+	b, x := p.binding, k.via
+	enqueued, known := false, false
+	if q := x.inquiry; q != nil && q.answer != nil {
+		enqueued, known = q.answer.Has(k.number)
+		known = known && (!q.answer.IsEmpty() || p.work.now-k.sentAt < int64(queuelink.SendMemory)) // or the broker may have forgotten
+	}
+	switch {
+	case !x.ended:
+		p.await(x, true)
+		return false
+	case known && enqueued:
+		p.end(k, amqp.StateAccepted)
+	case known:
+		k.state, k.wasSent = keptWaiting, true
+		return false
+	case x.store.ID == "" || (x.isBeyondInquiry() && b.hasOlderLink()):
+		p.end(k, stateModifiedFailed)
+	case b.kept.refusal != nil:
+		p.endInDoubt(k, b.kept.refusal.Description)
+	case x.isBeyondInquiry():
+		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker can answer for it", x.host))
+	case p.hasExpired(k):
+		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", x.host, queuelink.SendPatience))
+	default:
+		p.await(x, !x.isAnotherShard())
+		return false
+	}
+	return true
+}
+
+// checkWaiting refuses a message that cannot wait any longer.
+func (p *resendPass) checkWaiting(k *keptMessage) {
+	b := p.binding
+	switch {
+	case k.incomplete:
+	case b.kept.refusal != nil:
+		p.refuse(k, b.kept.refusal)
+	case k.dropped:
+		p.r.countMemoryRefusal()
+		p.refuse(k, errNotKept)
+	case p.hasExpired(k):
+		p.refuse(k, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+			"the message was not stored: the queue or topic %q has been unavailable for %v", b.name, queuelink.SendPatience)})
+	}
+}
+
+var errNotKept = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+	Description: "the message was not stored: its queue was unavailable, and the router's messageMemory did not allow it to wait"}
+
+// refuse ends a message that no broker has.
+func (p *resendPass) refuse(k *keptMessage, why *amqp.Error) { p.end(k, k.buffer.in.refusalOf(why)) }
+
+// refusalOf returns the outcome for a message that cannot wait for its queue.
+func (in *inLink) refusalOf(why *amqp.Error) amqp.Raw {
+	if in.isFromBroker() {
+		return amqp.StateReleased
+	}
+	return amqp.AppendRejected(nil, why)
+}
+
+func (p *resendPass) endInDoubt(k *keptMessage, reason string) {
+	if k.buffer.in.isFromBroker() {
+		p.end(k, stateModifiedFailed)
+	} else {
+		p.end(k, rejection(queuelink.SendInDoubt, "the message may or may not have been stored: "+reason))
+	}
+}
+
+// end gives a message its outcome, or drops a presettled one.
+func (p *resendPass) end(k *keptMessage, outcome amqp.Raw) {
+	if code, _ := amqp.StateCode(outcome); k.d == nil {
+		p.work.dropPresettled(k.buffer.in)
+	} else {
+		p.work.addInDisposition(k.d, outcome, true, false)
+		if a := p.binding.entry; a != nil && code != amqp.CodeAccepted {
+			a.countOutcome(code, 1)
+		}
+	}
+	p.forgetKept(k)
+}
+
+// send sends the waiting messages in order, over the broker links that are up.
+func (p *resendPass) send() {
+	b := p.binding
+	shards := directEnd{links: slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up })}
+	for k, next := b.kept.first, (*keptMessage)(nil); k != nil; k = next {
+		next = k.next
+		if k.state != keptWaiting {
+			continue
+		}
+		if p.blocked = p.blocked || k.incomplete || len(shards.links) == 0; p.blocked {
+			return
+		}
+		x := shards.chooseLink(k.txn)
+		if t := k.txn; t != nil {
+			k.txn, p.enlisted = nil, true
+			if !p.addAwaitedWork(t, x, p.work) {
+				p.end(k, queuelink.State(t.id, amqp.StateAccepted)) // the commit reports the failure
+				continue
+			}
+		}
+		p.transmitKept(k, x)
+	}
+}
+
+// transmitKept adds a message to the batch. Only one that is unsettled and outside a transaction stays in the buffer.
+func (p *resendPass) transmitKept(k *keptMessage, x *brokerLink) {
+	in := k.buffer.in
+	p.sent = true
+	x.routed++
+	x.out.load.Add(1)
+	if k.via == nil {
+		x.countDelivery(p.work)
+	}
+	o := p.work.addTransfer(x.out.conn)
+	o.out, o.via, o.format, o.state, o.arrivedAt = x.out, x, k.format, k.txnState, p.work.second
+	o.parts[0], o.owned, o.settled = k.whole(), true, k.d == nil
+	if d := k.d; d != nil {
+		o.copy = &d.single[0]
+		o.copy.d, o.copy.out = d, x.out
+	} else if in.anonymous {
+		o.creditTo = in
+	}
+	if k.d == nil || k.txnState != nil {
+		p.forgetKept(k)
+		return
+	}
+	o.tag, k.heldSince = k.send(x, p.work), 0
+}
+
+// setRefusal says why the messages of a sender cannot wait for its queue, or with nil that they can.
+func (b *queueBinding) setRefusal(why *amqp.Error) {
+	if b.kept == nil || b.kept.refusal == why {
+		return
+	}
+	b.client.conn.lock()
+	b.kept.refusal = why
+	b.client.conn.unlock()
+	b.resend()
+}
+
+// errRebound is the refusal for the waiting messages of a link that no longer leads to the queue.
+func (b *queueBinding) errRebound() *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", b.name)}
+}
+
+// hasOlderLink reports whether one of the broker links leads to or through an older release.
+func (b *queueBinding) hasOlderLink() bool {
+	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up && x.store.ID == "" })
+}
+
+// An inquiry asks a broker which messages of a lost link it has enqueued. It is a link that ends with its answer.
+type inquiry struct {
+	lost    *brokerLink
+	link    *Link       // nil between two attempts
+	beside  *brokerLink // the link that has shown which host to ask; nil = the lost link's host is asked
+	timer   *Timer      // ends the attempt, or the pause after it
+	backoff time.Duration
+	answer  *queuelink.Numbers
+	refused bool // the lost link's host has another store now
+}
+
+// successor returns the binding's link to the store that the lost link x has led to, or nil.
+func (x *brokerLink) successor() *brokerLink {
+	if i := slices.IndexFunc(x.binding.links, func(y *brokerLink) bool { return y.up && y.store.ID == x.store.ID }); i >= 0 {
+		return x.binding.links[i]
+	}
+	return nil
+}
+
+// isAnotherShard reports whether the binding's links lead to other brokers, while that of the lost link x cannot be asked.
+func (x *brokerLink) isAnotherShard() bool {
+	b := x.binding
+	mayAsk := x.successor() != nil || (b.r.queues.route(x.host) != nil && (x.inquiry == nil || !x.inquiry.refused))
+	return !mayAsk && len(b.links) > 0 && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return !y.up })
+}
+
+// isBeyondInquiry reports whether nothing more will be learned about the lost link x.
+func (x *brokerLink) isBeyondInquiry() bool {
+	return (x.inquiry != nil && x.inquiry.answer != nil) || (x.isAnotherShard() && !x.binding.awaitsHost())
+}
+
+// inquire asks for the numbers of the lost link x, unless an attempt is under way that is as good as a new one.
+func (x *brokerLink) inquire() {
+	x.inquiry = cmp.Or(x.inquiry, &inquiry{lost: x})
+	q, b, successor := x.inquiry, x.binding, x.successor()
+	if q.answer != nil || (q.timer != nil && (successor == nil || successor == q.beside)) || (q.refused && successor == nil) {
+		return
+	}
+	x.endInquiry()
+	q.beside = successor
+	host := cmp.Or(successor, x).host
+	to, _ := b.r.queues.routeAndCost(host, b.name)
+	if to == nil {
+		return
+	}
+	a := b.plainAttach(host)
+	a.Properties = queuelink.Inquiry{LinkID: queuelink.LinkID{Binding: b.id, Serial: x.serial}, Store: x.store.ID}.AddTo(a.Properties)
+	var err *amqp.Error
+	if q.link, err = b.r.attachToBroker(to, b.client.sess, a, q); err != nil {
+		q.pause()
+		return
+	}
+	q.timer = b.r.after(brokerRequestTimeout, q.pause)
+}
+
+// endInquiry ends the current attempt. Only an orderly detach lets the broker forget the link.
+func (x *brokerLink) endInquiry() {
+	q := x.inquiry
+	if q == nil {
+		return
+	}
+	if q.timer != nil {
+		q.timer.Stop()
+	}
+	if l := q.link; l != nil {
+		err := errClientLost
+		if q.answer != nil {
+			err = nil
+		}
+		l.Detach(true, err)
+		l.r.releaseSession(l.sess)
+	}
+	q.link, q.timer = nil, nil
+}
+
+// pause ends a failed attempt, and schedules the next.
+func (q *inquiry) pause() {
+	b := q.lost.binding
+	q.lost.endInquiry()
+	q.backoff = nextBackoff(q.backoff)
+	q.timer = b.r.after(q.backoff, func() {
+		q.timer = nil
+		b.resend()
+	})
+}
+
+// Attached implements LinkOwner.
+func (q *inquiry) Attached(a *amqp.Attach) {
+	if q.link.isRefusal(a) {
+		return
+	}
+	numbers, answered := queuelink.ParseEnqueued(a.Properties)
+	switch {
+	case answered:
+		q.answer = &numbers
+	case q.beside != nil:
+		q.answer = &queuelink.UnknownNumbers
+	default:
+		q.refused = true
+	}
+	q.lost.endInquiry()
+	q.lost.binding.resend()
+}
+
+// Detached implements LinkOwner.
+func (q *inquiry) Detached(bool, *amqp.Error) { q.pause() }
+
+// Lost implements LinkOwner.
+func (q *inquiry) Lost(bool) { q.pause() }
