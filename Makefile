@@ -167,7 +167,7 @@ system: clients build ## test the programs as processes, with real clients
 	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -count=1 -parallel 4 -timeout 15m ./tests/...
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
-interop: java python-client $(CYRUS)/bin/python ## test Java clients and brokers through routers
+interop: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(CYRUS)/bin/python ## test Java clients and brokers through routers
 	mvn -q -B -f tests/interop/pom.xml compile
 	mvn -q -B -f tests/interop/joram/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop

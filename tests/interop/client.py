@@ -16,6 +16,8 @@ from proton.handlers import MessagingHandler, TransactionHandler
 from proton.reactor import Container, Copy, DurableSubscription, Selector
 from proton.utils import BlockingConnection, SyncRequestResponse
 
+import continuous_sender
+
 LIMIT = 60  # seconds for whatever must come
 
 
@@ -227,6 +229,7 @@ def unsubscribe(url, name):
 
 
 commands = {f.__name__: f for f in (send, receive, move, select, browse, request, large, topic, durable, unsubscribe)}
+commands.update(continuous_sender.commands)
 
 for line in sys.stdin:
     command, *args = line.split()

@@ -28,8 +28,8 @@ func interRouterListener(port int) string {
 		"authenticatePeer: no", "saslMechanisms: ANONYMOUS")
 }
 
-func interRouterConnector(port int) string {
-	return section("connector", "role: inter-router", "host: 127.0.0.1", fmt.Sprint("port: ", port))
+func interRouterConnector(port int, attributes ...string) string {
+	return section("connector", append([]string{"role: inter-router", "host: 127.0.0.1", fmt.Sprint("port: ", port)}, attributes...)...)
 }
 
 // startQueueNetwork starts two connected routers. The host has the given sections, and topics at the addresses "topic.*".

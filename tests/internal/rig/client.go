@@ -38,9 +38,14 @@ func NeedProton(t testing.TB) {
 // report.
 func Node(t testing.TB, program string, args ...string) Report {
 	t.Helper()
+	needRhea(t)
+	return runClient(t, append([]string{"node", filepath.Join(nodeClients(), program)}, args...))
+}
+
+func needRhea(t testing.TB) {
+	t.Helper()
 	_, err := os.Stat(filepath.Join(nodeClients(), "node_modules/rhea"))
 	need(t, "rhea", err)
-	return runClient(t, append([]string{"node", filepath.Join(nodeClients(), program)}, args...))
 }
 
 // Rhea returns the source of rhea's browser bundle.

@@ -81,3 +81,12 @@ func StartProton(t testing.TB) *Process {
 	p.start(t, "/usr/bin/python3", "-B", filepath.Join(Root(), "tests", "interop", "client.py"))
 	return p
 }
+
+// StartNode starts tests/clients/node/PROGRAM, which uses rhea and is driven by commands. It stops when the test ends.
+func StartNode(t testing.TB, program string) *Process {
+	t.Helper()
+	needRhea(t)
+	p := newProcess(t, "rhea")
+	p.start(t, "node", filepath.Join(nodeClients(), program))
+	return p
+}

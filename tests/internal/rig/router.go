@@ -71,7 +71,7 @@ type Router struct {
 	done chan struct{} // closed when the process has exited and its log is complete
 	err  error         // the result of cmd.Wait; read it only after done is closed
 
-	killed atomic.Bool // set by Kill and Terminate: the test expects the exit
+	killed atomic.Bool // set by Kill, Terminate and Drain: the test expects the exit
 }
 
 // Start runs a router with the configuration c and waits until it listens. When the test ends, the router receives SIGTERM and must
@@ -394,4 +394,19 @@ func (r *Router) Terminate(t testing.TB) {
 	t.Helper()
 	r.stop(t)
 	r.killed.Store(true)
+}
+
+// Drain drains the router through management, and waits until it has exited. It must exit with status 0.
+func (r *Router) Drain(t testing.TB) {
+	t.Helper()
+	r.killed.Store(true)
+	r.Qdmanage(t, "", "drain")
+	select {
+	case <-r.done:
+		if r.err != nil {
+			t.Errorf("router exited with %v after a drain, want status 0", r.err)
+		}
+	case <-time.After(stopLimit):
+		t.Fatalf("router did not exit within %v of a drain", stopLimit)
+	}
 }

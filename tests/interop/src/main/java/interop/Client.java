@@ -50,7 +50,8 @@ public final class Client {
             Map.entry("context", a -> context(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
-            QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands()));
+            QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands(),
+            ContinuousSender.commands()));
         System.exit(0);
     }
 
