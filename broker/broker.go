@@ -132,7 +132,7 @@ func (b *Broker) recoverFrom(s Store) error {
 	err := s.Load(func(ops []queue.Op) error {
 		k.state.Apply(ops)
 		for i := range ops {
-			if m := ops[i].Message; m != nil && m.Suspect {
+			if m := ops[i].Message; m != nil && m.Suspect > 0 {
 				suspects[ops[i].Queue] = true
 			}
 		}

@@ -142,7 +142,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 		return &amqp.Error{Description: err.Error()}
 	}
 	_, m.Annotations = queue.SplitDelay(m.Annotations)
-	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, false
+	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, 0
 	rewritePayload(m, nil)
 	if e := cmp.Or(k.errStorage(target, m), target.admitMessage(k, m)); e != nil {
 		return e

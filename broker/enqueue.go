@@ -42,7 +42,9 @@ func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	b := k.batchFor(n, in.m.Durable)
 	m := b.newMessage()
 	*m = in.m
-	m.Suspect = in.resent && !n.stores(m)
+	if in.resent && !n.stores(m) {
+		m.Suspect = 1
+	}
 	var v queue.Verdict
 	b.ops, v = n.q.Propose(b.ops, m)
 	n.schedule(k)

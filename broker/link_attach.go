@@ -352,11 +352,6 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if w, ok := el.Owner.(*waitingAttach); ok && !w.ended {
 		el.Attach(&amqp.Attach{}) // the broker's detach must follow an attach
 	}
-	if q, ok := el.Owner.(*inquiryLink); ok && !q.sent {
-		el.Attach(&amqp.Attach{})
-	} else if ok && d.Error == nil {
-		q.acknowledge(k)
-	}
 	if l, ok := el.Owner.(*inLink); ok && !l.detached {
 		l.end = e.endOf(d.Error)
 	}

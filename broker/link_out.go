@@ -98,6 +98,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 		return l.answerClaim(k)
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
+		if k.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
+			return deliverNoMessage
+		}
 		return l.completeDrain(k)
 	}
 	seq, m, ok := l.consumer.Next()

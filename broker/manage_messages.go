@@ -211,6 +211,7 @@ func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, 
 		if m.Payload == nil && m.Size > 0 {
 			missing = append(missing, seq)
 		}
+		m.DeliveryCount, m.Suspect = shownDeliveryCount(&m), 0
 		list = append(list, Browsed{seq, m})
 		k.work++
 		y.yieldIfDue()

@@ -139,10 +139,7 @@ func duplicateID(id amqp.Raw) uint64 {
 
 // shownDeliveryCount returns the delivery-count that a consumer sees. It is the only mark of a redelivery that all libraries show.
 func shownDeliveryCount(m *queue.Message) uint32 {
-	if m.Suspect && m.DeliveryCount < math.MaxUint32 {
-		return m.DeliveryCount + 1
-	}
-	return m.DeliveryCount
+	return uint32(min(uint64(m.DeliveryCount)+uint64(m.Suspect), math.MaxUint32))
 }
 
 // deliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be empty or share m.Payload. They

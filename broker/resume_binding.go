@@ -71,11 +71,12 @@ type resumption struct {
 	lostSenders  []*senderRecord    // oldest first; may include forgotten ones
 	parkedLosses map[*node]struct{} // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
-	hasJoined    bool // the router has connected since the start
+	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
+	hasJoined    bool               // the router has connected since the start
 }
 
 func (r *resumption) init() {
-	r.ledger.filling = map[entryKind]*ledgerPage{}
+	r.ledger.filling, r.promoted = map[entryKind]*ledgerPage{}, map[*node]*binding{}
 	r.bindings, r.waiting, r.returned = map[string]*binding{}, map[*binding]struct{}{}, map[routerProcess]bool{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }
@@ -267,6 +268,9 @@ func (b *binding) end(k *core) {
 	if k.bindings[b.id] == b {
 		delete(k.bindings, b.id)
 	}
+	if k.promoted[b.n] == b {
+		delete(k.promoted, b.n)
+	}
 	k.ledger.remove(&b.entry)
 	b.n.deleteWithCreator(k, b.creates)
 }
@@ -316,8 +320,9 @@ func (k *core) expireBindings() {
 
 // awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
 func (n *node) awaitClaims(k *core) {
-	if k.uplink != nil && n.q.Stats().Count > 0 {
+	if k.uplink != nil && n.q.Stats().Count > 0 && k.promoted[n] == nil {
 		b := &binding{n: n}
+		k.promoted[n] = b
 		b.setAbsent(k, true)
 		b.await()
 	}

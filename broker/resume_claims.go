@@ -68,10 +68,7 @@ func (n *node) hasConsumer() bool {
 
 // markTag returns the delivery tag of a message on a link that can be resumed. It is valid until the next call.
 func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
-	mark := queuelink.Mark{Seq: uint64(seq), Stamp: uint64(m.Arrived)}
-	if m.Suspect {
-		mark.Stamp |= queuelink.Suspect
-	}
+	mark := queuelink.NewMark(uint64(seq), m.Arrived, m.Suspect)
 	if l.n.q.HasGroups() {
 		mark.Group = l.n.q.GroupOf(seq)
 	}
@@ -98,7 +95,7 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 func (d *delivery) returnAsSuspect(k *core) {
 	n := d.l.n
 	k.work++
-	n.q.SetSuspect(d.seq)
+	n.q.AddSuspect(d.seq)
 	if r := d.l.reach; r != nil {
 		r.suspects = max(r.suspects, d.seq)
 	}
@@ -162,7 +159,7 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	var mark queuelink.Mark
 	mark, l.claims = l.claims.Cut()
 	seq := queue.Seq(mark.Seq)
-	m, ok := l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Stamp&queuelink.Suspect != 0})
+	m, ok := l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect()})
 	mark.Stamp |= queuelink.Claimed
 	l.s.c.markDirty(k)
 	id := l.e.Send(&amqp.OutDelivery{RawTag: l.tagOf(k, mark), Settled: !ok}, queuelink.EmptyMessage, nil, nil)

@@ -58,12 +58,11 @@ func (k *core) storeVolatile() {
 const (
 	handedDurable = 1 << iota
 	handedReturned
-	handedSuspect
 )
 
 func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []byte {
 	var flags uint64
-	for bit, set := range []bool{m.Durable, m.Returned, m.Suspect} {
+	for bit, set := range []bool{m.Durable, m.Returned} {
 		if set {
 			flags |= 1 << bit
 		}
@@ -71,6 +70,7 @@ func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []
 	b = appendSized(slices.Grow(b, len(name)+len(m.Annotations)+len(m.Payload)+64), name)
 	for _, v := range []uint64{
 		uint64(seq), flags, uint64(m.DeliveryCount), uint64(m.Priority), uint64(m.Format), uint64(m.Expires), uint64(m.Arrived),
+		uint64(m.Suspect),
 	} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -79,12 +79,12 @@ func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []
 
 func parseHandedOver(b []byte) (name string, seq queue.Seq, m *queue.Message) {
 	text, b := cutSized(b)
-	var v [7]uint64
+	var v [8]uint64
 	for i := range v {
 		v[i], b = cutUvarint(b)
 	}
 	m = &queue.Message{
-		Durable: v[1]&handedDurable != 0, Returned: v[1]&handedReturned != 0, Suspect: v[1]&handedSuspect != 0,
+		Durable: v[1]&handedDurable != 0, Returned: v[1]&handedReturned != 0, Suspect: uint8(v[7]),
 		DeliveryCount: uint32(v[2]), Priority: uint8(v[3]), Format: uint32(v[4]), Expires: int64(v[5]), Arrived: int64(v[6]),
 	}
 	if m.Annotations, m.Payload = cutSized(b); len(m.Annotations) == 0 {
@@ -110,7 +110,7 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool) error {
 		name, seq, m := parseHandedOver(content)
 		if n := k.nodes[name]; n != nil && n.isVolatile() && n.topic == nil && seq != 0 {
 			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
-			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect
+			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
 		}
 	})
 }

@@ -16,13 +16,13 @@ type reach struct {
 	suspects queue.Seq // no later message is suspect
 	entry    ledgerEntry
 
-	// A backlog is covered in steps that start at the consumers' credit, and grow while the consumers are fast.
+	// A backlog is covered in steps that start a little above the consumers' credit, and grow while the consumers are fast.
 	step       queue.Seq
 	extendedAt int64 // core.elapsed
-	fast       bool
 }
 
 const (
+	reachMargin  = 64 // messages beyond the credit, so that consumers seldom wait for the disk
 	maxReachStep = 1 << 14
 	// fastReachInterval is the time in milliseconds within which consumers must use up a step for the next one to be larger.
 	fastReachInterval = 100
@@ -44,13 +44,12 @@ func (k *core) reachOf(n *node) *reach {
 
 // extendFrom proposes a reach that covers seq and the next step. credit is that of the consumer which needs the message.
 func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
-	r.fast = r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval
-	r.extendedAt = k.elapsed
-	if r.fast {
+	if r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval {
 		r.step = min(2*r.step, maxReachStep)
 	} else {
-		r.step = queue.Seq(max(1, credit, r.n.offerCredit()))
+		r.step = queue.Seq(max(credit, r.n.offerCredit()) + reachMargin)
 	}
+	r.extendedAt = k.elapsed
 	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
 }
 
@@ -67,9 +66,9 @@ func (r *reach) awaits(k *core, l *outLink) bool {
 	return seq > 0
 }
 
-// noteDelivery extends the reach in advance while consumers work fast through a backlog. r may be nil.
+// noteDelivery extends the reach in advance while consumers work through a backlog. r may be nil.
 func (r *reach) noteDelivery(k *core, seq queue.Seq) {
-	if r != nil && r.fast && seq+r.step/2 > r.proposed && r.proposed < r.n.q.Last() && r.allowed >= r.proposed {
+	if r != nil && seq+max(r.step, reachMargin)/2 > r.proposed && r.proposed < r.n.q.Last() && r.allowed >= r.proposed {
 		r.extendFrom(k, r.proposed+1, 1)
 	}
 }
@@ -107,8 +106,9 @@ func (k *core) extendReaches() {
 				credit += int64(l.e.Credit())
 			}
 		}
-		if credit > 0 && credit >= n.q.Available() {
-			r.propose(k, n.q.Last())
+		beyond := queue.Seq(max(0, n.q.Available()-credit-reachMargin))
+		if credit > 0 && n.q.Last() > r.proposed+beyond {
+			r.propose(k, n.q.Last()-beyond)
 		}
 	}
 }
@@ -130,7 +130,7 @@ func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 		if seq > queue.Seq(limit) {
 			break
 		}
-		q.SetSuspect(seq)
+		q.AddSuspect(seq)
 		last, suspects[q.ID] = seq, true
 	}
 	if r := k.reachOf(k.nodes[q.Definition.Name]); r != nil && last > 0 {

@@ -123,48 +123,30 @@ func (k *core) recoverSender(content []byte) {
 	k.ledger.put(&r.entry)
 }
 
-// An inquiryLink has asked for the numbers of a lost link.
-type inquiryLink struct {
-	record   *senderRecord // nil if the broker has none
-	sent     bool          // the broker has sent its attach
-	answered bool          // that had the numbers
-	ended    bool
-}
-
-func (q *inquiryLink) cleanUp(*core, yielder) { q.ended = true }
-
-// acknowledge forgets the record once the router has closed the link, and so has the answer.
-func (q *inquiryLink) acknowledge(k *core) {
-	if q.answered && q.record != nil {
-		q.record.forget(k)
-	}
-}
-
 // answerInquiry ends the link that a router asks about, and answers with reply once the messages that it has brought are committed.
 func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, asked queuelink.Inquiry) {
-	q := &inquiryLink{record: k.senders[asked.LinkID]}
-	el.Owner = q
-	if q.record != nil && q.record.link != nil {
-		q.record.link.fence(k)
+	w, record := &waitingAttach{s: s}, k.senders[asked.LinkID]
+	el.Owner = w
+	if record != nil && record.link != nil {
+		record.link.fence(k)
 	}
 	reply = reply.Clone()
 	answer := func(err error) {
 		numbers := &queuelink.Numbers{}
 		switch {
-		case q.ended || s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil): // a cluster member closes its connections
+		case w.ended || s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil): // a cluster member closes its connections
 			return
 		case k.storeErr != nil:
 			numbers = &queuelink.UnknownNumbers
-		case q.record != nil:
-			numbers = &q.record.enqueued
+		case record != nil:
+			numbers = &record.enqueued
 		}
 		if properties := reply.Properties; asked.Store == k.storeID() {
 			if reply.Properties = queuelink.WithEnqueued(properties, numbers); !el.TakesAnswer(reply) {
 				reply.Properties = queuelink.WithEnqueued(nil, &queuelink.UnknownNumbers)
 			}
-			q.answered = true
 		}
-		q.sent = true
+		el.Owner = nil
 		s.c.markDirty(k)
 		el.Attach(reply)
 	}

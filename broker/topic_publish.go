@@ -40,7 +40,9 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	b := k.batchForAll(takers, in.m.Durable)
 	k.markShared(&in.m, len(takers))
 	stored := slices.ContainsFunc(takers, func(s *node) bool { return s.stores(&in.m) })
-	in.m.Suspect = in.resent && !stored
+	if in.resent && !stored {
+		in.m.Suspect = 1
+	}
 	for _, s := range takers {
 		m := b.newMessage()
 		*m = in.m

@@ -33,7 +33,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 		b.id = RandomName()
 	}
 	b.serial++
-	x.serial, x.feedsClient, x.mayResume = b.serial, !b.isSender(), b.wasResumable
+	x.serial, x.feedsClient = b.serial, !b.isSender()
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed()
 	named := queuelink.Binding{
 		LinkID: queuelink.LinkID{Binding: b.id, Serial: x.serial}, Generation: b.generation,

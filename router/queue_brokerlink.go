@@ -56,7 +56,6 @@ type brokerLink struct {
 	serial       uint64          // see queuelink.LinkID
 	store        queuelink.Store // the id is "" unless the link can be resumed
 	announced    bool            // its attach has announced claims
-	mayResume    bool            // its attach has asked for resumption, and its predecessor had it
 	leaving      bool            // it was attached after the client had left
 	answer       *amqp.Attach    // the broker's, until the link is in service
 	claiming     *claimLink      // set until its claims are answered
@@ -270,7 +269,7 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 		return
 	}
 	x.failure = err
-	if x.farewell == nil && (x.store.ID != "" || (!x.up && x.mayResume)) {
+	if x.farewell == nil && x.mayResume() {
 		x.farewell = errPathLost
 	}
 	b.generation++
@@ -375,6 +374,11 @@ func (x *brokerLink) detach() {
 		grace.Stop()
 		delete(r.queues.graces, x)
 	}
+	l.conn.lock()
+	if l.peerDetached { // an answer needs no reason
+		x.farewell = nil
+	}
+	l.conn.unlock()
 	l.Detach(true, x.farewell)
 	r.releaseSession(l.sess)
 	if x.failure == nil {

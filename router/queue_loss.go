@@ -49,6 +49,9 @@ func (b *queueBinding) awaitsHost() bool {
 	return b.retry != nil || (q != nil && q.Offline(b.isSender()) != nil)
 }
 
+// mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.
+func (x *brokerLink) mayResume() bool { return x.store.ID != "" || !x.up }
+
 // noteLoss keeps a link that has ended until the fate of its deliveries is known.
 func (b *queueBinding) noteLoss(x *brokerLink) {
 	if b.Kind == bindstate.Relay || x.store.ID == "" {
@@ -118,7 +121,10 @@ func (x *brokerLink) endRelay() {
 	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && s.dead && !s.leaving && !r.stopping.Load()
 	s.unlock()
 	switch {
-	case x.store.ID == "" || (detached && !queuelink.IsLoss(err)):
+	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
+		x.retire()
+	case !x.up:
+		x.farewell = errPathLost
 		x.retire()
 	case x.binding.isSender() || edgeGone || (detached && err.Condition == queuelink.ClientLost):
 		x.farewell = errClientLost

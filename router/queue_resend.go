@@ -309,7 +309,7 @@ func (x *brokerLink) inquire() {
 	q.timer = b.r.after(brokerRequestTimeout, q.pause)
 }
 
-// endInquiry ends the current attempt. Only an orderly detach lets the broker forget the link.
+// endInquiry ends the current attempt.
 func (x *brokerLink) endInquiry() {
 	q := x.inquiry
 	if q == nil {
@@ -319,11 +319,7 @@ func (x *brokerLink) endInquiry() {
 		q.timer.Stop()
 	}
 	if l := q.link; l != nil {
-		err := errClientLost
-		if q.answer != nil {
-			err = nil
-		}
-		l.Detach(true, err)
+		l.Detach(true, nil)
 		l.r.releaseSession(l.sess)
 	}
 	q.link, q.timer = nil, nil

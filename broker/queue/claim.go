@@ -5,10 +5,10 @@ package queue
 // Beyond returns the message that the last Next has not acquired because of Reach, or 0.
 func (c *Consumer) Beyond() Seq { return c.beyond }
 
-// SetSuspect sets [Message.Suspect] of a message, if the queue has it.
-func (q *Queue) SetSuspect(s Seq) {
+// AddSuspect raises [Message.Suspect] of a message, if the queue has it.
+func (q *Queue) AddSuspect(s Seq) {
 	if b, i := q.index.find(s); b != nil {
-		b.entries[i].state |= suspect
+		b.entries[i].setSuspect(b.entries[i].suspect() + 1)
 	}
 }
 
@@ -26,7 +26,7 @@ type Claim struct {
 	Seq     Seq
 	Arrived int64  // tells the message from another that has had the same number
 	Group   uint64 // see [Queue.GroupOf]
-	Suspect bool   // as it was at that delivery
+	Suspect uint8  // as it was at that delivery
 }
 
 // Claim acquires a message for c out of turn, with its group and the role of the active consumer unless another consumer has those. It
@@ -41,9 +41,7 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 		return Message{}, false
 	}
 	c.ClaimActiveRole()
-	if !claim.Suspect {
-		b.entries[i].state &^= suspect
-	}
+	b.entries[i].setSuspect(claim.Suspect)
 	g := q.readGroup(b, i, s)
 	if g == nil && claim.Group != 0 && b.entries[i].state&noGroup == 0 { // the payload is not in memory
 		g = q.joinGroup(s, claim.Group)

@@ -42,9 +42,8 @@ const (
 	offered                          // its Offer is applied
 	delayed                          // it is not due yet
 
-	suspect entryState = 1 << 10 // see Message.Suspect
-
-	lacksShift    = 8 // of Message.Lacks
+	lacksShift    = 8  // of Message.Lacks
+	suspectShift  = 10 // of Message.Suspect
 	priorityShift = 12
 
 	noGroup = entryState(GroupField) << lacksShift
@@ -53,6 +52,12 @@ const (
 func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing|delayed) == 0 }
 
 func (e *entry) priority() int { return int(e.state >> priorityShift) }
+
+func (e *entry) suspect() uint8 { return uint8(e.state>>suspectShift) & MaxSuspect }
+
+func (e *entry) setSuspect(n uint8) {
+	e.state = e.state&^(MaxSuspect<<suspectShift) | entryState(min(n, MaxSuspect))<<suspectShift
+}
 
 // arrived returns the arrival time in Unix milliseconds.
 func (e *entry) arrived() int64 { return int64(e.arrivedHigh)<<32 | int64(e.arrivedLow) }

@@ -26,7 +26,8 @@ func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	}
 	q.offers = append(q.offers, s)
 	e.state |= offering
-	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: min(e.deliveryCount, math.MaxUint32-1) + 1, Annotations: q.annotations[s]})
+	count := min(e.deliveryCount, math.MaxUint32-1) + 1
+	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: e.suspect(), Annotations: q.annotations[s]})
 }
 
 // pruneOffers forgets the offers that a consumer has acquired, or that were withdrawn.

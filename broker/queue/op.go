@@ -21,7 +21,7 @@ const (
 	SetFlow                   // the new Stopped and StoppedCount
 	Remember                  // adds Message.Duplicate to the duplicate window
 	Advance                   // Seq: the next message gets a higher number
-	Offer                     // Seq, DeliveryCount, Annotations: a Redeliver for stores only; see [Queue.Offers]
+	Offer                     // Seq, DeliveryCount plus 1, Suspect, Annotations: a Redeliver for stores only; see [Queue.Offers]
 )
 
 // Reason is why a message was dequeued.
@@ -42,7 +42,7 @@ type Op struct {
 	Kind          Kind
 	Reason        Reason
 	Stopped       bool
-	Suspect       bool
+	Suspect       uint8
 	Queue         ID
 	DeliveryCount uint32
 	StoppedCount  uint64
@@ -62,7 +62,7 @@ type Message struct {
 	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
 	Returned      bool   // a consumer has acquired it before; not stored
-	Suspect       bool   // a consumer may have had it whose link was lost; that does not count as a failed delivery
+	Suspect       uint8  // how often a consumer may have had it whose link was lost, up to MaxSuspect; those are no failed deliveries
 	Lacks         Fields // what the payload is known not to have; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // Unix milliseconds; 0 = never
@@ -74,6 +74,9 @@ type Message struct {
 	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
 	Shared uint64
 }
+
+// MaxSuspect is the highest value of [Message.Suspect].
+const MaxSuspect = 3
 
 // Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the payload at each delivery.
 type Fields uint8

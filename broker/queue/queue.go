@@ -268,7 +268,7 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	if backoff := q.Definition.Backoff; failed && now != 0 && backoff.Delay > 0 {
 		annotations = Delay{now + backoff.after(count), q.groups.idOf(s)}.Annotate(annotations)
 	}
-	op := Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: blk.entries[i].state&suspect != 0, Annotations: annotations}
+	op := Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: blk.entries[i].suspect(), Annotations: annotations}
 	return append(b, op), false
 }
 
@@ -342,9 +342,7 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
 		st |= durable
 	}
-	if m.Suspect {
-		st |= suspect
-	}
+	st |= entryState(min(m.Suspect, MaxSuspect)) << suspectShift
 	st |= entryState(m.Lacks&(ExpiryFields|GroupField)) << lacksShift
 	b, i := q.index.insert(s, entry{
 		expires: m.Expires, size: m.Size, deliveryCount: m.DeliveryCount, state: st | entryState(min(m.Priority, priorities-1))<<priorityShift,
@@ -417,7 +415,7 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{
 		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: uint8(e.priority()), Durable: e.state&durable != 0,
-		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Suspect: e.state&suspect != 0, Format: q.formats[s],
+		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Suspect: e.suspect(), Format: q.formats[s],
 		Lacks: Fields(e.state>>lacksShift) & (ExpiryFields | GroupField),
 	}
 	if q.annotations != nil {

@@ -237,22 +237,22 @@ func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 // The byte that may follow the delivery-count of a change record.
 const (
 	changeAnnotations = 1 // the annotations follow
-	changeSuspect     = 2 // the count includes 1 for [queue.Message.Suspect]; older releases skip this byte
+	changeSuspect     = 2 // and the next values: the count includes 1 or more for [queue.Message.Suspect]; older releases skip this byte
 )
 
-// appendChange appends the frame of a Redeliver or Offer. It cannot say that a message with annotations is suspect, so the offer of
-// such a message counts as a failed delivery.
+// appendChange appends the frame of a Redeliver or Offer. It cannot say that a message with annotations is suspect, so for such a
+// message that is stored as a failed delivery.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
-	count := op.DeliveryCount
-	if op.Suspect && count < math.MaxUint32 {
-		count++
+	failed, suspect := op.DeliveryCount, op.Suspect
+	if op.Kind == queue.Offer {
+		failed, suspect = max(failed, 1)-1, min(suspect+1, queue.MaxSuspect)
 	}
-	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), uint64(count))
+	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), min(uint64(failed)+uint64(suspect), math.MaxUint32))
 	if op.Annotations != nil {
 		b = append(append(b, changeAnnotations), op.Annotations...)
-	} else if op.Suspect || op.Kind == queue.Offer {
-		b = append(b, changeSuspect)
+	} else if suspect > 0 {
+		b = append(b, changeSuspect+suspect-1)
 	}
 	return finishFrame(b, at)
 }
@@ -261,15 +261,16 @@ func appendChange(b []byte, op *queue.Op) []byte {
 func parseChange(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	m.DeliveryCount = uint32(r.uvarint())
-	m.Annotations, m.Suspect = nil, false
+	m.Annotations, m.Suspect = nil, 0
 	if len(r.b) == 0 {
 		return r.end()
 	}
-	switch r.readByte() {
-	case changeAnnotations:
+	switch next := r.readByte(); {
+	case next == changeAnnotations:
 		m.Annotations = r.readBytes(uint64(len(r.b)))
-	case changeSuspect:
-		m.DeliveryCount, m.Suspect = max(m.DeliveryCount, 1)-1, true
+	case next >= changeSuspect:
+		m.Suspect = uint8(min(uint32(next-changeSuspect+1), queue.MaxSuspect, m.DeliveryCount))
+		m.DeliveryCount -= uint32(m.Suspect)
 	}
 	return r.end()
 }

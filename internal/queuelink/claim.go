@@ -20,18 +20,25 @@ const (
 // A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
 type Mark struct {
 	Seq   uint64
-	Stamp uint64 // the arrival time in Unix milliseconds, and the flags below
+	Stamp uint64 // has Arrived, Suspect and the flag Claimed
 	Group uint64 // the hash of its group; 0 = none
 }
 
-// The flags in [Mark.Stamp].
-const (
-	Suspect uint64 = 1 << 63 // the message was sent as a possible redelivery
-	Claimed uint64 = 1 << 62 // the delivery answers a claim
-)
+// Claimed is the flag in [Mark.Stamp] of a delivery that answers a claim.
+const Claimed uint64 = 1 << 63
 
-// Arrived returns the arrival time of the message.
-func (m Mark) Arrived() int64 { return int64(m.Stamp &^ (Suspect | Claimed)) }
+const arrivedBits = 48
+
+// NewMark returns the mark of a message without a group.
+func NewMark(seq uint64, arrived int64, suspect uint8) Mark {
+	return Mark{Seq: seq, Stamp: uint64(arrived)&(1<<arrivedBits-1) | uint64(suspect)<<arrivedBits}
+}
+
+// Arrived returns the arrival time of the message, in Unix milliseconds.
+func (m Mark) Arrived() int64 { return int64(m.Stamp & (1<<arrivedBits - 1)) }
+
+// Suspect returns how many possible deliveries the message had when it was sent.
+func (m Mark) Suspect() uint8 { return uint8(m.Stamp >> arrivedBits) }
 
 const (
 	markSize   = 24

@@ -188,7 +188,6 @@ func onlyOneConsumerIsActive(c *cell) {
 	producer, consumers := c.producer(), []*receiver{c.consumer(), c.consumer()}
 	c.ready()
 	producer.put(numbered(3)...)
-	// After a failover, either consumer may have been the first to reach the new leader.
 	got := [][]*delivery{consumers[0].drain(2), consumers[1].drain(2)}
 	if len(got[0]) == 0 {
 		slices.Reverse(consumers)

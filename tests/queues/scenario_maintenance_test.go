@@ -39,13 +39,13 @@ func TestStoppingARouterIsNoFailedDelivery(t *testing.T) {
 	}
 }
 
-// TestStaleAcknowledgementBehindTransitFailsCommit: the router that sees the loss is not the client's.
+// TestStaleAcknowledgementBehindTransitFailsCommit: the message is gone, and the router that sees the loss is not the client's.
 func TestStaleAcknowledgementBehindTransitFailsCommit(t *testing.T) {
 	t.Parallel()
 	host, _, access := chain(t, queueSection("q"))
 	s := access.connect(t)
 	control, input, output := s.controller(), s.receiver("q"), s.sender(named, "out")
-	host.connect(t).sender(named, "q").put(durable("request"))
+	host.connect(t).sender(named, "q").put(text("request")) // It is not stored.
 	stale := input.fetch("request")
 	host.process.Kill()
 	start(host)

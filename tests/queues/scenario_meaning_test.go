@@ -63,7 +63,7 @@ func TestCreateRefusesASecondMeaning(t *testing.T) {
 				for _, l := range []*link{s.receiver("orders").link, s.sender(named, "orders").link} {
 					t.expectError(l.expectRefusal(), "is a queue at")
 				}
-				s.sender(anonymous, "orders").send(text("ambiguous")).expectOutcome(amqp.CodeReleased)
+				t.expectError(s.sender(anonymous, "orders").send(text("ambiguous")).expectOutcome(amqp.CodeRejected).err, "is a queue at")
 			}
 			manager.must("DELETE", c.entityType, "orders", nil)
 			n.site.awaitAbsence("nameConflict", "orders")

@@ -124,7 +124,9 @@ func (r *router) expectWaiting(name string) {
 	defer s.conn.cut()
 	s.requestReceiver(name)
 	s.sender(named, name).expectNoCredit()
-	s.sender(anonymous, name).send(durable("bypass")).expectOutcome(amqp.CodeReleased)
+	if d := s.sender(anonymous, name).send(durable("bypass")); d.link.within(time.Second, d.answered) {
+		r.t.Fatalf("an anonymous message to %q has the outcome %v, want it to wait", name, d.outcome())
+	}
 }
 
 // expectOrdinary checks that a message passes between two clients at once, and is released when it has no consumer.

@@ -185,7 +185,6 @@ func groupsKeepTheirOrder(c *cell) {
 	first.fetch("a1")
 	c.ready()
 	producer.put(grouped("a3")...)
-	first.fetch("a1")
 	second.expectOnly("b1", "b2")
 	first.expectOnly("a2", "a3")
 }

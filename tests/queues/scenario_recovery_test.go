@@ -18,10 +18,10 @@ func TestWorkInFlightAtFailover(t *testing.T) {
 		{name: "held-delivery", run: func(c *cell) {
 			producer, consumer := c.producer(), c.consumer()
 			producer.put(number(0))
-			stale := consumer.fetch("0")
+			held := consumer.fetch("0")
 			c.ready()
 			producer.put(number(1))
-			expectRedelivery(consumer, stale, "0", "1")
+			expectStillHeld(consumer, held, "1")
 		}},
 	})
 }
@@ -47,19 +47,14 @@ func openTransactionFailsAtFailover(c *cell) {
 	input.expectOnly()
 }
 
-// expectRedelivery checks that a consumer gets the given messages after an outage, and that a late outcome for a
-// delivery from before the outage removes none of them.
-func expectRedelivery(consumer *receiver, stale *delivery, want ...string) {
+// expectStillHeld checks that a consumer gets only the given messages after an outage, and that its outcome for a delivery from before
+// the outage applies to that message.
+func expectStillHeld(consumer *receiver, held *delivery, want ...string) {
 	consumer.t.Helper()
-	got := consumer.expectOnly(want...)
-	accept(stale)
-	for _, d := range got {
-		release(d)
-	}
-	consumer.grant(len(want))
-	again := consumer.receive(len(want))
-	if sorted := slices.Sorted(slices.Values(bodies(again))); !slices.Equal(sorted, want) {
-		consumer.t.Fatalf("after a late outcome the consumer got %q, want %q", sorted, want)
+	accept(consumer.expectOnly(want...)...)
+	release(held)
+	if again := consumer.fetch(held.body()); again.header().DeliveryCount != 0 {
+		consumer.t.Fatalf("the released message has the delivery-count %d, want 0", again.header().DeliveryCount)
 	}
 }
 
@@ -74,14 +69,14 @@ func expectClientsSurvive(t testing.TB, access *router, outage func() (host *rou
 	waiting := access.connect(t).receiver("q", withSelector("n = 7"))
 	waiting.grant(1)
 	producer.put(number(0))
-	stale := consumer.fetch("0")
+	held := consumer.fetch("0")
 
 	host := outage()
-	host.agent(t).await("queue", "q", attributes{"msgDepth": 1, "unsettled": 0, "producerCount": 1, "consumerCount": 2})
+	host.agent(t).await("queue", "q", attributes{"msgDepth": 1, "unsettled": 1, "producerCount": 1, "consumerCount": 2})
 	producer.put(number(9), number(1), number(7))
-	relayed.putWithRetry(number(2))
+	relayed.put(number(2))
 	waiting.expect("7") // Its credit dates from before the outage.
-	expectRedelivery(consumer, stale, "0", "1", "2")
+	expectStillHeld(consumer, held, "1", "2")
 }
 
 func TestClientsKeepLinksWhenHostRestarts(t *testing.T) {

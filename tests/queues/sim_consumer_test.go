@@ -42,7 +42,7 @@ func (a *app) recordReceipt(from *history.Reader, d *delivery) *history.Receipt 
 	}
 	_, direct := d.message.DeliveryAnnotations.Get(hopMarker)
 	r := &history.Receipt{
-		ID: id, From: from, Consumer: a.name, Direct: direct, Redelivered: d.header().DeliveryCount > 0,
+		ID: id, From: from, Consumer: a.name, Router: a.node.id, Direct: direct, Redelivered: d.header().DeliveryCount > 0,
 		Arrived: a.history.Now() - time.Since(d.arrived),
 	}
 	a.history.AddReceipt(r)
@@ -220,7 +220,7 @@ func subscribeTransiently(a *app, topic *history.Destination) {
 		a.try(func(s *session) {
 			l := s.receiver(topic.Name, subscriber, askForBroker)
 			l.expectAttached()
-			reader := a.history.AddReader(&history.Reader{Name: a.name, Of: topic, Ordered: true, Unbacked: !l.hasBroker()})
+			reader := a.history.AddReader(&history.Reader{Name: a.name, Router: a.node.id, Of: topic, Ordered: true, Unbacked: !l.hasBroker()})
 			emptied = a.consume(l, reader, c)
 			reader.Emptied = emptied
 		})

@@ -54,6 +54,7 @@ var faults = []fault{
 
 // faultState tells the applications about the faults.
 type faultState struct {
+	damages  []damage // belongs to the test's goroutine
 	active   atomic.Int64
 	calmFrom atomic.Int64 // a history.Time
 	slow     atomic.Bool  // set during a long outage, in which the applications work slowly to keep the run short
@@ -167,7 +168,9 @@ func nothing() {}
 
 // outage returns the fault that ends a router in one way, and later restarts it.
 func outage(stop func(*simProcess)) func(*run, *node, *history.Fault) func() {
-	return func(_ *run, n *node, _ *history.Fault) func() {
+	return func(r *run, n *node, f *history.Fault) func() {
+		f.StopsBroker = slices.Contains(r.brokers, n)
+		r.addDamage(damage{fault: f, router: n, stopped: true})
 		n.outages.Add(1)
 		stop(n.running.Swap(nil))
 		return func() {
@@ -204,7 +207,8 @@ func failPower(r *run, n *node, f *history.Fault) func() {
 }
 
 // pause is what a router's peers and clients see of SIGSTOP. Its own timers keep running.
-func pause(r *run, n *node, _ *history.Fault) func() {
+func pause(r *run, n *node, f *history.Fault) func() {
+	r.addDamage(damage{fault: f, router: n})
 	n.outages.Add(1)
 	unblock := r.network.Block(simnet.Around(n.id))
 	return func() {
@@ -230,6 +234,7 @@ func reloadQueues(r *run, n *node, _ *history.Fault) func() {
 func (r *run) peerOf(n *node, f *history.Fault) simnet.Paths {
 	link := pick(r.random, slices.DeleteFunc(slices.Clone(r.links), func(link [2]*node) bool { return link[0] != n && link[1] != n })...)
 	f.Where = link[0].id + ">" + link[1].id
+	r.addDamage(damage{fault: f, link: link})
 	return simnet.Between(link[0].id, link[1].id)
 }
 
@@ -254,11 +259,17 @@ func toOtherRouters(n *node) simnet.Paths {
 	}
 }
 
-func isolate(r *run, n *node, _ *history.Fault) func() { return r.network.Block(toOtherRouters(n)) }
+func isolate(r *run, n *node, f *history.Fault) func() {
+	r.addDamage(damage{fault: f, router: n})
+	return r.network.Block(toOtherRouters(n))
+}
 
 func delayLinks(r *run, n *node, f *history.Fault) func() {
 	delay := upTo(r.random, time.Second).Round(time.Millisecond)
 	f.Where += fmt.Sprint(" by ", delay)
+	if delay > 100*time.Millisecond { // it can outlast an election timeout, or the grace of a consumer
+		r.addDamage(damage{fault: f, router: n})
+	}
 	return r.network.Delay(toOtherRouters(n), delay)
 }
 
@@ -318,6 +329,7 @@ func switchSites(r *run, _ *node, f *history.Fault) func() {
 		return nil
 	}
 	f.Where = live.id + " to " + standby.id
+	f.LosesMemory = true // only durable subscriptions move to the other site
 	r.promote(standby, false, f)
 	return nothing
 }

@@ -27,14 +27,7 @@ const fixedSeeds = 40
 // applications and the faults. It does not fix the order of goroutines, so two runs of one seed differ in detail.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	var found tally
-	forEachSeed(t, fixedSeeds, func(t *testing.T, seed uint64) { simulateSeed(t, seed, &found) })
-	t.Log(&found)
-	for _, k := range knownViolations {
-		if k.frequency == common && found.seeds >= fixedSeeds && found.found[k] == 0 {
-			t.Errorf("no seed has found %q (%s); if that is fixed, remove its row from knownViolations", k.kind, k.cause)
-		}
-	}
+	forEachSeed(t, fixedSeeds, simulateSeed)
 }
 
 // forEachSeed runs a test with the seeds that the flags select, or else with those from 1 to fixed.
@@ -63,24 +56,17 @@ func forEachSeed(t *testing.T, fixed uint64, test func(*testing.T, uint64)) {
 	workers.Wait()
 }
 
-// simulateSeed runs one seed, fails the test if it has a violation that is not known, and counts the known ones.
-func simulateSeed(t *testing.T, seed uint64, found *tally) {
+// simulateSeed runs one seed, and fails the test if it has a violation.
+func simulateSeed(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	latency := pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	simulate(t, latency, func(s *simulation) {
 		s.diskLatency = pick(random, 0, time.Millisecond, 10*time.Millisecond)
 		r := newRun(s, random)
 		r.execute()
-		known, unknown := classify(r.history.Check())
-		found.add(known)
 		text := fmt.Sprintf("seed %d: latency %v, disk %v, %s", seed, latency, s.diskLatency, r.describe())
-		if *simSeed != 0 {
-			for _, k := range knownViolations {
-				text += examples("known", known[k])
-			}
-		}
-		if len(unknown) > 0 {
-			s.Errorf("%s%s\nrepeat it with: make sim SEED=%d", text, examples("NEW", unknown), seed)
+		if violations := r.history.Check(); len(violations) > 0 {
+			s.Errorf("%s%s\nrepeat it with: make sim SEED=%d", text, examples(violations), seed)
 		} else if *simSeed != 0 {
 			s.Log(text)
 		}
@@ -88,13 +74,13 @@ func simulateSeed(t *testing.T, seed uint64, found *tally) {
 }
 
 // examples prints the first violations of each kind.
-func examples(label string, violations []history.Violation) (text string) {
+func examples(violations []history.Violation) (text string) {
 	const perKind = 2
 	seen := map[history.Kind]int{}
 	for _, v := range violations {
 		seen[v.Kind]++
 		if seen[v.Kind] <= perKind {
-			text += fmt.Sprintf("\n%s: %v", label, v)
+			text += fmt.Sprint("\nVIOLATION: ", v)
 		}
 	}
 	return text
@@ -136,6 +122,7 @@ type run struct {
 func newRun(s *simulation, random *rand.Rand) *run {
 	r := &run{simulation: s, random: random, history: history.New()}
 	r.chooseLayout()
+	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite
 	r.chooseWorkloads()
 	return r
 }

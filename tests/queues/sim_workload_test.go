@@ -163,7 +163,7 @@ func request(a *app, s *session, requests *history.Destination) {
 	in, out := s.receiver(replies.Name, withCapability("temporary-queue")), s.sender(named, requests.Name)
 	in.expectAttached()
 	out.expectAttached()
-	reader := a.history.AddReader(&history.Reader{Name: a.name + "'s replies", Of: replies})
+	reader := a.history.AddReader(&history.Reader{Name: a.name + "'s replies", Router: a.node.id, Of: replies})
 	for n := a.random.IntN(30); n >= 0 && !a.ending(); n-- {
 		out.awaitCredit()
 		record := &history.Send{To: requests}

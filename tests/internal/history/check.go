@@ -11,6 +11,10 @@ const (
 	storeLag = 2 * time.Second
 	// fencingLag bounds the time in which a site that returns hands its queues over.
 	fencingLag = 10 * time.Second
+	// nodeGrace is how long a client may be cut off and keep a non-durable subscription, allowing for the time to reconnect.
+	nodeGrace = 45 * time.Second
+	// hostPatience is how long a broker may be away until a temporary queue moves to another one, allowing for the same.
+	hostPatience = 2 * time.Second
 )
 
 // A checker holds the indexes of one check.
@@ -101,6 +105,33 @@ func (c *checker) atSiteReturn(from, to Time) bool {
 	return slices.ContainsFunc(c.faults, func(f *Fault) bool { return f.LosesTail && from <= f.End+fencingLag && f.End <= to })
 }
 
+// wasCutOff reports whether the router of one of the consumers was stopped, or had no path to a broker, between two times. The broker then
+// gives that consumer's messages to others.
+func (c *checker) wasCutOff(from, to Time, receipts ...*Receipt) bool {
+	return slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool {
+		return slices.ContainsFunc(receipts, func(r *Receipt) bool { return slices.Contains(f.CutOff, r.Router) })
+	})
+}
+
+// mayLoseVolatile reports whether a temporary queue or a non-durable subscription may have lost its messages between two times: its broker
+// has lost its memory, or it was apart from its client for too long.
+func (c *checker) mayLoseVolatile(r *Reader, from, to Time) bool {
+	patience := nodeGrace
+	if r.Of.Kind == Temporary && c.SeveralBrokers {
+		patience = hostPatience
+	}
+	var apart Time
+	for _, f := range c.faultsBetween(from, to) {
+		if f.LosesMemory {
+			return true
+		}
+		if slices.Contains(f.CutOff, r.Router) || (f.StopsBroker && r.Of.Kind == Temporary) {
+			apart += f.End - f.Start
+		}
+	}
+	return apart > patience
+}
+
 // settled returns when the application learned the result of a send, or when it sent the message if it never did.
 func (s *Send) settled() Time {
 	if s.Txn != nil {
@@ -159,23 +190,25 @@ func (c *checker) checkSend(s *Send) {
 	}
 }
 
-// checkRollbacks checks that only a transaction that was open during a fault fails.
+// checkRollbacks checks that only a transaction that was open during a fault fails, or one whose consumer has lost its messages.
 func (c *checker) checkRollbacks() {
-	since := map[*Transaction]Time{}
+	first := map[*Transaction]*Receipt{}
 	for _, r := range c.receipts {
-		if _, ok := since[r.Txn]; !ok {
-			since[r.Txn] = r.Arrived
+		if first[r.Txn] == nil {
+			first[r.Txn] = r
 		}
 	}
 	for _, x := range c.txns {
 		if x.Result != RolledBack || len(c.faultsBetween(x.Began, x.Ended)) > 0 {
 			continue
 		}
-		from, ok := since[x]
-		if !ok {
-			from = x.Began
+		from := x.Began
+		if r := first[x]; r != nil {
+			if from = min(from, r.Arrived); c.wasCutOff(from, x.Ended, r) {
+				continue
+			}
 		}
-		c.add(NeedlessRollback, min(from, x.Began), x.Ended, x.String())
+		c.add(NeedlessRollback, from, x.Ended, x.String())
 	}
 }
 
@@ -214,6 +247,9 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 			to = max(r.Confirmed, r.Backed)
 		case SubscriberGap, TemporaryEmptied, AcceptedLost:
 			to = max(to, c.lostBy(s, receipts))
+		}
+		if (kind == SubscriberGap || kind == TemporaryEmptied) && c.mayLoseVolatile(r, from, to) {
+			continue
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
 	}
@@ -285,9 +321,9 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			kind = FormerSiteServed
 		case c.storedAcknowledgement(before) && r.Arrived > before.Finished+storeLag:
 			kind = AcknowledgementLost
-		case !r.Redelivered:
+		case !r.Redelivered && !(before.Redelivered && r.Arrived < before.Arrived): // or r is the first delivery, processed late
 			kind = UnmarkedDuplicate
-		case before.Txn == nil && !before.Crashed && !failed:
+		case before.Txn == nil && !before.Crashed && !failed && !c.wasCutOff(from, to, before, r):
 			kind = NeedlessDuplicate
 		default:
 			continue
@@ -326,7 +362,9 @@ func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 		seen[s] = true
 		key := stream{s.Producer, s.Group}
 		if ahead := newest[key]; ahead != nil && c.byID[ahead.ID].order > s.order {
-			c.add(OutOfOrder, s.Sent, r.Arrived, fmt.Sprintf("%s after %s at %s", s.ID, ahead.ID, reader.Name), s, c.byID[ahead.ID])
+			if ahead.Consumer == r.Consumer || !c.wasCutOff(r.Arrived, ahead.Arrived, r) {
+				c.add(OutOfOrder, s.Sent, r.Started, fmt.Sprintf("%s after %s at %s", s.ID, ahead.ID, reader.Name), s, c.byID[ahead.ID])
+			}
 			continue
 		}
 		newest[key] = r
@@ -353,7 +391,7 @@ func (c *checker) checkLateness(reader *Reader, receipts []*Receipt) {
 }
 
 // checkExclusion checks that one consumer at a time processes the messages of a group, or of a queue with a single active consumer. A
-// consumer whose link ended during the processing cannot be excluded.
+// consumer whose link ended during the processing, or that was cut off, cannot be excluded.
 func (c *checker) checkExclusion(reader *Reader, receipts []*Receipt) {
 	active := map[string]*Receipt{} // by group
 	for _, r := range receipts {
@@ -366,7 +404,8 @@ func (c *checker) checkExclusion(reader *Reader, receipts []*Receipt) {
 			continue
 		}
 		other := active[group]
-		if other != nil && other.Consumer != r.Consumer && r.Started < other.Finished && r.Finished > 0 {
+		if other != nil && other.Consumer != r.Consumer && r.Started < other.Finished && r.Finished > 0 &&
+			!c.wasCutOff(min(other.Arrived, r.Arrived), r.Started, other, r) {
 			c.add(TwoConsumers, min(other.Arrived, r.Arrived), r.Started, fmt.Sprintf("%s and %s at %s", other.Consumer, r.Consumer, reader.Name), c.byID[other.ID], s)
 		}
 		if other == nil || r.Finished > other.Finished {

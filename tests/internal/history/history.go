@@ -18,6 +18,8 @@ type Time = time.Duration
 type History struct {
 	start time.Time
 
+	SeveralBrokers bool // a temporary queue can move to another broker
+
 	mu         sync.Mutex
 	sends      []*Send
 	readers    []*Reader
@@ -116,9 +118,10 @@ func (h *History) AddTransaction(app string) *Transaction {
 type Reader struct {
 	Name    string
 	Of      *Destination
-	Durable bool // a durable subscription
-	Ordered bool // one consumer at a time reads it
-	Emptied bool // it was read to its end. Otherwise it was abandoned, perhaps with messages
+	Router  string // of the client with whose link it ends; "" if it outlives its links
+	Durable bool   // a durable subscription
+	Ordered bool   // one consumer at a time reads it
+	Emptied bool   // it was read to its end. Otherwise it was abandoned, perhaps with messages
 
 	// Confirmed is when the application learned that the reader exists. A router can confirm a subscription without a broker;
 	// Unbacked is then set until Backed, when a broker first showed that it has the subscription.
@@ -140,6 +143,7 @@ type Receipt struct {
 	ID          string
 	From        *Reader
 	Consumer    string
+	Router      string       // the consumer's
 	Redelivered bool         // the message was marked as redelivered
 	Crashed     bool         // the consumer crashed during the processing
 	Direct      bool         // the message had not passed through a broker
@@ -165,6 +169,11 @@ type Fault struct {
 
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.
 	LosesTail bool
+	// LosesMemory marks a fault that ends a broker without a handover of its temporary queues and non-durable subscriptions.
+	LosesMemory bool
+	StopsBroker bool
+	// CutOff has the routers that are stopped, or lack a path to a broker, at some time during the fault.
+	CutOff []string
 
 	Start, End Time // End is never while the fault lasts
 }
