@@ -184,12 +184,14 @@ func (b *Broker) Close() (err error) {
 
 // storeForRestart stores what a single broker needs to resume the links that it has just lost.
 func (b *Broker) storeForRestart() {
+	if b.opts.Store != nil {
+		return
+	}
+	b.awaitPendingBatches()
 	k := b.lock()
 	defer k.unlock()
-	if k.opts.Store == nil {
-		k.trimReaches()
-		k.storeVolatile()
-	}
+	k.trimReaches()
+	k.storeVolatile()
 }
 
 var errStopped = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the broker is stopped"}

@@ -1,8 +1,11 @@
 package broker
 
 import (
+	"bytes"
+
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // A delivery is a message that was sent to a consumer and has no final outcome yet.
@@ -116,6 +119,8 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 		b = n.removeMessage(k, d.seq, d.durable, queue.Taken)
 	case code == amqp.CodeReleased:
 		b = d.requeue(k, &amqp.Modified{})
+	case code == amqp.CodeModified && d.l.resumes && bytes.Equal(outcome, queuelink.StateSuspect):
+		d.returnAsSuspect(k)
 	case code == amqp.CodeRejected:
 		b = d.discard(k, causeOfRejection(outcome))
 	default:

@@ -159,7 +159,9 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	var mark queuelink.Mark
 	mark, l.claims = l.claims.Cut()
 	seq := queue.Seq(mark.Seq)
-	m, ok := l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect()})
+	m, ok := l.consumer.Claim(queue.Claim{
+		Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: mark.Stamp&queuelink.Consumed != 0,
+	})
 	mark.Stamp |= queuelink.Claimed
 	l.s.c.markDirty(k)
 	id := l.e.Send(&amqp.OutDelivery{RawTag: l.tagOf(k, mark), Settled: !ok}, queuelink.EmptyMessage, nil, nil)

@@ -3,6 +3,7 @@ package broker
 import (
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -16,11 +17,31 @@ const handoverName = queuelink.InternalPrefix + "handover"
 // StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and non-durable subscriptions for the next
 // leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
 func (b *Broker) StoreVolatile() error {
+	b.awaitPendingBatches()
 	return b.execute(func(k *core) error {
 		k.retractAllOffers()
 		k.storeVolatile()
 		return nil
 	})
+}
+
+// awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
+// volatile nodes too.
+func (b *Broker) awaitPendingBatches() {
+	applied := make(chan struct{})
+	k := b.lock()
+	pending := k.progress.pending > 0
+	if pending {
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { close(applied) })
+	}
+	k.unlock()
+	if !pending {
+		return
+	}
+	select {
+	case <-applied:
+	case <-time.After(diskTimeout):
+	}
 }
 
 // DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages that have been consumed since.

@@ -39,7 +39,11 @@ func (x *brokerLink) startClaims() {
 			claims = claims.Add(queuelink.Mark{Group: group})
 		}
 		for _, c := range x.claimed {
-			claims = claims.Add(c.mark)
+			mark := c.mark
+			if consumes(c.state) {
+				mark.Stamp |= queuelink.Consumed
+			}
+			claims = claims.Add(mark)
 		}
 		k.answered = len(x.claimed) == 0
 		x.publishOffer(uint32(len(x.claimed)), false, work)
@@ -199,9 +203,18 @@ func (x *brokerLink) dropClaims(why string) {
 	b.warnOfMissing(missing, why)
 }
 
-// reviewClaims gives up the claims that no broker will answer.
+// reviewClaims replaces a link that came up too early to make the claims of a lost one, and gives up those that no broker will answer.
 func (b *queueBinding) reviewClaims() {
-	if len(b.lost) == 0 || b.isClosed() || (b.usesBrokerLinks() && b.mayReachMoreBrokers()) {
+	if len(b.lost) == 0 || b.isClosed() {
+		return
+	}
+	for _, x := range b.links {
+		if x.up && slices.ContainsFunc(b.lost, func(lost *brokerLink) bool { return x.store.HasMessagesOf(lost.store) && !b.isBeingClaimed(lost) }) {
+			x.abandon(errLinkLost) // which reviews the rest
+			return
+		}
+	}
+	if b.usesBrokerLinks() && b.mayReachMoreBrokers() {
 		return
 	}
 	for _, lost := range slices.Clone(b.lost) {

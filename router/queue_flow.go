@@ -2,6 +2,7 @@ package router
 
 import (
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
@@ -296,10 +297,13 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 	if d := st.out.direct; d != nil && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
-	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && (c.closingCleanly || c.leaving || c.r.stopping.Load()) {
-		return amqp.StateReleased
+	switch code, _ := amqp.StateCode(outcome); {
+	case code != amqp.CodeModified || !(c.closingCleanly || c.leaving || c.r.stopping.Load()):
+		return outcome
+	case !c.closingCleanly && st.receipt().mark.Seq != 0: // the application may be processing it
+		return queuelink.StateSuspect
 	}
-	return outcome
+	return amqp.StateReleased
 }
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.

@@ -153,12 +153,17 @@ func (r *consumerRecord) forgetOutcomes(n int) {
 
 // noteOutcome remembers an outcome that removes the message. Any other needs no claim, because the message returns in either case.
 func (r *consumerRecord) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
-	if !sameRaw(state, amqp.StateAccepted) {
-		if code, _ := amqp.StateCode(state); code != amqp.CodeAccepted && code != amqp.CodeRejected {
-			return
-		}
+	if consumes(state) {
+		r.outcomes = append(r.outcomes, pastOutcome{mark, state})
 	}
-	r.outcomes = append(r.outcomes, pastOutcome{mark, state})
+}
+
+func consumes(state amqp.Raw) bool {
+	if sameRaw(state, amqp.StateAccepted) {
+		return true
+	}
+	code, _ := amqp.StateCode(state)
+	return code == amqp.CodeAccepted || code == amqp.CodeRejected
 }
 
 // endReceipt records that a delivery is settled with st.state.

@@ -134,7 +134,10 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		switch {
 		case b.r.queues.route(x.host) == nil:
 			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is unreachable"})
-		case !slices.Contains(hosts, x.host):
+		case slices.Contains(hosts, x.host):
+		case slices.ContainsFunc(b.r.queues.names.FellowMembers(x.host), func(h queuelink.Host) bool { return slices.Contains(hosts, h) }):
+			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is no longer the leader"})
+		default:
 			x.retire()
 		}
 	}

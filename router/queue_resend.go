@@ -27,12 +27,15 @@ func (b *queueBinding) resend() {
 			c.updateCredit(s.in)
 		}
 	})
-	for _, x := range slices.Clone(b.lost) {
-		if x.ended && slices.Contains(p.awaited, x) {
-			x.inquire()
-		} else {
+	for _, x := range b.lost {
+		if !slices.Contains(p.awaited, x) {
 			x.endInquiry()
-			b.forgetLoss(x)
+		}
+	}
+	b.lost = p.awaited
+	for _, x := range p.awaited {
+		if x.ended && x.store.ID != "" {
+			x.inquire()
 		}
 	}
 	b.expireAt(p.expiry)

@@ -23,14 +23,15 @@ func (c *Consumer) HasGroups() bool { return len(c.groups) > 0 }
 
 // A Claim names a message that a consumer has had on an earlier link.
 type Claim struct {
-	Seq     Seq
-	Arrived int64  // tells the message from another that has had the same number
-	Group   uint64 // see [Queue.GroupOf]
-	Suspect uint8  // as it was at that delivery
+	Seq      Seq
+	Arrived  int64  // tells the message from another that has had the same number
+	Group    uint64 // see [Queue.GroupOf]
+	Suspect  uint8  // as it was at that delivery
+	Consumed bool   // the consumer has processed it, and is about to remove it
 }
 
 // Claim acquires a message for c out of turn, with its group and the role of the active consumer unless another consumer has those. It
-// fails if the message is not available.
+// fails if the message is not available, or if that other consumer would then miss it in its order.
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -40,15 +41,19 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	if b == nil || !b.entries[i].available() || b.entries[i].arrived() != claim.Arrived {
 		return Message{}, false
 	}
-	c.ClaimActiveRole()
-	b.entries[i].setSuspect(claim.Suspect)
 	g := q.readGroup(b, i, s)
 	if g == nil && claim.Group != 0 && b.entries[i].state&noGroup == 0 { // the payload is not in memory
 		g = q.joinGroup(s, claim.Group)
 	}
-	if g != nil && (g.owner == nil || g.owner == c) {
+	owned := g != nil && g.owner != nil && g.owner != c
+	if !claim.Consumed && (owned || (q.active != nil && q.active != c)) {
+		return Message{}, false
+	}
+	c.ClaimActiveRole()
+	if g != nil && !owned {
 		q.assignGroup(c, g, s)
 	}
+	b.entries[i].setSuspect(claim.Suspect)
 	return q.acquire(b, i, s), true
 }
 

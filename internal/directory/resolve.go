@@ -261,12 +261,18 @@ func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
 	}
 	for _, h := range n.Used(sender) {
 		for _, host := range h.Online {
-			if !slices.Contains(hosts, host) {
+			if !slices.Contains(hosts, host) && !h.isDeposed(host) {
 				hosts = append(hosts, host)
 			}
 		}
 	}
 	return hosts
+}
+
+// isDeposed reports whether an online host is a former leader of the holder's cluster, which has not noticed that yet or is silent.
+func (h *Holder) isDeposed(host queuelink.Host) bool {
+	l := h.list
+	return l.Term != 0 && host != l.Host && slices.Contains(h.Online, l.Host)
 }
 
 // Offline returns the first broker that a sender or a receiver uses and cannot reach, or nil.

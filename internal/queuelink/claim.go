@@ -20,12 +20,19 @@ const (
 // A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
 type Mark struct {
 	Seq   uint64
-	Stamp uint64 // has Arrived, Suspect and the flag Claimed
+	Stamp uint64 // has Arrived, Suspect and the flags below
 	Group uint64 // the hash of its group; 0 = none
 }
 
-// Claimed is the flag in [Mark.Stamp] of a delivery that answers a claim.
-const Claimed uint64 = 1 << 63
+// The flags in [Mark.Stamp].
+const (
+	Claimed  uint64 = 1 << 63 // the delivery answers a claim
+	Consumed uint64 = 1 << 62 // the client has accepted or rejected the claimed message
+)
+
+// StateSuspect is the outcome of a delivery that a client held when its router closed its connection. The broker marks the message as
+// redelivered, and counts no failure.
+var StateSuspect = amqp.Raw(amqp.AppendModified(nil, false, false, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-qd-suspect"), Value: true}})))
 
 const arrivedBits = 48
 

@@ -26,6 +26,7 @@ type app struct {
 	lateFailures int // attempts that failed while the network was calm
 
 	// The current attempt.
+	at       *node // its router; nil before the first
 	conns    []*conn
 	cleanups []func()
 	failure  string
@@ -80,6 +81,7 @@ func (a *app) try(work func(*session)) bool { return a.tryAt(a.node, work) }
 func (a *app) tryAt(n *node, work func(*session)) bool {
 	outages := n.outages.Load()
 	completed := false
+	a.at = n
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -22,6 +23,7 @@ var padding = largeBody(150 << 10)
 // compose records a send and returns its message.
 func (a *app) compose(s *history.Send) *amqp.Message {
 	s.Producer = a.name
+	s.Router = cmp.Or(a.at, a.node).id
 	a.history.AddSend(s)
 	m := durable(s.ID)
 	if chance(a.random, 200) {

@@ -248,7 +248,7 @@ func addOddClients(r *run) {
 // deployTopics does what a deployment script does: it creates a topic, subscribes at once and leaves. Later it deletes the topic.
 func deployTopics(a *app) {
 	for n := 1; !a.ending(); n++ {
-		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic}
+		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic, Created: a.history.Now()}
 		sub := &subscription{topic: topic, name: fmt.Sprint("audit-", n)}
 		began := a.history.Now()
 		a.manage("CREATE", topic.Name, "exists")

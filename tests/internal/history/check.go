@@ -113,6 +113,12 @@ func (c *checker) wasCutOff(from, to Time, receipts ...*Receipt) bool {
 	})
 }
 
+// missedCreation reports whether the sender's router was cut off when the destination was created, and may take it for an ordinary address.
+func (c *checker) missedCreation(s *Send) bool {
+	created := s.To.Created
+	return created > 0 && slices.ContainsFunc(c.faultsBetween(created, s.Sent), func(f *Fault) bool { return slices.Contains(f.CutOff, s.Router) })
+}
+
 // mayLoseVolatile reports whether a temporary queue or a non-durable subscription may have lost its messages between two times: its broker
 // has lost its memory, or it was apart from its client for too long.
 func (c *checker) mayLoseVolatile(r *Reader, from, to Time) bool {
@@ -275,6 +281,8 @@ func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed boo
 	case r.Of.Kind == Routed:
 		return AcceptedLost, s.confirmed()
 	case !s.confirmed() && !partial && !unaccepted:
+		return "", false
+	case s.result() == Released && c.missedCreation(s):
 		return "", false
 	case c.bypassed(s):
 		return TopicBypassed, r.Of.Kind == Topic

@@ -39,6 +39,7 @@ func (h *History) Now() Time { return time.Since(h.start) }
 type Destination struct {
 	Name      string
 	Kind      DestinationKind
+	Created   Time // if an application has created it
 	Sharded   bool // several brokers have it, so it keeps no order
 	Exclusive bool // it has a single active consumer
 }
@@ -75,6 +76,7 @@ type Send struct {
 	ID       string
 	To       *Destination
 	Producer string
+	Router   string // the producer's
 	Group    string
 	Delay    time.Duration
 	Txn      *Transaction // nil outside a transaction
