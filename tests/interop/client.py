@@ -17,6 +17,7 @@ from proton.reactor import Container, Copy, DurableSubscription, Selector
 from proton.utils import BlockingConnection, SyncRequestResponse
 
 import continuous_sender
+import gated_consumer
 
 LIMIT = 60  # seconds for whatever must come
 
@@ -230,6 +231,7 @@ def unsubscribe(url, name):
 
 commands = {f.__name__: f for f in (send, receive, move, select, browse, request, large, topic, durable, unsubscribe)}
 commands.update(continuous_sender.commands)
+commands.update(gated_consumer.commands)
 
 for line in sys.stdin:
     command, *args = line.split()

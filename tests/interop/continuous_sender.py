@@ -1,26 +1,21 @@
 """Sends numbered, durable messages with Proton, several at a time, and has no recovery code. sender_test.go describes the commands."""
 
-import threading
-
 from proton import Delivery, Message
-from proton.handlers import MessagingHandler
-from proton.reactor import Container
+from reactor_thread import reactor
+from watched_client import WatchedClient
 
 WINDOW = 8  # messages in flight
 
 
-class ContinuousSender(MessagingHandler):
-    def __init__(self, url, queue, anonymous):
+class ContinuousSender(WatchedClient):
+    def __init__(self, queue, anonymous):
         super().__init__()
-        self.url, self.queue, self.anonymous = url, queue, anonymous
-        self.lock = threading.Lock()  # guards the remaining fields
-        self.sent = self.completed = 0
-        self.stopped = False
-        self.failure = None
+        self.queue, self.anonymous = queue, anonymous
+        self.sent = self.completed = 0  # guarded by lock
+        self.stopped = False  # guarded by lock
 
-    def on_start(self, event):
-        connection = event.container.connect(self.url, reconnect=False)
-        self.link = event.container.create_sender(connection, None if self.anonymous else self.queue)
+    def open_link(self, connection):
+        self.link = reactor().container.create_sender(connection, None if self.anonymous else self.queue)
 
     def on_sendable(self, event):
         self.fill_window()
@@ -34,20 +29,6 @@ class ContinuousSender(MessagingHandler):
             self.completed += 1
         self.fill_window()
 
-    def on_link_remote_detach(self, event):
-        self.fail(f"link detached: {event.link.remote_condition}")
-
-    on_link_remote_close = on_link_remote_detach
-
-    def on_session_remote_close(self, event):
-        self.fail(f"session ended: {event.session.remote_condition}")
-
-    def on_connection_remote_close(self, event):
-        self.fail(f"connection closed: {event.connection.remote_condition}")
-
-    def on_disconnected(self, event):
-        self.fail(f"disconnected: {event.transport.condition}")
-
     def fill_window(self):
         with self.lock:
             while not self.stopped and self.link.credit > 0 and self.sent - self.completed < WINDOW:
@@ -56,8 +37,8 @@ class ContinuousSender(MessagingHandler):
                 self.link.send(message).number = self.sent
 
     def fail(self, reason):
+        super().fail(reason)
         with self.lock:
-            self.failure = self.failure or reason
             self.stopped = True
 
 
@@ -65,16 +46,15 @@ by_queue = {}
 
 
 def start(url, queue, kind):
-    by_queue[queue] = ContinuousSender(url, queue, kind == "anonymous")
-    threading.Thread(target=Container(by_queue[queue]).run, daemon=True).start()
+    by_queue[queue] = ContinuousSender(queue, kind == "anonymous")
+    by_queue[queue].start(url)
     return "started"
 
 
 def status(queue):
     sender = by_queue[queue]
+    sender.raise_failure()
     with sender.lock:
-        if sender.failure:
-            raise Exception(sender.failure)
         return f"{sender.sent} {sender.completed}"
 
 

@@ -10,14 +10,16 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// While a client's own router stays up, a failover is only a pause: every send is accepted, and every message is stored once and in
-// order. Qpid JMS, Proton, rhea and go-amqp send throughout each event, and none of them has recovery code.
+// While a client's own router stays up, a failover is only a pause: every send is accepted, and every message is stored once and
+// processed once, in order. Qpid JMS, Proton, rhea and go-amqp send and consume throughout each event, and none of them has recovery
+// code. Each consumer acknowledges some of its prefetched messages during the event, and the others after it.
 func TestFailoverIsAPause(t *testing.T) {
 	t.Parallel()
 	libraries := startLibraries(t)
 	for _, test := range []struct {
 		name string
-		run  func(t *testing.T, w *workload) // starts a network and the workload, and causes the event
+		// run starts a network and the workload, causes the event, and returns the router that hosts the queues afterwards.
+		run func(t *testing.T, w *workload) *rig.Router
 	}{
 		{"leader-kill", killLeader},
 		{"leader-transfer", transferLeadership},
@@ -28,19 +30,22 @@ func TestFailoverIsAPause(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorkload(test.name, libraries)
-			test.run(t, w)
+			host := test.run(t, w)
 			w.advance(t)
-			w.finish(t)
+			w.finish(t, host)
 		})
 	}
 }
 
-func killLeader(t *testing.T, w *workload) {
+func killLeader(t *testing.T, w *workload) *rig.Router {
 	c := startClusterWorkload(t, w)
-	w.killInFlight(t, c.members[c.waitLeader(t)])
+	leader := c.waitLeader(t)
+	w.killInFlight(t, c.members[leader])
+	delete(c.members, leader)
+	return c.members[c.waitLeader(t)]
 }
 
-func transferLeadership(t *testing.T, w *workload) {
+func transferLeadership(t *testing.T, w *workload) *rig.Router {
 	c := startClusterWorkload(t, w)
 	leader := c.waitLeader(t)
 	follower := "A"
@@ -48,28 +53,35 @@ func transferLeadership(t *testing.T, w *workload) {
 		follower = "B"
 	}
 	cmd := exec.Command(rig.Program("qdcluster"), c.members[leader].Addr(t), "--transfer", follower)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", cmd, err, out)
-	}
+	w.acknowledgeDuring(t, func() {
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", cmd, err, out)
+		}
+	})
+	return c.members[follower]
 }
 
-func drainLeader(t *testing.T, w *workload) {
+func drainLeader(t *testing.T, w *workload) *rig.Router {
 	c := startClusterWorkload(t, w)
-	c.members[c.waitLeader(t)].Drain(t)
+	leader := c.waitLeader(t)
+	w.acknowledgeDuring(t, func() { c.members[leader].Drain(t) })
+	delete(c.members, leader)
+	return c.members[c.waitLeader(t)]
 }
 
-func restartBroker(t *testing.T, w *workload) {
+func restartBroker(t *testing.T, w *workload) *rig.Router {
 	access := rig.StartText(t, interiorRouter("X")+interRouterListener(0))
 	conf := singleBroker(t, "H", w) + interRouterConnector(access.Port(t, "routers"))
 	host := rig.StartText(t, conf)
 	waitCost(t, host, "X", 1)
 	w.start(t, access)
 	host.Terminate(t)
-	rig.StartText(t, conf)
+	w.acknowledge(t)
+	return rig.StartText(t, conf)
 }
 
 // The access router X reaches the broker's router H through T at cost 2, and through U at cost 3.
-func killTransitRouter(t *testing.T, w *workload) {
+func killTransitRouter(t *testing.T, w *workload) *rig.Router {
 	access := rig.StartText(t, interiorRouter("X")+interRouterListener(0))
 	transit := interRouterListener(0) + interRouterConnector(access.Port(t, "routers"))
 	preferred := rig.StartText(t, interiorRouter("T")+transit)
@@ -82,6 +94,7 @@ func killTransitRouter(t *testing.T, w *workload) {
 	waitCost(t, host, "U", 2)
 	w.start(t, access)
 	w.killInFlight(t, preferred)
+	return host
 }
 
 // startClusterWorkload starts a cluster, and starts the workload once the access router has a direct route to and from every member.

@@ -33,31 +33,6 @@ const (
 	anonymous linkKind = "anonymous"
 )
 
-// A library is an AMQP client library.
-type library struct {
-	name        string
-	startSender func(t *testing.T, url, queue string, kind linkKind) sender
-}
-
-// startLibraries starts one process for each library that needs one. Parallel tests can share them if their queue names differ.
-func startLibraries(t *testing.T) []library {
-	t.Helper()
-	return []library{
-		processLibrary("jms", rig.StartJMS(t)),
-		processLibrary("proton", rig.StartProton(t)),
-		processLibrary("rhea", rig.StartNode(t, "continuous_sender.js")),
-		{"go-amqp", startGoSender},
-	}
-}
-
-func processLibrary(name string, p *rig.Process) library {
-	return library{name, func(t *testing.T, url, queue string, kind linkKind) sender {
-		t.Helper()
-		p.Must(t, "sender-start", url, queue, kind)
-		return processSender{p, queue}
-	}}
-}
-
 // A processSender runs in ContinuousSender.java, continuous_sender.py or continuous_sender.js, which have these commands:
 //
 //	sender-start URL QUEUE named|anonymous
@@ -81,7 +56,7 @@ func (s processSender) stop(t *testing.T) {
 	s.process.Must(t, "sender-stop", s.queue)
 }
 
-// A goSender uses go-amqp's plain Send, which reports released and modified as success. Only the queue's contents reveal those.
+// A goSender uses go-amqp's plain Send, which reports released and modified as success. Only the consumer reveals those.
 type goSender struct {
 	mu       sync.Mutex // guards all fields
 	progress progress

@@ -4,27 +4,24 @@ package interop
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
+	"sync"
 	"testing"
-
-	"github.com/Azure/go-amqp"
+	"time"
 
 	"qdrouter/tests/internal/rig"
 )
 
-// A workload is a named and an anonymous sender of each library, all connected to one access router.
+const (
+	backlog = 60 // unsettled messages that each consumer holds, at least, when an event starts
+	reserve = 10 // messages of the backlog that stay unsettled until the event is over
+)
+
+// A workload is two streams of each library, one with a named and one with an anonymous sender. All clients connect to one access
+// router.
 type workload struct {
 	streams []*stream
 	access  *rig.Router // nil before start
-}
-
-// A stream is one sender and the queue that only it sends to.
-type stream struct {
-	library library
-	kind    linkKind
-	queue   string
-	sender  sender // nil before start
 }
 
 // newWorkload returns a workload whose queue names start with prefix.
@@ -47,7 +44,7 @@ func (w *workload) queueSections() string {
 	return conf.String()
 }
 
-// start starts the senders, and waits until each has completed some sends.
+// start starts the clients. It waits until each consumer has acknowledged some messages and holds a backlog of unsettled ones.
 func (w *workload) start(t *testing.T, access *rig.Router) {
 	t.Helper()
 	w.access = access
@@ -55,9 +52,11 @@ func (w *workload) start(t *testing.T, access *rig.Router) {
 		waitAdvertised(t, access, s.queue)
 	}
 	for _, s := range w.streams {
+		s.consumer = s.library.startConsumer(t, access.URL(t), s.queue)
 		s.sender = s.library.startSender(t, access.URL(t), s.queue, s.kind)
 	}
-	w.advance(t)
+	w.acknowledge(t)
+	w.waitUnsettled(t, "out", backlog)
 }
 
 // advance waits until every sender has failed, or has completed sends that it started after the call.
@@ -70,96 +69,96 @@ func (w *workload) advance(t *testing.T) {
 		targets[i] = p.sent + sends
 	}
 	for i, s := range w.streams {
-		s.wait(t, func(p progress) bool { return p.completed >= targets[i] })
+		s.waitSender(t, func(p progress) bool { return p.completed >= targets[i] })
 	}
 }
 
-// killInFlight kills a router on the path to the queues, at a moment when every sender has a message in flight. It first suspends the
-// router, so that no outcome can return while it waits for that moment.
+// acknowledge lets each consumer process a few messages, and waits until it has done so or has failed.
+func (w *workload) acknowledge(t *testing.T) {
+	t.Helper()
+	const messages = 5
+	for _, s := range w.streams {
+		s.allow(t, messages)
+	}
+	for _, s := range w.streams {
+		s.waitConsumer(t, func(processed int) bool { return processed == s.limit })
+	}
+}
+
+// acknowledgeDuring lets the consumers process messages at a steady rate while event runs. It is for an outage that ends by itself,
+// too soon for the test to act in it. Each consumer keeps its reserve.
+func (w *workload) acknowledgeDuring(t *testing.T, event func()) {
+	t.Helper()
+	const workPerMessage = 10 * time.Millisecond
+	ticker := time.NewTicker(workPerMessage)
+	defer ticker.Stop()
+	done := make(chan struct{})
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer close(done)
+	running.Go(func() {
+		for {
+			for _, s := range w.streams {
+				p, _ := s.sender.status() // finish reports a failure
+				if p.completed-s.limit > reserve {
+					s.allow(t, 1)
+				}
+			}
+			select {
+			case <-ticker.C:
+			case <-done:
+				return
+			}
+		}
+	})
+	event()
+}
+
+// killInFlight kills a router on the path to the queues, at a moment when every sender has a message in flight and every consumer an
+// acknowledgement. It first suspends the router, so that neither can pass. The consumers acknowledge more messages after the kill.
 func (w *workload) killInFlight(t *testing.T, r *rig.Router) {
 	t.Helper()
 	r.Pause(t)
-	defer r.Kill()
-	var waiting int
+	kill := sync.OnceFunc(r.Kill)
+	defer kill() // a suspended router would ignore the SIGTERM at the end of a failed test
+	w.waitUnsettled(t, "in", 1)
+	w.acknowledge(t)
+	kill()
+	w.acknowledge(t)
+}
+
+// waitUnsettled waits until the access router has at least count unsettled deliveries on the link of every sender (direction "in")
+// or of every consumer ("out").
+func (w *workload) waitUnsettled(t *testing.T, direction string, count int64) {
+	t.Helper()
+	// Only the connection's role tells a client's link from a broker link. The queries below use new connections, which do not count.
+	isClient := map[string]bool{} // by connection id
+	for _, conn := range w.access.Query(t, "connection", "identity", "role") {
+		isClient[fmt.Sprint(conn["identity"])] = conn["role"] == "normal"
+	}
+	var links int
 	rig.Eventually(t, patience, func() bool {
-		waiting = 0
-		for _, link := range w.access.Query(t, "router.link", "linkType", "linkDir", "owningAddr", "unsettledCount") {
-			management := strings.Contains(fmt.Sprint(link["owningAddr"]), "$management")
-			if link["linkType"] == "endpoint" && link["linkDir"] == "in" && !management && rig.Number(link["unsettledCount"]) > 0 {
-				waiting++
+		links = 0
+		for _, link := range w.access.Query(t, "router.link", "connectionId", "linkDir", "unsettledCount") {
+			if isClient[fmt.Sprint(link["connectionId"])] && link["linkDir"] == direction && rig.Number(link["unsettledCount"]) >= count {
+				links++
 			}
 		}
-		return waiting == len(w.streams)
+		return links == len(w.streams)
 	}, func() string {
-		return fmt.Sprintf("%d senders have a message in flight, want %d", waiting, len(w.streams))
+		return fmt.Sprintf("%d links of direction %s have %d or more unsettled deliveries, want %d", links, direction, count, len(w.streams))
 	})
 }
 
-// finish stops the senders. It checks that every send succeeded, and that each queue has its sender's messages once and in order.
-func (w *workload) finish(t *testing.T) {
+// finish stops the senders, lets the consumers empty the queues at host, and checks each stream.
+func (w *workload) finish(t *testing.T, host *rig.Router) {
 	t.Helper()
+	const unlimited = 1e9
 	for _, s := range w.streams {
 		s.sender.stop(t)
+		s.allow(t, unlimited)
 	}
 	for _, s := range w.streams {
-		s.wait(t, func(p progress) bool { return p.completed == p.sent })
-		p, err := s.sender.status()
-		if err != nil {
-			t.Errorf("%s: a send failed: %v", s.queue, err)
-			continue
-		}
-		if got, want := ranges(readQueue(t, w.access.URL(t), s.queue)), fmt.Sprint("1-", p.sent); got != want {
-			t.Errorf("%s has the messages %.200s, want %s", s.queue, got, want)
-		}
+		s.check(t, host)
 	}
-}
-
-// wait waits until the sender has failed or its progress satisfies done.
-func (s *stream) wait(t *testing.T, done func(progress) bool) {
-	t.Helper()
-	var p progress
-	rig.Eventually(t, patience, func() bool {
-		var err error
-		p, err = s.sender.status()
-		return err != nil || done(p)
-	}, func() string { return fmt.Sprintf("the sender to %s is blocked at %+v", s.queue, p) })
-}
-
-// readQueue consumes a queue and returns the numbers of its messages. It marks the end by sending the number 0, which no sender uses.
-func readQueue(t *testing.T, url, queue string) (numbers []int) {
-	t.Helper()
-	rig.SendAccepted(t, url, queue, 1)
-	session, ctx := rig.Dial(t, url, nil)
-	receiver, err := session.NewReceiver(ctx, queue,
-		&amqp.ReceiverOptions{Credit: 1000, RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for {
-		message, err := receiver.Receive(ctx, nil)
-		if err != nil {
-			t.Fatalf("%s, after %d messages: %v", queue, len(numbers), err)
-		}
-		number, err := strconv.Atoi(fmt.Sprint(message.Value))
-		if err != nil {
-			t.Fatalf("%s: %v", queue, err)
-		}
-		if number == 0 {
-			return numbers
-		}
-		numbers = append(numbers, number)
-	}
-}
-
-// ranges formats numbers as runs of consecutive values, such as "1-40 40-52 60-60".
-func ranges(numbers []int) string {
-	var runs []string
-	first := 0
-	for i, number := range numbers {
-		if i+1 == len(numbers) || numbers[i+1] != number+1 {
-			runs = append(runs, fmt.Sprintf("%d-%d", numbers[first], number))
-			first = i + 1
-		}
-	}
-	return strings.Join(runs, " ")
 }

@@ -1,9 +1,8 @@
-// Sends numbered, durable messages with rhea, several at a time, and has no recovery code. It reads one command per line and replies
-// with one line. tests/interop/sender_test.go describes the commands.
+// Sends numbered, durable messages with rhea, several at a time, and has no recovery code.
+// tests/interop/sender_test.go describes the commands.
 'use strict';
 
-const readline = require('node:readline');
-const rhea = require('rhea');
+const { connectWatched } = require('./watched_connection.js');
 
 const WINDOW = 8; // messages in flight
 
@@ -14,13 +13,7 @@ class ContinuousSender {
   failure = null;
 
   constructor(url, queue, anonymous) {
-    const connection = rhea.create_container().connect({ host: url.hostname, port: url.port, reconnect: false });
-    for (const event of ['sender_close', 'session_close', 'connection_close', 'disconnected']) {
-      connection.on(event, (context) => {
-        const error = context.error ?? context.sender?.error ?? context.session?.error ?? connection.error;
-        this.fail(`${event}: ${error?.description ?? error}`);
-      });
-    }
+    const connection = connectWatched(url, (reason) => this.fail(reason));
     this.to = anonymous ? queue : undefined;
     this.link = connection.open_sender({ target: anonymous ? {} : { address: queue } });
     this.link.on('sendable', () => this.fillWindow());
@@ -68,9 +61,4 @@ const commands = {
   },
 };
 
-const input = readline.createInterface({ input: process.stdin });
-input.on('line', (line) => {
-  const [command, ...args] = line.split(' ');
-  console.log(commands[command](...args));
-});
-input.on('close', () => process.exit(0));
+module.exports = { commands };
