@@ -97,6 +97,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.expectsClaims {
 		return l.answerClaim(k)
 	}
+	if l.leaving {
+		return deliverNoMessage
+	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
 		if k.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
 			return deliverNoMessage

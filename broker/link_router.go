@@ -63,11 +63,19 @@ func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error)
 		}
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the temporary queue or topic %q no longer exists", name)}
 	}
-	t, templated := k.templates.Match(address.Plain(name))
-	if n := k.lookup(name); (n == nil || !(n.q.Definition.Waypoint || n.isListedByName(k))) && (!templated || t.Unlisted) {
+	if !k.isAdvertised(name) {
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
 	return k.findOrCreate(name, creator)
+}
+
+// isAdvertised reports whether the router offers a name to its clients, as that of a queue or topic or through a template.
+func (k *core) isAdvertised(name string) bool {
+	if n := k.lookup(name); n != nil && (n.q.Definition.Waypoint || n.isListedByName(k)) {
+		return true
+	}
+	t, templated := k.templates.Match(address.Plain(name))
+	return templated && !t.Unlisted
 }
 
 // checkKind returns why the link that a attaches cannot use n, or nil. A router whose directory is behind may take it for the other kind.

@@ -58,6 +58,9 @@ func (n *node) completeHandover(k *core) {
 func (n *node) applyRoleChange(k *core) {
 	if n.role = n.q.Definition.Role; n.role == queue.Live {
 		n.awaitClaims(k)
+		if !n.q.Definition.Claims { // without a handover, the other site may have delivered any message
+			n.markSuspect(k, n.q.Last())
+		}
 	}
 	k.quotas.stale = k.quotas.stale || n.unclassified
 	for _, l := range n.senders {
@@ -67,6 +70,9 @@ func (n *node) applyRoleChange(k *core) {
 	}
 	for l := range n.receivers {
 		if e := n.checkRole(amqp.RoleReceiver, l.consumer.Browse); e != nil {
+			if l.resumes { // its router claims the messages at the other site
+				l.end = clientLost
+			}
 			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}

@@ -44,7 +44,10 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 
 // findForLeaving returns the queue or subscription of a consumer whose client has detached.
 func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name string) (*node, *amqp.Error) {
-	n := k.lookup(name)
+	var n *node
+	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary || k.isAdvertised(name) {
+		n = k.lookup(name)
+	}
 	if n != nil && n.topic != nil {
 		topic := n.topic
 		if n = cmp.Or(r.keptNode(), k.findDurable(c.topicClient(k, a), a.Source)); n != nil && n.subscription != nil && n.subscription.topic == topic {
@@ -91,7 +94,7 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 }
 
 // returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
-// the queue's reach.
+// the queue's reach. Another site gets an event instead.
 func (d *delivery) returnAsSuspect(k *core) {
 	n := d.l.n
 	k.work++
@@ -99,7 +102,12 @@ func (d *delivery) returnAsSuspect(k *core) {
 	if r := d.l.reach; r != nil {
 		r.suspects = max(r.suspects, d.seq)
 	}
-	n.returnWith(k, k.memoryBatch, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
+	b := k.memoryBatch
+	if n.role != queue.Live {
+		b = k.batchFor(n, d.durable)
+		b.ops, _ = n.q.Modify(b.ops, d.seq, false, nil)
+	}
+	n.returnWith(k, b, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
 	n.schedule(k)
 }
 

@@ -83,10 +83,12 @@ func (r *reach) cover(k *core, seq queue.Seq) {
 func (r *reach) propose(k *core, seq queue.Seq) {
 	r.proposed = seq
 	k.ledger.put(&r.entry)
-	if !k.diskFull {
-		k.joinStoreBatch(r.n)
-		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { r.allowed = max(r.allowed, seq) })
+	if k.diskFull {
+		r.allowed = seq
+		return
 	}
+	k.joinStoreBatch(r.n)
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { r.allowed = max(r.allowed, seq) })
 }
 
 // extendReaches covers the new messages of the store batch as far as consumers have credit for them, which saves a commit.
@@ -122,21 +124,29 @@ func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 	id, content := cutUvarint(content)
 	limit, _ := cutUvarint(content)
 	q := k.state.ByID(queue.ID(id))
-	if q == nil || k.nodes[q.Definition.Name] == nil {
-		return
+	if q != nil && k.nodes[q.Definition.Name] != nil && k.nodes[q.Definition.Name].markSuspect(k, queue.Seq(limit)) {
+		suspects[q.ID] = true
 	}
+}
+
+// markSuspect marks the messages up to limit, and reports whether there are any.
+func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 	var last queue.Seq
-	for seq := range q.Waiting(0) {
-		if seq > queue.Seq(limit) {
+	for seq := range n.q.Waiting(0) {
+		if seq > limit {
 			break
 		}
-		q.AddSuspect(seq)
-		last, suspects[q.ID] = seq, true
+		n.q.AddSuspect(seq)
+		last = seq
 	}
-	if r := k.reachOf(k.nodes[q.Definition.Name]); r != nil && last > 0 {
-		r.allowed, r.proposed, r.suspects = last, last, last
+	if last == 0 {
+		return false
+	}
+	if r := k.reachOf(n); r != nil {
+		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)
 		k.ledger.put(&r.entry)
 	}
+	return true
 }
 
 // forgetReach removes the reach of a deleted queue, if it has one.

@@ -29,14 +29,20 @@ func (q *Queue) applySet(d *Definition) {
 	q.Definition = d
 }
 
-// applyRedeliver sets the delivery-count and annotations of a message, if it exists, and clears its offered state. The annotations
-// may include a [Delay].
-func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
-	if b, i := q.index.find(s); b != nil {
-		b.entries[i].deliveryCount = count
-		b.entries[i].state &^= offering | offered
-		q.annotate(b, i, s, annotations)
+// applyRedeliver sets the counts and annotations of a message, if it exists, and clears its offered state. The annotations may include
+// a [Delay].
+func (q *Queue) applyRedeliver(op *Op) {
+	b, i := q.index.find(op.Seq)
+	if b == nil {
+		return
 	}
+	e := &b.entries[i]
+	e.deliveryCount = op.DeliveryCount
+	e.state &^= offering | offered
+	if e.state&acquired == 0 { // or its consumer has claimed it since
+		e.setSuspect(max(e.suspect(), op.Suspect))
+	}
+	q.annotate(b, i, op.Seq, op.Annotations)
 }
 
 // applyEnqueue applies an Enqueue: it inserts the message unless this queue proposed it, records its duplicate id and makes it

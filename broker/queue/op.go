@@ -1,5 +1,7 @@
 package queue
 
+import "math"
+
 // ID identifies a queue within its broker. It is never reused.
 type ID uint32
 
@@ -77,6 +79,22 @@ type Message struct {
 
 // MaxSuspect is the highest value of [Message.Suspect].
 const MaxSuspect = 3
+
+// Counts returns what a store or a replica keeps of the counts in a Redeliver or Offer. The low 32 bits, which are all that older
+// releases read, have the delivery-count that consumers see. The higher bits say how much of it is [Message.Suspect].
+func (op *Op) Counts() uint64 {
+	failed, suspect := op.DeliveryCount, op.Suspect
+	if op.Kind == Offer {
+		failed, suspect = max(failed, 1)-1, min(suspect+1, MaxSuspect)
+	}
+	return min(uint64(failed)+uint64(suspect), math.MaxUint32) | uint64(suspect)<<32
+}
+
+// SplitCounts reads the result of [Op.Counts].
+func SplitCounts(counts uint64) (failed uint32, suspect uint8) {
+	suspect = uint8(min(counts>>32, MaxSuspect, counts&math.MaxUint32))
+	return uint32(counts) - uint32(suspect), suspect
+}
 
 // Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the payload at each delivery.
 type Fields uint8

@@ -133,7 +133,7 @@ func (s *State) Apply(ops []Op) {
 		case Dequeue:
 			q.applyDequeue(op.Seq, op.Reason)
 		case Redeliver:
-			q.applyRedeliver(op.Seq, op.DeliveryCount, op.Annotations)
+			q.applyRedeliver(op)
 		case Offer:
 			if b, i := q.index.find(op.Seq); b != nil {
 				b.entries[i].state |= offering | offered

@@ -75,16 +75,16 @@ func (r *reader) message(m *queue.Message) queue.Seq {
 
 // A record is one decoded change in an event.
 type record struct {
-	kind          recordKind
-	flags         byte
-	queue         string
-	id            queue.ID
-	definition    *queue.Definition
-	seq, to       queue.Seq // kindDequeue: the first and last message; kindDefine: seq is the next message; kindContents: the range
-	reason        queue.Reason
-	deliveryCount uint32
-	annotations   []byte
-	first, end    int // its range in Batch.messages
+	kind        recordKind
+	flags       byte
+	queue       string
+	id          queue.ID
+	definition  *queue.Definition
+	seq, to     queue.Seq // kindDequeue: the first and last message; kindDefine: seq is the next message; kindContents: the range
+	reason      queue.Reason
+	counts      uint64 // see [queue.Op.Counts]
+	annotations []byte
+	first, end  int // its range in Batch.messages
 }
 
 // A Batch holds the decoded records of the events of one source batch.
@@ -134,7 +134,7 @@ func (b *Batch) Add(e *Event) error {
 				return errUnknown("dequeue reason", byte(c.reason))
 			}
 		case kindChange:
-			c.seq, c.deliveryCount, c.annotations = queue.Seq(r.uvarint()), uint32(r.uvarint()), r.optional()
+			c.seq, c.counts, c.annotations = queue.Seq(r.uvarint()), r.uvarint(), r.optional()
 		case kindContents:
 			c.flags = r.readByte()
 			c.seq, c.to = queue.Seq(r.uvarint()), queue.Seq(r.uvarint())

@@ -238,7 +238,9 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		f.Unknown += uint64(r.to-r.seq) + 1 - found
 	case kindChange:
 		if s, ok := q.From(r.seq); ok && s == r.seq {
-			ops = append(ops, queue.Op{Kind: queue.Redeliver, Queue: q.ID, Seq: s, DeliveryCount: r.deliveryCount, Annotations: r.annotations})
+			op := queue.Op{Kind: queue.Redeliver, Queue: q.ID, Seq: s, Annotations: r.annotations}
+			op.DeliveryCount, op.Suspect = queue.SplitCounts(r.counts)
+			ops = append(ops, op)
 		}
 	case kindDelete:
 		if q.Definition.Role == queue.Copy {

@@ -69,7 +69,7 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 		r.b = appendMessage(append(r.b, byte(kindEnqueue)), op.Seq, op.Message)
 	case queue.Redeliver:
 		r.b = binary.AppendUvarint(append(r.b, byte(kindChange)), uint64(op.Seq))
-		r.b = appendOptional(binary.AppendUvarint(r.b, uint64(op.DeliveryCount)), op.Annotations)
+		r.b = appendOptional(binary.AppendUvarint(r.b, op.Counts()), op.Annotations)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
-	"math"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/format"
@@ -234,25 +233,12 @@ func parseMessage(b []byte, m *queue.Message) error {
 // inPieces reports whether the payload of a message is in the next frames.
 func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 
-// The byte that may follow the delivery-count of a change record.
-const (
-	changeAnnotations = 1 // the annotations follow
-	changeSuspect     = 2 // and the next values: the count includes 1 or more for [queue.Message.Suspect]; older releases skip this byte
-)
-
-// appendChange appends the frame of a Redeliver or Offer. It cannot say that a message with annotations is suspect, so for such a
-// message that is stored as a failed delivery.
+// appendChange appends the frame of a Redeliver or Offer: the counts, followed by 1 and the annotations if there are any.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
-	failed, suspect := op.DeliveryCount, op.Suspect
-	if op.Kind == queue.Offer {
-		failed, suspect = max(failed, 1)-1, min(suspect+1, queue.MaxSuspect)
-	}
-	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), min(uint64(failed)+uint64(suspect), math.MaxUint32))
+	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), op.Counts())
 	if op.Annotations != nil {
-		b = append(append(b, changeAnnotations), op.Annotations...)
-	} else if suspect > 0 {
-		b = append(b, changeSuspect+suspect-1)
+		b = append(append(b, 1), op.Annotations...)
 	}
 	return finishFrame(b, at)
 }
@@ -260,17 +246,10 @@ func appendChange(b []byte, op *queue.Op) []byte {
 // parseChange sets the DeliveryCount, Suspect and Annotations of m from the content of a change record. Annotations alias b.
 func parseChange(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
-	m.DeliveryCount = uint32(r.uvarint())
-	m.Annotations, m.Suspect = nil, 0
-	if len(r.b) == 0 {
-		return r.end()
-	}
-	switch next := r.readByte(); {
-	case next == changeAnnotations:
+	m.DeliveryCount, m.Suspect = queue.SplitCounts(r.uvarint())
+	m.Annotations = nil
+	if len(r.b) > 0 && r.readByte() == 1 {
 		m.Annotations = r.readBytes(uint64(len(r.b)))
-	case next >= changeSuspect:
-		m.Suspect = uint8(min(uint32(next-changeSuspect+1), queue.MaxSuspect, m.DeliveryCount))
-		m.DeliveryCount -= uint32(m.Suspect)
 	}
 	return r.end()
 }
