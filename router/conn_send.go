@@ -46,7 +46,8 @@ type lockedConn struct {
 	writeDone         chan struct{}              // closed at the end of a write; created by Done
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
-	transactions   *connTransactions     // nil until the peer uses one
+	sendBuffers    map[*sendBuffer]struct{}
+	transactions   *connTransactions // nil until the peer uses one
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.

@@ -196,11 +196,7 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 	}
 	d.senderUpdated = true
 	if settled {
-		waits := d.settledBySender()
-		d.in.removeUnsettled(d, nil)
-		if !waits {
-			e.out.returnCredit(d.in, 1)
-		}
+		e.out.endBySender(d, nil)
 		e.in.b.scheduleFlush(e.Conn)
 	}
 	e.forwardSenderDisposition(d, state, settled)
@@ -298,6 +294,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		report := d != nil
 		if d != nil && r.settled {
 			if d.kept && c.takeBack(d, r.state, b.now) {
+				report = false
+			} else if d.mustReplace(code) {
+				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state

@@ -158,7 +158,7 @@ func (k *invariantCheck) checkBindings() {
 			if b.Kind == bindstate.Anonymous {
 				owner = b.client.conn.anonymous.byLink[b.client][name]
 			}
-			k.require(owner == b, b, "its link must refer back to it")
+			k.require(owner == b || b.flushing, b, "its link must refer back to it")
 			k.require(b.State != bindstate.Waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
 			k.require(b.Kind != bindstate.Relay || len(b.links) == 1, b, "a relay must have one broker link")
 			if b.entry != nil {

@@ -312,8 +312,12 @@ func (e frameHandler) closeIn(in *inLink) {
 		if t := p.enlisted; t != nil {
 			t.fail("a link ended in the middle of one of the transaction's messages")
 		}
+		if k := p.kept.arriving(); k != nil {
+			e.out.forgetKept(k)
+		}
 		e.in.freePartial(p)
 	}
+	e.out.leaveKept(in)
 	e.out.orphanDeliveries(in, e.in.b)
 }
 
@@ -368,7 +372,9 @@ func (e frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	switch k := l.Owner.(type) {
 	case *inLink:
 		k.peerDetached, k.peerError = true, d.Error.Clone()
+		e.out.closingCleanly = d.Error == nil
 		e.closeIn(k)
+		e.out.closingCleanly = false
 		e.in.b.post(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: k.peerError})
 	case *outLink:
 		k.peerDetached, k.peerError = true, d.Error.Clone()

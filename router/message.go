@@ -20,8 +20,7 @@ type message struct {
 	owned       bool // payload is not in a read buffer
 	redirected  bool // forwarded to another address than it was sent to; notes has that address
 	delayed     bool // asks for a delay that the router has offered, and so needs a broker
-	kept        bool // it is in a sendBuffer
-	held        bool // it waits there
+	held        bool // it waits in kept
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
@@ -30,6 +29,7 @@ type message struct {
 	tag         []byte   // the delivery tag to forward, on a routed link or a path to a queue
 	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
 	d           *delivery
+	kept        *sendBuffer   // that has a copy, or nil
 	to          *addressEntry // nil = unknown address
 	fwd         *forwarding
 

@@ -25,7 +25,7 @@ type partialDelivery struct {
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
 	copies    []*stream      // set once the message is streamed
-	kept      bool           // its frames are added to a sendBuffer
+	kept      *sendBuffer    // to which its frames are added, or nil
 	discard   bool           // the message has no destination; drop its remaining frames
 	failure   routingFailure // set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
@@ -243,7 +243,7 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		defer m.span.unref()
 	}
 	if p.kept = m.kept; m.held {
-		p.copies = []*stream{}
+		p.copies, p.enlisted = []*stream{}, nil // it is not work of its transaction yet
 		return
 	}
 	if len(legs) == 0 {
@@ -295,14 +295,18 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 		in.endPartial()
 		c.abortStream(p)
 		c.withdrawTransfer(p)
+		if p.kept != nil {
+			c.lock().abortKept(p.kept, b)
+			c.unlock()
+		}
 		c.forgetAborted(in, p)
 		return
 	}
 	if n := int64(p.size); in.sess.longestStream.Load() < n {
 		in.sess.longestStream.Store(n)
 	}
-	if p.kept {
-		c.lock().keepFrame(p.d, payload, !t.More)
+	if p.kept != nil {
+		c.lock().keepFrame(p.kept, payload, !t.More)
 		c.unlock()
 	}
 	for _, s := range p.copies {
@@ -353,8 +357,7 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	d.arriving = nil
 	senderEnd := was.senderSettled || p.settled
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
-		d.in.removeUnsettled(d, was.state)
-		s.returnCredit(d.in, 1)
+		s.endBySender(d, was.state)
 		if p.settled { // a later frame made it presettled
 			d.in.counts.countPresettled(true, c.b.second)
 		}

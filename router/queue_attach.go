@@ -34,7 +34,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	}
 	b.serial++
 	x.serial, x.feedsClient = b.serial, !b.isSender()
-	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed()
+	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := queuelink.Binding{
 		LinkID: queuelink.LinkID{Binding: b.id, Serial: x.serial}, Generation: b.generation,
 		Router: b.r.opts.ID, Process: uint64(b.r.start.UnixNano()), Claims: x.announced, Leaving: x.leaving,

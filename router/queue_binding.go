@@ -73,7 +73,8 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 func (r *core) newBinding(kind bindstate.Kind, near *link, name string) *queueBinding {
 	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name}
 	if near.in != nil && kind != bindstate.Relay {
-		b.kept = &sendBuffer{binding: b, in: near.in}
+		b.kept = near.conn.lock().newSendBuffer(b)
+		near.conn.unlock()
 	}
 	addToSet(r.queues.bindings, name, b, struct{}{})
 	return b
@@ -200,22 +201,21 @@ func (b *queueBinding) close() {
 	if b.isClosed() {
 		return
 	}
-	b.State = bindstate.Leaving
 	r, l := b.r, b.client
+	b.flushing = b.hasMessagesToFlush()
+	b.State = bindstate.Leaving
 	delete(r.join.held, b)
 	if b.Kind == bindstate.Creator {
 		delete(r.queues.created, b.name)
 	}
-	if b.kept != nil && b.kept.refusal == nil {
-		b.setRefusal(b.errRebound())
-	}
-	if b.Kind == bindstate.Anonymous {
-		b.leftLinks = slices.Clone(b.links)
-	}
-	stays := false
-	if b.Kind != bindstate.Relay {
+	stays := b.flushing
+	switch {
+	case b.flushing:
+		b.leaveWithin(queuelink.SendPatience)
+	case b.Kind != bindstate.Relay:
+		b.stopSending()
 		stays = b.startLeaving()
-	} else if len(b.links) > 0 {
+	case len(b.links) > 0:
 		b.links[0].endRelay()
 	}
 	if b.Kind == bindstate.Anonymous {
@@ -236,12 +236,30 @@ func (b *queueBinding) close() {
 	}
 }
 
+// stopSending refuses the messages that wait in a sender's buffer.
+func (b *queueBinding) stopSending() {
+	b.flushing = false
+	if b.kept != nil && b.kept.refusal == nil {
+		b.setRefusal(b.errRebound())
+	}
+	if b.Kind == bindstate.Anonymous {
+		b.leftLinks = slices.Clone(b.links)
+	}
+}
+
 // finishClose ends the state Leaving.
 func (b *queueBinding) finishClose() {
 	if b.State == bindstate.Closed {
 		return
 	}
 	b.State = bindstate.Closed
+	if b.flushing {
+		b.stopSending()
+	}
+	if b.kept != nil {
+		delete(b.client.conn.lock().sendBuffers, b.kept)
+		b.client.conn.unlock()
+	}
 	d := &b.r.queues
 	removeFromSet(d.bindings, b.name, b)
 	if b.departure != nil {

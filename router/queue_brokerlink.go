@@ -37,6 +37,7 @@ type brokerLink struct {
 	numbered    uint64 // the number of a sender's latest message
 	consumerRecord
 
+	canResume   atomic.Bool // store has an id
 	hasReported atomic.Bool // a flow has had the property
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
 
@@ -181,8 +182,8 @@ func (b *queueBinding) publishLinks() {
 		}
 	}
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		if b.kept != nil && b.kept.first != nil { // until resend has found that no message must go first
-			b.kept.hold()
+		if k := b.kept; k != nil && k.usesRetiredLink() { // its messages may have to go first
+			k.hold()
 		}
 		if b.Kind == bindstate.Anonymous {
 			b.anonymous.links = usable
@@ -209,6 +210,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	b.missingSince = time.Time{}
 	x.store = queuelink.ParseStore(a.Properties)
 	b.wasResumable = x.store.ID != ""
+	x.canResume.Store(b.wasResumable)
 	if b.Kind == bindstate.Relay && x.store.ID != "" {
 		b.r.withConnLocked(x.out.conn, func(*lockedConn, *batch) {
 			if !x.out.closed {

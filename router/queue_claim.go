@@ -84,7 +84,7 @@ func (k *claimLink) commandSettled(_ amqp.Serial, state amqp.Raw) {
 		switch code, _ := amqp.StateCode(state); {
 		case k.link == nil:
 		case code == amqp.CodeAccepted:
-			k.close()
+			k.detach()
 			k.complete()
 		default:
 			k.fail(cmp.Or(refusal, errLinkLost))
@@ -96,6 +96,10 @@ func (k *claimLink) close() {
 	if k.timeout != nil {
 		k.timeout.Stop()
 	}
+	k.detach()
+}
+
+func (k *claimLink) detach() {
 	if l := k.link; l != nil {
 		k.link = nil
 		l.Detach(true, nil)
@@ -128,6 +132,7 @@ func (k *claimLink) complete() {
 	if !k.answered || k.link != nil {
 		return
 	}
+	k.close()
 	missing := 0
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
 		for _, c := range x.claimed {

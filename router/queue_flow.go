@@ -188,7 +188,7 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 			m.via = d.chooseLink(t)
 		case d.kept.refusal != nil:
 			m.refusal = m.in.refusalOf(d.kept.refusal)
-		case (m.incomplete && (m.settled || t != nil)) || (t != nil && t.failure != nil):
+		case t != nil && t.failure != nil:
 			m.via = d.chooseLink(t)
 		default:
 			m.held, m.enlisted = true, t

@@ -42,7 +42,7 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 // shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
 // has messages that an anonymous sender has left at a hard limit; see detachWhenIdle.
 func (b *queueBinding) shardLinks() []*brokerLink {
-	if b.isClosed() {
+	if b.isClosed() && !b.flushing {
 		return slices.DeleteFunc(slices.Clone(b.leftLinks), func(x *brokerLink) bool { return x.ended })
 	}
 	return b.links

@@ -26,6 +26,15 @@ type sendBuffer struct {
 	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
 }
 
+func (c *lockedConn) newSendBuffer(b *queueBinding) *sendBuffer {
+	s := &sendBuffer{binding: b, in: b.client.in}
+	if c.sendBuffers == nil {
+		c.sendBuffers = map[*sendBuffer]struct{}{}
+	}
+	c.sendBuffers[s] = struct{}{}
+	return s
+}
+
 type keptState uint8
 
 const (
@@ -120,8 +129,8 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 	}
 	s.last = k
 	s.count++
-	if m.d != nil {
-		m.kept, m.d.kept = true, true
+	if m.kept = s; m.d != nil {
+		m.d.kept = true
 		m.in.sess.resumption().kept.Put(m.d.id, k)
 	}
 	if !m.held {
@@ -164,13 +173,21 @@ func (k *keptMessage) send(x *brokerLink, b *batch) []byte {
 	return b.arena[start:len(b.arena):len(b.arena)]
 }
 
+// arriving returns the entry of the message that the sender is streaming, or nil. s may be nil.
+func (s *sendBuffer) arriving() *keptMessage {
+	if s == nil || s.last == nil || !s.last.incomplete {
+		return nil
+	}
+	return s.last
+}
+
 // keepFrame adds a frame to the copy of a streamed message. One message may take the share of one connection.
-func (c *lockedConn) keepFrame(d *delivery, payload []byte, last bool) {
-	k := d.keptMessage()
+func (c *lockedConn) keepFrame(s *sendBuffer, payload []byte, last bool) {
+	k := s.arriving()
 	if k == nil {
 		return
 	}
-	if !k.dropped && (int64(k.charged+len(payload)) > c.r.budget.Share() || !c.mayKeep(d.in, len(payload), k.state == keptWaiting)) {
+	if !k.dropped && (int64(k.charged+len(payload)) > c.r.budget.Share() || !c.mayKeep(s.in, len(payload), k.state == keptWaiting)) {
 		c.dropContent(k)
 	}
 	for len(payload) > 0 && !k.dropped {
@@ -185,6 +202,23 @@ func (c *lockedConn) keepFrame(d *delivery, payload []byte, last bool) {
 	if k.incomplete = !last; last && k.state != keptSent {
 		k.buffer.requestResend()
 	}
+}
+
+// abortKept forgets a streamed message that its sender has aborted, and takes it out of its transaction. s may be nil.
+func (c *lockedConn) abortKept(s *sendBuffer, b *batch) {
+	k := s.arriving()
+	if k == nil {
+		return
+	}
+	if t := k.txn; t != nil {
+		k.txn = nil
+		t.awaited--
+		c.r.postCall(func(r *core) { r.resumeCommits(c.Conn) })
+	}
+	if k.d == nil { // otherwise the delivery returns the credit
+		b.returnCredit(s.in, false)
+	}
+	c.forgetKept(k)
 }
 
 // whole returns a new copy of the message.
@@ -255,6 +289,16 @@ func (c *lockedConn) forgetKept(k *keptMessage) {
 	keptPools[max(bits.Len(uint(cap(small)))-minSmallBits, 0)].Put(k)
 }
 
+// usesRetiredLink reports whether a message is on a broker link that gets no more. It runs in the core.
+func (s *sendBuffer) usesRetiredLink() bool {
+	for k := s.first; k != nil; k = k.next {
+		if k.state == keptSent && k.via.retired {
+			return true
+		}
+	}
+	return false
+}
+
 // hold makes new messages wait, and has the core look at the buffer.
 func (s *sendBuffer) hold() {
 	s.holding = true
@@ -297,14 +341,37 @@ func (c *lockedConn) takeBack(d *delivery, state amqp.Raw, now int64) bool {
 	return true
 }
 
-// settledBySender lets a waiting message go on as a presettled one, and reports whether it does. It then still holds its credit.
-func (d *delivery) settledBySender() bool {
-	k := d.keptMessage()
-	if k == nil || k.state != keptWaiting || k.incomplete {
+// mustReplace reports whether the sender of a kept message must not get the outcome released, which libraries take for success. On a path
+// that can be resumed, only a router that lacks memory gives it.
+func (d *delivery) mustReplace(code uint64) bool {
+	if code != amqp.CodeReleased || !d.kept || d.in.isFromBroker() {
 		return false
 	}
-	k.detachDelivery()
-	return true
+	x := d.keptMessage().via
+	return x != nil && x.canResume.Load()
+}
+
+// endBySender unregisters a delivery that its sender has settled, and returns its credit. A message that waits goes on as a presettled one
+// instead, and holds its credit until it is sent.
+func (c *lockedConn) endBySender(d *delivery, state amqp.Raw) {
+	k := d.keptMessage()
+	waits := k != nil && k.state == keptWaiting && !k.incomplete
+	if waits {
+		k.detachDelivery()
+	}
+	if d.in.removeUnsettled(d, state); !waits {
+		c.returnCredit(d.in, 1)
+	}
+}
+
+// leaveKept lets the messages that an outage has delayed go on as presettled ones when their client closes its link in good order. A
+// client that has lost its link sends them again by itself.
+func (c *lockedConn) leaveKept(in *inLink) {
+	for d := in.first; d != nil && c.closingCleanly && !in.isFromBroker(); d = d.next {
+		if k := d.keptMessage(); k != nil && k.state != keptSent && !k.incomplete {
+			k.detachDelivery()
+		}
+	}
 }
 
 // limitByMemory returns the credit for a sender whose messages are kept. While memory is scarce it gets a portion at a time, and loses
@@ -324,15 +391,10 @@ func (c *lockedConn) limitByMemory(in *inLink, credit uint32) uint32 {
 
 // dropKept frees the copies of all messages that the connection's client has sent to queues. Those that wait are then refused.
 func (c *lockedConn) dropKept() {
-	c.forEachLink(func(l *link) {
-		if l.in == nil {
-			return
+	for s := range c.sendBuffers {
+		for k := s.first; k != nil; k = k.next {
+			c.dropContent(k)
+			s.requestResend()
 		}
-		for d := l.in.first; d != nil; d = d.next {
-			if k := d.keptMessage(); k != nil {
-				c.dropContent(k)
-				k.buffer.requestResend()
-			}
-		}
-	})
+	}
 }

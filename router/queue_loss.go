@@ -26,12 +26,13 @@ const (
 	ignoreOnLoss                   // the two ends of the path resolve them
 )
 
-// reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it.
+// reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it. The connection of its link must be
+// locked.
 func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := st.out; {
 	case out.onLoss == ignoreOnLoss && out.closed:
 		return
-	case out.onLoss != returnOnLoss:
+	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
 	case sent:
 		outcome = stateUnanswered
 	default:
@@ -163,6 +164,35 @@ type leavingState struct {
 	unconfirmed []*brokerLink    // closed in good order, with outcomes that their brokers may not have stored
 	visited     []queuelink.Host // they have had a link since the client has left
 	departure   *Timer
+	flushing    bool // the sender has left messages that wait for their queue
+}
+
+// hasMessagesToFlush reports whether a sender whose link has ended has left messages that can still be sent.
+func (b *queueBinding) hasMessagesToFlush() bool {
+	if b.kept == nil || b.Kind == bindstate.Creator || !b.usesBrokerLinks() || !b.client.removed || b.r.stopping.Load() {
+		return false
+	}
+	b.client.conn.lock()
+	defer b.client.conn.unlock()
+	return b.kept.refusal == nil && b.kept.first != nil
+}
+
+// continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
+func (b *queueBinding) continueFlushing() {
+	d := &b.r.queues
+	q, _ := b.observe()
+	if q == nil || (len(q.Holders) > 0 && (d.isShared(q) || q.OtherKind() != nil)) {
+		b.finishClose()
+		return
+	}
+	var hosts []queuelink.Host
+	if len(q.Holders) > 0 {
+		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.onlineHosts(q, b.name, true)
+	}
+	if b.endLinksExcept(hosts); b.flushing {
+		b.attachTo(hosts)
+		b.resend()
+	}
 }
 
 // startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
@@ -216,6 +246,10 @@ func (b *queueBinding) noteOrderlyEnd(x *brokerLink) {
 
 // continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
 func (b *queueBinding) continueLeaving() {
+	if b.flushing {
+		b.continueFlushing()
+		return
+	}
 	d := &b.r.queues
 	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(x *brokerLink) bool {
 		to, _ := d.routeAndCost(x.host, b.name)

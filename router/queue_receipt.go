@@ -120,6 +120,22 @@ func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
 	}
 }
 
+// abortStarted aborts a delivery that has started, and unregisters its copy, which may be nil.
+func (out *outLink) abortStarted(it *queuedDelivery) {
+	out.l.Abort(&amqp.OutDelivery{})
+	switch st := it.copy; {
+	case st == nil:
+	case !out.presettles:
+		if out.sess.out.Get(st.id) == st {
+			out.removeUnsettled(st)
+		}
+	case st.source() != nil && st.source().feedsClient: // undo noteReceipt
+		if x := st.source(); len(x.outcomes) > x.stored {
+			x.outcomes = x.outcomes[:len(x.outcomes)-1]
+		}
+	}
+}
+
 func (out *outLink) putReceipt(st *deliveryCopy, mark queuelink.Mark) {
 	st.source().receipts++
 	out.hasReceipts = true
@@ -134,8 +150,8 @@ func (r *consumerRecord) noteGroup(id uint64) {
 		r.groups = map[uint64]struct{}{}
 	}
 	if len(r.groups) == maxClaimedGroups {
-		for any := range r.groups {
-			delete(r.groups, any)
+		for other := range r.groups {
+			delete(r.groups, other)
 			break
 		}
 	}

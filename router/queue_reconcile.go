@@ -130,6 +130,16 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		b.missingSince, b.hadOutage = time.Time{}, true
 	}
 	b.setRefusal(nil)
+	if b.endLinksExcept(hosts); !b.isClosed() {
+		b.attachTo(hosts)
+	}
+	b.passFull() // the hosts can change while the links do not
+	b.replyIfUnavailable()
+	b.reviewLosses()
+}
+
+// endLinksExcept ends the broker links to all other hosts: at once if the host is gone, and otherwise when they are idle.
+func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	for _, x := range slices.Clone(b.links) {
 		switch {
 		case b.r.queues.route(x.host) == nil:
@@ -141,12 +151,6 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 			x.retire()
 		}
 	}
-	if !b.isClosed() {
-		b.attachTo(hosts)
-	}
-	b.passFull() // the hosts can change while the links do not
-	b.replyIfUnavailable()
-	b.reviewLosses()
 }
 
 // attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A host that has come online ends that

@@ -14,6 +14,10 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.fail(errNoRoute)
 		return
 	}
+	if named, ok := queuelink.ParseBinding(a.Properties); ok && l.conn.o.Role == RoleEdge && r.opts.Mode == Interior && named.Router != l.conn.ContainerID() {
+		b.fail(errUnauthorized) // a broker stops waiting for the consumers of a router that seems to have restarted
+		return
+	}
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)

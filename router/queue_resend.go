@@ -15,12 +15,13 @@ import (
 func (b *queueBinding) resend() {
 	s := b.kept
 	var p resendPass
+	var empty bool
 	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
 		s.resendDue = true // the entries that this pass frees need no other
 		p = resendPass{lockedConn: c, binding: b, work: work}
 		p.settle()
 		p.send()
-		s.resendDue = false
+		s.resendDue, empty = false, s.first == nil
 		if s.holding = p.blocked || p.sent; p.sent { // new messages must not overtake the batch
 			s.requestResend()
 		} else if !s.holding && s.in.direct != nil {
@@ -41,6 +42,9 @@ func (b *queueBinding) resend() {
 	b.expireAt(p.expiry)
 	if p.enlisted {
 		b.r.resumeCommits(b.client.conn)
+	}
+	if empty && b.flushing {
+		b.finishClose()
 	}
 }
 
@@ -175,13 +179,14 @@ func (p *resendPass) endInDoubt(k *keptMessage, reason string) {
 
 // end gives a message its outcome, or drops a presettled one.
 func (p *resendPass) end(k *keptMessage, outcome amqp.Raw) {
-	if code, _ := amqp.StateCode(outcome); k.d == nil {
-		p.work.dropPresettled(k.buffer.in)
-	} else {
+	switch code, _ := amqp.StateCode(outcome); {
+	case k.d != nil:
 		p.work.addInDisposition(k.d, outcome, true, false)
 		if a := p.binding.entry; a != nil && code != amqp.CodeAccepted {
 			a.countOutcome(code, 1)
 		}
+	case code != amqp.CodeAccepted:
+		p.work.dropPresettled(k.buffer.in)
 	}
 	p.forgetKept(k)
 }
@@ -190,14 +195,21 @@ func (p *resendPass) end(k *keptMessage, outcome amqp.Raw) {
 func (p *resendPass) send() {
 	b := p.binding
 	shards := directEnd{links: slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up })}
+	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
+	room, inFlight := p.r.budget.Limit.Load()/2-p.r.budget.Used.Load(), false
 	for k, next := b.kept.first, (*keptMessage)(nil); k != nil; k = next {
 		next = k.next
-		if k.state != keptWaiting {
+		if inFlight = inFlight || k.state == keptSent; k.state != keptWaiting {
 			continue
 		}
-		if p.blocked = p.blocked || k.incomplete || len(shards.links) == 0; p.blocked {
+		stays := k.d != nil && k.txnState == nil
+		if stays {
+			room -= int64(k.charged)
+		}
+		if p.blocked = p.blocked || k.incomplete || len(shards.links) == 0 || (stays && inFlight && room < 0); p.blocked {
 			return
 		}
+		inFlight = inFlight || stays
 		x := shards.chooseLink(k.txn)
 		if t := k.txn; t != nil {
 			k.txn, p.enlisted = nil, true
@@ -288,7 +300,7 @@ func (x *brokerLink) isBeyondInquiry() bool {
 	return (x.inquiry != nil && x.inquiry.answer != nil) || (x.isAnotherShard() && !x.binding.awaitsHost())
 }
 
-// inquire asks for the numbers of the lost link x, unless an attempt is under way that is as good as a new one.
+// inquire asks for the numbers of the lost link x, unless an attempt is in progress that is as good as a new one.
 func (x *brokerLink) inquire() {
 	x.inquiry = cmp.Or(x.inquiry, &inquiry{lost: x})
 	q, b, successor := x.inquiry, x.binding, x.successor()

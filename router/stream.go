@@ -249,12 +249,7 @@ func (c *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 		}
 		return
 	}
-	out.l.Abort(&amqp.OutDelivery{})
-	if it.copy != nil {
-		if out.sess.out.Get(it.copy.id) == it.copy {
-			out.removeUnsettled(it.copy)
-		}
-	}
+	out.abortStarted(it)
 }
 
 // dropAborted removes an aborted stream that waits behind others in the queue.
@@ -280,12 +275,7 @@ func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	it := out.queue.find(s.position)
 	gone := *it
 	if it.started {
-		out.l.Abort(&amqp.OutDelivery{})
-		if it.copy != nil && !out.presettles {
-			if out.sess.out.Get(it.copy.id) == it.copy {
-				out.removeUnsettled(it.copy)
-			}
-		}
+		out.abortStarted(it)
 	}
 	c.releaseQueued(out, it)
 	out.queue.remove(it)
