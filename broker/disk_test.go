@@ -55,6 +55,34 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
+// A broker stores how far delivery may have got. What it cannot store while the disk is full must not stop the consumer later.
+func TestConsumerOutlastsAFullDisk(t *testing.T) {
+	var free atomic.Int64
+	free.Store(1 << 40)
+	_, addr := start(t, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) { return free.Load(), nil }},
+		queue.Definition{Name: "q", Durable: true})
+	const count = 200
+	sender, consumer := open(t, addr), open(t, addr)
+	sender.sender(0, "q")
+	for id := range uint32(count) {
+		sender.put(0, id, nil, durableMessage("m"))
+	}
+	consumer.receiver(0, from("q"))
+	consume := func(first, end uint32) {
+		for i := first; i < end; i++ {
+			consumer.send(credit(0, i, 1))
+			want[*amqp.Transfer](consumer)
+		}
+	}
+	consume(0, 1)
+	free.Store(0)
+	sender.flow(func(f *amqp.Flow) bool { return f.Handle.Set && f.LinkCredit.V == 0 })
+	consume(1, 50)
+	free.Store(1 << 40)
+	sender.flow(func(f *amqp.Flow) bool { return f.Handle.Set && f.LinkCredit.V > 0 })
+	consume(50, count)
+}
+
 func TestRequestThatFailsTheStoreIsTakenBack(t *testing.T) {
 	was := queue.Definition{Name: "q", Durable: true}
 	for name, request := range map[string]func(*broker.Broker) error{

@@ -60,7 +60,9 @@ func (k *core) storeVolatile() {
 	kept := map[*node]bool{}
 	for _, b := range k.bindings {
 		if n := b.n; b.entry.page != nil && b.keepsNode() && n.isVolatile() && !n.q.Gone() && !kept[n] {
-			kept[n] = true
+			if kept[n] = true; k.records[handoverName] == nil { // it shows that a node without messages has lost none
+				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
+			}
 			for seq, m := range n.q.Waiting(0) {
 				k.appendToRecord(handoverName, appendHandedOver(nil, n.q.Definition.Name, seq, &m))
 			}
@@ -116,15 +118,16 @@ func parseHandedOver(b []byte) (name string, seq queue.Seq, m *queue.Message) {
 }
 
 // recoverHandover puts the stored messages into the nodes that were created again, and deletes the record. It adds the queues with suspect
-// messages to suspects.
-func (k *core) recoverHandover(suspects map[queue.ID]bool) error {
-	record := k.records[handoverName]
-	if record == nil {
-		return nil
-	}
+// messages to suspects. created is the number of those nodes.
+func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	defer k.deleteRecord(handoverName)
+	record := k.records[handoverName]
 	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
-	if k.opts.Store != nil && k.now-record.q.Stats().Oldest > queuelink.NodeGrace.Milliseconds() {
+	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > queuelink.NodeGrace.Milliseconds()) {
+		if created > 0 {
+			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
+				"the previous leader or process has not handed their messages over", created)
+		}
 		return nil
 	}
 	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {

@@ -61,6 +61,7 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
 		k.recoverReach(content, suspects)
 	}
 	var stored []storedBinding
+	nodes := len(k.nodes)
 	for _, content := range entries[entryBinding] {
 		var s storedBinding
 		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.bindings[s.ID] == nil {
@@ -68,7 +69,7 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
 			stored = append(stored, s)
 		}
 	}
-	if err := k.recoverHandover(suspects); err != nil {
+	if err := k.recoverHandover(suspects, len(k.nodes)-nodes); err != nil {
 		return err
 	}
 	for _, s := range stored {
