@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -41,9 +42,11 @@ func (s *script) transaction(result Result) *Transaction {
 	return x
 }
 
+// fault adds a fault that lasts for f.End, or for a second if that is 0.
 func (s *script) fault(f Fault) {
-	s.AddFault(&f).End = s.Now() + time.Second
-	time.Sleep(time.Second)
+	duration := cmp.Or(f.End, time.Second)
+	s.AddFault(&f).End = s.Now() + duration
+	time.Sleep(duration)
 }
 
 func in(x *Transaction) func(*Send)            { return func(m *Send) { m.Txn = x } }
@@ -90,6 +93,10 @@ func TestCheck(t *testing.T) {
 		{"committed and lost", queue, emptied, func(s *script) { s.send(Unknown, in(s.transaction(Committed))) }, AcceptedLost},
 		{"modified and lost", queue, emptied, func(s *script) { s.send(Modified) }, UnacceptedLost},
 		{"no error and lost", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(NoError) }, UnacceptedLost},
+		{"released at a router that was cut off, for a configured queue", queue, emptied, func(s *script) {
+			s.fault(Fault{CutOff: []string{"here"}})
+			s.send(Released, func(m *Send) { m.Router = "here" })
+		}, UnacceptedLost},
 		{"unknown and lost", queue, emptied, func(s *script) { s.send(Unknown) }, ""},
 		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
 		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
@@ -165,23 +172,89 @@ func TestCheck(t *testing.T) {
 		{"a group at two consumers", queue, emptied, func(s *script) { overlapping(s, grouped) }, TwoConsumers},
 		{"two active consumers", Destination{Exclusive: true}, emptied, func(s *script) { overlapping(s) }, TwoConsumers},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := &script{History: New(), to: &tt.to}
-				tt.reader.Of = s.to
-				s.reader = s.AddReader(&tt.reader)
-				tt.run(s)
-				var got, want []Kind
-				for _, v := range s.Check() {
-					got = append(got, v.Kind)
-				}
-				if tt.want != "" {
-					want = []Kind{tt.want}
-				}
-				if !slices.Equal(got, want) {
-					t.Errorf("got %q, want %q", got, want)
-				}
-			})
+		t.Run(tt.name, func(t *testing.T) { expectViolation(t, tt.to, tt.reader, tt.run, tt.want) })
+	}
+}
+
+// Each history is checked with two faults that differ in one respect. Only the first excuses the violation.
+func TestExemptions(t *testing.T) {
+	queue, topic, temporary := Destination{Kind: Queue}, Destination{Kind: Topic}, Destination{Kind: Temporary}
+	here, there := Fault{Orderly: true, CutOff: []string{"here"}}, Fault{Orderly: true, CutOff: []string{"there"}}
+	local := func(r *Receipt) { r.Router = "here" }
+	gap := func(s *script, f Fault) {
+		s.send(Accepted)
+		s.fault(f)
+		s.receive(s.send(Accepted))
+	}
+	gapAmongBrokers := func(s *script, f Fault) { s.SeveralBrokers = true; gap(s, f) }
+	lasting := func(d Time, f Fault) Fault { f.End = d; return f }
+	stop := Fault{StopsBroker: true}
+	for _, tt := range []struct {
+		name             string
+		to               Destination
+		exempt, reported Fault
+		run              func(*script, Fault)
+		want             Kind
+	}{
+		{"cut off, twice", queue, here, there, func(s *script, f Fault) {
+			m := s.send(Accepted)
+			s.receive(m, local)
+			s.fault(f)
+			s.receive(m, elsewhere, marked)
+		}, NeedlessDuplicate},
+		{"cut off, two consumers", queue, here, there, func(s *script, f Fault) {
+			s.receive(s.send(Accepted, grouped), local, slowly)
+			s.fault(f)
+			s.receive(s.send(Accepted, grouped), elsewhere)
+		}, TwoConsumers},
+		{"cut off, overtaken", queue, here, there, func(s *script, f Fault) {
+			first, second, prefetched := s.send(Accepted, grouped), s.send(Accepted, grouped), s.Now()
+			s.fault(f)
+			s.receive(second, elsewhere)
+			s.receive(first, local, func(r *Receipt) { r.Arrived = prefetched })
+		}, OutOfOrder},
+		{"cut off, later rollback", queue, here, there, func(s *script, f Fault) {
+			m, prefetched := s.send(Accepted), s.Now()
+			s.fault(f)
+			time.Sleep(2 * Recovery)
+			s.receive(m, local, committing(s.transaction(RolledBack)), func(r *Receipt) { r.Arrived = prefetched })
+			s.receive(m, marked)
+		}, NeedlessRollback},
+		{"creation missed", Destination{Created: time.Millisecond}, here, there, func(s *script, f Fault) {
+			s.fault(f)
+			s.send(Released, func(m *Send) { m.Router = "here" })
+		}, UnacceptedLost},
+		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
+		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},
+		{"another router apart", topic, lasting(time.Hour, here), lasting(time.Hour, there), gap, SubscriberGap},
+		{"only a queue moves", topic, lasting(time.Hour, here), lasting(time.Hour, stop), gapAmongBrokers, SubscriberGap},
+		{"only broker away", temporary, lasting(nodeGrace+1, stop), lasting(nodeGrace, stop), gap, TemporaryEmptied},
+		{"one broker away", temporary, lasting(hostPatience+1, stop), lasting(hostPatience, stop), gapAmongBrokers, TemporaryEmptied},
+	} {
+		reader := Reader{Router: "here", Emptied: true}
+		t.Run(tt.name+"/exempt", func(t *testing.T) { expectViolation(t, tt.to, reader, func(s *script) { tt.run(s, tt.exempt) }, "") })
+		t.Run(tt.name+"/reported", func(t *testing.T) {
+			expectViolation(t, tt.to, reader, func(s *script) { tt.run(s, tt.reported) }, tt.want)
 		})
 	}
+}
+
+// expectViolation runs a script and checks that its history has exactly one violation of a kind, or none if the kind is "".
+func expectViolation(t *testing.T, to Destination, reader Reader, run func(*script), kind Kind) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{History: New(), to: &to}
+		reader.Of = s.to
+		s.reader = s.AddReader(&reader)
+		run(s)
+		var got, want []Kind
+		for _, v := range s.Check() {
+			got = append(got, v.Kind)
+		}
+		if kind != "" {
+			want = []Kind{kind}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }

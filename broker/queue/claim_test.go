@@ -1,0 +1,93 @@
+package queue
+
+import "testing"
+
+// claimRig returns a queue with two consumers and the messages "aa", "ab" and "ba". If grouped, the first letter is the group.
+func claimRig(t *testing.T, d Definition, grouped bool) (r *rig, claimant, other *Consumer) {
+	r, claimant, other = newRig(t, d), &Consumer{}, &Consumer{}
+	if grouped {
+		r.s.GroupOf = func(payload []byte) uint64 { return uint64(payload[0]) }
+	}
+	r.q.Attach(claimant)
+	r.q.Attach(other)
+	r.put("aa", "ab", "ba")
+	return r, claimant, other
+}
+
+func TestClaim(t *testing.T) {
+	for _, tt := range []struct {
+		name            string
+		single, grouped bool
+		taken           int // by the other consumer, before the claim
+		claim           Claim
+		granted         bool
+		others, own     []string // what the other consumer gets afterwards, and then the claimant
+	}{
+		{name: "out of turn", claim: Claim{Seq: 2, Suspect: 1}, granted: true, others: []string{"aa", "ba"}},
+		{name: "unknown message", claim: Claim{Seq: 4}, others: []string{"aa", "ab", "ba"}},
+		{name: "reused number", claim: Claim{Seq: 2, Arrived: 1}, others: []string{"aa", "ab", "ba"}},
+		{name: "acquired message", taken: 1, claim: Claim{Seq: 1, Consumed: true}, others: []string{"ab", "ba"}},
+		{name: "takes the group", grouped: true, claim: Claim{Seq: 1}, granted: true, others: []string{"ba"}, own: []string{"ab"}},
+		{name: "another's group", grouped: true, taken: 1, claim: Claim{Seq: 2}, others: []string{"ab", "ba"}},
+		{name: "consumed in another's group", grouped: true, taken: 1, claim: Claim{Seq: 2, Consumed: true}, granted: true,
+			others: []string{"ba"}},
+		{name: "takes the active role", single: true, claim: Claim{Seq: 1}, granted: true, own: []string{"ab", "ba"}},
+		{name: "another is active", single: true, taken: 1, claim: Claim{Seq: 2}, others: []string{"ab", "ba"}},
+		{name: "consumed while another is active", single: true, taken: 1, claim: Claim{Seq: 2, Consumed: true}, granted: true,
+			others: []string{"ba"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r, claimant, other := claimRig(t, Definition{SingleActiveConsumer: tt.single}, tt.grouped)
+			r.take(other, tt.taken)
+			r.q.AddSuspect(tt.claim.Seq) // A granted claim restores the former count.
+			if m, ok := claimant.Claim(tt.claim); ok != tt.granted || m.Suspect != tt.claim.Suspect {
+				t.Errorf("granted %v with suspect %d, want %v with %d", ok, m.Suspect, tt.granted, tt.claim.Suspect)
+			}
+			got, _ := r.take(other, 9)
+			r.want(got, tt.others...)
+			got, _ = r.take(claimant, 9)
+			r.want(got, tt.own...)
+		})
+	}
+}
+
+func TestClaimsWithoutAMessageTakeOnlyWhatIsFree(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		single bool // claims the active role instead of a group
+		browse bool
+		taken  int // by the other consumer, before the claim
+		others []string
+	}{
+		{name: "free group", others: []string{"ba"}},
+		{name: "another's group", taken: 1, others: []string{"ab", "ba"}},
+		{name: "group for a browser", browse: true, others: []string{"aa", "ab", "ba"}},
+		{name: "free role", single: true},
+		{name: "another's role", single: true, taken: 1, others: []string{"ab", "ba"}},
+		{name: "role for a browser", single: true, browse: true, others: []string{"aa", "ab", "ba"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r, _, other := claimRig(t, Definition{SingleActiveConsumer: tt.single}, !tt.single)
+			claimant := &Consumer{Browse: tt.browse}
+			r.q.Attach(claimant)
+			r.take(other, tt.taken)
+			if tt.single {
+				claimant.ClaimActiveRole()
+			} else {
+				claimant.ClaimGroup('a')
+			}
+			got, _ := r.take(other, 9)
+			r.want(got, tt.others...)
+		})
+	}
+}
+
+func TestMarksAreBoundedAndAreNoFailures(t *testing.T) {
+	r, c, _ := claimRig(t, Definition{}, false)
+	for range MaxSuspect + 1 {
+		r.q.AddSuspect(1)
+	}
+	if _, m, _ := c.Next(); m.Suspect != MaxSuspect || m.DeliveryCount != 0 {
+		t.Errorf("got suspect %d and %d failures, want %d and 0", m.Suspect, m.DeliveryCount, MaxSuspect)
+	}
+}

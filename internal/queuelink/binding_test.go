@@ -1,0 +1,70 @@
+package queuelink
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+func TestResumePropertiesShareOneMap(t *testing.T) {
+	store, inquiry := Store{"store", []string{"x", "y"}}, Inquiry{LinkID{"lost", 4}, "former store"}
+	for _, binding := range []Binding{
+		{LinkID: LinkID{"id", 1}, Generation: 2, Router: "R", Process: 3, Claims: true},
+		{LinkID: LinkID{strings.Repeat("i", maxBindingText), 0}, Router: strings.Repeat("r", maxBindingText), Leaving: true},
+	} {
+		properties := WithEnqueued(inquiry.AddTo(store.AddTo(binding.AddTo(nil))), &Numbers{})
+		if got, ok := ParseBinding(properties); !ok || got != binding {
+			t.Errorf("got %+v, %v, want %+v", got, ok, binding)
+		}
+		if got := ParseStore(properties); !reflect.DeepEqual(got, store) {
+			t.Errorf("got %+v, want %+v", got, store)
+		}
+		if got, ok := ParseInquiry(properties); !ok || got != inquiry {
+			t.Errorf("got %+v, %v, want %+v", got, ok, inquiry)
+		}
+		if got, ok := ParseEnqueued(properties); !ok || !got.IsEmpty() {
+			t.Errorf("got %+v, %v, want the empty set", got, ok)
+		}
+	}
+}
+
+func TestInvalidResumePropertiesAreAbsent(t *testing.T) {
+	long := strings.Repeat("x", maxBindingText+1)
+	for name, properties := range map[string]amqp.Raw{
+		"none":               nil,
+		"not a map":          amqp.AppendValue(nil, "text"),
+		"binding without id": (&Binding{Router: "R"}).AddTo(nil),
+		"long binding id":    (&Binding{LinkID: LinkID{Binding: long}}).AddTo(nil),
+		"long router id":     (&Binding{LinkID: LinkID{Binding: "id"}, Router: long}).AddTo(nil),
+		"wrong types": amqp.AppendValue(nil, amqp.Map{
+			{Key: propertyBinding, Value: amqp.List{true}}, {Key: propertyStore, Value: amqp.List{true}},
+			{Key: propertyInquiry, Value: "text"}, {Key: propertyEnqueued, Value: "text"},
+		}),
+	} {
+		_, binding := ParseBinding(properties)
+		_, inquiry := ParseInquiry(properties)
+		_, enqueued := ParseEnqueued(properties)
+		if store := ParseStore(properties).ID; binding || inquiry || enqueued || store != "" {
+			t.Errorf("%s: binding %v, inquiry %v, enqueued %v and store %q, want none", name, binding, inquiry, enqueued, store)
+		}
+	}
+}
+
+func TestStoreHasMessagesOfItselfAndOfReplicas(t *testing.T) {
+	for _, tt := range []struct {
+		a, b Store
+		want bool
+	}{
+		{Store{ID: "a"}, Store{ID: "a"}, true},
+		{Store{ID: "a"}, Store{ID: "b"}, false},
+		{Store{}, Store{}, false},
+		{Store{"a", []string{"x", "y"}}, Store{"b", []string{"z", "y"}}, true},
+		{Store{"a", []string{"x"}}, Store{"b", []string{"z"}}, false},
+	} {
+		if got := tt.a.HasMessagesOf(tt.b); got != tt.want {
+			t.Errorf("%v has the messages of %v: got %v, want %v", tt.a, tt.b, got, tt.want)
+		}
+	}
+}
