@@ -363,10 +363,13 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if l, ok := el.Owner.(linkOwner); ok {
 		l.cleanUp(k, e.yielder())
 	}
-	if consumed && d.Closed && d.Error == nil {
-		consumer.unsubscribe(k)
-	} else {
+	switch {
+	case !consumed || !d.Closed || d.Error != nil:
 		el.Detach(d.Closed, nil)
+	case consumer.resumes:
+		consumer.confirmDetach(k)
+	default:
+		consumer.unsubscribe(k)
 	}
 	e.chargeLinks()
 }

@@ -93,6 +93,18 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 	return mark.AppendTag(k.tagBuffer[:0], uint32(l.unsettled)+1+l.outcomes-l.storedOutcomes)
 }
 
+// confirmDetach answers a router's orderly detach when the link's outcomes are stored. The router keeps them until then.
+func (l *outLink) confirmDetach(k *core) {
+	if l.n.pendingBatches == 0 {
+		l.e.Detach(true, nil)
+		return
+	}
+	l.s.afterCommit(k, l.n, func(error) { // a store that has failed would refuse the claims too
+		l.e.Detach(true, nil)
+		frameHandler{l.s.c}.chargeLinks()
+	})
+}
+
 // returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
 // the queue's reach. Another site gets an event instead.
 func (d *delivery) returnAsSuspect(k *core) {
@@ -186,7 +198,7 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 func (l *outLink) endClaims(k *core) {
 	l.expectsClaims, l.claims = false, nil
 	l.claimsAccount.close(k)
-	if l.binding != nil {
+	if l.binding != nil && !l.leaving { // a leaving link is about to return messages, which must stay the first
 		l.binding.stopAwaiting(k)
 	}
 }

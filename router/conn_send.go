@@ -35,7 +35,7 @@ type lockedConn struct {
 	ownSessions       [sessionClasses][]*session // sessions that the router began; may include ended ones
 	dedicatedSessions []*session                 // sessions dedicated to a single link
 	streams           streamLinks                // to another router
-	peerLinkCounts    [2]int                     // the peer's links that count towards its limits: senders, then receivers
+	peerLinkCounts    [tallies]int               // the peer's links that count towards its limits
 	leaving           bool                       // the peer's senders get no more credit
 	rejectsDrain      bool                       // the peer ended a session when asked to drain a link
 	stallWatch        []*outLink                 // links to check for a stall

@@ -206,10 +206,12 @@ func (r *core) handleEvent(ev *event) {
 		if ev.closed && ev.err == nil && r.unsubscribeOnClose(ev.link) {
 			return
 		}
-		c.lock()
-		ev.link.l.Detach(ev.closed, nil) // RT E65
-		c.unlock()
-		r.scheduleFlush(c)
+		if ev.err != nil || !ev.link.binding.answersDetachLater() {
+			c.lock()
+			ev.link.l.Detach(ev.closed, nil) // RT E65
+			c.unlock()
+			r.scheduleFlush(c)
+		}
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			r.NoteFailure(Failure{
 				What: LinkRefused, Reason: "the peer refused the router link (check that its listener has role inter-router): " + string(ev.err.Condition) + ": " + ev.err.Description,

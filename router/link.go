@@ -41,7 +41,7 @@ type link struct {
 	direct        *directEnd     // set while the link's credit comes from the other end of broker links
 	host          queuelink.Host // of a routed link that leads to an embedded broker
 	closed        bool           // set by markClosed
-	counted       bool           // counts towards the peer's link limits
+	tally         linkTally      // in which it counts towards the peer's link limits
 	blocked       bool
 	up            bool
 	peerDetached  bool
@@ -216,9 +216,9 @@ func (c *lockedConn) recordTermini(l *link, a *amqp.Attach) {
 // 6.2).
 func (c *lockedConn) markClosed(l *link) {
 	l.closed = true
-	if l.counted {
-		l.counted = false
-		*c.linkCounter(l.l.Role)--
+	if l.tally != tallyNone {
+		c.peerLinkCounts[l.tally]--
+		l.tally = tallyNone
 	}
 }
 

@@ -202,7 +202,7 @@ func (b *queueBinding) close() {
 		return
 	}
 	r, l := b.r, b.client
-	b.flushing = b.hasMessagesToFlush()
+	b.flushing = b.startFlushing()
 	b.State = bindstate.Leaving
 	delete(r.join.held, b)
 	if b.Kind == bindstate.Creator {
@@ -211,7 +211,6 @@ func (b *queueBinding) close() {
 	stays := b.flushing
 	switch {
 	case b.flushing:
-		b.leaveWithin(queuelink.SendPatience)
 	case b.Kind != bindstate.Relay:
 		b.stopSending()
 		stays = b.startLeaving()
@@ -230,6 +229,7 @@ func (b *queueBinding) close() {
 		})
 	}
 	if b.pendingAttach = nil; stays {
+		b.departure = r.after(queuelink.NodeGrace, b.finishClose)
 		b.reconcile()
 	} else {
 		b.finishClose()
@@ -260,11 +260,7 @@ func (b *queueBinding) finishClose() {
 		delete(b.client.conn.lock().sendBuffers, b.kept)
 		b.client.conn.unlock()
 	}
-	d := &b.r.queues
-	removeFromSet(d.bindings, b.name, b)
-	if b.departure != nil {
-		d.unconfirmed = slices.DeleteFunc(d.unconfirmed, func(other *queueBinding) bool { return other == b })
-	}
+	removeFromSet(b.r.queues.bindings, b.name, b)
 	for _, t := range []*Timer{b.retry, b.recheck, b.departure} {
 		if t != nil {
 			t.Stop()

@@ -91,6 +91,10 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		b.nameInAttach(x, a)
 	}
 	link, err := r.attachToBroker(to, b.client.sess, a, x)
+	if named, ok := queuelink.ParseBinding(a.Properties); err == errAttachTooLong && ok && !named.Leaving {
+		a.Properties, a.DesiredCapabilities = queuelink.WithoutBinding(a.Properties), nil // it may fit without resumption
+		link, err = r.attachToBroker(to, b.client.sess, a, x)
+	}
 	if err != nil {
 		b.linkFailed(err)
 		return
@@ -376,14 +380,14 @@ func (x *brokerLink) detach() {
 		grace.Stop()
 		delete(r.queues.graces, x)
 	}
+	orderly := x.failure == nil && x.farewell == nil
 	l.conn.lock()
 	if l.peerDetached { // an answer needs no reason
 		x.farewell = nil
 	}
 	l.conn.unlock()
 	l.Detach(true, x.farewell)
-	r.releaseSession(l.sess)
-	if x.failure == nil {
-		x.binding.noteOrderlyEnd(x)
+	if !orderly || !x.awaitConfirmation() {
+		r.releaseSession(l.sess)
 	}
 }

@@ -42,13 +42,12 @@ type queueDirectory struct {
 	confirmations map[string]chan<- directory.Confirmation // by wave
 	inferences    map[string]*inference                    // by queue name
 
-	bindings    map[string]map[*queueBinding]struct{} // by queue name
-	controls    map[*controlLink]struct{}
-	requests    map[*brokerRequest]struct{} // those that wait for an answer
-	graces      map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
-	unconfirmed []*queueBinding             // those that have left, and wait for confirmWait; oldest first
-	lostAt      map[queuelink.Host]int64    // when hosts went offline, on the router's clock; see offlineFor
-	created     map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
+	bindings map[string]map[*queueBinding]struct{} // by queue name
+	controls map[*controlLink]struct{}
+	requests map[*brokerRequest]struct{} // those that wait for an answer
+	graces   map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
+	lostAt   map[queuelink.Host]int64    // when hosts went offline, on the router's clock; see offlineFor
+	created  map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}

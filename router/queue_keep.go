@@ -156,7 +156,7 @@ func (c *lockedConn) mayKeep(in *inLink, n int, waits bool) bool {
 	if waits {
 		return c.account.Fits(n)
 	}
-	return budget.Used.Load()+int64(n) <= budget.Limit.Load()/2
+	return budget.HalfFree(n)
 }
 
 func (c *lockedConn) chargeKept(k *keptMessage, n int) {

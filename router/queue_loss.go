@@ -3,7 +3,6 @@ package router
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -108,9 +107,6 @@ func (r *core) checkPaths() {
 	for x := range r.queues.graces {
 		x.checkGrace()
 	}
-	for _, b := range slices.Clone(r.queues.unconfirmed) {
-		b.reconcile()
-	}
 }
 
 // endRelay ends the broker link of a relay whose previous link has ended. If that was lost, a consumer's link stays for
@@ -149,130 +145,4 @@ func (x *brokerLink) endGrace() {
 		x.farewell = errPathLost
 	}
 	x.detach()
-}
-
-const (
-	// confirmWait is how long the last outcomes of a consumer that has detached are kept, in case their broker fails before it stores them.
-	// It covers the time to notice a silent path.
-	confirmWait = 10 * time.Second
-	// maxUnconfirmed bounds the bindings that wait in this way.
-	maxUnconfirmed = 1024
-)
-
-// leavingState is the part of a queueBinding for the state [bindstate.Leaving].
-type leavingState struct {
-	unconfirmed []*brokerLink    // closed in good order, with outcomes that their brokers may not have stored
-	visited     []queuelink.Host // they have had a link since the client has left
-	departure   *Timer
-	flushing    bool // the sender has left messages that wait for their queue
-}
-
-// hasMessagesToFlush reports whether a sender whose link has ended has left messages that can still be sent.
-func (b *queueBinding) hasMessagesToFlush() bool {
-	if b.kept == nil || b.Kind == bindstate.Creator || !b.usesBrokerLinks() || !b.client.removed || b.r.stopping.Load() {
-		return false
-	}
-	b.client.conn.lock()
-	defer b.client.conn.unlock()
-	return b.kept.refusal == nil && b.kept.first != nil
-}
-
-// continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
-func (b *queueBinding) continueFlushing() {
-	d := &b.r.queues
-	q, _ := b.observe()
-	if q == nil || (len(q.Holders) > 0 && (d.isShared(q) || q.OtherKind() != nil)) {
-		b.finishClose()
-		return
-	}
-	var hosts []queuelink.Host
-	if len(q.Holders) > 0 {
-		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.onlineHosts(q, b.name, true)
-	}
-	if b.endLinksExcept(hosts); b.flushing {
-		b.attachTo(hosts)
-		b.resend()
-	}
-}
-
-// startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
-// consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
-func (b *queueBinding) startLeaving() bool {
-	creatorLost := b.Kind == bindstate.Creator && b.wasResumable && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
-	for _, x := range slices.Clone(b.links) {
-		if creatorLost || (!b.isSender() && (x.claiming != nil || (!x.up && len(b.lost) > 0))) {
-			x.abandon(errLinkLost)
-		} else {
-			x.retire()
-		}
-	}
-	d, wait := &b.r.queues, queuelink.NodeGrace
-	switch {
-	case b.r.stopping.Load():
-		return false
-	case creatorLost || (!b.isSender() && len(b.lost) > 0):
-	case len(b.unconfirmed) > 0:
-		if wait, d.unconfirmed = confirmWait, append(d.unconfirmed, b); len(d.unconfirmed) > maxUnconfirmed {
-			d.unconfirmed[0].finishClose()
-		}
-	default:
-		return false
-	}
-	b.leaveWithin(wait)
-	return true
-}
-
-func (b *queueBinding) leaveWithin(wait time.Duration) {
-	if b.departure != nil {
-		b.departure.Stop()
-	}
-	b.departure = b.r.after(wait, b.finishClose)
-}
-
-// noteOrderlyEnd keeps the outcomes of a consumer's link that the router has closed, if the broker may not have stored them all.
-func (b *queueBinding) noteOrderlyEnd(x *brokerLink) {
-	if b.isSender() || b.Kind == bindstate.Relay || x.store.ID == "" {
-		return
-	}
-	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
-	switch {
-	case len(x.claims) == 0:
-	case !b.isClosed(): // the queue has moved
-		b.lost = append(b.lost, x)
-	case !x.leaving:
-		b.unconfirmed = append(b.unconfirmed, x)
-	}
-}
-
-// continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
-func (b *queueBinding) continueLeaving() {
-	if b.flushing {
-		b.continueFlushing()
-		return
-	}
-	d := &b.r.queues
-	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(x *brokerLink) bool {
-		to, _ := d.routeAndCost(x.host, b.name)
-		if to != x.link.conn {
-			b.lost = append(b.lost, x)
-			b.leaveWithin(queuelink.NodeGrace)
-		}
-		return to != x.link.conn
-	})
-	needed := len(b.lost) > 0 && !b.isSender()
-	var hosts []queuelink.Host
-	if q := d.lookup(b.name); b.Kind == bindstate.Creator {
-		needed, hosts = len(b.visited) == 0, d.hostsInPlaceOf(b.host)
-	} else if q != nil {
-		hosts = d.onlineHosts(q, b.name, false)
-	} else {
-		needed = false
-	}
-	if !needed {
-		if len(b.unconfirmed) == 0 {
-			b.finishClose()
-		}
-		return
-	}
-	b.attachTo(slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }))
 }

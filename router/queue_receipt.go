@@ -169,10 +169,22 @@ func (r *consumerRecord) forgetOutcomes(n int) {
 
 // noteOutcome remembers an outcome that removes the message. Any other needs no claim, because the message returns in either case.
 func (r *consumerRecord) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
-	if consumes(state) {
-		r.outcomes = append(r.outcomes, pastOutcome{mark, state})
+	if !consumes(state) {
+		return
 	}
+	if len(state) > maxKeptOutcome {
+		code, _ := amqp.StateCode(state)
+		if state = amqp.StateAccepted; code == amqp.CodeRejected {
+			state = rejectedPlain
+		}
+	}
+	r.outcomes = append(r.outcomes, pastOutcome{mark, state})
 }
+
+// maxKeptOutcome bounds the bytes of a remembered outcome. A longer one loses its fields.
+const maxKeptOutcome = 512
+
+var rejectedPlain = amqp.Raw(amqp.AppendRejected(nil, nil))
 
 func consumes(state amqp.Raw) bool {
 	if sameRaw(state, amqp.StateAccepted) {

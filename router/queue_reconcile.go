@@ -141,16 +141,24 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 // endLinksExcept ends the broker links to all other hosts: at once if the host is gone, and otherwise when they are idle.
 func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	for _, x := range slices.Clone(b.links) {
-		switch {
-		case b.r.queues.route(x.host) == nil:
-			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is unreachable"})
-		case slices.Contains(hosts, x.host):
-		case slices.ContainsFunc(b.r.queues.names.FellowMembers(x.host), func(h queuelink.Host) bool { return slices.Contains(hosts, h) }):
-			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is no longer the leader"})
-		default:
+		if err := b.r.queues.failureOfHost(x.host, hosts); err != nil {
+			x.abandon(err)
+		} else if !slices.Contains(hosts, x.host) {
 			x.retire()
 		}
 	}
+}
+
+// failureOfHost returns why a link to host will get no more answers, or nil. online has the hosts that serve its name now.
+func (d *queueDirectory) failureOfHost(host queuelink.Host, online []queuelink.Host) *amqp.Error {
+	switch {
+	case d.route(host) == nil:
+		return &amqp.Error{Condition: errLinkLost.Condition, Description: host.String() + " is unreachable"}
+	case slices.Contains(online, host):
+	case slices.ContainsFunc(d.names.FellowMembers(host), func(h queuelink.Host) bool { return slices.Contains(online, h) }):
+		return &amqp.Error{Condition: errLinkLost.Condition, Description: host.String() + " is no longer the leader"}
+	}
+	return nil
 }
 
 // attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A host that has come online ends that

@@ -20,6 +20,7 @@ type recordSet struct {
 	hostsOfRouter    map[string]map[queuelink.Host]struct{} // the hosts of those records, by router id
 	temporaryHosts   map[queuelink.Host]struct{}            // the hosts that create temporary nodes
 	movedTemporaries map[string]map[queuelink.Host]struct{} // the hosts of the temporary nodes that were created again elsewhere
+	lastHosts        map[string]*lastHost                   // of those nodes, shortly after their records have gone
 	liveNames        map[directory.Key]int32                // the number of records about each name that are not stale
 	size             atomic.Int32                           // len(liveNames)
 
@@ -34,6 +35,7 @@ func (s *recordSet) init() {
 	s.hostsOfRouter, s.namesakes = map[string]map[queuelink.Host]struct{}{}, map[*Conn]*namesake{}
 	s.records, s.liveNames = map[queuelink.Record]*recordState{}, map[directory.Key]int32{}
 	s.temporaryHosts, s.movedTemporaries = map[queuelink.Host]struct{}{}, map[string]map[queuelink.Host]struct{}{}
+	s.lastHosts = map[string]*lastHost{}
 	s.sponsored, s.stale, s.changedHosts = map[sponsoredHost]queuelink.Record{}, map[queuelink.Host]*Timer{}, map[queuelink.Host]struct{}{}
 }
 
@@ -181,6 +183,7 @@ func (d *queueDirectory) indexRecord(rec queuelink.Record, exists bool) {
 		addToSet(d.movedTemporaries, rec.Name, rec.Host, struct{}{})
 	default:
 		removeFromSet(d.movedTemporaries, rec.Name, rec.Host)
+		d.noteLastHost(rec.Name, rec.Host)
 	}
 }
 

@@ -1,6 +1,8 @@
 package router
 
 import (
+	"math"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
@@ -20,6 +22,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	}
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
+		if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
+			l.in.sizeLimit = math.MaxInt
+		}
 		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)

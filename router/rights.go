@@ -156,7 +156,8 @@ func (e frameHandler) releaseAdmission() {
 	e.out.eng.Sessions(func(*amqp.Session) { sessions++ })
 	e.r.logf("POLICY", Debug, "[C%d] Connection '%s' closed with resources n_sessions=%d, n_senders=%d, n_receivers=%d, "+
 		"sessions_denied=%d, senders_denied=%d, receivers_denied=%d, max_message_size_denied:%d",
-		e.o.ID, e.o.Host, sessions, e.out.peerLinkCounts[0], e.out.peerLinkCounts[1], d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
+		e.o.ID, e.o.Host, sessions, e.out.peerLinkCounts[tallySenders], e.out.peerLinkCounts[tallyReceivers],
+		d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
 // noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit. The violation has already closed
@@ -170,12 +171,27 @@ func (c *connReader) noteSessionDenied(e *amqp.Error) {
 	}
 }
 
-// linkCounter returns the counter of the peer's links for policy limits, selected by the router's role on the link.
-func (c *lockedConn) linkCounter(ours amqp.Role) *int {
-	if ours == amqp.RoleReceiver {
-		return &c.peerLinkCounts[0]
+// A linkTally is one of the counts of a peer's links that policy limits.
+type linkTally uint8
+
+const (
+	tallyNone linkTally = iota
+	tallySenders
+	tallyReceivers
+	tallyResuming // an edge router's claims and inquiries, which must not take the place of its clients' links
+	tallies
+)
+
+// tallyOf returns the count to which a peer's link adds. An edge router may have one link to resume each of its others.
+func (c *lockedConn) tallyOf(a *amqp.Attach) linkTally {
+	n := &c.peerLinkCounts
+	switch {
+	case a.Role == amqp.RoleReceiver:
+		return tallyReceivers
+	case c.o.Role == RoleEdge && n[tallyResuming] < n[tallySenders]+n[tallyReceivers] && queuelink.ResumesAnother(a):
+		return tallyResuming
 	}
-	return &c.peerLinkCounts[1]
+	return tallySenders
 }
 
 // admitLink checks a peer's attach against its rights and the reserved addresses. It counts an allowed link and returns nil, or
@@ -183,10 +199,14 @@ func (c *lockedConn) linkCounter(ours amqp.Role) *int {
 // core may lag.
 func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
-	n := c.linkCounter(l.l.Role)
+	tally := c.tallyOf(a)
+	others := c.peerLinkCounts[tally]
+	if tally == tallyResuming {
+		others = 0
+	}
 	var d *denial
 	if p.rights != nil {
-		d = p.rights.checkAttach(a, c.o.User, *n)
+		d = p.rights.checkAttach(a, c.o.User, others)
 	}
 	if d != nil && d.err == errUnauthorized && c.resumesSubscription(a) {
 		d = nil // the topic is checked when the subscription has been found
@@ -195,8 +215,8 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 		d = c.checkReservedAddress(a)
 	}
 	if d == nil {
-		l.counted = true
-		*n++
+		l.tally = tally
+		c.peerLinkCounts[tally]++
 		return nil
 	}
 	c.r.logDeniedLink(&c.o, p.vhost, p.denials, a.Role, d)

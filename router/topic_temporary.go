@@ -24,10 +24,31 @@ func (d *queueDirectory) temporaryNode(name string) *directory.Name {
 		return nil
 	}
 	hosts := slices.Collect(maps.Keys(d.movedTemporaries[name]))
-	if len(hosts) == 0 {
+	if last := d.lastHosts[name]; len(hosts) == 0 && last != nil {
+		hosts = d.hostsInPlaceOf(last.host)
+	} else if len(hosts) == 0 {
 		hosts = d.hostsInPlaceOf(first)
 	}
 	return directory.Temporary(name, topic, slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return d.route(h) == nil }))
+}
+
+// A lastHost is where a temporary node that has moved was last seen.
+type lastHost struct {
+	host   queuelink.Host
+	expiry *Timer
+}
+
+// noteLastHost keeps the links of a temporary node with a host that may only be restarting, for as long as the creator would wait. The
+// node's first host may still have an earlier instance, which nobody reads.
+func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
+	if earlier := d.lastHosts[name]; earlier != nil {
+		earlier.expiry.Stop()
+	}
+	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+creatorPatience, func() {
+		delete(d.lastHosts, name)
+		d.changed[name] = struct{}{}
+		d.scheduleReconcile()
+	})}
 }
 
 func isTemporaryNode(name string) bool {
@@ -128,7 +149,8 @@ func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) boo
 func (b *queueBinding) hasVanished(q *directory.Name) bool {
 	d := &b.r.queues
 	first, _, temporary := queuelink.ParseTemporaryName(b.name)
-	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || len(d.movedTemporaries[b.name]) > 0 {
+	moved := len(d.movedTemporaries[b.name]) > 0 || d.lastHosts[b.name] != nil
+	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || moved {
 		return false
 	}
 	return d.nearestHost() != "" && b.hasWaitedFor(first, queuelink.NodeGrace)

@@ -160,9 +160,10 @@ func (s *Server) connectBroker(m *embeddedBroker) {
 	if !s.running || m.connector == nil || m.connector.cancel != nil {
 		return
 	}
+	link := m.connector // the end of a term clears the field
 	var ctx context.Context
-	ctx, m.connector.cancel = context.WithCancel(s.ctx)
-	s.connecting.Go(func() { m.connector.run(ctx) })
+	ctx, link.cancel = context.WithCancel(s.ctx)
+	s.connecting.Go(func() { link.run(ctx) })
 }
 
 // DeleteBroker disconnects a broker from the router, closes it and forgets it. Its data directory is kept. It fails if there is no

@@ -49,6 +49,11 @@ func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyBinding, amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving})
 }
 
+// WithoutBinding undoes [Binding.AddTo].
+func WithoutBinding(properties amqp.Raw) amqp.Raw {
+	return withoutProperty(properties, propertyBinding)
+}
+
 // maxBindingText bounds the length of a binding's id and of its router's id, in bytes.
 const maxBindingText = 256
 
@@ -99,4 +104,17 @@ func (s Store) HasMessagesOf(other Store) bool {
 		}
 	}
 	return s.ID != "" && s.ID == other.ID
+}
+
+// ResumesAnother reports whether a sender's attach is that of an inquiry or of a link for claims.
+func ResumesAnother(a *amqp.Attach) bool {
+	if a.Target == nil {
+		return false
+	}
+	to, ok := ParseAddress(a.Target.Address.V)
+	if !ok {
+		return false
+	}
+	_, inquires := ParseInquiry(a.Properties)
+	return inquires || to.Claimant != ""
 }

@@ -1,12 +1,26 @@
 package queuelink
 
-import "qdrouter/amqp"
+import (
+	"slices"
+
+	"qdrouter/amqp"
+)
 
 // withProperty returns link properties with one more entry.
 func withProperty(properties amqp.Raw, key amqp.Symbol, value any) amqp.Raw {
 	v, _ := properties.Value()
 	m, _ := v.(amqp.Map)
 	return amqp.AppendValue(nil, append(m, amqp.MapEntry{Key: key, Value: value}))
+}
+
+// withoutProperty returns link properties without one entry, or nil if none is left.
+func withoutProperty(properties amqp.Raw, key amqp.Symbol) amqp.Raw {
+	v, _ := properties.Value()
+	m, _ := v.(amqp.Map)
+	if m = slices.DeleteFunc(m, func(e amqp.MapEntry) bool { return e.Key == key }); len(m) == 0 {
+		return nil
+	}
+	return amqp.AppendValue(nil, m)
 }
 
 // property returns the value of one link property, or nil.

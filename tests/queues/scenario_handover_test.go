@@ -2,7 +2,6 @@ package queues
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -11,29 +10,6 @@ import (
 )
 
 // These tests cover what passes from a leader, a process or a site to the next (QUEUE 9.5, 9.6).
-
-// startClusterAndAccess starts a cluster with the default election timeout, and a router for its clients.
-func startClusterAndAccess(t *simulation, sections ...string) (c *cluster, access *router) {
-	c = &cluster{t: t}
-	for _, id := range []string{"A", "B", "C"} {
-		c.members = append(c.members, interior(t, id, sections...).join(c.members...))
-	}
-	formCluster(c.members, nil)
-	access = interior(t, "X").join(c.members...)
-	start(append(slices.Clone(c.members), access)...)
-	c.awaitLeader()
-	time.Sleep(10 * time.Second) // until the routes are stable
-	return c, access
-}
-
-// transferFrom moves the leadership to another member.
-func (c *cluster) transferFrom(leader *router) {
-	c.t.Helper()
-	next := c.members[(slices.Index(c.members, leader)+1)%len(c.members)]
-	if err := leader.process.(*simProcess).Cluster("broker").Transfer(next.id); err != nil {
-		c.t.Fatal(err)
-	}
-}
 
 // The former leader does not close its connections, so the client's router learns of the new one first.
 func TestLeaderIsReplacedWithoutNotice(t *testing.T) {

@@ -16,15 +16,6 @@ import (
 // streamedSize is above the size from which a router forwards a message before it has all of it.
 const streamedSize = 300_000
 
-// startHostAndAccess starts a router with the queue "q", and one for its clients.
-func startHostAndAccess(t *simulation) (host, access *router) {
-	host = interior(t, "A", storeSection(t), queueSection("q"))
-	access = interior(t, "B").join(host)
-	start(host, access)
-	awaitQueue(t, access.clients, "q")
-	return host, access
-}
-
 // killAndWait kills a router, and waits until its neighbours have noticed.
 func killAndWait(r *router) {
 	r.process.Kill()
@@ -70,7 +61,7 @@ func TestStreamedMessagesWaitInTheirTurn(t *testing.T) {
 		},
 	} {
 		simulated(t, name, func(t *simulation) {
-			host, access := startHostAndAccess(t)
+			host, access := startHostAndAccess(t, nil)
 			s := access.connect(t)
 			p, x := s.sender(anonymous, "q"), s.controller().declare()
 			killAndWait(host)
@@ -94,7 +85,7 @@ func TestMessagesOfAClosedSenderWait(t *testing.T) {
 		"loss":   {func(p *sender, _ *txn) { p.conn.cut() }, []string{"presettled"}}, // the client sends the other again
 	} {
 		simulated(t, name, func(t *simulation) {
-			host, access := startHostAndAccess(t)
+			host, access := startHostAndAccess(t, nil)
 			s := access.connect(t)
 			p, x := s.sender(anonymous, "q"), s.controller().declare()
 			killAndWait(host)
@@ -114,15 +105,15 @@ func TestMessagesOfAClosedSenderWait(t *testing.T) {
 func TestClosedSendersMessageInDoubtIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		host, access := startHostAndAccess(t)
+		host, access := startHostAndAccess(t, nil)
 		p := access.connect(t).sender(named, "q")
 		p.awaitCredit()
-		t.network.Delay(simnet.Between("A", "B"), 200*time.Millisecond)
+		t.network.Delay(simnet.Between("A", "X"), 200*time.Millisecond)
 		p.send(durable("stored"))
 		time.Sleep(300 * time.Millisecond)
 		p.send(durable("in flight"))
 		time.Sleep(10 * time.Millisecond)
-		t.network.Reset(simnet.Between("A", "B"))
+		t.network.Reset(simnet.Between("A", "X"))
 		time.Sleep(300 * time.Millisecond)
 		p.detach()
 		expectQueued(t, host, "stored", "in flight")
@@ -133,11 +124,7 @@ func TestClosedSendersMessageInDoubtIsStoredOnce(t *testing.T) {
 func TestBacklogIsSentWithinMessageMemory(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		host := interior(t, "A", storeSection(t), queueSection("q"))
-		access := interior(t, "B").join(host)
-		access.settings = attributes{"messageMemory": "16M"}
-		start(host, access)
-		awaitQueue(t, access.clients, "q")
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "16M"})
 		p := access.connect(t).sender(anonymous, "q")
 		killAndWait(host)
 		var sent []*delivery
@@ -157,14 +144,14 @@ func TestInterruptedMessageIsDeliveredAgain(t *testing.T) {
 	t.Parallel()
 	for name, mode := range map[string]uint8{"unsettled": amqp.SndSettleModeUnsettled, "presettled": amqp.SndSettleModeSettled} {
 		simulated(t, name, func(t *simulation) {
-			host, access := startHostAndAccess(t)
+			host, access := startHostAndAccess(t, nil)
 			body := largeBody(4 << 20)
 			host.connect(t).sender(named, "q").put(durable(body))
 			r := access.connect(t).receiver("q", withSenderSettleMode(mode))
-			t.network.Delay(simnet.Between("A", "B"), 20*time.Millisecond)
+			t.network.Delay(simnet.Between("A", "X"), 20*time.Millisecond)
 			r.grant(5)
 			r.await("a part of the message", func() bool { return r.partial != nil })
-			t.network.Reset(simnet.Between("A", "B"))
+			t.network.Reset(simnet.Between("A", "X"))
 			time.Sleep(25 * time.Second)
 			if got := r.unread(); len(got) != 1 || got[0].body() != body {
 				t.Fatalf("the consumer got %d messages, want the whole one", len(got))

@@ -24,6 +24,9 @@ type Account struct {
 // Tight reports whether accounts above their share should be slowed down.
 func (b *Budget) Tight() bool { return b.Used.Load() > b.Limit.Load()/4 }
 
+// HalfFree reports whether half of the budget would be free after n more bytes.
+func (b *Budget) HalfFree(n int) bool { return b.Used.Load()+int64(n) <= b.Limit.Load()/2 }
+
 // Share returns how many bytes an account may hold without being slowed down.
 func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 

@@ -1,0 +1,173 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+)
+
+// This file has what remains to do for a client's link that has ended: a sender's messages that wait, a consumer's outcomes that may not
+// be stored, and a temporary node (QUEUE 9.2).
+
+// leavingState is the part of a queueBinding for the state [bindstate.Leaving].
+type leavingState struct {
+	unconfirmed []*closingLink   // they have had outcomes that may not be stored
+	visited     []queuelink.Host // they have had a link since the client has left
+	departure   *Timer
+	flushing    bool // the sender has left messages that wait for their queue
+}
+
+// flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
+const flushOverhead = 8 << 10
+
+// startFlushing reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave half of the
+// memory to clients that are connected.
+func (b *queueBinding) startFlushing() bool {
+	if b.kept == nil || b.Kind == bindstate.Creator || !b.usesBrokerLinks() || !b.client.removed || b.r.stopping.Load() {
+		return false
+	}
+	s := b.client.conn.lock()
+	defer s.unlock()
+	if b.kept.refusal != nil || b.kept.last == nil || !b.r.budget.HalfFree(flushOverhead) {
+		return false
+	}
+	s.chargeKept(b.kept.last, flushOverhead)
+	return true
+}
+
+// continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
+func (b *queueBinding) continueFlushing() {
+	d := &b.r.queues
+	q, _ := b.observe()
+	if q == nil || (len(q.Holders) > 0 && (d.isShared(q) || q.OtherKind() != nil)) {
+		b.finishClose()
+		return
+	}
+	var hosts []queuelink.Host
+	if len(q.Holders) > 0 {
+		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.onlineHosts(q, b.name, true)
+	}
+	if b.endLinksExcept(hosts); b.flushing {
+		b.attachTo(hosts)
+		b.resend()
+	}
+}
+
+// startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
+// consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
+func (b *queueBinding) startLeaving() bool {
+	creatorLost := b.Kind == bindstate.Creator && b.wasResumable && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
+	for _, x := range slices.Clone(b.links) {
+		if creatorLost || (!b.isSender() && (x.claiming != nil || (!x.up && len(b.lost) > 0))) {
+			x.abandon(errLinkLost)
+		} else {
+			x.retire()
+		}
+	}
+	return !b.r.stopping.Load() && (creatorLost || (!b.isSender() && len(b.lost)+len(b.unconfirmed) > 0))
+}
+
+// A closingLink is a consumer's broker link that the router has detached in good order. The broker answers when it has stored the
+// outcomes, and a relay when it has that answer.
+type closingLink struct {
+	x       *brokerLink
+	timeout *Timer
+}
+
+// isConfirmed reports whether the end of x will be answered in that way.
+func (x *brokerLink) isConfirmed() bool { return !x.binding.isSender() && x.store.ID != "" }
+
+// answersDetachLater reports whether a closingLink will answer the previous router's orderly detach. b may be nil.
+func (b *queueBinding) answersDetachLater() bool {
+	return b != nil && b.Kind == bindstate.Relay && len(b.links) == 1 && b.links[0].isConfirmed()
+}
+
+// awaitConfirmation follows the orderly detach of x. It reports whether anything depends on the answer, and then keeps the session.
+func (x *brokerLink) awaitConfirmation() bool {
+	b := x.binding
+	if !x.isConfirmed() {
+		return false
+	}
+	k := &closingLink{x: x}
+	if b.Kind != bindstate.Relay {
+		b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+		switch {
+		case len(x.claims) == 0, b.State == bindstate.Closed:
+			return false
+		case !b.isClosed(): // the queue has moved
+			b.lost = append(b.lost, x)
+			return false
+		}
+		b.unconfirmed = append(b.unconfirmed, k)
+	}
+	x.link.owner, k.timeout = k, b.r.after(brokerRequestTimeout, func() { k.Lost(false) })
+	return true
+}
+
+// Attached implements LinkOwner.
+func (k *closingLink) Attached(*amqp.Attach) {}
+
+// Detached implements LinkOwner.
+func (k *closingLink) Detached(_ bool, err *amqp.Error) {
+	k.end(err)
+	k.x.binding.reconcile()
+}
+
+// Lost implements LinkOwner.
+func (k *closingLink) Lost(bool) { k.Detached(false, errLinkLost) }
+
+// end stops the wait. Unless err is nil, the outcomes must be claimed.
+func (k *closingLink) end(err *amqp.Error) {
+	x, b := k.x, k.x.binding
+	k.timeout.Stop()
+	x.link.owner = nil
+	b.r.releaseSession(x.link.sess)
+	if b.Kind == bindstate.Relay {
+		b.r.withConnLocked(b.client.conn, func(*lockedConn, *batch) { b.client.l.Detach(true, err) })
+		return
+	}
+	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(other *closingLink) bool { return other == k })
+	if err != nil {
+		b.lost = append(b.lost, x)
+		b.visited = slices.DeleteFunc(b.visited, func(h queuelink.Host) bool { return h == x.host })
+	}
+}
+
+// continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
+func (b *queueBinding) continueLeaving() {
+	if b.flushing {
+		b.continueFlushing()
+		return
+	}
+	d := &b.r.queues
+	q := d.lookup(b.name)
+	var hosts []queuelink.Host
+	if b.Kind == bindstate.Creator {
+		hosts = d.hostsInPlaceOf(b.host)
+	} else if q != nil {
+		hosts = d.onlineHosts(q, b.name, false)
+	}
+	for _, k := range slices.Clone(b.unconfirmed) {
+		if err := d.failureOfHost(k.x.host, hosts); err != nil {
+			k.end(err)
+		}
+	}
+	for _, x := range slices.Clone(b.links) {
+		if err := d.failureOfHost(x.host, hosts); err != nil {
+			x.abandon(err)
+		}
+	}
+	needed := q != nil && len(b.lost) > 0 && !b.isSender()
+	if b.Kind == bindstate.Creator {
+		needed = len(b.visited) == 0
+	}
+	if !needed {
+		if len(b.unconfirmed) == 0 {
+			b.finishClose()
+		}
+		return
+	}
+	b.attachTo(slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }))
+}

@@ -1,0 +1,120 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// QUEUE 9.2 and 9.6: each consumer holds one message, and has no credit for the others.
+func TestVolatileNodesKeepTheirMessagesThroughPlannedEvents(t *testing.T) {
+	t.Parallel()
+	planned := []string{"restart", "leader-stop", "leader-drain", "transit-drain"}
+	sections := []string{
+		topicSection("news"),
+		section("queueTemplate", attributes{"prefix": "session", "lifetimePolicy": "delete-on-no-links"}),
+	}
+	forInterruptions(t, planned, sections, func(t *simulation, n interruption) {
+		s := n.access.connect(t)
+		consumers := []*receiver{s.receiver(s.temporary("temporary-queue")), s.receiver("news", subscriber), s.receiver("session.1")}
+		var held []*delivery
+		for _, consumer := range consumers {
+			producer := s.sender(named, consumer.address)
+			producer.put(numbered(5)...)
+			producer.detach()
+			held = append(held, consumer.fetch("0"))
+		}
+		n.begin()
+		n.end()
+		accept(held...)
+		for _, consumer := range consumers {
+			s.sender(named, consumer.address).put(number(5))
+			consumer.grant(10)
+			consumer.expect(numbers(1, 6)...)
+			consumer.expectOnly()
+		}
+	})
+}
+
+// The outcome released would invite a retry, and a link without credit would block the service that replies.
+func TestSendToADeletedTemporaryQueueIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"same-leader", "new-leader"} {
+		simulated(t, name, func(t *simulation) {
+			leader, follower := startLeaderAndFollower(t)
+			requester := follower.connect(t)
+			address := requester.temporary("temporary-queue")
+			follower.publish(address, "reply")
+			requester.conn.close()
+			time.Sleep(time.Second)
+			if name == "new-leader" {
+				if err := leader.process.(*simProcess).Cluster("broker").Transfer(follower.id); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+			}
+
+			s, began := follower.connect(t), time.Now()
+			if got := s.sender(anonymous, address).send(text("late")).outcome(); !got.rejectedWith(amqp.ErrCondNotFound) {
+				t.Errorf("anonymous sender: outcome %v, want rejected with %s", got, amqp.ErrCondNotFound)
+			}
+			late := s.sender(named, address)
+			late.awaitDetach()
+			if err := late.peerDetach.Error; err == nil || err.Condition != amqp.ErrCondNotFound {
+				t.Errorf("named sender: detached with %v, want %s", err, amqp.ErrCondNotFound)
+			}
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("the refusals took %v, want at most 1s", took)
+			}
+		})
+	}
+}
+
+// The first broker returns with the queue that it has had, and the second restarts.
+func TestSendersStayWithATemporaryQueueThatHasMoved(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first, second := interior(t, "A", storeSection(t), queueSection("a")), interior(t, "B", storeSection(t), queueSection("b"))
+		access := interior(t, "X").join(first, second)
+		start(first, access)
+		access.awaitOnline(first)
+		s := access.connect(t)
+		address := s.temporary("temporary-queue")
+		consumer, producer := s.receiver(address), access.connect(t).sender(anonymous, address)
+		start(second)
+		access.awaitOnline(second)
+		first.process.Terminate(t)
+		time.Sleep(15 * time.Second)
+		producer.put(durable("at the second"))
+		accept(consumer.fetch("at the second"))
+		start(first)
+		time.Sleep(15 * time.Second)
+
+		second.process.Terminate(t)
+		time.Sleep(time.Second)
+		sent := producer.send(durable("during its restart"))
+		time.Sleep(time.Second)
+		start(second)
+		sent.expectOutcome(amqp.CodeAccepted)
+		consumer.fetch("during its restart")
+	})
+}
+
+// A member loses the leadership again before its router has connected to its broker.
+func TestTransfersInQuickSuccession(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t)
+		s := access.connect(t)
+		address := s.temporary("temporary-queue")
+		producer, consumer := s.sender(anonymous, address), s.receiver(address)
+		for n := range 6 {
+			producer.send(number(n))
+			c.transferFrom(c.awaitLeader())
+		}
+		consumer.grant(10)
+		consumer.expect(numbers(0, 6)...)
+		consumer.expectOnly()
+	})
+}
