@@ -5,7 +5,7 @@ usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [fanout]
 
 "make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, and fanout a topic; see peers.py.
 Then the router alone: one message at a time; a million waiting messages, a restart with
-them, 10,000 queues; a cluster of three, the death of its leader, a fourth member; a queue with a copy at a second site; what an idle
+them, 10,000 queues; a cluster of three, a change of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take. Without the name of a part, all are measured.
 """
 import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
@@ -180,7 +180,8 @@ def network(a):
         load('-single', '-count', 1, '127.0.0.1:%d' % there, queues[-1])
         return processes, '127.0.0.1:%d' % here, '127.0.0.1:%d' % there, loaded, time.monotonic() - began
 
-    shapes = {'transient': [], 'durable': ['-durable'], '4x4': ['-senders', 4, '-receivers', 4]}
+    shapes = {'transient': [], 'durable': ['-durable'], '4x4': ['-senders', 4, '-receivers', 4],
+              'transient-4k': ['-size', 4096], 'durable-4k': ['-durable', '-size', 4096]}
     pairs = {name: pair(name, program, ['q.%s.%d' % (s, i) for s in shapes for i in (1, 2)] + ['q.probe'], True) for name, program in builds.items()}
     time.sleep(5)
     rates = {}
@@ -188,10 +189,10 @@ def network(a):
         for shape, args in shapes.items():
             for hops in 1, 2:
                 for name in builds:
-                    out = load(*args, '-count', int(400000 * a.scale), pairs[name][hops], 'q.%s.%d' % (shape, hops))
+                    out = load(*args, '-count', int((80000 if '-size' in args else 400000) * a.scale), pairs[name][hops], 'q.%s.%d' % (shape, hops))
                     rates.setdefault((shape, hops), {}).setdefault(name, []).append(out['msgs_per_s'] if out else 0)
     for (shape, hops), row in rates.items():
-        print('%-10s %d router(s)  ' % (shape, hops) + ''.join('%s %-32s' % (name, figures(r)) for name, r in row.items()))
+        print('%-12s %d router(s)  ' % (shape, hops) + ''.join('%s %-32s' % (name, figures(r)) for name, r in row.items()))
     for name, program in builds.items():
         for p in pairs[name][0]:
             stop(p)
@@ -230,19 +231,31 @@ def failover(a):
     ports, hub = [free_port() for _ in range(3)], dict(host='127.0.0.1', port=free_port(), role='inter-router')
     _, front = serve('front', [], False, section('listener', **hub) + section('address', prefix='q', waypoint='yes'), 'interior')
     begin = lambda i: serve('mortal%d' % i, ['q'], True, member(i, ports) + section('connector', **hub), 'interior')
-    members, took = [begin(i) for i in range(3)], []
-    one = [os.path.join(BIN, 'amqpload'), '-deadline', '100ms', '-durable', '-count', '1', front, 'q']
-    passes = lambda: '"complete"' in subprocess.run(one, capture_output=True, text=True).stdout
-    for _ in range(10 * a.runs):
-        i = leading([at for _, at in members])
-        until('the network', lambda: len(query(front, 'router.node')) == 4 and passes())
-        killed = time.monotonic()
-        stop(members[i][0], signal.SIGKILL)
-        until('a message', passes)
-        took.append(time.monotonic() - killed)
-        members[i] = begin(i)
-    print('%d leaders killed: a message passes at another router after %.2f s, and %.2f s in 99 of 100 (asked: 3 s); two fsyncs: %.0f us'
-          % (len(took), statistics.median(took), sorted(took)[len(took) * 99 // 100], fsyncs()))
+    members, count = [begin(i) for i in range(3)], 3000
+    for event in 'transfer', 'kill':
+        pauses, unaccepted, repeated = [], 0, 0
+        for _ in range(4 * a.runs):
+            i = leading([at for _, at in members])
+            until('the network', lambda: len(query(front, 'router.node')) == 4)
+            out = {}
+            traffic = threading.Thread(target=lambda: out.update(load('-durable', '-rate', 1000, '-count', count, front, 'q') or {}))
+            traffic.start()
+            time.sleep(2)
+            if event == 'kill':
+                stop(members[i][0], signal.SIGKILL)
+            else:
+                subprocess.run([os.path.join(BIN, 'qdcluster'), members[i][1], '--transfer', 'n%d' % ((i + 1) % 3)], capture_output=True, check=True)
+            traffic.join()
+            if not out:
+                raise SystemExit('the load did not complete after a leader %s; see %s' % (event, DIR))
+            if event == 'kill':
+                members[i] = begin(i)
+            left = query(members[leading([at for _, at in members])][1], 'queue')[0]['msgDepth']
+            pauses.append(out['longest_pause_s'])
+            unaccepted += count - out['accepted']
+            repeated += out['received'] + left - out['accepted']
+        print('leader %s, %d times: a consumer at another router pauses for %.2f s (median) and at most %.2f s; %d sends not accepted, %d messages repeated'
+              % (event, len(pauses), statistics.median(pauses), max(pauses), unaccepted, repeated))
 
 
 def joining(a):

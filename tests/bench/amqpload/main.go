@@ -68,6 +68,7 @@ func now() uint64 { return uint64(time.Since(start)) }
 type tally struct {
 	sent, accepted, rejected, released, modified, received atomic.Int64
 	first, last                                            atomic.Int64 // first and last receipt, in ns after start
+	longestPause                                           atomic.Int64 // between two receipts, in ns; exact for one receiver
 	mu                                                     sync.Mutex
 	latency                                                []uint32 // microseconds * 10
 }
@@ -75,7 +76,9 @@ type tally struct {
 func (t *tally) receipt(n int) {
 	at := int64(now())
 	t.first.CompareAndSwap(0, at)
-	t.last.Store(at)
+	if before := t.last.Swap(at); before != 0 && at-before > t.longestPause.Load() {
+		t.longestPause.Store(at - before)
+	}
 	t.received.Add(int64(n))
 }
 
@@ -543,5 +546,6 @@ func main() {
 		"mb_per_s":       float64(t.received.Load()) * float64(*size) / secs / 1e6,
 		"latency_us_p50": percentile(t.latency, 50), "latency_us_p99": percentile(t.latency, 99),
 		"latency_us_p999": percentile(t.latency, 99.9), "latency_us_max": percentile(t.latency, 100),
+		"longest_pause_s": float64(t.longestPause.Load()) / 1e9,
 	})
 }
