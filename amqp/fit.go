@@ -101,6 +101,18 @@ func (c *Conn) TakesAttach(a *Attach) bool {
 	return len(AppendFrame(nil, 0, 0, &fit)) <= c.frameLimit()
 }
 
+// CarriesWhole reports whether all of a fits in the max-frame-size of both ends, so that an answer of the same size does too.
+func (c *Conn) CarriesWhole(a *Attach) bool {
+	n := min(c.frameLimit(), int(min(c.cfg.MaxFrameSize, 1<<30)))
+	if attachHead+a.variableSize() <= n {
+		return true
+	}
+	full := *a
+	full.Handle, full.InitialDeliveryCount, full.MaxMessageSize = math.MaxUint32, Some[uint32](math.MaxUint32), Some[uint64](math.MaxUint64)
+	full.SndSettleMode.Set, full.RcvSettleMode.Set = true, true
+	return len(AppendFrame(nil, 0, 0, &full)) <= n
+}
+
 // TakesAnswer reports whether the answer a fits in the peer's max-frame-size without losing a terminus.
 func (l *Link) TakesAnswer(a *Attach) bool {
 	n := l.Session.Conn.frameLimit()

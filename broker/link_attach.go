@@ -196,6 +196,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 			"without routers of Qpid Dispatch 1.19, which remove the client's identity from its link"}
 	}
 	client := s.c.topicClient(k, a)
+	if forClient {
+		k.endFormerSubscriber(a, client, from.Queue)
+	}
 	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {
 		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)
 	}

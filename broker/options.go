@@ -57,6 +57,11 @@ type Options struct {
 	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of this broker. It is called under the broker's
 	// lock.
 	ListedEpoch func(name string) uint32
+
+	// RouterStarted and KnownRouters tell a cluster's new leader when its router has started, and which others that has met since. The rest
+	// may not have connected yet, so their consumers get more time to return.
+	RouterStarted time.Time
+	KnownRouters  map[string]bool
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

@@ -3,6 +3,7 @@ package broker
 import (
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -82,8 +83,7 @@ func (r *resumption) init() {
 }
 
 const (
-	// restartGrace replaces queuelink.ConsumerGrace after the start of a single broker, because other routers must connect to its
-	// router first.
+	// restartGrace replaces queuelink.ConsumerGrace after the start of the broker's router, because other routers must connect to it first.
 	restartGrace = 10 * time.Second
 	// claimPatience is how long a queue waits for the claims of a consumer that has returned.
 	claimPatience = 10 * time.Second
@@ -132,6 +132,22 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 		r.absent = k.bindings[b.id]
 	}
 	return r, nil
+}
+
+// endFormerSubscriber frees the unshared durable subscription that a broker link asks for, if an earlier process of the same router still
+// has it over a path that has not timed out yet.
+func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient, topic string) {
+	n := k.findDurable(client, a.Source)
+	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
+		return
+	}
+	asker, _ := queuelink.ParseBinding(a.Properties)
+	for l := range n.receivers {
+		if b := l.binding; b != nil && b.router.id == asker.Router && b.router.process < asker.Process {
+			l.end = clientLost
+			l.detachWithError(k, errReplaced)
+		}
+	}
 }
 
 // keptNode returns the node that the binding has kept alive, or nil.
@@ -277,16 +293,23 @@ func (b *binding) end(k *core) {
 
 // routerConnected starts the time in which absent bindings must return.
 func (k *core) routerConnected() {
-	grace := queuelink.ConsumerGrace
-	if k.opts.Store == nil && !k.hasJoined {
-		grace = restartGrace
-	}
-	k.hasJoined = true
 	for b := range k.waiting {
 		if b.awaitUntil == 0 {
-			b.startTimers(k, grace)
+			b.startTimers(k, k.graceFor(b.router.id))
 		}
 	}
+	k.hasJoined = true
+}
+
+// graceFor returns how long the consumers of a router have to return after the broker's own router has connected.
+func (k *core) graceFor(router string) time.Duration {
+	switch {
+	case k.hasJoined || k.opts.KnownRouters[router]:
+		return queuelink.ConsumerGrace
+	case k.opts.Store == nil:
+		return restartGrace
+	}
+	return max(queuelink.ConsumerGrace, restartGrace-time.Since(k.opts.RouterStarted))
 }
 
 // noteRouter stops waiting for the consumers of a router's earlier processes.
@@ -305,16 +328,24 @@ func (k *core) noteRouter(r routerProcess) {
 // expireBindings ends the waits whose time is over.
 func (k *core) expireBindings() {
 	clear(k.returned)
+	ended := 0
 	for b := range k.waiting {
 		switch {
 		case b.link == nil && b.n.q.Gone():
 			b.end(k)
 		case b.awaitUntil == 0:
 		case b.link == nil && k.ticks >= b.keepUntil:
+			if b.creates || (b.n.isAbandoned() && b.n.absent == 1) {
+				ended++
+			}
 			b.end(k)
 		case k.ticks >= b.awaitUntil:
 			b.giveUpWaiting(k)
 		}
+	}
+	if ended > 0 {
+		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
+			"their clients' routers have been away for %v", ended, queuelink.NodeGrace)
 	}
 }
 
@@ -331,6 +362,18 @@ func (n *node) awaitClaims(k *core) {
 // isAbandoned reports whether n is a non-durable subscription that only waits for a lost link. It does not stop publishers.
 func (n *node) isAbandoned() bool {
 	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && n.subscription != nil && !n.q.Definition.Subscription.Durable
+}
+
+// mayMiss reports whether the full subscription n misses a message instead of refusing it. An abandoned one warns once for each absence.
+func (n *node) mayMiss(k *core, topic *node) bool {
+	if topic.q.Definition.Topic.Drop {
+		return true
+	}
+	if s := n.subscription; n.isAbandoned() && !s.hasMissed {
+		s.hasMissed = true
+		k.opts.Logf("a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
+	}
+	return n.isAbandoned()
 }
 
 // offerResumption adds to the answer to a link that it can be resumed, and reports whether that fits. n is a consumer's queue, or nil.

@@ -30,6 +30,7 @@ type subscription struct {
 	selector  *selector.Selector // nil = every message matches
 	stopped   bool               // counted in topic.stopped
 	storing   bool               // its declaration is not committed yet
+	hasMissed bool               // see mayMiss
 	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has one
 	resumedBy *amqp.Link         // the latest direct link that attached without a source, until the subscription is idle
 	createdBy string             // the Attempt of the attach that created it, until another link attaches; it is not stored
@@ -150,7 +151,7 @@ func (n *node) serviceSubscription(k *core) {
 	}
 	s.setStopped(stopped)
 	if len(n.receivers) > 0 || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
-		s.idleSince = 0
+		s.idleSince, s.hasMissed = 0, false
 		s.stopExpiry()
 		return
 	}

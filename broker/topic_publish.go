@@ -28,7 +28,7 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 			continue
 		}
 		s.q.CountRefusal()
-		if !n.q.Definition.Topic.Drop && !s.isAbandoned() {
+		if !s.mayMiss(k, n) {
 			k.updateCharges(takers)
 			return e
 		}
@@ -251,7 +251,7 @@ func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *am
 		}
 		if e := n.errNoSpace(k, &p.m, count, size); e != nil {
 			n.q.CountRefusal()
-			if p.n.q.Definition.Topic.Drop || n.isAbandoned() {
+			if n.mayMiss(k, p.n) {
 				continue
 			}
 			return e

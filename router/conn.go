@@ -372,7 +372,8 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	}
 	var lost []*amqp.Session
 	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
-	c.out.closingCleanly = cl.Error == nil || (c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown)
+	c.out.peerStopped = cl.Error != nil && c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown
+	c.out.closingCleanly = cl.Error == nil || c.out.peerStopped
 	for _, s := range lost {
 		e.closeSessionLinks(s)
 	}

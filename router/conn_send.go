@@ -37,6 +37,7 @@ type lockedConn struct {
 	streams           streamLinks                // to another router
 	peerLinkCounts    [tallies]int               // the peer's links that count towards its limits
 	leaving           bool                       // the peer's senders get no more credit
+	peerStopped       bool                       // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                       // the peer ended a session when asked to drain a link
 	stallWatch        []*outLink                 // links to check for a stall
 	unresponsiveWatch []*outLink                 // links to check for an unresponsive consumer

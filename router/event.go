@@ -38,7 +38,7 @@ type Event struct {
 // thousand times a second do not hide the loss of a router.
 var eventGroupOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
-	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, SlowConsumer: 1,
+	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, MessagesDropped: 1, SlowConsumer: 1,
 	ConnectionFailed: 2, ConnectorFailed: 2, LinkDetached: 2,
 	RouterReached: 3, RouterLost: 3, DuplicateRouter: 3,
 	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4, TopicBypassed: 4, ConsumerNotResumed: 4,

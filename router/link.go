@@ -244,13 +244,15 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 			it.stream.dead = true
 			c.dropChunks(it.stream, b)
 		}
-		if it.started && it.copy != nil && !out.presettles {
-			if out.sess.out.Get(it.copy.id) == it.copy {
-				out.removeUnsettled(it.copy)
-				it.copy.noteAbandoned()
-			} else {
-				it.copy = nil // settled while it was being sent
-			}
+		switch {
+		case !it.started || it.copy == nil:
+		case out.presettles:
+			it.copy.withdrawOutcome()
+		case out.sess.out.Get(it.copy.id) == it.copy:
+			out.removeUnsettled(it.copy)
+			it.copy.noteAbandoned()
+		default:
+			it.copy = nil // settled while it was being sent
 		}
 		if it.copy == nil && !it.settled {
 			continue

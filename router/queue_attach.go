@@ -35,11 +35,14 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	b.serial++
 	x.serial, x.feedsClient = b.serial, !b.isSender()
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
-	named := queuelink.Binding{
-		LinkID: queuelink.LinkID{Binding: b.id, Serial: x.serial}, Generation: b.generation,
-		Router: b.r.opts.ID, Process: uint64(b.r.start.UnixNano()), Claims: x.announced, Leaving: x.leaving,
-	}
+	named := b.r.nameBinding(b.id)
+	named.Serial, named.Generation, named.Claims, named.Leaving, named.Moved = x.serial, b.generation, x.announced, x.leaving, b.moved
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
+}
+
+// nameBinding returns the link property for a binding of this process.
+func (r *core) nameBinding(id string) *queuelink.Binding {
+	return &queuelink.Binding{LinkID: queuelink.LinkID{Binding: id}, Router: r.opts.ID, Process: uint64(r.start.UnixNano())}
 }
 
 // plainAttach returns the attach frame for a sender to host that creates nothing.

@@ -48,6 +48,7 @@ type queueBinding struct {
 	leavingState
 	subscriberState
 	host      queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
+	moved     bool            // the creator has had another host
 	anonymous *anonymousRoute // of an anonymous sender
 	leftLinks []*brokerLink   // the links that such a binding had when it closed; see shardLinks
 }
@@ -229,7 +230,10 @@ func (b *queueBinding) close() {
 		})
 	}
 	if b.pendingAttach = nil; stays {
-		b.departure = r.after(queuelink.NodeGrace, b.finishClose)
+		b.departure = r.after(queuelink.NodeGrace, func() {
+			b.setRefusal(b.errExpired())
+			b.finishClose()
+		})
 		b.reconcile()
 	} else {
 		b.finishClose()

@@ -61,7 +61,8 @@ type brokerLink struct {
 	answer       *amqp.Attach    // the broker's, until the link is in service
 	claiming     *claimLink      // set until its claims are answered
 	inquiry      *inquiry        // about a sender's link that was lost
-	clientRouter string          // at a relay
+	clientRouter string          // see queuelink.Binding
+	moved        bool            // likewise
 	farewell     *amqp.Error     // for its detach; nil = the client has ended the link, or the queue has moved
 }
 
@@ -84,17 +85,15 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	}
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
 	x.creates = to.o.Broker != "" && isTemporaryNode(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
-	if b.Kind == bindstate.Relay {
-		named, _ := queuelink.ParseBinding(a.Properties)
-		x.clientRouter = named.Router
-	} else {
+	if b.Kind != bindstate.Relay {
 		b.nameInAttach(x, a)
 	}
-	link, err := r.attachToBroker(to, b.client.sess, a, x)
-	if named, ok := queuelink.ParseBinding(a.Properties); err == errAttachTooLong && ok && !named.Leaving {
-		a.Properties, a.DesiredCapabilities = queuelink.WithoutBinding(a.Properties), nil // it may fit without resumption
-		link, err = r.attachToBroker(to, b.client.sess, a, x)
+	if b.isClosed() {
+		r.queues.lastLeaving = time.Now()
 	}
+	named, _ := queuelink.ParseBinding(a.Properties)
+	x.clientRouter, x.moved = named.Router, named.Moved
+	link, err := r.attachToBroker(to, b.client.sess, a, x)
 	if err != nil {
 		b.linkFailed(err)
 		return
@@ -120,6 +119,12 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 	a.Name = brokerLinkPrefix + RandomName()
 	var chosen *session
 	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
+		if !s.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
+			if named, _ := queuelink.ParseBinding(a.Properties); named.Leaving {
+				return nil, errAttachSize
+			}
+			a.Properties, a.DesiredCapabilities = queuelink.WithoutBinding(a.Properties), nil
+		}
 		chosen, err = s.brokerSession(near)
 		return chosen, err
 	}, a, owner)
@@ -284,6 +289,9 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	x.detach()
 	switch {
 	case retired:
+	case x.leaving && !mayPass(err): // other shards may still need their claims
+		b.visited = append(b.visited, x.host)
+		b.reconcile()
 	case b.isClosed():
 		b.linkFailed(err)
 	case b.subscribing.awaitsReplacement(x.host, err):

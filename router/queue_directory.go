@@ -42,12 +42,14 @@ type queueDirectory struct {
 	confirmations map[string]chan<- directory.Confirmation // by wave
 	inferences    map[string]*inference                    // by queue name
 
-	bindings map[string]map[*queueBinding]struct{} // by queue name
-	controls map[*controlLink]struct{}
-	requests map[*brokerRequest]struct{} // those that wait for an answer
-	graces   map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
-	lostAt   map[queuelink.Host]int64    // when hosts went offline, on the router's clock; see offlineFor
-	created  map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
+	bindings  map[string]map[*queueBinding]struct{} // by queue name
+	controls  map[*controlLink]struct{}
+	requests  map[*brokerRequest]struct{} // those that wait for an answer
+	graces    map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
+	changedAt map[queuelink.Host]int64    // when hosts went offline or came online, on the router's clock
+	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
+
+	lastLeaving time.Time // when a broker link was last attached for a client that has left
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -62,7 +64,7 @@ func (d *queueDirectory) init(r *core) {
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
-	d.merges, d.graces, d.lostAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
+	d.merges, d.graces, d.changedAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
 }
 

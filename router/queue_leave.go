@@ -22,15 +22,20 @@ type leavingState struct {
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
-// startFlushing reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave half of the
-// memory to clients that are connected.
+// startFlushing reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave a part of the
+// memory's reserve to clients that are connected.
 func (b *queueBinding) startFlushing() bool {
 	if b.kept == nil || b.Kind == bindstate.Creator || !b.usesBrokerLinks() || !b.client.removed || b.r.stopping.Load() {
 		return false
 	}
 	s := b.client.conn.lock()
 	defer s.unlock()
-	if b.kept.refusal != nil || b.kept.last == nil || !b.r.budget.HalfFree(flushOverhead) {
+	if b.kept.refusal != nil || b.kept.last == nil {
+		return false
+	}
+	if !b.r.budget.HalfOfReserveFree() {
+		b.kept.refusal = errNotKept
+		b.kept.requestResend()
 		return false
 	}
 	s.chargeKept(b.kept.last, flushOverhead)
@@ -97,6 +102,7 @@ func (x *brokerLink) awaitConfirmation() bool {
 		case len(x.claims) == 0, b.State == bindstate.Closed:
 			return false
 		case !b.isClosed(): // the queue has moved
+			b.generation++
 			b.lost = append(b.lost, x)
 			return false
 		}
@@ -130,6 +136,7 @@ func (k *closingLink) end(err *amqp.Error) {
 	}
 	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(other *closingLink) bool { return other == k })
 	if err != nil {
+		b.generation++ // the broker may still have the link
 		b.lost = append(b.lost, x)
 		b.visited = slices.DeleteFunc(b.visited, func(h queuelink.Host) bool { return h == x.host })
 	}
@@ -159,7 +166,8 @@ func (b *queueBinding) continueLeaving() {
 			x.abandon(err)
 		}
 	}
-	needed := q != nil && len(b.lost) > 0 && !b.isSender()
+	unvisited := slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) })
+	needed := q != nil && len(b.lost) > 0 && !b.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || b.awaitsHost())
 	if b.Kind == bindstate.Creator {
 		needed = len(b.visited) == 0
 	}
@@ -169,5 +177,5 @@ func (b *queueBinding) continueLeaving() {
 		}
 		return
 	}
-	b.attachTo(slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }))
+	b.attachTo(unvisited)
 }

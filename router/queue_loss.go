@@ -69,6 +69,15 @@ func (b *queueBinding) forgetLoss(x *brokerLink) {
 	b.lost = slices.DeleteFunc(b.lost, func(y *brokerLink) bool { return y == x })
 }
 
+// noteFailure tells the operator about messages whose fate the client cannot be told.
+func (b *queueBinding) noteFailure(what string, count int, why string) {
+	c := b.client.conn
+	b.r.NoteFailure(Failure{
+		What: what, Address: b.name, Count: uint64(count), Reason: why,
+		Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User,
+	})
+}
+
 // reviewLosses continues with the deliveries of lost links after the binding's links or hosts have changed.
 func (b *queueBinding) reviewLosses() {
 	switch {
@@ -115,7 +124,7 @@ func (x *brokerLink) endRelay() {
 	r, near := x.binding.r, x.binding.client
 	s := near.conn.lock()
 	detached, err := near.peerDetached, near.peerError
-	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && s.dead && !s.leaving && !r.stopping.Load()
+	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && (s.dead || s.peerStopped) && !s.leaving && !r.stopping.Load()
 	s.unlock()
 	switch {
 	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):

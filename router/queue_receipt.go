@@ -129,10 +129,15 @@ func (out *outLink) abortStarted(it *queuedDelivery) {
 		if out.sess.out.Get(st.id) == st {
 			out.removeUnsettled(st)
 		}
-	case st.source() != nil && st.source().feedsClient: // undo noteReceipt
-		if x := st.source(); len(x.outcomes) > x.stored {
-			x.outcomes = x.outcomes[:len(x.outcomes)-1]
-		}
+	default:
+		st.withdrawOutcome()
+	}
+}
+
+// withdrawOutcome undoes noteReceipt for a presettled delivery that the client has not had whole.
+func (st *deliveryCopy) withdrawOutcome() {
+	if x := st.source(); x != nil && x.feedsClient && len(x.outcomes) > x.stored {
+		x.outcomes = x.outcomes[:len(x.outcomes)-1]
 	}
 }
 

@@ -23,7 +23,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 		if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
+			l.conn.lock()
 			l.in.sizeLimit = math.MaxInt
+			l.conn.unlock()
 		}
 		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
 	} else {

@@ -28,6 +28,9 @@ func (b *queueBinding) resend() {
 			c.updateCredit(s.in)
 		}
 	})
+	if p.dropped > 0 {
+		b.noteFailure(MessagesDropped, p.dropped, p.dropReason)
+	}
 	for _, x := range b.lost {
 		if !slices.Contains(p.awaited, x) {
 			x.endInquiry()
@@ -73,6 +76,9 @@ type resendPass struct {
 	sent     bool
 	enlisted bool  // a transaction has got its message
 	expiry   int64 // when the next message has waited too long; 0 = none waits
+
+	dropped    int // refused messages whose sender gets no outcome
+	dropReason string
 }
 
 // settle ends the messages that will not be sent, and finds out whether the others may be.
@@ -150,16 +156,25 @@ func (p *resendPass) checkWaiting(k *keptMessage) {
 		p.r.countMemoryRefusal()
 		p.refuse(k, errNotKept)
 	case p.hasExpired(k):
-		p.refuse(k, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"the message was not stored: the queue or topic %q has been unavailable for %v", b.name, queuelink.SendPatience)})
+		p.refuse(k, b.errExpired())
 	}
+}
+
+func (b *queueBinding) errExpired() *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+		"the message was not stored: the queue or topic %q has been unavailable for %v", b.name, queuelink.SendPatience)}
 }
 
 var errNotKept = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the message was not stored: its queue was unavailable, and the router's messageMemory did not allow it to wait"}
 
 // refuse ends a message that no broker has.
-func (p *resendPass) refuse(k *keptMessage, why *amqp.Error) { p.end(k, k.buffer.in.refusalOf(why)) }
+func (p *resendPass) refuse(k *keptMessage, why *amqp.Error) {
+	if k.d == nil {
+		p.dropped, p.dropReason = p.dropped+1, why.Description
+	}
+	p.end(k, k.buffer.in.refusalOf(why))
+}
 
 // refusalOf returns the outcome for a message that cannot wait for its queue.
 func (in *inLink) refusalOf(why *amqp.Error) amqp.Raw {

@@ -35,7 +35,8 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	}
 	switch {
 	case b.State == bindstate.Closed:
-	case b.State == bindstate.Leaving && !isOutage(err):
+	case b.State == bindstate.Leaving && !mayPass(err):
+		b.setRefusal(err)
 		b.finishClose()
 	case b.Kind == bindstate.Relay:
 		b.fail(err)
@@ -66,8 +67,19 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && time.Since(b.missingSince) < creatorPatience && (b.hadOutage || b.hasLocalCreator())
 	}
+	if isLinkLimit(err) { // the links of clients that have left may count for the moment
+		return b.pendingAttach == nil && time.Since(b.r.queues.lastLeaving) < 2*maxBrokerLinkBackoff
+	}
 	return isOutage(err)
 }
+
+// isLinkLimit reports whether an interior router has refused a link because this edge router has too many.
+func isLinkLimit(err *amqp.Error) bool {
+	return err.Condition == errTooManyLinks.Condition && err.Description == errTooManyLinks.Description
+}
+
+// mayPass reports whether a binding in the state Leaving attaches again after err.
+func mayPass(err *amqp.Error) bool { return isOutage(err) || isLinkLimit(err) }
 
 // isOutage reports whether a broker link has ended with an error that may pass. err may be nil.
 func isOutage(err *amqp.Error) bool {

@@ -169,7 +169,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
-			Properties: asker.Properties(client.conn.quotaUser())}
+			Properties: r.nameBinding(RandomName()).AddTo(asker.Properties(client.conn.quotaUser()))}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {

@@ -24,7 +24,7 @@ func (d *queueDirectory) temporaryNode(name string) *directory.Name {
 		return nil
 	}
 	hosts := slices.Collect(maps.Keys(d.movedTemporaries[name]))
-	if last := d.lastHosts[name]; len(hosts) == 0 && last != nil {
+	if last := d.lastHosts[name]; len(hosts) == 0 && last != nil && !d.names.IsOfEarlierRelease(first) {
 		hosts = d.hostsInPlaceOf(last.host)
 	} else if len(hosts) == 0 {
 		hosts = d.hostsInPlaceOf(first)
@@ -39,7 +39,8 @@ type lastHost struct {
 }
 
 // noteLastHost keeps the links of a temporary node with a host that may only be restarting, for as long as the creator would wait. The
-// node's first host may still have an earlier instance, which nobody reads.
+// node's first host may still have an earlier instance, which nobody reads. A host of an earlier release has none, and does not advertise
+// a node that returns to it.
 func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 	if earlier := d.lastHosts[name]; earlier != nil {
 		earlier.expiry.Stop()
@@ -49,6 +50,11 @@ func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 		d.changed[name] = struct{}{}
 		d.scheduleReconcile()
 	})}
+}
+
+// hasMoved reports whether a temporary node has a record, or has just had one.
+func (d *queueDirectory) hasMoved(name string) bool {
+	return len(d.movedTemporaries[name]) > 0 || d.lastHosts[name] != nil
 }
 
 func isTemporaryNode(name string) bool {
@@ -98,20 +104,26 @@ func (d *queueDirectory) hostsInPlaceOf(host queuelink.Host) []queuelink.Host {
 	return slices.DeleteFunc(d.names.FellowMembers(host), func(h queuelink.Host) bool { return d.route(h) == nil })
 }
 
-// noteReachable records when a host goes offline. It must precede [directory.Directory.SetReachable].
+// noteReachable records when a host goes offline or comes online. It must precede [directory.Directory.SetReachable].
 func (d *queueDirectory) noteReachable(host queuelink.Host, reachable bool) {
 	now := d.r.now()
-	if !reachable && d.names.IsReachable(host) {
-		maps.DeleteFunc(d.lostAt, func(_ queuelink.Host, at int64) bool { return now-at > int64(queuelink.NodeGrace) })
-		d.lostAt[host] = now
+	if reachable != d.names.IsReachable(host) {
+		maps.DeleteFunc(d.changedAt, func(_ queuelink.Host, at int64) bool { return now-at > int64(queuelink.NodeGrace) })
+		d.changedAt[host] = now
 	}
+}
+
+// mayBeOlderLeader reports whether an online host may have just become a cluster's leader. Members of earlier releases do not say to which
+// cluster they belong.
+func (d *queueDirectory) mayBeOlderLeader(host queuelink.Host) bool {
+	return d.names.IsOfEarlierRelease(host) && d.r.now()-d.changedAt[host] < int64(hostPatience)
 }
 
 // offlineFor returns for how long a host and its cluster have been offline, or a time above queuelink.NodeGrace.
 func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
-	since := d.lostAt[host]
+	since := d.changedAt[host]
 	for _, member := range d.names.FellowMembers(host) {
-		since = max(since, d.lostAt[member])
+		since = max(since, d.changedAt[member])
 	}
 	return time.Duration(d.r.now() - since)
 }
@@ -119,14 +131,17 @@ func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
 // hostPatience is how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker.
 const hostPatience = 10 * time.Second
 
-// reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one.
+// reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one. It
+// does not wait for a broker that has not kept it.
 func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
 	hosts := d.hostsInPlaceOf(b.host)
-	if nearest := d.nearestHost(); len(hosts) == 0 && nearest != "" && b.hasWaitedFor(b.host, hostPatience) {
+	nearest := d.nearestHost()
+	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, hostPatience)) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {
+		b.moved = b.moved || b.host != hosts[0]
 		b.host, hosts = hosts[0], hosts[:1]
 	}
 	b.useBrokerLinks(hosts)
@@ -149,8 +164,7 @@ func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) boo
 func (b *queueBinding) hasVanished(q *directory.Name) bool {
 	d := &b.r.queues
 	first, _, temporary := queuelink.ParseTemporaryName(b.name)
-	moved := len(d.movedTemporaries[b.name]) > 0 || d.lastHosts[b.name] != nil
-	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || moved {
+	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || d.hasMoved(b.name) {
 		return false
 	}
 	return d.nearestHost() != "" && b.hasWaitedFor(first, queuelink.NodeGrace)
@@ -171,17 +185,17 @@ func (b *queueBinding) awaitsLocalCreator() bool {
 // its address, like the autolink of a waypoint. It serves routers without a directory.
 type temporaryInlet struct {
 	r      *core
-	record queuelink.Record // advertised if the node is not at the host that its name states
+	record queuelink.Record // advertised if the node has moved
 	hold   *AddressHold
 	link   *Link // nil once it has ended
 }
 
 // openInlet holds the address of a temporary node that was created through x, and attaches the inlet's link to it. It advertises
-// the node if that is not at the host that its name states. It runs at the host's router. If the attach fails, the inlet has no
+// the node if that has ever left the host that its name states. It runs at the host's router. If the attach fails, the inlet has no
 // link.
 func (r *core) openInlet(x *brokerLink) *temporaryInlet {
 	t := &temporaryInlet{r: r, record: queuelink.Record{Kind: queuelink.Live, Host: x.host, Name: x.queue}}
-	if first, _, _ := queuelink.ParseTemporaryName(x.queue); first != x.host {
+	if first, _, _ := queuelink.ParseTemporaryName(x.queue); first != x.host || x.moved || r.queues.hasMoved(x.queue) {
 		r.queues.setOrigin(t.record, recordOrigin{}, true)
 	}
 	k := &Core{r}

@@ -24,6 +24,7 @@ const clusterCacheSize = 64 << 20
 // connected to the router like a standalone one.
 func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) error {
 	m := &embeddedBroker{changing: make(chan struct{}, 1)}
+	o.RouterStarted = time.Now()
 	opt := cluster.Options{
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
@@ -130,6 +131,10 @@ func notLeaderError(name string, s cluster.Status) error {
 // leadership term. It then closes the broker. If the broker cannot be opened, it logs the error and closes t.
 func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term) {
 	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
+	o.KnownRouters = map[string]bool{}
+	for _, n := range s.router.Nodes() {
+		o.KnownRouters[n.ID] = true
+	}
 	m.changing <- struct{}{}
 	b, err := broker.New(o)
 	if err != nil {

@@ -41,7 +41,7 @@ func (q *Queue) pruneOffers() {
 }
 
 // Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets them. It returns nil if the queue
-// no longer uses offers.
+// no longer uses offers. It omits suspect messages: they stay marked in any case, and must remain available for a [Claim].
 func (q *Queue) Unclaimed() []Seq {
 	q.pruneOffers()
 	seqs := q.offers
@@ -49,7 +49,10 @@ func (q *Queue) Unclaimed() []Seq {
 	if !q.Offers() {
 		return nil
 	}
-	return seqs
+	return slices.DeleteFunc(seqs, func(s Seq) bool {
+		b, i := q.index.find(s)
+		return b.entries[i].suspect() > 0
+	})
 }
 
 // OfferComing appends offers for messages whose Enqueue is not applied yet, as far as credit remains after the older messages.

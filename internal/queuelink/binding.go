@@ -37,6 +37,7 @@ type Binding struct {
 	Process    uint64 // differs for each start of that router
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only completes its outcomes, and creates nothing
+	Moved      bool   // the temporary node that the link creates has been at another host
 }
 
 const (
@@ -46,7 +47,7 @@ const (
 
 // AddTo returns link properties with the binding added.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertyBinding, amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving})
+	return withProperty(properties, propertyBinding, amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved})
 }
 
 // WithoutBinding undoes [Binding.AddTo].
@@ -62,7 +63,7 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	f := propertyFields(properties, propertyBinding)
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
-	b.Claims, b.Leaving = field[bool](f, 5), field[bool](f, 6)
+	b.Claims, b.Leaving, b.Moved = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7)
 	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {
 		return Binding{}, false
 	}

@@ -11,7 +11,7 @@ import (
 func TestResumePropertiesShareOneMap(t *testing.T) {
 	store, inquiry := Store{"store", []string{"x", "y"}}, Inquiry{LinkID{"lost", 4}, "former store"}
 	for _, binding := range []Binding{
-		{LinkID: LinkID{"id", 1}, Generation: 2, Router: "R", Process: 3, Claims: true},
+		{LinkID: LinkID{"id", 1}, Generation: 2, Router: "R", Process: 3, Claims: true, Moved: true},
 		{LinkID: LinkID{strings.Repeat("i", maxBindingText), 0}, Router: strings.Repeat("r", maxBindingText), Leaving: true},
 	} {
 		properties := WithEnqueued(inquiry.AddTo(store.AddTo(binding.AddTo(nil))), &Numbers{})

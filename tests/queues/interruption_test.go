@@ -2,7 +2,9 @@ package queues
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -53,7 +55,10 @@ var interruptions = map[string]func(t *simulation, sections []string) interrupti
 // forInterruptions runs a simulated subtest for each of the named interruptions.
 func forInterruptions(t *testing.T, names, sections []string, test func(*simulation, interruption)) {
 	for _, name := range names {
-		simulated(t, name, func(t *simulation) { test(t, interruptions[name](t, slices.Clone(sections))) })
+		simulated(t, name, func(t *simulation) {
+			t.diskLatency = 5 * time.Millisecond
+			test(t, interruptions[name](t, slices.Clone(sections)))
+		})
 	}
 }
 
@@ -118,5 +123,14 @@ func (t *simulation) watchFor(text string) (await func()) {
 		case <-time.After(time.Minute):
 			t.Fatalf("no router has sent %q", text)
 		}
+	}
+}
+
+// expectEvent checks that a router has recorded an event whose reason contains the text.
+func expectEvent(t *simulation, at *router, what, text string) {
+	t.Helper()
+	events := at.query(t, "event", "what", "reason")
+	if !slices.ContainsFunc(events, func(e attributes) bool { return e["what"] == what && strings.Contains(fmt.Sprint(e["reason"]), text) }) {
+		t.Errorf("the events are %v, want %q with %q", events, what, text)
 	}
 }

@@ -117,3 +117,33 @@ func TestClosedSendersLeaveMemoryToOthers(t *testing.T) {
 		sent.expectOutcome(amqp.CodeAccepted)
 	})
 }
+
+// The backlog takes more than half of messageMemory.
+func TestClosedSenderKeepsItsBacklog(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const count = 90
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "16M"})
+		p := access.connect(t).sender(anonymous, "q")
+		killAndWait(host)
+		for range count {
+			p.send(durable(largeBody(100_000)), presettled)
+		}
+		p.conn.close()
+		start(host)
+		host.agent(t).await("queue", "q", attributes{"msgDepth": count})
+	})
+}
+
+func TestDroppedMessagesOfAClosedSenderAreReported(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		p := access.connect(t).sender(anonymous, "q")
+		killAndWait(host)
+		p.send(number(0))
+		p.conn.close()
+		time.Sleep(65 * time.Second)
+		expectEvent(t, access, "messages dropped", "unavailable for 1m0s")
+	})
+}

@@ -11,18 +11,24 @@ import (
 
 // These tests cover resumption within the limits of a connection (QUEUE 9.1).
 
+// startLimitedEdge starts a hub with the queue "q", and an edge router whose user group has the given limits.
+func startLimitedEdge(t *simulation, limits string) (hub, site *router) {
+	hub = interior(t, "H", storeSection(t), queueSection("q"), section("policy", attributes{"enableVhostPolicy": "yes"}),
+		routerVhost("$default", `"sources": "*", "targets": "*"`),
+		routerVhost("sites", `"sources": "*", "targets": "*", `+limits))
+	site = edge(t, "E")
+	site.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "sites"}))
+	start(hub, site)
+	site.awaitOnline(hub)
+	return hub, site
+}
+
 // The claims are larger than maxMessageSize, and the clients use all of maxSenders.
 func TestEdgeRouterResumesWithinItsPolicy(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		const held, senders = 200, 8
-		hub := interior(t, "H", storeSection(t), queueSection("q"), section("policy", attributes{"enableVhostPolicy": "yes"}),
-			routerVhost("$default", `"sources": "*", "targets": "*"`),
-			routerVhost("sites", `"sources": "*", "targets": "*", "maxMessageSize": 2000, "maxSenders": 8`))
-		site := edge(t, "E")
-		site.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "sites"}))
-		start(hub, site)
-		site.awaitOnline(hub)
+		hub, site := startLimitedEdge(t, `"maxMessageSize": 2000, "maxSenders": 8`)
 		hub.publish("q", numbers(0, held)...)
 		s := site.connect(t)
 		consumer := s.receiver("q")
@@ -56,12 +62,12 @@ func TestEdgeRouterResumesWithinItsPolicy(t *testing.T) {
 }
 
 // The attach of the broker link fits only without the binding, at the client's router or at a relay.
-func TestLongNamePassesSmallFrames(t *testing.T) {
+func TestLongClientIDPassesSmallFrames(t *testing.T) {
 	t.Parallel()
 	for _, small := range []string{"A", "B"} {
 		simulated(t, small, func(t *simulation) {
-			name := strings.Repeat("q", 370)
-			host, transit, access := interior(t, "A", storeSection(t), queueSection("q"), queueSection(name)), interior(t, "B"), interior(t, "X")
+			const name = "news"
+			host, transit, access := interior(t, "A", storeSection(t), queueSection("q"), topicSection(name)), interior(t, "B"), interior(t, "X")
 			for from, to := range map[*router]*router{transit: host, access: transit} {
 				settings := attributes{"role": "inter-router"}
 				if to.id == small {
@@ -71,13 +77,81 @@ func TestLongNamePassesSmallFrames(t *testing.T) {
 			}
 			start(host, transit, access)
 			awaitQueue(t, access.clients, "q")
-			consumer := access.connect(t).receiver(name)
+			consumer := dialAs(t, access.clients, strings.Repeat("c", 240)).session().receiver(name, durableSubscriber("sub"))
 			access.publish(name, "before")
 			accept(consumer.fetch("before"))
-			host.agent(t).await("queue", name, attributes{"msgDepth": 0})
+			consumer.expectOnly() // the drain follows the outcome
 			t.network.Reset(simnet.Around(transit.id))
 			access.publish(name, "after")
 			consumer.fetch("after")
 		})
 	}
+}
+
+// Short-lived senders leave messages during the outage. The clients never have more than two senders at a time.
+func TestClosedSendersFlushWithinMaxSenders(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const closed = 20
+		hub, site := startLimitedEdge(t, `"maxSenders": 8`)
+		stays := site.connect(t).sender(named, "q")
+		stays.awaitCredit()
+		killAndWait(hub)
+		for n := range closed {
+			p := site.connect(t).sender(anonymous, "q")
+			p.send(number(n), presettled)
+			p.conn.close()
+		}
+		start(hub)
+		stays.put(number(closed))
+		hub.agent(t).await("queue", "q", attributes{"msgDepth": closed + 1})
+	})
+}
+
+// Each consumer is replaced during the outage, so the clients' number of receivers does not grow.
+func TestClosedConsumersLeaveWithinMaxReceivers(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, site := startLimitedEdge(t, `"maxReceivers": 20`)
+		hub.publish("q", numbers(0, 14)...)
+		var consumers []*receiver
+		var held []*delivery
+		for _, body := range numbers(0, 14) {
+			r := site.connect(t).receiver("q")
+			consumers, held = append(consumers, r), append(held, r.fetch(body))
+		}
+		killAndWait(hub)
+		for i, r := range consumers {
+			accept(held[i])
+			r.conn.close()
+			consumers[i] = site.connect(t).receiver("q")
+		}
+		start(hub)
+		hub.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		for _, r := range consumers {
+			hub.publish("q", "after")
+			accept(r.fetch("after"))
+		}
+	})
+}
+
+// The long container id leaves no space for the binding, so the broker treats the link like one of an earlier release.
+func TestTemporaryQueueWithoutResumptionMovesAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first, second := interior(t, "A", storeSection(t), queueSection("a")), interior(t, "B", storeSection(t), queueSection("b"))
+		access := interior(t, "X").join(second)
+		access.connectTo(first.listen(attributes{"role": "inter-router", "maxFrameSize": 512}))
+		start(first, access)
+		access.awaitOnline(first)
+		address := dialAs(t, access.clients, strings.Repeat("c", 250)).session().temporary("temporary-queue")
+		start(second)
+		access.awaitOnline(second)
+		first.process.Terminate(t)
+		began := time.Now()
+		access.publish(address, "reply")
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("the send took %v, want at most 3s", took)
+		}
+	})
 }

@@ -118,3 +118,46 @@ func TestTransfersInQuickSuccession(t *testing.T) {
 		consumer.expectOnly()
 	})
 }
+
+// The record of the second broker stays for a while after that has stopped. The first broker may never see it.
+func TestTemporaryQueueReturnsToItsFirstBroker(t *testing.T) {
+	t.Parallel()
+	for name, overlap := range map[string]time.Duration{"overlap": 15 * time.Second, "no-overlap": 0} {
+		simulated(t, name, func(t *simulation) {
+			first, second := interior(t, "A", storeSection(t), queueSection("a")), interior(t, "B", storeSection(t), queueSection("b"))
+			access := interior(t, "X").join(first, second)
+			start(first, access)
+			access.awaitOnline(first)
+			s := access.connect(t)
+			address := s.temporary("temporary-queue")
+			start(second)
+			access.awaitOnline(second)
+			first.process.Terminate(t)
+			time.Sleep(15 * time.Second)
+			start(first)
+			time.Sleep(overlap)
+			second.process.Kill()
+			time.Sleep(11 * time.Second)
+			access.publish(address, "reply")
+			s.receiver(address).fetch("reply")
+		})
+	}
+}
+
+// QUEUE 9.2: the subscriber cannot be told, so the operator is.
+func TestLossesOfAnAbsentSubscriberAreReported(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "maxCount": 5}))
+		consumer := access.connect(t).receiver("news", subscriber)
+		heal := t.cutOff(access)
+		host.publish("news", numbers(0, 10)...)
+		expectEvent(t, host, "broker warning", `subscription to "news" is full`)
+		time.Sleep(65 * time.Second)
+		expectEvent(t, host, "broker warning", "deleted with their messages (count: 1)")
+		heal()
+		access.awaitOnline(host)
+		access.publish("news", "after")
+		consumer.fetch("after")
+	})
+}

@@ -27,6 +27,9 @@ func (b *Budget) Tight() bool { return b.Used.Load() > b.Limit.Load()/4 }
 // HalfFree reports whether half of the budget would be free after n more bytes.
 func (b *Budget) HalfFree(n int) bool { return b.Used.Load()+int64(n) <= b.Limit.Load()/2 }
 
+// HalfOfReserveFree reports whether half of the reserve for accounts within their share is free.
+func (b *Budget) HalfOfReserveFree() bool { return b.Used.Load() <= b.Limit.Load()/8*7 }
+
 // Share returns how many bytes an account may hold without being slowed down.
 func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 

@@ -1,0 +1,167 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/tests/internal/simnet"
+)
+
+// startTwoPaths connects access to the hosts through two transit routers. The broker links pass through the first one, because the
+// second starts only with startSpare.
+func startTwoPaths(t *simulation, access *router, hosts ...*router) (transit *router, startSpare func()) {
+	transit, spare := interior(t, "P").join(hosts...), interior(t, "Q").join(hosts...)
+	access.join(transit, spare)
+	start(hosts...)
+	start(transit, access)
+	time.Sleep(10 * time.Second) // until the routes are stable
+	return transit, func() {
+		start(spare)
+		time.Sleep(12 * time.Second)
+	}
+}
+
+// QUEUE 9.4: the claims arrive while the leader withdraws the offers of the lost link.
+func TestClaimsDoNotDependOnTheCommitTime(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = 10 * time.Millisecond
+		access := edge(t, "X")
+		transit, startSpare := startTwoPaths(t, access, newCluster(t, []string{queueSection("q")}).members...)
+		s := access.connect(t)
+		control, producer, consumer := s.controller(), s.sender(named, "q"), s.receiver("q")
+		producer.put(numbered(5)...)
+		consumer.grant(100)
+		held := consumer.expect(numbers(0, 5)...)
+		startSpare()
+		transit.process.Kill()
+		x := control.declare()
+		x.acknowledge(held[0])
+		x.post(producer, durable("result"))
+		x.commit()
+		accept(held[1:]...)
+		consumer.expect("result")
+		consumer.expectOnly()
+	})
+}
+
+// QUEUE 9.2: the edge router has a second uplink, so the rival must not get the messages of its consumer.
+func TestEdgeConsumerKeepsItsMessagesWhenItsUplinkFails(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*simulation, *router){
+		"kill":    func(_ *simulation, transit *router) { transit.process.Kill() },
+		"stop":    func(t *simulation, transit *router) { transit.process.Terminate(t) },
+		"drain":   func(_ *simulation, transit *router) { transit.process.(*simProcess).drain() },
+		"silence": func(t *simulation, transit *router) { t.Cleanup(t.network.Block(simnet.Around(transit.id))) },
+	} {
+		simulated(t, name, func(t *simulation) {
+			host, access := interior(t, "A", storeSection(t), queueSection("q")), edge(t, "X")
+			transit, startSpare := startTwoPaths(t, access, host)
+			consumer, rival := access.connect(t).receiver("q"), host.connect(t).receiver("q")
+			host.publish("q", "held")
+			held := consumer.fetch("held")
+			rival.grant(10)
+			startSpare()
+			fault(t, transit)
+			time.Sleep(25 * time.Second) // beyond the idle timeout
+			accept(held)
+			rival.expectOnly()
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		})
+	}
+}
+
+// QUEUE 9.2: the client acknowledges its message and detaches, as a polling consumer does.
+func TestAcknowledgementBeforeADetachSurvivesALostPath(t *testing.T) {
+	t.Parallel()
+	for delay := time.Duration(0); delay < 5*time.Millisecond; delay += time.Millisecond {
+		simulated(t, delay.String(), func(t *simulation) {
+			t.diskLatency = 2 * time.Millisecond
+			host, access := interior(t, "A", storeSection(t), queueSection("q")), edge(t, "X")
+			transit, startSpare := startTwoPaths(t, access, host)
+			s := access.connect(t)
+			consumer := s.receiver("q")
+			host.publish("q", "held")
+			held := consumer.fetch("held")
+			rival := host.connect(t).receiver("q")
+			rival.grant(10)
+			startSpare()
+			accept(held)
+			consumer.sendDetach()
+			time.Sleep(delay)
+			transit.process.Kill()
+			time.Sleep(10 * time.Second)
+			rival.expectOnly()
+		})
+	}
+}
+
+// QUEUE 9.5: the leader changes after the consumer's router has crashed.
+func TestMarkSurvivesALaterFailover(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"same-leader", "new-leader"} {
+		simulated(t, name, func(t *simulation) {
+			c, access := startClusterAndAccess(t, queueSection("q"))
+			access.connect(t).sender(named, "q").put(durable("held"))
+			access.connect(t).receiver("q").fetch("held")
+			access.process.Kill()
+			time.Sleep(5 * time.Second)
+			if name == "new-leader" {
+				c.failOver()
+			}
+			expectDeliveryCount(c.awaitLeader().connect(t).receiver("q").fetch("held"), 1)
+		})
+	}
+}
+
+// QUEUE 9.6: a restarted member becomes the leader before other routers have connected to its router again.
+func TestRestartedLeaderWaitsForConsumers(t *testing.T) {
+	t.Parallel()
+	for _, pause := range []time.Duration{50 * time.Millisecond, 5 * time.Second} {
+		simulated(t, pause.String(), func(t *simulation) {
+			c, access := startClusterAndAccess(t, queueSection("q"))
+			member := c.members[0] // It has no connectors.
+			for c.awaitLeader() != c.members[2] {
+				c.transferFrom(c.awaitLeader())
+			}
+			access.publish("q", "held")
+			held := access.connect(t).receiver("q").fetch("held")
+			member.process.Terminate(t)
+			start(member)
+			time.Sleep(pause)
+			c.transferFrom(c.members[2])
+			rival := member.connect(t).receiver("q")
+			rival.grant(10)
+			time.Sleep(15 * time.Second)
+			accept(held)
+			rival.expectOnly()
+		})
+	}
+}
+
+// QUEUE 9.2: the subscriber's edge router has ended, and it reconnects at once.
+func TestSubscriberIsNotLockedOutByItsFormerRouter(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"stop", "silent-restart"} {
+		simulated(t, name, func(t *simulation) {
+			host, access := interior(t, "A", storeSection(t), topicSection("news")), edge(t, "X")
+			transit, startSpare := startTwoPaths(t, access, host)
+			subscribe := func(at *router) *receiver {
+				return dialAs(t, at.clients, "alice").session().receiver("news", durableSubscriber("sub"))
+			}
+			first, next := subscribe(access), host
+			host.publish("news", "held")
+			first.fetch("held")
+			startSpare()
+			if name == "stop" {
+				access.process.Terminate(t)
+			} else {
+				t.Cleanup(t.network.Block(simnet.Around(transit.id)))
+				access.process.Kill()
+				start(access)
+				next = access
+			}
+			expectDeliveryCount(subscribe(next).fetch("held"), 1)
+		})
+	}
+}
