@@ -230,10 +230,7 @@ func (b *queueBinding) close() {
 		})
 	}
 	if b.pendingAttach = nil; stays {
-		b.departure = r.after(queuelink.NodeGrace, func() {
-			b.setRefusal(b.errExpired())
-			b.finishClose()
-		})
+		b.limitLeaving(true)
 		b.reconcile()
 	} else {
 		b.finishClose()

@@ -19,6 +19,20 @@ type leavingState struct {
 	flushing    bool // the sender has left messages that wait for their queue
 }
 
+// limitLeaving starts the time after which the binding gives up, unless that is running, or stops it.
+func (b *queueBinding) limitLeaving(limited bool) {
+	switch {
+	case limited && b.departure == nil:
+		b.departure = b.r.after(queuelink.NodeGrace, func() {
+			b.setRefusal(b.errExpired())
+			b.finishClose()
+		})
+	case !limited && b.departure != nil:
+		b.departure.Stop()
+		b.departure = nil
+	}
+}
+
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
@@ -166,6 +180,9 @@ func (b *queueBinding) continueLeaving() {
 			x.abandon(err)
 		}
 	}
+	if b.State == bindstate.Closed {
+		return
+	}
 	unvisited := slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) })
 	needed := q != nil && len(b.lost) > 0 && !b.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || b.awaitsHost())
 	if b.Kind == bindstate.Creator {
@@ -177,5 +194,7 @@ func (b *queueBinding) continueLeaving() {
 		}
 		return
 	}
+	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
+	b.limitLeaving(isTemporaryNode(b.name) || q.Offline(false) == nil)
 	b.attachTo(unvisited)
 }

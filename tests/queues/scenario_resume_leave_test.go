@@ -147,3 +147,17 @@ func TestDroppedMessagesOfAClosedSenderAreReported(t *testing.T) {
 		expectEvent(t, access, "messages dropped", "unavailable for 1m0s")
 	})
 }
+
+func TestLastOutcomesOutlastALongOutage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		r, held := holdThree(t, access)
+		host.process.Terminate(t)
+		accept(held[:2]...)
+		r.conn.close()
+		time.Sleep(15 * time.Minute)
+		start(host)
+		expectQueued(t, host, "2")
+	})
+}
