@@ -52,6 +52,9 @@ func (a *app) recordOutcome(s *history.Send, d *delivery) {
 		s.Result = history.Modified
 	case amqp.CodeRejected:
 		s.Result = history.Rejected
+		if o.rejectedWith("qd:send-in-doubt") {
+			s.Result = history.InDoubt
+		}
 		s.Reason = fmt.Sprint(o.err)
 	default:
 		s.Result = history.NoError

@@ -175,7 +175,8 @@ func (c *checker) consumed(r *Receipt) bool { return r.Txn == nil || c.tookEffec
 
 // checkSend checks the rules that concern one message alone.
 func (c *checker) checkSend(s *Send) {
-	if s.Result == Rejected && len(c.faultsBetween(s.Sent, s.Answered)) == 0 && s.To.Kind != Temporary {
+	needsFault := s.Result == InDoubt || (s.Result == Rejected && s.To.Kind != Temporary)
+	if needsFault && len(c.faultsBetween(s.Sent, s.Answered)) == 0 {
 		c.add(NeedlessRejection, s.Sent, s.Answered, s.ID, s)
 	}
 	receipts := c.receiptOf[s]

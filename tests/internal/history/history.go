@@ -65,6 +65,7 @@ const (
 	Released   Result = "released"
 	Modified   Result = "modified"
 	Rejected   Result = "rejected"
+	InDoubt    Result = "rejected as in doubt"      // it may be stored
 	NoError    Result = "returned without an error" // by a library that does not show the outcome
 	Committed  Result = "committed"
 	RolledBack Result = "rolled back although the application asked for a commit"
