@@ -119,6 +119,14 @@ func (c *checker) missedCreation(s *Send) bool {
 	return created > 0 && slices.ContainsFunc(c.faultsBetween(created, s.Sent), func(f *Fault) bool { return slices.Contains(f.CutOff, s.Router) })
 }
 
+// cutOffSinceCreation reports whether one fault has cut off the sender's router from before the destination's creation until the send.
+// An edge router then forwards the message like any other, and reports the loss of its uplink with the outcome modified.
+func (c *checker) cutOffSinceCreation(s *Send) bool {
+	return slices.ContainsFunc(c.faults, func(f *Fault) bool {
+		return f.Start < s.To.Created && s.Sent <= f.End && slices.Contains(f.CutOff, s.Router)
+	})
+}
+
 // mayLoseVolatile reports whether a temporary queue or a non-durable subscription may have lost its messages between two times: its broker
 // has lost its memory, or it was apart from its client for too long.
 func (c *checker) mayLoseVolatile(r *Reader, from, to Time) bool {
@@ -283,7 +291,7 @@ func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed boo
 		return AcceptedLost, s.confirmed()
 	case !s.confirmed() && !partial && !unaccepted:
 		return "", false
-	case s.result() == Released && c.missedCreation(s):
+	case s.result() == Released && c.missedCreation(s), s.result() == Modified && c.cutOffSinceCreation(s):
 		return "", false
 	case c.bypassed(s):
 		return TopicBypassed, r.Of.Kind == Topic

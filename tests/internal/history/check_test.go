@@ -81,6 +81,16 @@ func TestCheck(t *testing.T) {
 		s.send(Accepted)
 		s.receive(s.send(Accepted))
 	}
+	// The router "here" is cut off from second 2 to second 4.
+	modifiedAt := func(router string, sent Time) func(*script) {
+		return func(s *script) {
+			time.Sleep(2 * time.Second)
+			s.AddFault(&Fault{CutOff: []string{"here"}}).End = 4 * time.Second
+			time.Sleep(sent - s.Now())
+			s.send(Modified, func(m *Send) { m.Router = router })
+		}
+	}
+	older, missed := Destination{Created: time.Second}, Destination{Created: 3 * time.Second}
 	for _, tt := range []struct {
 		name   string
 		to     Destination
@@ -97,6 +107,10 @@ func TestCheck(t *testing.T) {
 			s.fault(Fault{CutOff: []string{"here"}})
 			s.send(Released, func(m *Send) { m.Router = "here" })
 		}, UnacceptedLost},
+		{"modified at a router that is cut off since the creation", missed, emptied, modifiedAt("here", 3*time.Second), ""},
+		{"modified at another router", missed, emptied, modifiedAt("there", 3*time.Second), UnacceptedLost},
+		{"modified at a router that is no longer cut off", missed, emptied, modifiedAt("here", 5*time.Second), UnacceptedLost},
+		{"modified at a router that was cut off after the creation", older, emptied, modifiedAt("here", 3*time.Second), UnacceptedLost},
 		{"unknown and lost", queue, emptied, func(s *script) { s.send(Unknown) }, ""},
 		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
 		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
