@@ -30,7 +30,8 @@ const handoverTimeout = 5000
 // together, because one queue may be the dead-letter queue of another.
 func (k *core) tryCompleteHandovers() {
 	busy := func(n *node) bool {
-		return (n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0) && k.elapsed < n.handoverDeadline
+		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0
+		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.pendingReturns) > 0 // see queue.Queue.RecordSuspects
 	}
 	if i := slices.IndexFunc(k.handovers, busy); i >= 0 {
 		k.handovers[0], k.handovers[i] = k.handovers[i], k.handovers[0] // so that the next call finds it at once
@@ -44,13 +45,13 @@ func (k *core) tryCompleteHandovers() {
 	k.handovers = nil
 }
 
-// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. applyRoleChange
-// detaches the clients once that is applied.
+// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. The replica gets
+// the messages' marks in the same batch. applyRoleChange then detaches the clients.
 func (n *node) completeHandover(k *core) {
 	n.sendWithheld(k)
 	n.handoverDeadline = 0
 	k.opts.Logf("queue %q: the handover is complete; clients are refused here", n.q.Definition.Name)
-	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.RecordSuspects(ops), queue.Former) })
 }
 
 // applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role

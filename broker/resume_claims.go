@@ -106,7 +106,7 @@ func (l *outLink) confirmDetach(k *core) {
 }
 
 // returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
-// the queue's reach. Another site gets an event instead.
+// the queue's reach. Another site gets the mark at the handover.
 func (d *delivery) returnAsSuspect(k *core) {
 	n := d.l.n
 	k.work++
@@ -114,12 +114,7 @@ func (d *delivery) returnAsSuspect(k *core) {
 	if r := d.l.reach; r != nil {
 		r.suspects = max(r.suspects, d.seq)
 	}
-	b := k.memoryBatch
-	if n.role != queue.Live {
-		b = k.batchFor(n, d.durable)
-		b.ops, _ = n.q.Modify(b.ops, d.seq, false, nil)
-	}
-	n.returnWith(k, b, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
+	n.returnWith(k, k.memoryBatch, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
 	n.schedule(k)
 }
 

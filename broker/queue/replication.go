@@ -118,6 +118,24 @@ func (q *Queue) SetRole(b []Op, r Role) []Op {
 	return b
 }
 
+// RecordSuspects appends the operations that record which messages a consumer may have had: the suspect and the acquired ones. No other
+// Redeliver may be pending, because these operations would undo it.
+func (q *Queue) RecordSuspects(b []Op) []Op {
+	for s, ok := q.From(0); ok; s, ok = q.From(s + 1) {
+		blk, i := q.index.find(s)
+		e := &blk.entries[i]
+		suspect := e.suspect()
+		if e.state&acquired != 0 {
+			suspect = min(suspect+1, MaxSuspect)
+		}
+		if suspect > 0 && e.state&dequeuing == 0 {
+			m := q.messageAt(blk, i, s)
+			b = append(b, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: m.DeliveryCount, Suspect: suspect, Annotations: m.Annotations})
+		}
+	}
+	return b
+}
+
 // Claim sets [Definition.Claims] and, if that is a change, appends the operations that record it.
 func (q *Queue) Claim(b []Op, claims bool) []Op {
 	if d := *q.Definition; d.Claims != claims {

@@ -1,0 +1,52 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// No consumer claims the message at the new site, so only the old site can tell that it was delivered.
+func TestSwitchoverMarksDeliveredMessages(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(sitePair, *session, *delivery){
+		"settled in an open transaction": func(_ sitePair, s *session, d *delivery) { s.controller().declare().acknowledge(d) },
+		"unsettled in an open transaction": func(_ sitePair, s *session, d *delivery) {
+			d.update(s.controller().declare().state(amqp.StateAccepted))
+		},
+		"returned after the loss of its consumer": func(p sitePair, _ *session, _ *delivery) {
+			p.hub.process.Kill()
+			start(p.hub)
+			p.hub.awaitOnline(p.first, p.second)
+		},
+	} {
+		simulated(t, name, func(t *simulation) {
+			p := startSitePair(t, nil, nil)
+			s := p.hub.connect(t)
+			s.sender(named, "orders").put(durable("delivered"), durable("waiting"))
+			prepare(p, s, s.receiver("orders").fetch("delivered"))
+			p.second.awaitReplica("orders", 2)
+			p.second.promoteAll(false)
+			time.Sleep(10 * time.Second) // until the handover and the wait for claims have ended
+			got := p.second.connect(t).receiver("orders").expectOnly("delivered", "waiting")
+			expectDeliveryCount(got[0], 1)
+			expectDeliveryCount(got[1], 0)
+		})
+	}
+}
+
+func TestSwitchoverKeepsTheDelayOfAMarkedMessage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		delayed := durable("delayed")
+		delayed.MessageAnnotations = amqp.Map{{Key: amqp.Symbol("x-opt-delivery-delay"), Value: time.Hour.Milliseconds()}}
+		p.hub.connect(t).sender(named, "orders").put(delayed, durable("due"))
+		p.second.awaitReplica("orders", 2)
+		p.second.promoteAll(true) // marks both
+		p.first.awaitReplica("orders", 2)
+		p.first.promoteAll(false)
+		expectDeliveryCount(p.hub.connect(t).receiver("orders").expectOnly("due")[0], 1)
+	})
+}
