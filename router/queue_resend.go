@@ -132,6 +132,8 @@ func (p *resendPass) resolve(k *keptMessage) bool {
 		return false
 	case x.store.ID == "" || (x.isBeyondInquiry() && b.hasOlderLink()):
 		p.end(k, stateModifiedFailed)
+	case b.kept.refusal != nil && x.endedWithTemporaryNode():
+		p.refuse(k, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: x.failure.Description})
 	case b.kept.refusal != nil:
 		p.endInDoubt(k, b.kept.refusal.Description)
 	case x.isBeyondInquiry():
@@ -308,6 +310,12 @@ func (x *brokerLink) isAnotherShard() bool {
 	b := x.binding
 	mayAsk := x.successor() != nil || (b.r.queues.route(x.host) != nil && (x.inquiry == nil || !x.inquiry.refused))
 	return !mayAsk && len(b.links) > 0 && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return !y.up })
+}
+
+// endedWithTemporaryNode reports whether the broker has detached x because its temporary node was deleted. The messages that the node has
+// enqueued got their outcomes before that.
+func (x *brokerLink) endedWithTemporaryNode() bool {
+	return x.failure != nil && x.failure.Condition == amqp.ErrCondResourceDeleted && isTemporaryNode(x.binding.name)
 }
 
 // isBeyondInquiry reports whether nothing more will be learned about the lost link x.

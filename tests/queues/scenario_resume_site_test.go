@@ -50,3 +50,23 @@ func TestSwitchoverKeepsTheDelayOfAMarkedMessage(t *testing.T) {
 		expectDeliveryCount(p.hub.connect(t).receiver("orders").expectOnly("due")[0], 1)
 	})
 }
+
+// The broker has answered all the messages that it has enqueued before it reports the deletion, so no other is in doubt.
+func TestSendThatCrossesTheDeletionOfATemporaryQueueIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, kind := range senderKinds {
+		t.Run(string(kind), func(t *testing.T) {
+			simulate(t, 50*time.Millisecond, func(t *simulation) {
+				host, access := startHostAndAccess(t, nil)
+				creator := host.connect(t).requestTemporary("temporary-queue")
+				creator.expectAttached()
+				producer := access.connect(t).sender(kind, creator.answer.Target.Address.V)
+				producer.put(text("early"))
+				creator.sendDetach()
+				if got := producer.send(text("late")).outcome(); !got.rejectedWith(amqp.ErrCondNotFound) {
+					t.Errorf("outcome %v, want rejected with %s", got, amqp.ErrCondNotFound)
+				}
+			})
+		})
+	}
+}
