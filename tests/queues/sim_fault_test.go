@@ -315,10 +315,10 @@ func (r *run) sites() (live, standby *node, ok bool) {
 	return live, standby, standby != nil && standby.outages.Load()%2 == 0
 }
 
-func (r *run) promote(standby *node, force bool, f *history.Fault) {
+func (r *run) forcePromotion(standby *node, f *history.Fault) {
 	manager := standby.agent(r)
 	defer manager.requests.conn.cut()
-	if _, err := manager.call("PROMOTE", "replicationBridge", "bridge", attributes{"force": force}); err != nil {
+	if _, err := manager.call("PROMOTE", "replicationBridge", "bridge", attributes{"force": true}); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
 	}
 }
@@ -330,7 +330,10 @@ func switchSites(r *run, _ *node, f *history.Fault) func() {
 	}
 	f.Where = live.id + " to " + standby.id
 	f.LosesMemory = true // only durable subscriptions move to the other site
-	r.promote(standby, false, f)
+	// A management request would take time, in which the bridge could lose its source. That makes it a promotion without a handover.
+	if _, err := standby.running.Load().Broker("broker").Promote("bridge", false); err != nil {
+		f.Where += fmt.Sprintf(" (%v)", err)
+	}
 	return nothing
 }
 
@@ -344,6 +347,6 @@ func loseSite(r *run, _ *node, f *history.Fault) func() {
 	f.LosesTail = true
 	restart := outage((*simProcess).Kill)(r, live, f)
 	time.Sleep(upTo(r.random, 5*time.Second))
-	r.promote(standby, true, f)
+	r.forcePromotion(standby, f)
 	return restart
 }
