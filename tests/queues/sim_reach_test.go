@@ -51,7 +51,7 @@ func (r *run) isCutOff(n *node) bool {
 		}
 		for _, link := range r.links {
 			j := slices.Index(link[:], from)
-			if j >= 0 && !slices.Contains(reached, link[1-j]) && !slices.ContainsFunc(r.damages, func(d damage) bool { return d.link == link }) {
+			if j >= 0 && !slices.Contains(reached, link[1-j]) && !r.isDown(link) {
 				reached = append(reached, link[1-j])
 			}
 		}
@@ -59,6 +59,14 @@ func (r *run) isCutOff(n *node) bool {
 	return slices.ContainsFunc(r.brokers, func(b *node) bool {
 		silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == b && !d.stopped })
 		return !slices.Contains(reached, b) || (silent && r.hosting != raftCluster)
+	})
+}
+
+// isDown reports whether a link carries nothing. A router that drains sends an edge router to its other uplink while its own broker still runs.
+func (r *run) isDown(link [2]*node) bool {
+	hasAlternate := link[0].isEdge() && slices.ContainsFunc(r.links, func(other [2]*node) bool { return other[0] == link[0] && other != link })
+	return slices.ContainsFunc(r.damages, func(d damage) bool {
+		return d.link == link || (hasAlternate && d.router == link[1] && d.fault.Kind == "drain")
 	})
 }
 
