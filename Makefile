@@ -99,8 +99,8 @@ PROFILE := cmd/router.pgo
 
 profile: ## regenerate the CPU profile that "make build" optimizes with
 	mkdir -p bin
-	$(GO) test -run '^$$' -bench '^Benchmark(Forward|Routed)$$' -cpuprofile bin/router.prof -o bin/router.test ./router
-	$(GO) test -run '^$$' -bench '^BenchmarkQueue$$' -benchtime 2000000x -cpuprofile bin/queue.prof -o bin/server.test ./server
+	$(GO) test -trimpath -run '^$$' -bench '^Benchmark(Forward|Routed)$$' -cpuprofile bin/router.prof -o bin/router.test ./router
+	$(GO) test -trimpath -run '^$$' -bench '^BenchmarkQueue$$' -benchtime 2000000x -cpuprofile bin/queue.prof -o bin/server.test ./server
 	$(GO) tool pprof -proto -output=$(PROFILE) bin/router.prof bin/queue.prof
 
 # The packages include the web console if npm is installed.

@@ -136,7 +136,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.resumes {
 		d.RawTag = l.markTag(k, seq, &m)
 	}
-	l.reach.noteDelivery(k, seq)
+	if m.Durable { // any other ends with the process, and must not wait for the disk
+		l.reach.noteDelivery(k, seq)
+	}
 	after := delivery{l: l, seq: seq, durable: m.Durable}
 	p := deliveryParts(&m, k.now)
 	if l.e.Fits(len(p[0]) + len(p[1]) + len(p[2])) {

@@ -159,3 +159,21 @@ func TestMarkIsNoDeliveryAttempt(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 9.5: messages that are not stored need no record of their delivery.
+func TestTransientMessagesDoNotWaitForTheDisk(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = 100 * time.Millisecond
+		host, _ := startHostAndAccess(t, nil)
+		producer, consumer := host.connect(t).sender(named, "q"), host.connect(t).receiver("q")
+		began := time.Now()
+		for _, body := range numbers(0, 10) {
+			producer.put(text(body))
+			accept(consumer.fetch(body))
+		}
+		if took := time.Since(began); took >= t.diskLatency {
+			t.Errorf("ten messages took %v of simulated time, want less than one commit", took)
+		}
+	})
+}
