@@ -236,7 +236,7 @@ func (b *queueBinding) mayReachMoreBrokers() bool {
 
 // warnOfMissing reports the messages that a consumer has had and could not keep.
 func (b *queueBinding) warnOfMissing(count int, why string) {
-	if c := b.client.conn; count > 0 {
+	if c := b.client.conn; count > 0 && !b.r.stopping.Load() {
 		b.noteFailure(ConsumerNotResumed, count, why)
 		b.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] The consumer of %q could not keep %d messages through an outage, "+
 			"so they may be processed twice: %s", c.o.ID, b.client.id, b.name, count, why)

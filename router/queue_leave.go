@@ -13,7 +13,7 @@ import (
 
 // leavingState is the part of a queueBinding for the state [bindstate.Leaving].
 type leavingState struct {
-	unconfirmed []*closingLink   // they have had outcomes that may not be stored
+	unconfirmed []*closingLink   // their broker may not have stored their outcomes, or heard of their end
 	visited     []queuelink.Host // they have had a link since the client has left
 	departure   *Timer
 	flushing    bool // the sender has left messages that wait for their queue
@@ -113,7 +113,7 @@ func (x *brokerLink) awaitConfirmation() bool {
 	if b.Kind != bindstate.Relay {
 		b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
 		switch {
-		case len(x.claims) == 0, b.State == bindstate.Closed:
+		case b.State == bindstate.Closed, !b.isClosed() && len(x.claims) == 0:
 			return false
 		case !b.isClosed(): // the queue has moved
 			b.generation++

@@ -161,3 +161,20 @@ func TestLastOutcomesOutlastALongOutage(t *testing.T) {
 		expectQueued(t, host, "2")
 	})
 }
+
+// The consumer has acknowledged nothing. Its detach is held up in the silent router, so its link still has the messages.
+func TestReplacementOfAConsumerOnASilentPathContinuesInOrder(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := interior(t, "A", storeSection(t), queueSection("q")), interior(t, "X")
+		transit, startSpare := startTwoPaths(t, access, host)
+		r, _ := holdThree(t, access)
+		host.publish("q", "3")
+		startSpare()
+		t.Cleanup(t.network.Block(simnet.Around(transit.id)))
+		r.conn.cut()
+		replacement := access.connect(t).receiver("q")
+		replacement.grant(10)
+		replacement.expect(numbers(0, 4)...)
+	})
+}

@@ -329,7 +329,7 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			continue
 		}
 		from, to := min(before.Arrived, r.Arrived), max(before.Arrived, r.Arrived)
-		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly })
+		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly && (f.LosesMemory || f.LosesTail) })
 		var kind Kind
 		switch {
 		case earlierCommit != nil && c.consumed(r):

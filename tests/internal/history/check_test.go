@@ -148,7 +148,8 @@ func TestCheck(t *testing.T) {
 		}, TopicBypassed},
 
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
-		{"twice after a failure", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, ""},
+		{"twice after a broker's crash", queue, emptied, func(s *script) { twice(s, &Fault{LosesMemory: true}, marked) }, ""},
+		{"twice after a failure on the path", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, NeedlessDuplicate},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
 		{"twice after the consumer's crash", queue, emptied, func(s *script) {
 			m := s.send(Accepted)

@@ -24,7 +24,7 @@ const (
 	TemporaryEmptied    Kind = "a temporary queue loses messages"
 	AcknowledgementLost Kind = "a message that was acknowledged in a healthy network returns"
 	UnmarkedDuplicate   Kind = "a message is processed again without a mark"
-	NeedlessDuplicate   Kind = "a message is processed again although nothing failed"
+	NeedlessDuplicate   Kind = "a message is processed again although its broker has not failed"
 	CommittedTwice      Kind = "a message is consumed by two commits"
 	PartialTransaction  Kind = "a transaction takes effect in part"
 	NeedlessRollback    Kind = "a commit fails although nothing failed meanwhile"
