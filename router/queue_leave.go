@@ -189,6 +189,7 @@ func (b *queueBinding) continueLeaving() {
 		needed = len(b.visited) == 0
 	}
 	if !needed {
+		b.limitLeaving(true)
 		if len(b.unconfirmed) == 0 {
 			b.finishClose()
 		}
