@@ -174,9 +174,11 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	var mark queuelink.Mark
 	mark, l.claims = l.claims.Cut()
 	seq := queue.Seq(mark.Seq)
-	m, ok := l.consumer.Claim(queue.Claim{
-		Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: mark.Stamp&queuelink.Consumed != 0,
-	})
+	var m queue.Message
+	ok, consumed := false, mark.Stamp&queuelink.Consumed != 0
+	if consumed || !l.leaving || l.binding.awaited { // otherwise later messages would overtake one that is only claimed to be returned
+		m, ok = l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed})
+	}
 	mark.Stamp |= queuelink.Claimed
 	l.s.c.markDirty(k)
 	id := l.e.Send(&amqp.OutDelivery{RawTag: l.tagOf(k, mark), Settled: !ok}, queuelink.EmptyMessage, nil, nil)

@@ -178,3 +178,25 @@ func TestReplacementOfAConsumerOnASilentPathContinuesInOrder(t *testing.T) {
 		replacement.expect(numbers(0, 4)...)
 	})
 }
+
+// The queue no longer waits for the closed consumer, and its replacement asks for messages while the claims are answered.
+func TestLateLeavingLinkKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	for step := range 6 {
+		simulated(t, fmt.Sprint(step), func(t *simulation) {
+			awaitClaims := t.watchFor("/claims/")
+			host, access := startHostAndAccess(t, nil)
+			r, _ := holdThree(t, access)
+			host.publish("q", "3")
+			heal := t.cutOff(access)
+			access.awaitOffline(host)
+			r.conn.close()
+			replacement := host.connect(t).receiver("q")
+			heal()
+			awaitClaims()
+			time.Sleep(time.Duration(step)*time.Millisecond + 100*time.Microsecond)
+			replacement.grant(10)
+			replacement.expect(numbers(0, 4)...)
+		})
+	}
+}
