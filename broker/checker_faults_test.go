@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math"
 	"os"
@@ -11,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	goamqp "github.com/Azure/go-amqp"
 )
 
 // A fault is something that the checker does to a site. So that a seed repeats the schedule, inject must draw the same number of
@@ -69,6 +72,7 @@ func (s *checkerSite) rollingUpgrade() {
 		for _, i := range s.rand.Perm(3) {
 			s.qdcluster(s.all[i], "--transfer", s.all[i].id())
 			s.awaitMessageFlow()
+			s.awaitSendsEverywhere()
 			s.expectRefusals(s.all[i])
 		}
 		s.afterRandomDelay(3*time.Second, s.killSome())
@@ -76,6 +80,22 @@ func (s *checkerSite) rollingUpgrade() {
 	}
 	if s.refusals == 0 {
 		s.t.Error("no upgraded member was the leader beside an old one")
+	}
+}
+
+// awaitSendsEverywhere requires that the queue accepts a message through each router.
+func (s *checkerSite) awaitSendsEverywhere() {
+	for _, at := range s.all {
+		s.await("a message to be accepted at "+at.id(), func() bool {
+			id := s.ledger.id()
+			var m goamqp.Message
+			mustSucceed(s.t, m.UnmarshalBinary(body(id)))
+			err := s.withSender(at, "q", func(ctx context.Context, sender *goamqp.Sender) error { return sendAccepted(ctx, sender, &m) })
+			if err == nil {
+				s.ledger.accept(id)
+			}
+			return err == nil
+		})
 	}
 }
 

@@ -111,6 +111,26 @@ func (s *checkerSite) qdmanage(at *machine, args ...string) (string, error) {
 	return string(bytes.TrimSpace(out)), err
 }
 
+// withSender calls use with a sender on a new connection to a machine.
+func (s *checkerSite) withSender(at *machine, target string, use func(context.Context, *goamqp.Sender) error) error {
+	return withTimeout(s.t.Context(), func(ctx context.Context) error {
+		c, err := goamqp.Dial(ctx, "amqp://"+at.address(), nil)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		session, err := c.NewSession(ctx, nil)
+		if err != nil {
+			return err
+		}
+		sender, err := session.NewSender(ctx, target, nil)
+		if err != nil {
+			return err
+		}
+		return use(ctx, sender)
+	})
+}
+
 // expectRefusals requires that an upgraded leader refuses a topic and a delay with the reason, while an old member remains.
 func (s *checkerSite) expectRefusals(leader *machine) {
 	old := false
@@ -122,20 +142,7 @@ func (s *checkerSite) expectRefusals(leader *machine) {
 	}
 	const reason = "upgrade or remove"
 	topic, _ := s.qdmanage(leader, "create", "--type", "topic", "--name", checkedTopic)
-	delay := withTimeout(s.t.Context(), func(ctx context.Context) error {
-		c, err := goamqp.Dial(ctx, "amqp://"+leader.address(), nil)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		session, err := c.NewSession(ctx, nil)
-		if err != nil {
-			return err
-		}
-		sender, err := session.NewSender(ctx, bulkQueue, nil)
-		if err != nil {
-			return err
-		}
+	delay := s.withSender(leader, bulkQueue, func(ctx context.Context, sender *goamqp.Sender) error {
 		m := goamqp.NewMessage(bulkBody(s.bulk.last.Add(1), seriesBodySize))
 		m.Header, m.Annotations = &goamqp.MessageHeader{Durable: true}, goamqp.Annotations{"x-opt-delivery-delay": int64(1000)}
 		return sender.Send(ctx, m, nil)

@@ -446,7 +446,11 @@ func (s *checkerSite) start(m *machine) {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
-	if err := os.WriteFile(m.dir+".conf", []byte(s.routerSection(m)+m.sections), 0o600); err != nil {
+	conf := s.routerSection(m) + m.sections
+	if m.n == 4 && slices.ContainsFunc(s.all[:], func(other *machine) bool { return other.program != os.Getenv("QDROUTER_PROGRAM") }) {
+		conf += "address {\n prefix: q\n waypoint: yes\n}\n" // the previous release needs this at a router without the broker
+	}
+	if err := os.WriteFile(m.dir+".conf", []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
 	m.process = exec.Command("ip", "netns", "exec", m.id(), m.program, "-c", m.dir+".conf")

@@ -97,9 +97,12 @@ func produce(p *peer, l *ledger, window int) {
 			return
 		case *amqp.Disposition:
 			for i := d.First; i <= max(d.First, d.Last.V); i++ {
-				if string(d.State) == string(amqp.StateAccepted) {
+				switch {
+				case sent[i] == 0:
+					p.t.Errorf("delivery %d to %v has got a second outcome", i, p.nc.RemoteAddr())
+				case string(d.State) == string(amqp.StateAccepted):
 					l.accept(sent[i])
-				} else {
+				default:
 					l.refused.Add(1)
 				}
 				delete(sent, i)

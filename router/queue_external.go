@@ -161,10 +161,36 @@ func (d *queueDirectory) otherDestinations(q *directory.Name) (certain, local, r
 			local = true
 		}
 	}
-	remote = remote || slices.ContainsFunc(a.remotes, func(n *node) bool {
-		return !n.unreachable() && isUnexplained(recordOrigin{kind: originNode, node: n})
-	})
+	for _, n := range a.remotes {
+		if !n.unreachable() && isUnexplained(recordOrigin{kind: originNode, node: n}) {
+			certain, remote = certain || d.isOlderMember(n.id, q.Name), true
+		}
+	}
 	return certain, local, remote
+}
+
+// SetOlderMembers names the routers without a queue directory that are members of the cluster of one of this router's brokers. While one
+// of them is the leader, clients reach the cluster's queues through their waypoints.
+func (r *Router) SetOlderMembers(broker string, routers []string) {
+	r.callCore(func(r *core) {
+		d := &r.queues
+		b := d.hostedBroker(broker)
+		b.olderMembers = routers
+		for key := range b.names {
+			d.changed[key.Name] = struct{}{}
+		}
+		d.scheduleReconcile()
+	})
+}
+
+// isOlderMember reports whether SetOlderMembers has named a router for a broker that has the queue.
+func (d *queueDirectory) isOlderMember(router, queue string) bool {
+	for _, b := range d.hosted {
+		if _, has := b.names[directory.Key{Name: queue}]; has && slices.Contains(b.olderMembers, router) {
+			return true
+		}
+	}
+	return false
 }
 
 // A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link routes of a queue

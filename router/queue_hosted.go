@@ -32,6 +32,8 @@ type hostedBroker struct {
 	claims    map[directory.Key]struct{} // the names that have a record of their claim
 	announced queuelink.Record
 	wait      *replicaWait // nil = none
+
+	olderMembers []string // see SetOlderMembers
 }
 
 func (d *queueDirectory) hostedBroker(name string) *hostedBroker {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -84,12 +85,34 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		return err
 	}
 	s.brokers[o.Name] = m
-	s.clusterWatchers.Go(func() {
-		for range m.cluster.Changed() {
-			s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
-		}
-	})
+	s.clusterWatchers.Go(func() { s.watchCluster(m.cluster, o.Name) })
 	return nil
+}
+
+// watchCluster tells the agent about the queues of a cluster, and the router about its older members, until the member closes.
+func (s *Server) watchCluster(m *cluster.Member, name string) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for reported := []string(nil); ; {
+		select {
+		case _, open := <-m.Changed():
+			if !open {
+				return
+			}
+			s.agent.BrokerFollows(name, m.Definitions())
+		case <-tick.C:
+			var older []string
+			for _, other := range m.Others() {
+				if other.Version == 1 { // that release has no queue directory
+					older = append(older, other.Router)
+				}
+			}
+			if !slices.Equal(older, reported) {
+				s.router.SetOlderMembers(name, older)
+				reported = older
+			}
+		}
+	}
 }
 
 // clusterFailoverList returns a function that lists the other cluster members as failover targets for a listener's clients. It
