@@ -91,6 +91,12 @@ func (a *audit) checkResumption() {
 		_, waits := k.waiting[b]
 		a.require(waits || b.link != nil, "the binding %q has neither a link nor a time limit", id)
 	}
+	for key, r := range k.byRouter {
+		for b := range r.bindings {
+			_, waits := k.waiting[b]
+			a.require(waits || b.link != nil, "the binding %q has ended, and is listed for the router %q", b.id, key.id)
+		}
+	}
 	for id, r := range k.senders {
 		a.addAccount(&r.account)
 		a.require((r.link == nil) == (r.forgetAt != 0), "the sender record %v must have either a link or a time limit", id)

@@ -123,6 +123,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		if l.claimant = to.Claimant; l.claimant != "" {
+			if _, err := k.findClaimant(l.claimant); err != nil {
+				return err
+			}
 			break
 		}
 		n, err := s.c.resolveTerminus(k, &user, a, client.Action, &bound)

@@ -97,7 +97,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.expectsClaims {
 		return l.answerClaim(k)
 	}
-	if l.leaving {
+	if l.leaving || l.awaitsPredecessor() {
 		return deliverNoMessage
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {

@@ -58,10 +58,9 @@ type Options struct {
 	// lock.
 	ListedEpoch func(name string) uint32
 
-	// RouterStarted and KnownRouters tell a cluster's new leader when its router has started, and which others that has met since. The rest
-	// may not have connected yet, so their consumers get more time to return.
-	RouterStarted time.Time
-	KnownRouters  map[string]bool
+	// Reconnecting, if not nil, tells a cluster's new leader whether a router may still be without a path to it. Its consumers then get more
+	// time to return. It is called under the broker's lock.
+	Reconnecting func(router string) bool
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

@@ -3,7 +3,6 @@ package broker
 import (
 	"time"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -19,6 +18,7 @@ type binding struct {
 	consumes   bool
 	creates    bool // n ends with it
 	exclusive  bool // the consumer has had groups or the active role
+	recovered  bool // it is from the ledger, and has had no link since
 	entry      ledgerEntry
 
 	link    fencedLink // nil while it is absent
@@ -28,12 +28,6 @@ type binding struct {
 	awaited    bool // counted in n.awaited
 	awaitUntil int64
 	keepUntil  int64
-}
-
-// A routerProcess is one start of a router.
-type routerProcess struct {
-	id      string
-	process uint64
 }
 
 // A fencedLink is a link that its successor can end.
@@ -66,28 +60,24 @@ func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
 type resumption struct {
 	ledger       ledger
 	bindings     map[string]*binding
-	waiting      map[*binding]struct{}  // absent, or awaited
-	returned     map[routerProcess]bool // routers that have attached a link while bindings were waiting
+	waiting      map[*binding]struct{} // absent, or awaited
+	byRouter     map[routerAtNode]*routerConsumers
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  []*senderRecord    // oldest first; may include forgotten ones
 	parkedLosses map[*node]struct{} // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
 	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
-	hasJoined    bool               // the router has connected since the start
+	patientUntil int64              // the end of queuelink.ReconnectGrace, in ticks; 0 until the router has connected
 }
 
 func (r *resumption) init() {
 	r.ledger.filling, r.promoted = map[entryKind]*ledgerPage{}, map[*node]*binding{}
-	r.bindings, r.waiting, r.returned = map[string]*binding{}, map[*binding]struct{}{}, map[routerProcess]bool{}
+	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }
 
-const (
-	// restartGrace replaces queuelink.ConsumerGrace after the start of the broker's router, because other routers must connect to it first.
-	restartGrace = 10 * time.Second
-	// claimPatience is how long a queue waits for the claims of a consumer that has returned.
-	claimPatience = 10 * time.Second
-)
+// claimPatience is how long a queue waits for the claims of a consumer that has returned.
+const claimPatience = 10 * time.Second
 
 func ticksIn(d time.Duration) int64 { return int64(d / tickInterval) }
 
@@ -120,7 +110,6 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 		return r, nil
 	}
 	r.resumes = a.DesiredCapabilities.HasSymbol(queuelink.Resume) && k.nodes[ledgerName] == nil
-	k.noteRouter(routerProcess{r.Router, r.Process})
 	switch b := k.bindings[r.LinkID.Binding]; {
 	case b == nil:
 	case b.generation > r.Generation || b.consumes != (a.Role == amqp.RoleReceiver):
@@ -132,22 +121,6 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 		r.absent = k.bindings[b.id]
 	}
 	return r, nil
-}
-
-// endFormerSubscriber frees the unshared durable subscription that a broker link asks for, if an earlier process of the same router still
-// has it over a path that has not timed out yet.
-func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient, topic string) {
-	n := k.findDurable(client, a.Source)
-	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
-		return
-	}
-	asker, _ := queuelink.ParseBinding(a.Properties)
-	for l := range n.receivers {
-		if b := l.binding; b != nil && b.router.id == asker.Router && b.router.process < asker.Process {
-			l.end = clientLost
-			l.detachWithError(k, errReplaced)
-		}
-	}
 }
 
 // keptNode returns the node that the binding has kept alive, or nil.
@@ -171,9 +144,10 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 			b.end(k)
 		}
 		b = k.newBinding(r.LinkID.Binding, routerProcess{r.Router, r.Process}, n)
+		_, b.consumes = l.(*outLink)
+		b.joinRouter(k)
 	}
-	_, b.consumes = l.(*outLink)
-	b.link, b.generation, b.creates = l, r.Generation, creates
+	b.link, b.generation, b.creates, b.recovered = l, r.Generation, creates, false
 	if b.awaited && r.Claims {
 		b.awaitUntil = k.ticks + ticksIn(claimPatience)
 	} else {
@@ -230,12 +204,12 @@ func (b *binding) setAbsent(k *core, absent bool) {
 	k.waiting[b] = struct{}{}
 	b.awaitUntil, b.keepUntil = 0, 0
 	if k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() {
-		b.startTimers(k, queuelink.ConsumerGrace)
+		b.startTimers(k)
 	}
 }
 
-func (b *binding) startTimers(k *core, grace time.Duration) {
-	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(grace), k.ticks+ticksIn(queuelink.NodeGrace)
+func (b *binding) startTimers(k *core) {
+	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(queuelink.ConsumerGrace), k.ticks+ticksIn(queuelink.NodeGrace)
 }
 
 // await holds back the deliveries of the binding's queue until stopAwaiting.
@@ -287,6 +261,7 @@ func (b *binding) end(k *core) {
 	if k.promoted[b.n] == b {
 		delete(k.promoted, b.n)
 	}
+	b.leaveRouter(k)
 	k.ledger.remove(&b.entry)
 	b.n.deleteWithCreator(k, b.creates)
 }
@@ -295,39 +270,22 @@ func (b *binding) end(k *core) {
 func (k *core) routerConnected() {
 	for b := range k.waiting {
 		if b.awaitUntil == 0 {
-			b.startTimers(k, k.graceFor(b.router.id))
+			b.startTimers(k)
 		}
 	}
-	k.hasJoined = true
+	if k.patientUntil == 0 {
+		k.patientUntil = k.ticks + ticksIn(queuelink.ReconnectGrace)
+	}
 }
 
-// graceFor returns how long the consumers of a router have to return after the broker's own router has connected.
-func (k *core) graceFor(router string) time.Duration {
-	switch {
-	case k.hasJoined || k.opts.KnownRouters[router]:
-		return queuelink.ConsumerGrace
-	case k.opts.Store == nil:
-		return restartGrace
-	}
-	return max(queuelink.ConsumerGrace, restartGrace-time.Since(k.opts.RouterStarted))
-}
-
-// noteRouter stops waiting for the consumers of a router's earlier processes.
-func (k *core) noteRouter(r routerProcess) {
-	if len(k.waiting) == 0 || k.returned[r] {
-		return
-	}
-	k.returned[r] = true
-	for b := range k.waiting {
-		if b.router.id == r.id && b.router != r {
-			b.giveUpWaiting(k)
-		}
-	}
+// isReconnecting reports whether the router of a binding from the ledger may not have been able to reach the broker yet. A single broker
+// has restarted with its router, to which all others must connect again.
+func (b *binding) isReconnecting(k *core) bool {
+	return b.recovered && k.ticks < k.patientUntil && (k.opts.Store == nil || (k.opts.Reconnecting != nil && k.opts.Reconnecting(b.router.id)))
 }
 
 // expireBindings ends the waits whose time is over.
 func (k *core) expireBindings() {
-	clear(k.returned)
 	ended := 0
 	for b := range k.waiting {
 		switch {
@@ -339,7 +297,7 @@ func (k *core) expireBindings() {
 				ended++
 			}
 			b.end(k)
-		case k.ticks >= b.awaitUntil:
+		case k.ticks >= b.awaitUntil && !b.isReconnecting(k):
 			b.giveUpWaiting(k)
 		}
 	}

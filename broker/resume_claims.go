@@ -14,6 +14,7 @@ type consumerResumption struct {
 	binding *binding // nil unless the link names one
 	resumes bool     // its delivery tags have marks
 	leaving bool     // see queuelink.Binding.Leaving
+	follows *binding // see queuelink.Binding.Follows
 	end     linkEnd
 
 	expectsClaims bool             // it gets no other deliveries until it has answered them
@@ -36,6 +37,7 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	r.Claims = r.Claims && r.resumes
 	l.resumes, l.leaving, l.expectsClaims = r.resumes, r.Leaving, r.Claims
 	l.claimsAccount.user = l.linkAccount.user
+	l.follows = k.bindings[r.Follows]
 	l.binding = r.bind(k, l, l.n, false)
 	if l.binding != nil && l.binding.exclusive {
 		l.consumer.ClaimActiveRole()
@@ -118,18 +120,21 @@ func (d *delivery) returnAsSuspect(k *core) {
 	n.schedule(k)
 }
 
+// findClaimant returns the consumer of a binding, if that expects claims.
+func (k *core) findClaimant(id string) (*outLink, *amqp.Error) {
+	if b := k.bindings[id]; b != nil {
+		if l, _ := b.link.(*outLink); l != nil && l.expectsClaims && len(l.claims) == 0 {
+			return l, nil
+		}
+	}
+	return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
+}
+
 // handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for parseMessage.
 func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
-	var consumer *outLink
-	if b := k.bindings[l.claimant]; b != nil {
-		consumer, _ = b.link.(*outLink)
-	}
-	claims, refusal := queuelink.ParseClaims(payload)
-	switch {
-	case refusal != nil:
-	case consumer == nil || !consumer.expectsClaims || len(consumer.claims) > 0:
-		refusal = &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
-	default:
+	claims, malformed := queuelink.ParseClaims(payload)
+	consumer, refusal := k.findClaimant(l.claimant)
+	if refusal = cmp.Or(malformed, refusal); refusal == nil {
 		refusal = k.checkMemory(&consumer.claimsAccount, int64(len(claims)))
 	}
 	if refusal != nil {

@@ -104,6 +104,8 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	}
 	b := k.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
 	b.generation, b.consumes, b.exclusive, b.creates = s.Generation, s.Consumes, s.Exclusive, s.Creates
+	b.recovered = true
+	b.joinRouter(k)
 	b.setAbsent(k, true)
 	if b.consumes && (suspects[n.q.ID] || (n.subscription != nil && n.isVolatile())) {
 		b.await()

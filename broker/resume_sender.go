@@ -23,7 +23,7 @@ type senderRecord struct {
 	forgetAt int64 // in ticks
 }
 
-// senderRecordSize is the memory that the record of a lost link is charged, in bytes.
+// senderRecordSize is the memory that the record of a lost link is charged besides its numbers, in bytes.
 const senderRecordSize = 256
 
 func (k *core) newSenderRecord(id queuelink.LinkID) *senderRecord {
@@ -68,7 +68,7 @@ func (r *senderRecord) linkEnded(k *core) {
 
 // retain keeps a record without a link for queuelink.SendMemory.
 func (r *senderRecord) retain(k *core) {
-	r.account.charge(k, senderRecordSize)
+	r.account.charge(k, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
 	r.forgetAt = k.ticks + ticksIn(queuelink.SendMemory) + 1
 	k.lostSenders = append(k.lostSenders, r)
 }

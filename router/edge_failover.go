@@ -116,9 +116,11 @@ func (e *edge) uplinkUnresponsive() bool {
 	return len(e.uplinks) > 1 && e.r.now()-max(c.lastRead.Load(), e.r.resumedAt.Load()) > limit && !c.wire.Unread()
 }
 
+var errUplinkSilent = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"}
+
 // abandonUplink cuts the active connection without a close frame, which the peer would not read.
 func (e *edge) abandonUplink() {
 	c := e.active()
-	c.abortReason.Store(&amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"})
+	c.abortReason.Store(errUplinkSilent)
 	c.wire.Cut()
 }

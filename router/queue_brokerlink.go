@@ -88,9 +88,6 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	if b.Kind != bindstate.Relay {
 		b.nameInAttach(x, a)
 	}
-	if b.isClosed() {
-		r.queues.lastLeaving = time.Now()
-	}
 	named, _ := queuelink.ParseBinding(a.Properties)
 	x.clientRouter, x.moved = named.Router, named.Moved
 	link, err := r.attachToBroker(to, b.client.sess, a, x)
@@ -120,7 +117,7 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 	var chosen *session
 	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
 		if !s.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
-			if named, _ := queuelink.ParseBinding(a.Properties); named.Leaving {
+			if queuelink.NeedsBinding(a) {
 				return nil, errAttachSize
 			}
 			a.Properties, a.DesiredCapabilities = queuelink.WithoutBinding(a.Properties), nil

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 
 	"qdrouter/amqp"
@@ -23,7 +24,7 @@ type leavingState struct {
 func (b *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && b.departure == nil:
-		b.departure = b.r.after(queuelink.NodeGrace, func() {
+		b.departure = b.r.after(queuelink.SendPatience, func() {
 			b.setRefusal(b.errExpired())
 			b.finishClose()
 		})
@@ -121,6 +122,7 @@ func (x *brokerLink) awaitConfirmation() bool {
 			return false
 		}
 		b.unconfirmed = append(b.unconfirmed, k)
+		b.r.queues.closing[b.name] = cmp.Or(b.r.queues.closing[b.name], k)
 	}
 	x.link.owner, k.timeout = k, b.r.after(brokerRequestTimeout, func() { k.Lost(false) })
 	return true
@@ -147,6 +149,9 @@ func (k *closingLink) end(err *amqp.Error) {
 	if b.Kind == bindstate.Relay {
 		b.r.withConnLocked(b.client.conn, func(*lockedConn, *batch) { b.client.l.Detach(true, err) })
 		return
+	}
+	if closing := b.r.queues.closing; closing[b.name] == k {
+		delete(closing, b.name)
 	}
 	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(other *closingLink) bool { return other == k })
 	if err != nil {
@@ -189,9 +194,10 @@ func (b *queueBinding) continueLeaving() {
 		needed = len(b.visited) == 0
 	}
 	if !needed {
-		b.limitLeaving(true)
 		if len(b.unconfirmed) == 0 {
 			b.finishClose()
+		} else {
+			b.limitLeaving(true)
 		}
 		return
 	}

@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -137,7 +138,11 @@ func (x *brokerLink) endRelay() {
 		x.retire()
 	default:
 		x.stopNewDeliveries()
-		r.queues.graces[x] = r.after(queuelink.ConsumerGrace, x.endGrace)
+		grace := queuelink.ConsumerGrace
+		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
+			grace += time.Duration(near.conn.heartbeatTimeout())
+		}
+		r.queues.graces[x] = r.after(grace, x.endGrace)
 		x.checkGrace()
 	}
 }

@@ -67,9 +67,6 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && time.Since(b.missingSince) < creatorPatience && (b.hadOutage || b.hasLocalCreator())
 	}
-	if isLinkLimit(err) { // the links of clients that have left may count for the moment
-		return b.pendingAttach == nil && time.Since(b.r.queues.lastLeaving) < 2*maxBrokerLinkBackoff
-	}
 	return isOutage(err)
 }
 

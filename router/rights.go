@@ -178,17 +178,27 @@ const (
 	tallyNone linkTally = iota
 	tallySenders
 	tallyReceivers
-	tallyResuming // an edge router's claims and inquiries, which must not take the place of its clients' links
+
+	// These links of an edge router must not take the place of its clients' links.
+	tallyLeavingSenders // for clients that have left; the same limits apply to them separately
+	tallyLeavingReceivers
+	tallyResuming // claims and inquiries
 	tallies
 )
 
 // tallyOf returns the count to which a peer's link adds. An edge router may have one link to resume each of its others.
 func (c *lockedConn) tallyOf(a *amqp.Attach) linkTally {
 	n := &c.peerLinkCounts
+	resumable := n[tallySenders] + n[tallyReceivers] + n[tallyLeavingSenders] + n[tallyLeavingReceivers]
+	leaving := c.o.Role == RoleEdge && queuelink.IsLeaving(a, terminusOf(a).address)
 	switch {
+	case leaving && a.Role == amqp.RoleReceiver:
+		return tallyLeavingReceivers
+	case leaving:
+		return tallyLeavingSenders
 	case a.Role == amqp.RoleReceiver:
 		return tallyReceivers
-	case c.o.Role == RoleEdge && n[tallyResuming] < n[tallySenders]+n[tallyReceivers] && queuelink.ResumesAnother(a):
+	case c.o.Role == RoleEdge && n[tallyResuming] < resumable && queuelink.ResumesAnother(a):
 		return tallyResuming
 	}
 	return tallySenders

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -13,6 +14,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/config"
+	"qdrouter/internal/queuelink"
 	"qdrouter/logging"
 	"qdrouter/web"
 )
@@ -25,7 +27,7 @@ const clusterCacheSize = 64 << 20
 // connected to the router like a standalone one.
 func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) error {
 	m := &embeddedBroker{changing: make(chan struct{}, 1)}
-	o.RouterStarted = time.Now()
+	created := time.Now()
 	opt := cluster.Options{
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
@@ -34,7 +36,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		Logf: func(format string, args ...any) {
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
 		},
-		Lead:           func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t) },
+		Lead:           func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t, created) },
 		BeforeTransfer: func() func(bool) { return s.prepareTransfer(m, o.Name) },
 	}
 	if o.Fault != nil {
@@ -152,12 +154,9 @@ func notLeaderError(name string, s cluster.Status) error {
 
 // serveAsLeader opens the broker on the cluster's store, connects it to the router, and serves its queues until ctx ends with the
 // leadership term. It then closes the broker. If the broker cannot be opened, it logs the error and closes t.
-func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term) {
+func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term, created time.Time) {
 	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
-	o.KnownRouters = map[string]bool{}
-	for _, n := range s.router.Nodes() {
-		o.KnownRouters[n.ID] = true
-	}
+	o.Reconnecting = s.reconnectingRouters(m, created)
 	m.changing <- struct{}{}
 	b, err := broker.New(o)
 	if err != nil {
@@ -185,6 +184,25 @@ func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: no longer the cluster leader, stopped serving its queues", o.Name)
 	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
+}
+
+// reconnectingRouters returns [broker.Options.Reconnecting] for a member that has just become the leader. Routers that it has not met may
+// not have connected to it since its creation. If another member has fallen silent, any router may still have a path through that one.
+func (s *Server) reconnectingRouters(m *embeddedBroker, created time.Time) func(router string) bool {
+	met := map[string]bool{}
+	for _, n := range s.router.Nodes() {
+		met[n.ID] = true
+	}
+	var silent atomic.Pointer[[]string]
+	silent.Store(new([]string))
+	s.mu.Lock()
+	member := m.cluster
+	s.mu.Unlock()
+	go func() { silent.Store(new(member.UnresponsiveRouters())) }() // it ends within a second, or with the member
+	return func(router string) bool {
+		lost := *silent.Load()
+		return (len(lost) > 0 && !slices.Contains(lost, router)) || (!met[router] && time.Since(created) < queuelink.ReconnectGrace)
+	}
 }
 
 // prepareTransfer disconnects a leader's broker from the router, and has it store what the next leader needs to resume its links. The

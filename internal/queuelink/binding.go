@@ -36,8 +36,9 @@ type Binding struct {
 	Router     string // the id of the client's router
 	Process    uint64 // differs for each start of that router
 	Claims     bool   // the consumer gets no messages until its claims have arrived
-	Leaving    bool   // the client has detached; the link only completes its outcomes, and creates nothing
+	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another host
+	Follows    string // the binding of a consumer that has left; this one gets no messages while the broker still has that link
 }
 
 const (
@@ -47,7 +48,9 @@ const (
 
 // AddTo returns link properties with the binding added.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertyBinding, amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved})
+	return withProperty(properties, propertyBinding, amqp.List{
+		b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Follows,
+	})
 }
 
 // WithoutBinding undoes [Binding.AddTo].
@@ -63,7 +66,7 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	f := propertyFields(properties, propertyBinding)
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
-	b.Claims, b.Leaving, b.Moved = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7)
+	b.Claims, b.Leaving, b.Moved, b.Follows = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7), field[string](f, 8)
 	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {
 		return Binding{}, false
 	}
@@ -118,4 +121,19 @@ func ResumesAnother(a *amqp.Attach) bool {
 	}
 	_, inquires := ParseInquiry(a.Properties)
 	return inquires || to.Claimant != ""
+}
+
+// IsLeaving reports whether a link to the address is a broker link for a client that has left.
+func IsLeaving(a *amqp.Attach, address string) bool {
+	if _, ok := ParseAddress(address); !ok {
+		return false
+	}
+	named, _ := ParseBinding(a.Properties)
+	return named.Leaving
+}
+
+// NeedsBinding reports whether a broker link would, without that property, consume or create a node for a client that has left.
+func NeedsBinding(a *amqp.Attach) bool {
+	named, _ := ParseBinding(a.Properties)
+	return named.Leaving && (a.Role == amqp.RoleReceiver || ParseTopicClient(a.Properties).Action == Create)
 }

@@ -52,6 +52,9 @@ type numberRange struct{ first, last uint64 }
 // maxRanges exceeds the gaps that the messages of a link's credit window can have between them.
 const maxRanges = 256
 
+// Size returns the bytes of memory that the ranges use.
+func (s *Numbers) Size() int { return 16 * cap(s.ranges) }
+
 // UnknownNumbers is the set that says nothing about any number.
 var UnknownNumbers = Numbers{known: math.MaxUint64}
 

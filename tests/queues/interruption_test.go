@@ -81,7 +81,7 @@ func startLeaderAndFollower(t *simulation, sections ...string) (leader, follower
 	leader = c.awaitLeader()
 	follower = c.members[(slices.Index(c.members, leader)+1)%len(c.members)]
 	awaitQueue(t, follower.clients, "q")
-	time.Sleep(5 * time.Second) // until the routes are direct
+	awaitMesh(c.members...)
 	return leader, follower
 }
 
@@ -95,7 +95,7 @@ func startClusterAndAccess(t *simulation, sections ...string) (c *cluster, acces
 	access = interior(t, "X").join(c.members...)
 	start(append(slices.Clone(c.members), access)...)
 	c.awaitLeader()
-	time.Sleep(10 * time.Second) // until the routes are stable
+	awaitMesh(append(slices.Clone(c.members), access)...)
 	return c, access
 }
 
@@ -132,5 +132,21 @@ func expectEvent(t *simulation, at *router, what, text string) {
 	events := at.query(t, "event", "what", "reason")
 	if !slices.ContainsFunc(events, func(e attributes) bool { return e["what"] == what && strings.Contains(fmt.Sprint(e["reason"]), text) }) {
 		t.Errorf("the events are %v, want %q with %q", events, what, text)
+	}
+}
+
+// awaitCost waits until the route to another interior router has the given cost.
+func (r *router) awaitCost(to *router, cost int) {
+	r.t.Helper()
+	r.agent(r.t).await("router.node", "router.node/"+to.id, attributes{"cost": cost})
+}
+
+// awaitMesh waits until each of the routers has a direct route to all others.
+func awaitMesh(routers ...*router) {
+	for i, r := range routers {
+		for _, other := range routers[:i] {
+			r.awaitCost(other, 1)
+			other.awaitCost(r, 1)
+		}
 	}
 }

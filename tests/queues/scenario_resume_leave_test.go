@@ -30,7 +30,8 @@ func TestLastOutcomesPassASilentRouter(t *testing.T) {
 		hub := interior(t, "H").join(transit, spare)
 		access := edge(t, "X").join(hub)
 		start(host, transit, spare, hub, access)
-		time.Sleep(10 * time.Second) // until the routes are stable
+		hub.awaitCost(host, 2)
+		access.awaitOnline(host)
 		r, held := holdThree(t, access)
 
 		t.Cleanup(t.network.Block(simnet.Around(transit.id)))
@@ -48,7 +49,7 @@ func TestLastOutcomesReachTheNextLeader(t *testing.T) {
 		access.process.Terminate(t)
 		access.settings = attributes{"helloMaxAgeSeconds": 8}
 		start(access)
-		time.Sleep(10 * time.Second) // until the routes are stable
+		awaitMesh(append(c.members, access)...)
 		r, held := holdThree(t, access)
 		rival := access.connect(t).receiver("q")
 		rival.grant(10)

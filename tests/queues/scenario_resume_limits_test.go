@@ -23,28 +23,32 @@ func startLimitedEdge(t *simulation, limits string) (hub, site *router) {
 	return hub, site
 }
 
+// attachUntilRefused returns as many senders to "q" as maxSenders allows.
+func attachUntilRefused(t *simulation, s *session) (producers []*sender) {
+	for range 100 {
+		p := s.sender(named, "q")
+		time.Sleep(100 * time.Millisecond)
+		if locked(p.conn, p.lost) != nil {
+			return producers
+		}
+		producers = append(producers, p)
+	}
+	t.Fatal("no sender was refused")
+	return nil
+}
+
 // The claims are larger than maxMessageSize, and the clients use all of maxSenders.
 func TestEdgeRouterResumesWithinItsPolicy(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		const held, senders = 200, 8
+		const held = 200
 		hub, site := startLimitedEdge(t, `"maxMessageSize": 2000, "maxSenders": 8`)
 		hub.publish("q", numbers(0, held)...)
 		s := site.connect(t)
 		consumer := s.receiver("q")
 		consumer.grant(1000)
 		prefetch := consumer.expect(numbers(0, held)...)
-		var producers []*sender
-		for range senders {
-			producers = append(producers, s.sender(named, "q"))
-			time.Sleep(100 * time.Millisecond)
-			if last := producers[len(producers)-1]; locked(last.conn, last.lost) != nil {
-				producers = producers[:len(producers)-1]
-			}
-		}
-		if len(producers) == senders {
-			t.Fatal("no sender was refused, so the edge router is below its limit")
-		}
+		producers := attachUntilRefused(t, s)
 
 		reset := t.loseTraffic(site, hub)
 		sent := producers[0].send(durable("in flight"))
@@ -88,14 +92,13 @@ func TestLongClientIDPassesSmallFrames(t *testing.T) {
 	}
 }
 
-// Short-lived senders leave messages during the outage. The clients never have more than two senders at a time.
+// Short-lived senders leave messages during the outage. The other clients use all of maxSenders.
 func TestClosedSendersFlushWithinMaxSenders(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		const closed = 20
 		hub, site := startLimitedEdge(t, `"maxSenders": 8`)
-		stays := site.connect(t).sender(named, "q")
-		stays.awaitCredit()
+		staying := attachUntilRefused(t, site.connect(t))
 		killAndWait(hub)
 		for n := range closed {
 			p := site.connect(t).sender(anonymous, "q")
@@ -103,8 +106,10 @@ func TestClosedSendersFlushWithinMaxSenders(t *testing.T) {
 			p.conn.close()
 		}
 		start(hub)
-		stays.put(number(closed))
-		hub.agent(t).await("queue", "q", attributes{"msgDepth": closed + 1})
+		for _, p := range staying {
+			p.put(number(closed))
+		}
+		hub.agent(t).await("queue", "q", attributes{"msgDepth": closed + len(staying)})
 	})
 }
 
@@ -112,7 +117,7 @@ func TestClosedSendersFlushWithinMaxSenders(t *testing.T) {
 func TestClosedConsumersLeaveWithinMaxReceivers(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		hub, site := startLimitedEdge(t, `"maxReceivers": 20`)
+		hub, site := startLimitedEdge(t, `"maxReceivers": 18`)
 		hub.publish("q", numbers(0, 14)...)
 		var consumers []*receiver
 		var held []*delivery
@@ -125,9 +130,13 @@ func TestClosedConsumersLeaveWithinMaxReceivers(t *testing.T) {
 			accept(held[i])
 			r.conn.close()
 			consumers[i] = site.connect(t).receiver("q")
+			consumers[i].grant(5)
 		}
 		start(hub)
 		hub.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		for _, r := range consumers {
+			r.expectOnly()
+		}
 		for _, r := range consumers {
 			hub.publish("q", "after")
 			accept(r.fetch("after"))

@@ -1,9 +1,11 @@
 package queues
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"qdrouter/internal/queuelink"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -14,10 +16,11 @@ func startTwoPaths(t *simulation, access *router, hosts ...*router) (transit *ro
 	access.join(transit, spare)
 	start(hosts...)
 	start(transit, access)
-	time.Sleep(10 * time.Second) // until the routes are stable
+	awaitMesh(append(slices.Clone(hosts), transit)...)
+	awaitQueue(t, access.clients, "q")
 	return transit, func() {
 		start(spare)
-		time.Sleep(12 * time.Second)
+		time.Sleep(reconnectTime)
 	}
 }
 
@@ -144,7 +147,7 @@ func TestSubscriberIsNotLockedOutByItsFormerRouter(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"stop", "silent-restart"} {
 		simulated(t, name, func(t *simulation) {
-			host, access := interior(t, "A", storeSection(t), topicSection("news")), edge(t, "X")
+			host, access := interior(t, "A", storeSection(t), queueSection("q"), topicSection("news")), edge(t, "X")
 			transit, startSpare := startTwoPaths(t, access, host)
 			subscribe := func(at *router) *receiver {
 				return dialAs(t, at.clients, "alice").session().receiver("news", durableSubscriber("sub"))
@@ -162,6 +165,86 @@ func TestSubscriberIsNotLockedOutByItsFormerRouter(t *testing.T) {
 				next = access
 			}
 			expectDeliveryCount(subscribe(next).fetch("held"), 1)
+		})
+	}
+}
+
+// QUEUE 9.6: the leader is also the edge router's active uplink, and the edge router notices its silence long after the election.
+func TestNewLeaderWaitsForRoutersBehindASilentOne(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, other := startClusterAndAccess(t, queueSection("q"))
+		leader, access := c.awaitLeader(), edge(t, "E")
+		access.join(leader, other)
+		unblock := t.network.Block(simnet.Between(access.id, other.id))
+		leader.reload()
+		other.reload()
+		start(access)
+		access.awaitOnline(leader)
+		unblock()
+		time.Sleep(queuelink.ReconnectGrace) // a member that has just started waits in any case
+		_, held := holdThree(t, access)
+		rival := other.connect(t).receiver("q")
+		rival.grant(10)
+
+		t.Cleanup(t.network.Block(simnet.Around(leader.id)))
+		time.Sleep(25 * time.Second) // beyond the idle timeout
+		accept(held...)
+		other.publish("q", "next")
+		rival.expect("next")
+	})
+}
+
+// QUEUE 9.2: the broker's edge router leaves a silent uplink, whose other end keeps it until the idle timeout.
+func TestBrokerAtAnEdgeWaitsForItsSilentUplink(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		access, host := interior(t, "A"), edge(t, "E", storeSection(t), queueSection("q"))
+		spare := interior(t, "B").join(access)
+		host.join(access, spare)
+		start(access, host)
+		access.awaitOnline(host)
+		start(spare)
+		time.Sleep(reconnectTime)
+		_, held := holdThree(t, access)
+		rival := host.connect(t).receiver("q")
+		rival.grant(10)
+
+		t.Cleanup(t.network.Block(simnet.Between(host.id, access.id)))
+		time.Sleep(25 * time.Second) // beyond the idle timeout
+		accept(held...)
+		rival.expectOnly()
+		host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+	})
+}
+
+// QUEUE 9.2: the first consumer's link is on a slower path than that of the one which replaces it.
+func TestNextConsumerStartsWithTheReturnedMessages(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"close", "router-restart"} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), queueSection("q"))
+			detour := interior(t, "B").join(host)
+			access := interior(t, "X").join(detour, host)
+			unblock := t.network.Block(simnet.Between(access.id, host.id))
+			start(host, detour, access)
+			access.awaitOnline(host)
+			first, _ := holdThree(t, access)
+			host.publish("q", "3")
+			unblock()
+			access.awaitCost(host, 1)
+
+			if name == "close" {
+				t.Cleanup(t.network.Delay(simnet.Around(detour.id), 50*time.Millisecond))
+				first.conn.close()
+			} else {
+				t.Cleanup(t.network.Block(simnet.Around(detour.id)))
+				access.process.Kill()
+				start(access)
+			}
+			next := access.connect(t).receiver("q")
+			next.grant(10)
+			next.expect(numbers(0, 4)...)
 		})
 	}
 }

@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A consumer that replaces another at the same router may reach the broker before the end of the earlier link does, over another path.
+// This file keeps it from overtaking that link's messages, and from waiting for a router process that has ended (QUEUE 9.2).
+
+// A routerProcess is one start of a router.
+type routerProcess struct {
+	id      string
+	process uint64
+}
+
+// A routerAtNode limits what a router's id is believed for to a node that the router may consume from.
+type routerAtNode struct {
+	id string
+	n  *node
+}
+
+// routerConsumers are the bindings of the consumers that one router has at one node.
+type routerConsumers struct {
+	process  uint64 // the latest
+	bindings map[*binding]struct{}
+}
+
+// joinRouter registers a new binding of a consumer. The first of a router's process displaces those of its earlier processes.
+func (b *binding) joinRouter(k *core) {
+	if !b.consumes {
+		return
+	}
+	key := routerAtNode{b.router.id, b.n}
+	r := k.byRouter[key]
+	if r == nil {
+		r = &routerConsumers{process: b.router.process, bindings: map[*binding]struct{}{}}
+		k.byRouter[key] = r
+	}
+	r.bindings[b] = struct{}{}
+	if b.router.process <= r.process {
+		return
+	}
+	r.process = b.router.process
+	for former := range r.bindings {
+		switch {
+		case former == b:
+		case former.link != nil:
+			former.link.fence(k) // it resumes if two running routers have one id
+		default:
+			former.giveUpWaiting(k)
+		}
+	}
+}
+
+// leaveRouter undoes joinRouter.
+func (b *binding) leaveRouter(k *core) {
+	key := routerAtNode{b.router.id, b.n}
+	if r := k.byRouter[key]; r != nil {
+		if delete(r.bindings, b); len(r.bindings) == 0 {
+			delete(k.byRouter, key)
+		}
+	}
+}
+
+// endFormerSubscriber frees the unshared durable subscription that a broker link asks for, if an earlier process of the same router still
+// has it over a path that has not timed out yet.
+func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient, topic string) {
+	n := k.findDurable(client, a.Source)
+	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
+		return
+	}
+	asker, _ := queuelink.ParseBinding(a.Properties)
+	for l := range n.receivers {
+		if b := l.binding; b != nil && b.router.id == asker.Router && b.router.process < asker.Process {
+			l.end = clientLost
+			l.detachWithError(k, errReplaced)
+		}
+	}
+}
+
+// awaitsPredecessor reports whether the link that the consumer follows is still attached to its queue.
+func (l *outLink) awaitsPredecessor() bool {
+	if b := l.follows; b != nil && (b.link == nil || b.n != l.n) {
+		l.follows = nil
+	}
+	return l.follows != nil
+}
