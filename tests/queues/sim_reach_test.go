@@ -43,10 +43,40 @@ func (r *run) isCutOff(n *node) bool {
 	if slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == n || (n.isEdge() && d.link[0] == n) }) {
 		return true // an edge router's lost uplink looks like its own loss
 	}
+	return slices.ContainsFunc(r.brokers, func(b *node) bool {
+		silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == b && !d.stopped })
+		return (silent && r.hosting != raftCluster) || (b != n && !r.reaches(n, b))
+	})
+}
+
+// reaches reports whether a router has a path to a broker's. An edge router uses one uplink at a time, so each that it may use must have one.
+func (r *run) reaches(n, b *node) bool {
+	starts, ends := r.interiorsOf(n, b), r.interiorsOf(b, b)
+	return len(starts) > 0 && len(ends) > 0 && !slices.ContainsFunc(starts, func(start *node) bool {
+		reached := r.reachedFrom(start)
+		return slices.ContainsFunc(ends, func(end *node) bool { return !slices.Contains(reached, end) })
+	})
+}
+
+// interiorsOf returns an interior router itself, and for an edge router the other ends of its uplinks that work or end at the broker b.
+func (r *run) interiorsOf(n, b *node) (interiors []*node) {
+	if !n.isEdge() {
+		return []*node{n}
+	}
+	for _, link := range r.links {
+		if link[0] == n && !r.isDown(link) && (link[1] == b || !r.isOut(link[1])) {
+			interiors = append(interiors, link[1])
+		}
+	}
+	return interiors
+}
+
+// reachedFrom returns the routers to which an interior router has a path, including those that are out at the end of one.
+func (r *run) reachedFrom(n *node) []*node {
 	reached := []*node{n}
 	for i := 0; i < len(reached); i++ {
 		from := reached[i]
-		if i > 0 && (from.isEdge() || slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == from })) {
+		if from.isEdge() || r.isOut(from) {
 			continue
 		}
 		for _, link := range r.links {
@@ -56,18 +86,15 @@ func (r *run) isCutOff(n *node) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(r.brokers, func(b *node) bool {
-		silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == b && !d.stopped })
-		return !slices.Contains(reached, b) || (silent && r.hosting != raftCluster)
-	})
+	return reached
 }
 
-// isDown reports whether a link carries nothing. A router that drains sends an edge router to its other uplink while its own broker still runs.
+func (r *run) isOut(n *node) bool {
+	return slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == n })
+}
+
 func (r *run) isDown(link [2]*node) bool {
-	hasAlternate := link[0].isEdge() && slices.ContainsFunc(r.links, func(other [2]*node) bool { return other[0] == link[0] && other != link })
-	return slices.ContainsFunc(r.damages, func(d damage) bool {
-		return d.link == link || (hasAlternate && d.router == link[1] && d.fault.Kind == "drain")
-	})
+	return slices.ContainsFunc(r.damages, func(d damage) bool { return d.link == link })
 }
 
 func (n *node) isEdge() bool { return strings.HasPrefix(n.id, "edge") }

@@ -122,6 +122,7 @@ type run struct {
 func newRun(s *simulation, random *rand.Rand) *run {
 	r := &run{simulation: s, random: random, history: history.New()}
 	r.chooseLayout()
+	r.history.Clustered = r.hosting == raftCluster
 	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite
 	r.chooseWorkloads()
 	return r

@@ -330,6 +330,9 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		}
 		from, to := min(before.Arrived, r.Arrived), max(before.Arrived, r.Arrived)
 		failed := slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.Orderly && (f.LosesMemory || f.LosesTail) })
+		if c.Clustered && (r.From.Of.Kind == Queue || r.From.Durable) {
+			failed = false
+		}
 		var kind Kind
 		switch {
 		case earlierCommit != nil && c.consumed(r):
@@ -338,7 +341,7 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			kind = FormerSiteServed
 		case c.storedAcknowledgement(before) && r.Arrived > before.Finished+storeLag:
 			kind = AcknowledgementLost
-		case !r.Redelivered && !(before.Redelivered && r.Arrived < before.Arrived): // or r is the first delivery, processed late
+		case !r.Redelivered && !c.mayBeFirst(r, before):
 			kind = UnmarkedDuplicate
 		case before.Txn == nil && !before.Crashed && !failed && !c.wasCutOff(from, to, before, r):
 			kind = NeedlessDuplicate
@@ -347,6 +350,13 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 		}
 		c.add(kind, from, to, s.ID, s)
 	}
+}
+
+// mayBeFirst reports whether r may be the first delivery of its message, although a marked one was processed before it. It has then waited
+// in a prefetch, or was on its way when its consumer was cut off.
+func (c *checker) mayBeFirst(r, before *Receipt) bool {
+	another := slices.ContainsFunc(c.receiptOf[c.byID[r.ID]], func(o *Receipt) bool { return o != r && o.From == r.From && !o.Redelivered })
+	return !another && (r.Arrived < before.Arrived || c.wasCutOff(before.Arrived, before.Arrived, r))
 }
 
 // fromFormerSite reports whether a message that was consumed during the loss of a site, and no other fault, arrived again at its return.

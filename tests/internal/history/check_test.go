@@ -149,6 +149,10 @@ func TestCheck(t *testing.T) {
 
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
 		{"twice after a broker's crash", queue, emptied, func(s *script) { twice(s, &Fault{LosesMemory: true}, marked) }, ""},
+		{"twice after a leader's crash", queue, emptied, func(s *script) {
+			s.Clustered = true
+			twice(s, &Fault{LosesMemory: true}, marked)
+		}, NeedlessDuplicate},
 		{"twice after a failure on the path", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, NeedlessDuplicate},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
 		{"twice after the consumer's crash", queue, emptied, func(s *script) {
@@ -222,6 +226,12 @@ func TestExemptions(t *testing.T) {
 			s.fault(f)
 			s.receive(m, elsewhere, marked)
 		}, NeedlessDuplicate},
+		{"cut off, first delivery on its way", queue, here, there, func(s *script, f Fault) {
+			m := s.send(Accepted)
+			s.fault(f)
+			s.receive(m, elsewhere, marked)
+			s.receive(m, local)
+		}, UnmarkedDuplicate},
 		{"cut off, two consumers", queue, here, there, func(s *script, f Fault) {
 			s.receive(s.send(Accepted, grouped), local, slowly)
 			s.fault(f)

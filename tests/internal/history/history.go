@@ -19,6 +19,7 @@ type History struct {
 	start time.Time
 
 	SeveralBrokers bool // a temporary queue can move to another broker
+	Clustered      bool // the crash of a broker repeats no message of a durable queue or subscription
 
 	mu         sync.Mutex
 	sends      []*Send
