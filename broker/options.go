@@ -58,9 +58,9 @@ type Options struct {
 	// lock.
 	ListedEpoch func(name string) uint32
 
-	// Reconnecting, if not nil, tells a cluster's new leader whether a router may still be without a path to it. Its consumers then get more
-	// time to return. It is called under the broker's lock.
-	Reconnecting func(router string) bool
+	// Reconnecting, if not nil, reports whether a process of a router may still be without a path to the broker, which has opened and has
+	// waited for its consumers. They then get more time. It is called under the broker's lock.
+	Reconnecting func(router string, process uint64, waited time.Duration) bool
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

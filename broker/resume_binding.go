@@ -18,7 +18,7 @@ type binding struct {
 	consumes   bool
 	creates    bool // n ends with it
 	exclusive  bool // the consumer has had groups or the active role
-	recovered  bool // it is from the ledger, and has had no link since
+	recovered  bool // it is from the ledger, and its router may still be reconnecting
 	entry      ledgerEntry
 
 	link    fencedLink // nil while it is absent
@@ -67,7 +67,6 @@ type resumption struct {
 	parkedLosses map[*node]struct{} // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
 	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
-	patientUntil int64              // the end of queuelink.ReconnectGrace, in ticks; 0 until the router has connected
 }
 
 func (r *resumption) init() {
@@ -273,15 +272,13 @@ func (k *core) routerConnected() {
 			b.startTimers(k)
 		}
 	}
-	if k.patientUntil == 0 {
-		k.patientUntil = k.ticks + ticksIn(queuelink.ReconnectGrace)
-	}
 }
 
-// isReconnecting reports whether the router of a binding from the ledger may not have been able to reach the broker yet. A single broker
-// has restarted with its router, to which all others must connect again.
+// isReconnecting reports whether the router of a binding from the ledger may not have been able to reach the broker yet.
 func (b *binding) isReconnecting(k *core) bool {
-	return b.recovered && k.ticks < k.patientUntil && (k.opts.Store == nil || (k.opts.Reconnecting != nil && k.opts.Reconnecting(b.router.id)))
+	waited := queuelink.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
+	b.recovered = b.recovered && k.opts.Reconnecting != nil && k.opts.Reconnecting(b.router.id, b.router.process, waited)
+	return b.recovered
 }
 
 // expireBindings ends the waits whose time is over.

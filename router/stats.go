@@ -419,6 +419,7 @@ type NodeInfo struct {
 	ID              string
 	ProtocolVersion int64
 	Instance        int64
+	Process         uint64 // another router's start, in Unix nanoseconds; 0 = not known
 	LinkState       []string
 	NextHop         string        // "(self)" for this router, "" for neighbours
 	Origins         linkstate.Set // the valid origins, by Index
@@ -440,7 +441,7 @@ func (r *Router) Nodes() []NodeInfo {
 		for _, n := range r.linkState.Nodes() {
 			i := NodeInfo{
 				ID: n.ID, ProtocolVersion: n.ProtocolVersion, Instance: n.Instance, LinkState: n.LinkState, NextHop: n.NextHop,
-				Origins: n.Origins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index),
+				Origins: n.Origins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index), Process: n.Process,
 			}
 			if n.RouterLink != 0 {
 				i.RouterLink = int64(n.RouterLink)

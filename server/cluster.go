@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -14,7 +13,6 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/config"
-	"qdrouter/internal/queuelink"
 	"qdrouter/logging"
 	"qdrouter/web"
 )
@@ -156,7 +154,7 @@ func notLeaderError(name string, s cluster.Status) error {
 // leadership term. It then closes the broker. If the broker cannot be opened, it logs the error and closes t.
 func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term, created time.Time) {
 	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
-	o.Reconnecting = s.reconnectingRouters(m, created)
+	o.Reconnecting = s.watchAfterElection(m, created).isReconnecting
 	m.changing <- struct{}{}
 	b, err := broker.New(o)
 	if err != nil {
@@ -184,25 +182,6 @@ func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: no longer the cluster leader, stopped serving its queues", o.Name)
 	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
-}
-
-// reconnectingRouters returns [broker.Options.Reconnecting] for a member that has just become the leader. Routers that it has not met may
-// not have connected to it since its creation. If another member has fallen silent, any router may still have a path through that one.
-func (s *Server) reconnectingRouters(m *embeddedBroker, created time.Time) func(router string) bool {
-	met := map[string]bool{}
-	for _, n := range s.router.Nodes() {
-		met[n.ID] = true
-	}
-	var silent atomic.Pointer[[]string]
-	silent.Store(new([]string))
-	s.mu.Lock()
-	member := m.cluster
-	s.mu.Unlock()
-	go func() { silent.Store(new(member.UnresponsiveRouters())) }() // it ends within a second, or with the member
-	return func(router string) bool {
-		lost := *silent.Load()
-		return (len(lost) > 0 && !slices.Contains(lost, router)) || (!met[router] && time.Since(created) < queuelink.ReconnectGrace)
-	}
 }
 
 // prepareTransfer disconnects a leader's broker from the router, and has it store what the next leader needs to resume its links. The

@@ -14,7 +14,9 @@ const (
 	// ConsumerGrace is how long a consumer's messages, groups and active role wait for it after a loss.
 	ConsumerGrace = 2 * time.Second
 	// ReconnectGrace replaces it at a broker that has just opened, if the consumer's router must first connect or find another path.
-	ReconnectGrace = 10 * time.Second
+	// It starts again whenever another router becomes reachable, up to MaxReconnectGrace.
+	ReconnectGrace    = 10 * time.Second
+	MaxReconnectGrace = 30 * time.Second
 	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
 	NodeGrace = time.Minute
 )

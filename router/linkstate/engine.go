@@ -295,6 +295,7 @@ type NodeInfo struct {
 	Instance        int64 // 0 = not known yet
 	LinkState       []string
 	NextHop         string // "(self)" for this router, "" when reached over its own link
+	Process         uint64 // of another router; see Config.Process
 	Origins         Set    // the valid origins, by Index
 	Address         string
 	RouterLink      LinkID    // 0 = not a neighbour
@@ -313,6 +314,9 @@ func (e *Engine) Nodes() []NodeInfo {
 			ID: n.id, Index: n.index, ProtocolVersion: n.version, Instance: n.instance, LinkState: peerIDs(n.peers),
 			Origins: n.route.Origins, Address: "amqp:/_topo/" + Area + "/" + n.id, Cost: -1,
 			NextHop: n.route.NextHop, RouterLink: n.route.Link,
+		}
+		if ra := n.currentRA(); ra != nil {
+			info.Process = ra.Process
 		}
 		if n.route.Reachable() {
 			info.Cost = n.route.Cost

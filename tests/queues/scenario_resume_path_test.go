@@ -248,3 +248,36 @@ func TestNextConsumerStartsWithTheReturnedMessages(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 9.6: the network grows together slowly after the restart. A consumer whose router has restarted too will not return.
+func TestRestartedBrokerWaitsWhileRoutersConnect(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"late", "restarted"} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), queueSection("q"))
+			near, access := interior(t, "B").join(host), interior(t, "X").join(host)
+			start(host, near, access)
+			access.awaitOnline(host)
+			_, held := holdThree(t, access)
+			host.process.Terminate(t)
+			if name == "restarted" {
+				access.process.Kill()
+				start(host, access)
+				began := time.Now()
+				host.connect(t).receiver("q").fetch("0")
+				if took := time.Since(began); took >= queuelink.ReconnectGrace/2 {
+					t.Errorf("the queue has waited %v for a process that has ended", took)
+				}
+				return
+			}
+			time.AfterFunc(6*time.Second, t.network.Block(simnet.Between(host.id, near.id)))
+			time.AfterFunc(11*time.Second, t.network.Block(simnet.Between(host.id, access.id)))
+			start(host)
+			rival := host.connect(t).receiver("q")
+			rival.grant(10)
+			accept(held...)
+			access.publish("q", "next")
+			rival.expect("next")
+		})
+	}
+}
