@@ -84,9 +84,14 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if err := m.checkQuorumWithout(node, id); err != nil {
 			return err
 		}
+		if string(id) == m.opt.Member {
+			finish := m.prepareTransfer()
+			defer func() { finish(isVoter(node, id)) }()
+		}
 		f, change = node.RemoveServer(id, 0, enqueueTimeout), fmt.Sprintf("removing member %s", id)
 	case wantStopAll:
 		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.requestedBy)
+		m.prepareTransfer()(false)
 		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
 	case wantTransfer:
 		if string(id) == m.opt.Member {

@@ -55,8 +55,8 @@ type Options struct {
 	// Lead is called when this member becomes the leader. It must return when ctx ends; operations applied after that may fail.
 	Lead func(ctx context.Context, t *Term)
 
-	// BeforeTransfer, if not nil, is called before a requested transfer of the leadership, and before the member closes. Its result is
-	// then called with whether this member continues as the leader.
+	// BeforeTransfer, if not nil, is called before a requested transfer of the leadership, and before the member stops or removes
+	// itself. Its result is then called with whether this member continues as the leader.
 	BeforeTransfer func() (finish func(leads bool))
 
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
