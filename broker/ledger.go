@@ -42,6 +42,7 @@ type ledgerPage struct {
 type ledger struct {
 	filling map[entryKind]*ledgerPage // the pages that get new entries; the kinds change at different rates
 	dirty   []*ledgerPage
+	waiters []func(error) // callbacks for the batch of the next write
 	scratch []byte
 }
 
@@ -90,6 +91,7 @@ func (k *core) writeLedger() {
 	}
 	clear(g.dirty)
 	g.dirty = g.dirty[:0]
+	k.storeBatch.callbacks, g.waiters = append(k.storeBatch.callbacks, g.waiters...), nil
 }
 
 func (k *core) writePage(p *ledgerPage) {

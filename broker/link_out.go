@@ -97,7 +97,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.expectsClaims {
 		return l.answerClaim(k)
 	}
-	if l.leaving || l.awaitsPredecessor() {
+	if l.leaving || (len(l.follows) > 0 && l.awaitsPredecessor(k)) {
 		return deliverNoMessage
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
@@ -115,7 +115,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 		if k.state.Tired() {
 			return deliverDeferred
 		}
-		if l.proposeOffers(k) || l.reach.awaits(k, l) || l.n.q.Held() || l.n.prefetch(k, l) {
+		if l.proposeOffers(k) || l.awaitsLedger(k) || l.n.q.Held() || l.n.prefetch(k, l) {
 			return deliverNoMessage
 		}
 		return l.completeDrain(k)

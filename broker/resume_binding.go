@@ -63,7 +63,8 @@ type resumption struct {
 	waiting      map[*binding]struct{} // absent, or awaited
 	byRouter     map[routerAtNode]*routerConsumers
 	senders      map[queuelink.LinkID]*senderRecord
-	lostSenders  []*senderRecord    // oldest first; may include forgotten ones
+	lostSenders  senderList
+	endedSenders senderList         // see maxEndedSenders
 	parkedLosses map[*node]struct{} // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
 	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
@@ -111,7 +112,7 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 	r.resumes = a.DesiredCapabilities.HasSymbol(queuelink.Resume) && k.nodes[ledgerName] == nil
 	switch b := k.bindings[r.LinkID.Binding]; {
 	case b == nil:
-	case b.generation > r.Generation || b.consumes != (a.Role == amqp.RoleReceiver):
+	case b.generation > r.Generation, b.consumes != (a.Role == amqp.RoleReceiver), b.creates && c.topicClient(k, a).Action != queuelink.Create:
 		return r, errReplaced
 	case b.link == nil:
 		r.absent = b
@@ -184,10 +185,16 @@ func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool)
 		b.end(k)
 	case why == clientLost:
 		b.giveUpWaiting(k)
-	case hasMessages || b.exclusive:
+	case b.isWorthAwaiting(hasMessages):
 		b.await()
 	}
 	return stays
+}
+
+// isWorthAwaiting reports whether the node must wait for a consumer whose link is lost. A non-durable subscription would otherwise no longer
+// stop its publishers; see isAbandoned.
+func (b *binding) isWorthAwaiting(hasMessages bool) bool {
+	return b.consumes && (hasMessages || b.exclusive || (b.n.subscription != nil && b.n.isVolatile()))
 }
 
 // setAbsent counts the binding as absent from its node, or undoes that.

@@ -11,11 +11,12 @@ import (
 
 // consumerResumption is the part of an outLink that lets its router resume it (QUEUE 9.4).
 type consumerResumption struct {
-	binding *binding // nil unless the link names one
-	resumes bool     // its delivery tags have marks
-	leaving bool     // see queuelink.Binding.Leaving
-	follows *binding // see queuelink.Binding.Follows
-	end     linkEnd
+	binding  *binding // nil unless the link names one
+	resumes  bool     // its delivery tags have marks
+	leaving  bool     // see queuelink.Binding.Leaving
+	follows  []string // see queuelink.Binding.Follows
+	inLedger bool
+	end      linkEnd
 
 	expectsClaims bool             // it gets no other deliveries until it has answered them
 	claims        queuelink.Claims // those that have arrived and are not answered yet
@@ -37,11 +38,33 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	r.Claims = r.Claims && r.resumes
 	l.resumes, l.leaving, l.expectsClaims = r.resumes, r.Leaving, r.Claims
 	l.claimsAccount.user = l.linkAccount.user
-	l.follows = k.bindings[r.Follows]
+	l.follows = r.Follows
 	l.binding = r.bind(k, l, l.n, false)
 	if l.binding != nil && l.binding.exclusive {
 		l.consumer.ClaimActiveRole()
 	}
+	if l.inLedger = l.binding != nil && l.binding.entry.page != nil; l.inLedger && l.n.q.Offers() {
+		l.consumer.Reach = new(queue.Seq) // it gets no message until a new leader would wait for it
+		k.ledger.waiters = append(k.ledger.waiters, func(err error) {
+			if err == nil {
+				l.consumer.Reach = nil
+				l.n.schedule(k)
+			}
+		})
+	}
+}
+
+// awaitsLedger reports whether the consumer's next message waits until its binding or the queue's reach is stored, and has that done.
+func (l *outLink) awaitsLedger(k *core) bool {
+	seq := l.consumer.Beyond()
+	switch {
+	case seq == 0:
+	case l.reach != nil:
+		l.reach.extendFor(k, l, seq)
+	default:
+		k.writeLedger()
+	}
+	return seq > 0
 }
 
 // findForLeaving returns the queue or subscription of a consumer whose client has detached.
@@ -58,7 +81,11 @@ func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name s
 	} else if n != nil && n.subscription == nil && !n.isAnchor && !n.storeFailed(k) {
 		return n, nil
 	}
-	return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
+	return nil, errNothingLeft(name)
+}
+
+func errNothingLeft(name string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
 }
 
 // hasConsumer reports whether a client receives from n.
@@ -95,16 +122,17 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 	return mark.AppendTag(k.tagBuffer[:0], uint32(l.unsettled)+1+l.outcomes-l.storedOutcomes)
 }
 
-// confirmDetach answers a router's orderly detach when the link's outcomes are stored. The router keeps them until then.
+// confirmDetach answers a router's orderly detach when the link's outcomes and the end of its binding are stored. Until then, the router
+// would bring both to a new leader.
 func (l *outLink) confirmDetach(k *core) {
-	if l.n.pendingBatches == 0 {
+	if l.n.pendingBatches == 0 && !l.inLedger {
 		l.e.Detach(true, nil)
 		return
 	}
-	l.s.afterCommit(k, l.n, func(error) { // a store that has failed would refuse the claims too
+	k.ledger.waiters = append(k.ledger.waiters, l.s.whileOpen(k, func(error) { // a store that has failed would refuse the claims too
 		l.e.Detach(true, nil)
 		frameHandler{l.s.c}.chargeLinks()
-	})
+	}))
 }
 
 // returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
@@ -181,7 +209,8 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	seq := queue.Seq(mark.Seq)
 	var m queue.Message
 	ok, consumed := false, mark.Stamp&queuelink.Consumed != 0
-	if consumed || !l.leaving || l.binding.awaited { // otherwise later messages would overtake one that is only claimed to be returned
+	returns := l.leaving && !consumed && mark.Stamp&queuelink.Enlisted == 0
+	if !returns || l.binding.awaited { // otherwise later messages would overtake it
 		m, ok = l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed})
 	}
 	mark.Stamp |= queuelink.Claimed

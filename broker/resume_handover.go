@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"slices"
 	"time"
@@ -10,7 +11,7 @@ import (
 )
 
 // Before a planned change of leader or an orderly stop, the broker stores the messages of the volatile nodes whose bindings may return.
-// Each is a message of the record handoverName: the node's name, the message's own fields, and its payload.
+// Each is a message of the record handoverName: a digest of the node's name, the message's own fields, and its payload.
 
 const handoverName = queuelink.InternalPrefix + "handover"
 
@@ -63,8 +64,9 @@ func (k *core) storeVolatile() {
 			if kept[n] = true; k.records[handoverName] == nil { // it shows that a node without messages has lost none
 				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
 			}
+			key := n.handoverKey()
 			for seq, m := range n.q.Waiting(0) {
-				k.appendToRecord(handoverName, appendHandedOver(nil, n.q.Definition.Name, seq, &m))
+				k.appendToRecord(handoverName, appendHandedOver(nil, key, seq, &m))
 			}
 		}
 	}
@@ -77,20 +79,26 @@ func (k *core) storeVolatile() {
 	k.writeLedger()
 }
 
+// handoverKey stands for the node in each of its messages, because a name can be much longer than a message.
+func (n *node) handoverKey() string {
+	sum := sha256.Sum256([]byte(n.q.Definition.Name))
+	return string(sum[:16])
+}
+
 // The flags of a message that is handed over.
 const (
 	handedDurable = 1 << iota
 	handedReturned
 )
 
-func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []byte {
+func appendHandedOver(b []byte, key string, seq queue.Seq, m *queue.Message) []byte {
 	var flags uint64
 	for bit, set := range []bool{m.Durable, m.Returned} {
 		if set {
 			flags |= 1 << bit
 		}
 	}
-	b = appendSized(slices.Grow(b, len(name)+len(m.Annotations)+len(m.Payload)+64), name)
+	b = appendSized(slices.Grow(b, len(key)+len(m.Annotations)+len(m.Payload)+64), key)
 	for _, v := range []uint64{
 		uint64(seq), flags, uint64(m.DeliveryCount), uint64(m.Priority), uint64(m.Format), uint64(m.Expires), uint64(m.Arrived),
 		uint64(m.Suspect),
@@ -100,7 +108,7 @@ func appendHandedOver(b []byte, name string, seq queue.Seq, m *queue.Message) []
 	return append(appendSized(b, m.Annotations), m.Payload...)
 }
 
-func parseHandedOver(b []byte) (name string, seq queue.Seq, m *queue.Message) {
+func parseHandedOver(b []byte) (key string, seq queue.Seq, m *queue.Message) {
 	text, b := cutSized(b)
 	var v [8]uint64
 	for i := range v {
@@ -130,9 +138,15 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 		}
 		return nil
 	}
+	nodes := map[string]*node{}
+	for _, n := range k.nodes {
+		if n.isVolatile() && n.topic == nil {
+			nodes[n.handoverKey()] = n
+		}
+	}
 	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {
-		name, seq, m := parseHandedOver(content)
-		if n := k.nodes[name]; n != nil && n.isVolatile() && n.topic == nil && seq != 0 {
+		key, seq, m := parseHandedOver(content)
+		if n := nodes[key]; n != nil && seq != 0 {
 			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
 			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
 		}

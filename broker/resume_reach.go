@@ -53,17 +53,15 @@ func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
 }
 
-// awaits reports whether the consumer must wait for the store before it gets its next message, and has that stored. r may be nil.
-func (r *reach) awaits(k *core, l *outLink) bool {
-	seq := l.consumer.Beyond()
-	if seq > 0 && seq > r.proposed {
+// extendFor has a reach stored that covers the message for which a consumer waits.
+func (r *reach) extendFor(k *core, l *outLink, seq queue.Seq) {
+	if seq > r.proposed {
 		r.extendFrom(k, seq, l.offerCredit())
 	}
-	if seq > 0 && k.diskFull { // consumers must not wait for the space that only they can free
+	if k.diskFull { // consumers must not wait for the space that only they can free
 		r.allowed = r.proposed
 		r.n.deferService(k)
 	}
-	return seq > 0
 }
 
 // noteDelivery extends the reach in advance while consumers work through a backlog. r may be nil.

@@ -107,7 +107,7 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	b.recovered = true
 	b.joinRouter(k)
 	b.setAbsent(k, true)
-	if b.consumes && (suspects[n.q.ID] || (n.subscription != nil && n.isVolatile())) {
+	if b.isWorthAwaiting(suspects[n.q.ID]) {
 		b.await()
 	}
 	k.ledger.put(&b.entry)

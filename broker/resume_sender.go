@@ -62,15 +62,45 @@ func (r *senderRecord) linkEnded(k *core) {
 		r.forget(k)
 		return
 	}
+	if n := l.n; n != nil && n.isVolatile() && l.end == endedHere {
+		r.keepIn(k, &k.endedSenders)
+		if len(k.endedSenders) > maxEndedSenders {
+			k.endedSenders.forgetOldest(k)
+		}
+		return
+	}
 	r.account.user = l.ownAccount.user
 	r.retain(k)
 }
 
-// retain keeps a record without a link for queuelink.SendMemory.
+// maxEndedSenders bounds the records of links that have ended with their temporary nodes. That happens for every reply, so no user is
+// charged for them.
+const maxEndedSenders = 4096
+
+// retain keeps the record of a lost link.
 func (r *senderRecord) retain(k *core) {
 	r.account.charge(k, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
+	r.keepIn(k, &k.lostSenders)
+}
+
+// A senderList has records without links, oldest first. It may include forgotten ones.
+type senderList []*senderRecord
+
+// keepIn keeps a record for queuelink.SendMemory.
+func (r *senderRecord) keepIn(k *core, list *senderList) {
 	r.forgetAt = k.ticks + ticksIn(queuelink.SendMemory) + 1
-	k.lostSenders = append(k.lostSenders, r)
+	*list = append(*list, r)
+}
+
+func (s *senderList) forgetOldest(k *core) {
+	(*s)[0].forget(k)
+	(*s)[0], *s = nil, (*s)[1:]
+}
+
+func (s *senderList) expire(k *core) {
+	for len(*s) > 0 && (*s)[0].forgetAt <= k.ticks {
+		s.forgetOldest(k)
+	}
 }
 
 func (r *senderRecord) forget(k *core) {
@@ -86,10 +116,8 @@ func (r *senderRecord) forget(k *core) {
 
 // expireSenders forgets the records that no router can ask for any more, and frees the parked messages of lost links.
 func (k *core) expireSenders() {
-	for len(k.lostSenders) > 0 && k.lostSenders[0].forgetAt <= k.ticks {
-		k.lostSenders[0].forget(k)
-		k.lostSenders[0], k.lostSenders = nil, k.lostSenders[1:]
-	}
+	k.lostSenders.expire(k)
+	k.endedSenders.expire(k)
 	for n := range k.parkedLosses {
 		p := &n.parked
 		p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {

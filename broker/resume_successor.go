@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -80,10 +82,11 @@ func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient,
 	}
 }
 
-// awaitsPredecessor reports whether the link that the consumer follows is still attached to its queue.
-func (l *outLink) awaitsPredecessor() bool {
-	if b := l.follows; b != nil && (b.link == nil || b.n != l.n) {
-		l.follows = nil
-	}
-	return l.follows != nil
+// awaitsPredecessor reports whether a link that the consumer follows is still attached to its queue.
+func (l *outLink) awaitsPredecessor(k *core) bool {
+	l.follows = slices.DeleteFunc(l.follows, func(id string) bool {
+		b := k.bindings[id]
+		return b == nil || b.link == nil || b.n != l.n
+	})
+	return len(l.follows) > 0
 }

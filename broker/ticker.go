@@ -28,7 +28,7 @@ func (b *Broker) runTicker() {
 		k.expireTransactions()
 		k.expireBindings()
 		k.expireSenders()
-		if !k.diskFull && !k.closed {
+		if (!k.diskFull || len(k.ledger.waiters) > 0) && !k.closed {
 			k.writeLedger()
 		}
 		for _, b := range k.bridges {

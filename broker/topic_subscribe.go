@@ -321,13 +321,18 @@ func (l *outLink) unsubscribe(k *core) {
 // afterCommit calls answer with the store's result when the pending operations on n are applied, unless the connection ends first.
 func (s *session) afterCommit(k *core, n *node, answer func(error)) {
 	b := k.batchFor(n, true)
-	b.callbacks = append(b.callbacks, func(err error) {
+	b.callbacks = append(b.callbacks, s.whileOpen(k, answer))
+}
+
+// whileOpen returns a batch's callback that calls answer if the session's connection can still send.
+func (s *session) whileOpen(k *core, answer func(error)) func(error) {
+	return func(err error) {
 		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
 			return
 		}
 		s.c.markDirty(k)
 		answer(err)
-	})
+	}
 }
 
 // A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
@@ -370,7 +375,7 @@ func (k *core) createTemporary(name string, creator *account, r *bindingRequest)
 	if n := k.lookup(name); n != nil && n == r.keptNode() && r.absent.creates {
 		return n, nil
 	} else if r.Leaving {
-		return k.findForClient(name, creator)
+		return nil, errNothingLeft(name)
 	} else if n != nil { // the creator's earlier link has not ended yet
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
 	}

@@ -48,6 +48,7 @@ type lockedConn struct {
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	sendBuffers    map[*sendBuffer]struct{}
+	keptIncomplete int               // the bytes of their messages that are still arriving
 	transactions   *connTransactions // nil until the peer uses one
 }
 

@@ -37,8 +37,10 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := b.r.nameBinding(b.id)
 	named.Serial, named.Generation, named.Claims, named.Leaving, named.Moved = x.serial, b.generation, x.announced, b.isClosed(), b.moved
-	if k := b.r.queues.closing[b.name]; k != nil && x.feedsClient && !b.isClosed() {
-		named.Follows = k.x.binding.id
+	if x.feedsClient && !b.isClosed() {
+		for _, k := range b.r.queues.closing[x.address()] {
+			named.Follows = append(named.Follows, k.x.binding.id)
+		}
 	}
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
 }

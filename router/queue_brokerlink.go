@@ -66,6 +66,10 @@ type brokerLink struct {
 	farewell     *amqp.Error     // for its detach; nil = the client has ended the link, or the queue has moved
 }
 
+func (x *brokerLink) address() queuelink.Address {
+	return queuelink.Address{Host: x.host, Queue: x.queue}
+}
+
 // brokerLinkPrefix starts the names of broker links and control links.
 const brokerLinkPrefix = "qdqueue."
 

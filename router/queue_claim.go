@@ -42,6 +42,8 @@ func (x *brokerLink) startClaims() {
 			mark := c.mark
 			if consumes(c.state) {
 				mark.Stamp |= queuelink.Consumed
+			} else if c.txn != nil {
+				mark.Stamp |= queuelink.Enlisted
 			}
 			claims = claims.Add(mark)
 		}
@@ -109,7 +111,7 @@ func (k *claimLink) detach() {
 
 // fail replaces the consumer's link. Unless err may pass, the next one claims nothing.
 func (k *claimLink) fail(err *amqp.Error) {
-	if !isOutage(err) {
+	if !mayPass(err) {
 		for _, lost := range k.lost {
 			lost.dropClaims(err.Description)
 		}
@@ -183,7 +185,7 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 }
 
 // dropClaim orphans the delivery of a claim that will not be granted, and fails the transaction that has acknowledged it. The result is 1
-// if the broker has not had its outcome, and otherwise 0.
+// if the broker has not had its outcome and the client has not returned it, and otherwise 0.
 func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
 	if t := k.txn; t != nil {
 		c.r.postCall(func(r *core) { r.failAwaitedWork(t, queuelink.AbandonedReason) })
@@ -192,7 +194,7 @@ func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
 		out.sess.resume.receipts.Take(k.id)
 		c.applySenderDisposition(&senderDisposition{copy: out.sess.out.Get(k.id), orphan: true}, b)
 	}
-	return oneIf(k.isOpen)
+	return oneIf(k.isOpen && (!k.settled || k.txn != nil || consumes(k.state)))
 }
 
 // dropClaims gives up the claims of the lost link x.

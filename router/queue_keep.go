@@ -112,7 +112,7 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 		parts = m.strippedParts(b)
 	}
 	size := len(parts[0]) + len(parts[1]) + len(parts[2])
-	fits := c.mayKeep(m.in, size, m.held)
+	fits := c.mayKeep(m.in, size, m.held, m.incomplete)
 	if !fits {
 		size = 0
 	}
@@ -146,9 +146,12 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy of one that is on its way is only a precaution, and
-// leaves half of the budget to others.
-func (c *lockedConn) mayKeep(in *inLink, n int, waits bool) bool {
+// leaves half of the budget to others. Those that are incomplete may take an eighth of it for each connection.
+func (c *lockedConn) mayKeep(in *inLink, n int, waits, incomplete bool) bool {
 	budget := &c.r.budget
+	if incomplete && int64(c.keptIncomplete+n) > budget.Limit.Load()/8 {
+		return false
+	}
 	if !budget.Tight() {
 		return true
 	}
@@ -161,6 +164,9 @@ func (c *lockedConn) mayKeep(in *inLink, n int, waits bool) bool {
 
 func (c *lockedConn) chargeKept(k *keptMessage, n int) {
 	k.charged += n
+	if k.incomplete {
+		c.keptIncomplete += n
+	}
 	c.account.Charge(n)
 }
 
@@ -187,7 +193,7 @@ func (c *lockedConn) keepFrame(s *sendBuffer, payload []byte, last bool) {
 	if k == nil {
 		return
 	}
-	if !k.dropped && (int64(k.charged+len(payload)) > c.r.budget.Share() || !c.mayKeep(s.in, len(payload), k.state == keptWaiting)) {
+	if !k.dropped && (int64(k.charged+len(payload)) > c.r.budget.Share() || !c.mayKeep(s.in, len(payload), k.state == keptWaiting, true)) {
 		c.dropContent(k)
 	}
 	for len(payload) > 0 && !k.dropped {
@@ -199,7 +205,11 @@ func (c *lockedConn) keepFrame(s *sendBuffer, payload []byte, last bool) {
 		n := min(len(payload), cap(piece.B)-len(piece.B))
 		piece.B, payload = append(piece.B, payload[:n]...), payload[n:]
 	}
-	if k.incomplete = !last; last && k.state != keptSent {
+	if !last {
+		return
+	}
+	c.keptIncomplete -= k.charged
+	if k.incomplete = false; k.state != keptSent {
 		k.buffer.requestResend()
 	}
 }
@@ -282,7 +292,7 @@ func (c *lockedConn) forgetKept(k *keptMessage) {
 	if s.holding || k.state != keptSent {
 		s.requestResend()
 	}
-	c.account.Charge(-k.charged)
+	c.chargeKept(k, -k.charged)
 	k.releaseBuffers()
 	small := k.small
 	*k = keptMessage{small: small}

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"slices"
 
 	"qdrouter/amqp"
@@ -122,7 +121,8 @@ func (x *brokerLink) awaitConfirmation() bool {
 			return false
 		}
 		b.unconfirmed = append(b.unconfirmed, k)
-		b.r.queues.closing[b.name] = cmp.Or(b.r.queues.closing[b.name], k)
+		closing := append(b.r.queues.closing[x.address()], k)
+		b.r.queues.closing[x.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
 	}
 	x.link.owner, k.timeout = k, b.r.after(brokerRequestTimeout, func() { k.Lost(false) })
 	return true
@@ -150,10 +150,12 @@ func (k *closingLink) end(err *amqp.Error) {
 		b.r.withConnLocked(b.client.conn, func(*lockedConn, *batch) { b.client.l.Detach(true, err) })
 		return
 	}
-	if closing := b.r.queues.closing; closing[b.name] == k {
-		delete(closing, b.name)
+	isThis := func(other *closingLink) bool { return other == k }
+	closing, at := b.r.queues.closing, x.address()
+	if closing[at] = slices.DeleteFunc(closing[at], isThis); len(closing[at]) == 0 {
+		delete(closing, at)
 	}
-	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, func(other *closingLink) bool { return other == k })
+	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, isThis)
 	if err != nil {
 		b.generation++ // the broker may still have the link
 		b.lost = append(b.lost, x)

@@ -140,7 +140,7 @@ func (x *brokerLink) endRelay() {
 		x.stopNewDeliveries()
 		grace := queuelink.ConsumerGrace
 		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
-			grace += time.Duration(near.conn.heartbeatTimeout())
+			grace += max(0, time.Duration(near.conn.lastRead.Load()+near.conn.heartbeatTimeout()-r.now())) + heartbeatInterval
 		}
 		r.queues.graces[x] = r.after(grace, x.endGrace)
 		x.checkGrace()

@@ -174,20 +174,34 @@ func (r *consumerRecord) forgetOutcomes(n int) {
 
 // noteOutcome remembers an outcome that removes the message. Any other needs no claim, because the message returns in either case.
 func (r *consumerRecord) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
-	if !consumes(state) {
-		return
+	if consumes(state) {
+		r.outcomes = append(r.outcomes, pastOutcome{mark, shortened(state)})
 	}
-	if len(state) > maxKeptOutcome {
-		code, _ := amqp.StateCode(state)
-		if state = amqp.StateAccepted; code == amqp.CodeRejected {
-			state = rejectedPlain
-		}
-	}
-	r.outcomes = append(r.outcomes, pastOutcome{mark, state})
 }
 
-// maxKeptOutcome bounds the bytes of a remembered outcome. A longer one loses its fields.
+// maxKeptOutcome bounds the bytes of a remembered outcome.
 const maxKeptOutcome = 512
+
+// shortened returns a state that is too long to remember without its error or annotations, and any other as it is.
+func shortened(state amqp.Raw) amqp.Raw {
+	if len(state) <= maxKeptOutcome {
+		return state
+	}
+	switch code, _ := amqp.StateCode(state); code {
+	case amqp.CodeAccepted:
+		return amqp.StateAccepted
+	case amqp.CodeRejected:
+		return rejectedPlain
+	case amqp.CodeModified:
+		m, _ := amqp.DecodeModified(state)
+		return amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
+	case amqp.CodeTransactionalState:
+		if id, outcome := queuelink.ParseState(state); len(id) <= maxKeptOutcome && !isTransactional(outcome) {
+			return queuelink.State(id, shortened(outcome))
+		}
+	}
+	return amqp.StateReleased
+}
 
 var rejectedPlain = amqp.Raw(amqp.AppendRejected(nil, nil))
 
@@ -203,7 +217,7 @@ func consumes(state amqp.Raw) bool {
 func (out *outLink) endReceipt(st *deliveryCopy) {
 	switch r := out.sess.resume.receipts.Take(st.id); {
 	case r.claim != nil:
-		r.claim.settled, r.claim.state = true, st.state
+		r.claim.settled, r.claim.state = true, shortened(st.state)
 	case r.mark.Seq != 0:
 		x := st.source()
 		x.receipts--

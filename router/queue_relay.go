@@ -1,6 +1,8 @@
 package router
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"math"
 
 	"qdrouter/amqp"
@@ -16,8 +18,8 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.fail(errNoRoute)
 		return
 	}
-	if named, ok := queuelink.ParseBinding(a.Properties); ok && l.conn.o.Role == RoleEdge && r.opts.Mode == Interior && named.Router != l.conn.ContainerID() {
-		b.fail(errUnauthorized) // a broker stops waiting for the consumers of a router that seems to have restarted
+	if l.conn.o.Role == RoleEdge && r.opts.Mode == Interior && !b.vouchForEdge() {
+		b.fail(errUnauthorized)
 		return
 	}
 	if l.in != nil {
@@ -40,4 +42,20 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		next.DesiredCapabilities = queuelink.ResumeCapabilities
 	}
 	b.attachBrokerLink(to.Host, next)
+}
+
+// vouchForEdge reports whether the pending attach of an edge router names no other router, whose consumers a broker would then displace.
+// A restricted edge router chooses its own id too, so that gets a suffix for its user and group.
+func (b *queueBinding) vouchForEdge() bool {
+	a, c := b.pendingAttach, b.client.conn
+	named, ok := queuelink.ParseBinding(a.Properties)
+	if ok && named.Router != c.ContainerID() {
+		return false
+	}
+	if ok && c.sponsor() != "" {
+		sum := sha256.Sum256([]byte(c.sponsor()))
+		named.Router = queuelink.Identifier(fmt.Sprintf("%s %x", named.Router, sum[:8]))
+		a.Properties = named.AddTo(queuelink.WithoutBinding(a.Properties))
+	}
+	return true
 }

@@ -75,7 +75,7 @@ func isLinkLimit(err *amqp.Error) bool {
 	return err.Condition == errTooManyLinks.Condition && err.Description == errTooManyLinks.Description
 }
 
-// mayPass reports whether a binding in the state Leaving attaches again after err.
+// mayPass reports whether the router tries a link for claims, or for a client that has left, again after err.
 func mayPass(err *amqp.Error) bool { return isOutage(err) || isLinkLimit(err) }
 
 // isOutage reports whether a broker link has ended with an error that may pass. err may be nil.

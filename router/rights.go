@@ -186,10 +186,8 @@ const (
 	tallies
 )
 
-// tallyOf returns the count to which a peer's link adds. An edge router may have one link to resume each of its others.
+// tallyOf returns the count to which a peer's link adds.
 func (c *lockedConn) tallyOf(a *amqp.Attach) linkTally {
-	n := &c.peerLinkCounts
-	resumable := n[tallySenders] + n[tallyReceivers] + n[tallyLeavingSenders] + n[tallyLeavingReceivers]
 	leaving := c.o.Role == RoleEdge && queuelink.IsLeaving(a, terminusOf(a).address)
 	switch {
 	case leaving && a.Role == amqp.RoleReceiver:
@@ -198,7 +196,7 @@ func (c *lockedConn) tallyOf(a *amqp.Attach) linkTally {
 		return tallyLeavingSenders
 	case a.Role == amqp.RoleReceiver:
 		return tallyReceivers
-	case c.o.Role == RoleEdge && n[tallyResuming] < resumable && queuelink.ResumesAnother(a):
+	case c.o.Role == RoleEdge && queuelink.ResumesAnother(a):
 		return tallyResuming
 	}
 	return tallySenders
@@ -211,8 +209,10 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
 	tally := c.tallyOf(a)
 	others := c.peerLinkCounts[tally]
-	if tally == tallyResuming {
-		others = 0
+	if tally == tallyResuming { // one for each other link, and maxSenders more for those that are lost
+		for _, resumable := range c.peerLinkCounts[tallySenders:tallyResuming] {
+			others -= resumable
+		}
 	}
 	var d *denial
 	if p.rights != nil {

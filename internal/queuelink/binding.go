@@ -38,8 +38,13 @@ type Binding struct {
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another host
-	Follows    string // the binding of a consumer that has left; this one gets no messages while the broker still has that link
+
+	// Follows has up to MaxFollowed bindings of consumers that have left. This one gets no messages while the broker still has their links.
+	Follows []string
 }
+
+// MaxFollowed bounds [Binding.Follows].
+const MaxFollowed = 4
 
 const (
 	propertyBinding amqp.Symbol = "qd.binding"
@@ -48,9 +53,11 @@ const (
 
 // AddTo returns link properties with the binding added.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertyBinding, amqp.List{
-		b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Follows,
-	})
+	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved}
+	for _, id := range b.Follows {
+		fields = append(fields, id)
+	}
+	return withProperty(properties, propertyBinding, fields)
 }
 
 // WithoutBinding undoes [Binding.AddTo].
@@ -66,7 +73,10 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	f := propertyFields(properties, propertyBinding)
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
-	b.Claims, b.Leaving, b.Moved, b.Follows = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7), field[string](f, 8)
+	b.Claims, b.Leaving, b.Moved = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7)
+	for i := 8; i < min(len(f), 8+MaxFollowed); i++ {
+		b.Follows = append(b.Follows, field[string](f, i))
+	}
 	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {
 		return Binding{}, false
 	}

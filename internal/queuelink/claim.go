@@ -32,6 +32,7 @@ type Mark struct {
 const (
 	Claimed  uint64 = 1 << 63 // the delivery answers a claim
 	Consumed uint64 = 1 << 62 // the client has accepted or rejected the claimed message
+	Enlisted uint64 = 1 << 61 // it has given it an outcome in a transaction
 )
 
 // StateSuspect is the outcome of a delivery that a client held when its router closed its connection. The broker marks the message as

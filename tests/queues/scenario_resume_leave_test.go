@@ -201,3 +201,43 @@ func TestLateLeavingLinkKeepsTheOrder(t *testing.T) {
 		})
 	}
 }
+
+// The broker no longer waits for the consumer when its claim arrives.
+func TestClosedConsumersTransactionCommitsAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		access.publish("q", "held")
+		s := access.connect(t)
+		r, control := s.receiver("q"), s.controller()
+		held := r.fetch("held")
+		heal := t.cutOff(access)
+		access.awaitOffline(host)
+		time.Sleep(3 * time.Second)
+		x := control.declare()
+		x.acknowledge(held)
+		r.detach()
+		heal()
+		x.commit()
+		expectQueued(t, host)
+	})
+}
+
+// QUEUE 9.2: the consumer closes just before the leader falls silent.
+func TestNewLeaderDoesNotWaitForAClosedConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"))
+		leader, closed := c.awaitLeader(), access.connect(t).receiver("q")
+		r, _ := holdThree(t, access)
+		access.publish("q", "next")
+		closed.conn.close()
+		time.Sleep(10 * time.Millisecond)
+		t.Cleanup(t.network.Block(simnet.Around(leader.id)))
+		began := time.Now()
+		r.fetch("next")
+		if took := time.Since(began); took > 6*time.Second {
+			t.Errorf("the pause took %v", took)
+		}
+	})
+}

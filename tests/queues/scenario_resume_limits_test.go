@@ -164,3 +164,111 @@ func TestTemporaryQueueWithoutResumptionMovesAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// The inquiries arrive when the hub has lost the senders' links, and are still open when those attach again.
+func TestInquiriesLeaveMaxSendersToTheClients(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, site := interior(t, "A", storeSection(t), queueSection("q")), edge(t, "E")
+		hub := interior(t, "H", section("policy", attributes{"enableVhostPolicy": "yes"}),
+			routerVhost("$default", `"sources": "*", "targets": "*"`),
+			routerVhost("sites", `"sources": "*", "targets": "*", "maxSenders": 30`))
+		site.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "sites"}))
+		transit, startSpare := startTwoPaths(t, hub, host)
+		start(site)
+		site.awaitOnline(host)
+		producers := attachUntilRefused(t, site.connect(t))
+		startSpare()
+		t.Cleanup(t.network.Delay(simnet.Between(site.id, hub.id), 20*time.Millisecond))
+		t.Cleanup(t.network.Block(simnet.Between(transit.id, host.id)))
+		var sent []*delivery
+		for _, p := range producers {
+			sent = append(sent, p.send(durable("in flight")))
+		}
+		time.Sleep(100 * time.Millisecond)
+		transit.process.Kill()
+		for _, d := range sent {
+			d.expectOutcome(amqp.CodeAccepted)
+		}
+	})
+}
+
+// QUEUE 9.3: each reply's broker link ends with its temporary queue.
+func TestRepliesDoNotUseUpAQuota(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", queueSection("q"), section("broker", attributes{"name": "broker", "maxMemoryPerUser": 100_000}))
+		start(host)
+		awaitQueue(t, host.clients, "q")
+		client, service := host.connect(t), host.connect(t).sender(anonymous, "q")
+		for range 500 {
+			creator := client.requestTemporary("temporary-queue")
+			creator.expectAttached()
+			service.put(addressed(text("reply"), creator.answer.Target.Address.V))
+			creator.detach()
+		}
+	})
+}
+
+func TestIncompleteMessagesLeaveMemoryForOtherSenders(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "16M"}, queueSection("other"))
+		idle := dial(t, access.clients)
+		for range 30 {
+			idle.session().sender(named, "other").prepare(text(largeBody(500_000))).sendUpTo(400_000)
+		}
+		p := access.connect(t).sender(named, "q")
+		for range 8 { // more than the share of a connection
+			p.put(durable(largeBody(400_000)))
+		}
+		reset := t.loseTraffic(access, host)
+		d := p.send(durable(largeBody(400_000)))
+		time.Sleep(100 * time.Millisecond)
+		reset()
+		d.expectOutcome(amqp.CodeAccepted)
+	})
+}
+
+// The router does not keep a long outcome whole, because nothing is charged for it.
+func TestLongOutcomeInAnOutageLosesItsAnnotations(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		r, held := holdThree(t, access)
+		host.process.Terminate(t)
+		access.awaitOffline(host)
+		for i, size := range []int{10, 1000} {
+			note := amqp.Map{{Key: amqp.Symbol("x-note"), Value: strings.Repeat("n", size)}}
+			held[i].settle(amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note)))
+		}
+		start(host)
+		for i, want := range []bool{true, false} {
+			d := r.fetch(held[i].body())
+			expectDeliveryCount(d, 1)
+			if _, has := d.message.MessageAnnotations.Get(amqp.Symbol("x-note")); has != want {
+				t.Errorf("message %d has its annotation: %v, want %v", i, has, want)
+			}
+		}
+	})
+}
+
+// QUEUE 9.6: the size of the handover does not depend on the length of the names.
+func TestHandoverDoesNotRepeatNames(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "news"}))
+		s, name := access.connect(t), "news."+strings.Repeat("n", 12_000)
+		r := s.receiver(name, subscriber)
+		s.sender(named, name).put(numbered(1000)...)
+		leader := c.awaitLeader()
+		member := leader.process.(*simProcess).Cluster("broker")
+		before := member.LogSize()
+		c.transferFrom(leader)
+		if grown := member.LogSize() - before; grown > 4<<20 {
+			t.Errorf("the Raft log has grown by %d bytes", grown)
+		}
+		r.grant(1000)
+		r.expect(numbers(0, 1000)...)
+	})
+}

@@ -236,6 +236,7 @@ func TestNextConsumerStartsWithTheReturnedMessages(t *testing.T) {
 
 			if name == "close" {
 				t.Cleanup(t.network.Delay(simnet.Around(detour.id), 50*time.Millisecond))
+				access.connect(t).receiver("q").conn.close() // its detach is unanswered too
 				first.conn.close()
 			} else {
 				t.Cleanup(t.network.Block(simnet.Around(detour.id)))
@@ -280,4 +281,28 @@ func TestRestartedBrokerWaitsWhileRoutersConnect(t *testing.T) {
 			rival.expect("next")
 		})
 	}
+}
+
+// QUEUE 9.6: the message is suspect already, so its delivery needs no offer.
+func TestNewLeaderKnowsAConsumerThatHasJustAttached(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"))
+		leader := c.awaitLeader()
+		follower := c.members[(slices.Index(c.members, leader)+1)%len(c.members)]
+		rival := follower.connect(t).receiver("q")
+		access.publish("q", "held")
+		access.connect(t).receiver("q").fetch("held")
+		access.process.Kill()
+		start(access)
+		time.Sleep(reconnectTime)
+
+		held := access.connect(t).receiver("q").fetch("held")
+		leader.process.Kill()
+		t.Cleanup(t.network.Delay(simnet.Around(access.id), 20*time.Millisecond))
+		rival.grant(10)
+		accept(held)
+		access.publish("q", "next")
+		rival.expect("next")
+	})
 }

@@ -1,10 +1,12 @@
 package queues
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // QUEUE 9.2 and 9.6: each consumer holds one message, and has no credit for the others.
@@ -159,5 +161,67 @@ func TestLossesOfAnAbsentSubscriberAreReported(t *testing.T) {
 		access.awaitOnline(host)
 		access.publish("news", "after")
 		consumer.fetch("after")
+	})
+}
+
+// QUEUE 9.6
+func TestOperatorsCommandsHandOverVolatileMessages(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"stop", "remove", "stop-all"} {
+		simulated(t, name, func(t *simulation) {
+			c, access := startClusterAndAccess(t, topicSection("news"))
+			s, leader := access.connect(t), c.awaitLeader()
+			consumers := []*receiver{s.receiver(s.temporary("temporary-queue")), s.receiver("news", subscriber)}
+			for _, r := range consumers {
+				access.publish(r.address, "kept")
+			}
+			member := leader.process.(*simProcess).Cluster("broker")
+			var err error
+			switch name {
+			case "stop":
+				err = member.Stop(leader.id)
+			case "remove":
+				err = member.Remove(leader.id)
+			default:
+				err = member.StopAll()
+				for _, m := range c.members {
+					m.process.Terminate(t)
+				}
+				start(c.members...)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, r := range consumers {
+				r.fetch("kept")
+			}
+		})
+	}
+}
+
+// QUEUE 9.2: after a failed transfer, the publisher's link returns before that of the subscriber, which holds no message.
+func TestFullSubscriptionStillStopsItsPublisher(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, section("topic", attributes{"name": "news", "maxCount": 10}))
+		leader := c.awaitLeader()
+		t.Cleanup(t.network.Delay(simnet.Around(access.id), 50*time.Millisecond))
+		r, p := access.connect(t).receiver("news", subscriber), leader.connect(t).sender(named, "news")
+		sent := 0
+		fill := func() {
+			for ; sent < 30 && p.within(time.Second, func() bool { return p.credit() > 0 }); sent++ {
+				p.send(number(sent))
+			}
+		}
+		fill()
+		target := c.members[(slices.Index(c.members, leader)+1)%len(c.members)]
+		target.process.Kill()
+		if leader.process.(*simProcess).Cluster("broker").Transfer(target.id) == nil {
+			t.Fatal("the transfer has succeeded")
+		}
+		fill()
+		for _, body := range numbers(0, sent) {
+			accept(r.fetch(body))
+		}
 	})
 }

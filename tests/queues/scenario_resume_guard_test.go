@@ -1,0 +1,89 @@
+package queues
+
+import (
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// In these tests the client plays a restricted edge router that names bindings which it does not have (QUEUE 9.2).
+
+var guardedHost = queuelink.NewHost("H", "broker")
+
+// startGuardedHub returns a hub with the topic "site/news", and its port for restricted edge routers.
+func startGuardedHub(t *simulation, neighbours ...*router) (hub *router, port int) {
+	hub = interior(t, "H", storeSection(t), queueSection("site/q"), topicSection("site/news"),
+		section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", `"sources": "*", "targets": "*"`),
+		routerVhost("sites", `"sources": "site/*", "targets": "site/*, _$temp.*"`))
+	port = hub.listen(attributes{"role": "edge", "policyVhost": "sites"})
+	for _, n := range neighbours {
+		n.join(hub)
+	}
+	start(hub)
+	start(neighbours...)
+	awaitQueue(t, hub.clients, "site/q")
+	return hub, port
+}
+
+func atGuardedHost(name string) string {
+	return queuelink.Address{Host: guardedHost, Queue: name}.String()
+}
+
+func asBrokerLink(b queuelink.Binding, c queuelink.TopicClient) linkOption {
+	b.Binding = "binding"
+	return func(a *amqp.Attach) {
+		a.Properties, a.DesiredCapabilities = b.AddTo(c.Properties("user")), queuelink.ResumeCapabilities
+	}
+}
+
+func TestLeavingLinkEndsOnlyItsOwnTemporaryQueue(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := startGuardedHub(t)
+		owner := hub.connect(t)
+		name := owner.temporary("temporary-queue")
+		hub.publish(name, "reply")
+		dialAs(t, port, "E").session().sender(named, atGuardedHost(strings.TrimPrefix(name, "amqp:/")),
+			asBrokerLink(queuelink.Binding{Router: "E", Leaving: true}, queuelink.TopicClient{Action: queuelink.Create})).expectRefusal()
+		owner.receiver(name).expectOnly("reply")
+	})
+}
+
+// Otherwise nothing would delete the queue.
+func TestSuccessorOfACreatorMustCreateToo(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		_, port := startGuardedHub(t)
+		s, to := dialAs(t, port, "E").session(), atGuardedHost(queuelink.TemporaryName("x", false, guardedHost))
+		s.sender(named, to, asBrokerLink(queuelink.Binding{Router: "E"}, queuelink.TopicClient{Action: queuelink.Create})).put(text("reply"))
+		s.sender(named, to, asBrokerLink(queuelink.Binding{Router: "E", Generation: 1}, queuelink.TopicClient{})).expectRefusal()
+	})
+}
+
+func TestClaimLinkNeedsAConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		_, port := startGuardedHub(t)
+		dialAs(t, port, "E").session().sender(named, queuelink.Address{Host: guardedHost, Claimant: "binding"}.String()).expectRefusal()
+	})
+}
+
+func TestRestrictedEdgeCannotPassForARestartedRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		access := interior(t, "X")
+		hub, port := startGuardedHub(t, access)
+		access.awaitOnline(hub)
+		owner := dialAs(t, access.clients, "archive").session().receiver("site/news", durableSubscriber("sub"))
+		hub.publish("site/news", "kept")
+		dialAs(t, port, access.id).session().receiver(atGuardedHost("site/news"), durableSubscriber("sub"), asBrokerLink(
+			queuelink.Binding{Router: access.id, Process: math.MaxUint64},
+			queuelink.TopicClient{Container: "archive", Name: "sub", Action: queuelink.Unsubscribe},
+		)).expectRefusal()
+		owner.expectOnly("kept")
+	})
+}
