@@ -58,8 +58,8 @@ type Options struct {
 	// lock.
 	ListedEpoch func(name string) uint32
 
-	// Reconnecting, if not nil, reports whether a process of a router may still be without a path to the broker, which has opened and has
-	// waited for its consumers. They then get more time. It is called under the broker's lock.
+	// Reconnecting, if not nil, reports whether a process of a router may still return to the broker, which has opened and has waited for
+	// its consumers. Without it, they get 2 seconds. It is called under the broker's lock.
 	Reconnecting func(router string, process uint64, waited time.Duration) bool
 }
 

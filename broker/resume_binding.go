@@ -279,13 +279,17 @@ func (k *core) routerConnected() {
 			b.startTimers(k)
 		}
 	}
+	k.expireBindings() // some routers may be known to be gone
 }
 
-// isReconnecting reports whether the router of a binding from the ledger may not have been able to reach the broker yet.
-func (b *binding) isReconnecting(k *core) bool {
+// isOverdue reports whether the binding's time to return, or to make its claims, is over.
+func (b *binding) isOverdue(k *core) bool {
+	if !b.recovered || k.opts.Reconnecting == nil {
+		return k.ticks >= b.awaitUntil
+	}
 	waited := queuelink.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
-	b.recovered = b.recovered && k.opts.Reconnecting != nil && k.opts.Reconnecting(b.router.id, b.router.process, waited)
-	return b.recovered
+	b.recovered = k.opts.Reconnecting(b.router.id, b.router.process, waited)
+	return !b.recovered
 }
 
 // expireBindings ends the waits whose time is over.
@@ -301,7 +305,7 @@ func (k *core) expireBindings() {
 				ended++
 			}
 			b.end(k)
-		case k.ticks >= b.awaitUntil && !b.isReconnecting(k):
+		case b.isOverdue(k):
 			b.giveUpWaiting(k)
 		}
 	}

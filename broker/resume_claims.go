@@ -125,7 +125,7 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 // confirmDetach answers a router's orderly detach when the link's outcomes and the end of its binding are stored. Until then, the router
 // would bring both to a new leader.
 func (l *outLink) confirmDetach(k *core) {
-	if l.n.pendingBatches == 0 && !l.inLedger {
+	if l.n.pendingBatches == 0 && (!l.inLedger || k.diskFull) {
 		l.e.Detach(true, nil)
 		return
 	}

@@ -120,6 +120,9 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 	a.Name = brokerLinkPrefix + RandomName()
 	var chosen *session
 	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
+		if !s.eng.CarriesWhole(a) {
+			a.Properties = queuelink.WithoutFollows(a.Properties)
+		}
 		if !s.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
 			if queuelink.NeedsBinding(a) {
 				return nil, errAttachSize

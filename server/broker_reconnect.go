@@ -1,8 +1,12 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"qdrouter/internal/queuelink"
@@ -16,6 +20,7 @@ type reconnectWatch struct {
 	mu        sync.Mutex
 	awaitsAll bool            // the broker's router has restarted, or paths may lead through a member that has fallen silent
 	silent    []string        // the routers of such members
+	ended     []string        // the routers of members whose processes are gone
 	met       map[string]bool // the routers that a member knew at its election
 
 	processes  map[string]uint64 // of the routers that have been reachable
@@ -35,13 +40,38 @@ func (s *Server) watchAfterElection(m *embeddedBroker, created time.Time) *recon
 	s.mu.Lock()
 	member := m.cluster
 	s.mu.Unlock()
-	go func() { // it ends within a second, or with the member
-		silent := member.UnresponsiveRouters()
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.silent, w.awaitsAll = silent, len(silent) > 0
-	}()
+	brief, cancel := context.WithTimeout(context.Background(), refusalWait)
+	defer cancel()
+	for _, other := range member.Others() {
+		_, reachable := w.processes[other.Router]
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			w.noteProbe(other.Router, reachable, member.Probe(other.Address))
+		}()
+		if !reachable {
+			select {
+			case <-done:
+			case <-brief.Done():
+			}
+		}
+	}
 	return w
+}
+
+// refusalWait is how long a new leader delays its broker to learn that an unreachable member has ended. It then need not wait for that
+// router's consumers at all.
+const refusalWait = 50 * time.Millisecond
+
+// noteProbe records the result of a call to the member at a router.
+func (w *reconnectWatch) noteProbe(id string, reachable bool, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		w.silent, w.awaitsAll = append(w.silent, id), true
+	} else if errors.Is(err, syscall.ECONNREFUSED) && !reachable {
+		w.ended = append(w.ended, id)
+	}
 }
 
 // isReconnecting implements [broker.Options.Reconnecting]. It must not wait for the router, so it judges by the previous call's refresh.
@@ -53,7 +83,11 @@ func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.D
 		go func() { w.note(w.nodes()) }()
 	}
 	switch {
-	case waited >= queuelink.MaxReconnectGrace, w.processes[id] > process, slices.Contains(w.silent, id):
+	case w.processes[id] > process, slices.Contains(w.ended, id):
+		return false
+	case waited < queuelink.ConsumerGrace:
+		return true
+	case waited >= queuelink.MaxReconnectGrace, slices.Contains(w.silent, id):
 		return false
 	case w.awaitsAll && waited < queuelink.ReconnectGrace:
 		return true

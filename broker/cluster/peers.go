@@ -1,9 +1,7 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -79,22 +77,10 @@ func (m *Member) pollPeers() (list []*Status) {
 	return list
 }
 
-// UnresponsiveRouters calls the other members, and returns the routers of those that neither answer nor refuse within a second.
-func (m *Member) UnresponsiveRouters() (routers []string) {
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, other := range m.Others() {
-		asking.Go(func() {
-			_, err := m.statusAt(other.Address)
-			if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
-				mu.Lock()
-				defer mu.Unlock()
-				routers = append(routers, other.Router)
-			}
-		})
-	}
-	asking.Wait()
-	return routers
+// Probe calls the member at an address, and returns the error if that has not answered within a second.
+func (m *Member) Probe(address string) error {
+	_, err := m.statusAt(address)
+	return err
 }
 
 // pollInterval is how often a member requests the status of its peers.

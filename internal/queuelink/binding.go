@@ -65,6 +65,16 @@ func WithoutBinding(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertyBinding)
 }
 
+// WithoutFollows returns link properties whose binding, if they have one, follows no other.
+func WithoutFollows(properties amqp.Raw) amqp.Raw {
+	b, ok := ParseBinding(properties)
+	if !ok {
+		return properties
+	}
+	b.Follows = nil
+	return b.AddTo(WithoutBinding(properties))
+}
+
 // maxBindingText bounds the length of a binding's id and of its router's id, in bytes.
 const maxBindingText = 256
 

@@ -92,6 +92,29 @@ func TestLongClientIDPassesSmallFrames(t *testing.T) {
 	}
 }
 
+// The attach fits only without the bindings of the consumers that have just closed.
+func TestConsumerThatFollowsOthersResumesWithSmallFrames(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		name := strings.Repeat("q", 200)
+		host, access := interior(t, "A", storeSection(t), queueSection(name)), interior(t, "X")
+		access.connectTo(host.listen(attributes{"role": "inter-router", "maxFrameSize": 512}))
+		start(host, access)
+		awaitQueue(t, access.clients, name)
+		access.publish(name, "held", "next")
+		s := access.connect(t)
+		for range 4 {
+			s.receiver(name).detach()
+		}
+		r := s.receiver(name)
+		held := r.fetch("held")
+		host.process.Terminate(t)
+		accept(held)
+		start(host)
+		r.fetch("next")
+	})
+}
+
 // Short-lived senders leave messages during the outage. The other clients use all of maxSenders.
 func TestClosedSendersFlushWithinMaxSenders(t *testing.T) {
 	t.Parallel()

@@ -225,3 +225,19 @@ func TestFullSubscriptionStillStopsItsPublisher(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.6: the subscription would fill up and refuse publishes while the new leader waits for it.
+func TestNewLeaderDoesNotWaitForTheKilledOnesSubscriber(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"), section("topic", attributes{"name": "news", "maxSize": 20000}))
+		leader := c.awaitLeader()
+		leader.connect(t).receiver("news", subscriber).grant(1000)
+		p := access.connect(t).sender(named, "news")
+		access.publish("q", "stores the ledger")
+		leader.process.Kill()
+		for range 30 {
+			p.put(durable(largeBody(3000)))
+		}
+	})
+}
