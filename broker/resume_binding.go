@@ -16,9 +16,10 @@ type binding struct {
 	router     routerProcess
 	n          *node
 	consumes   bool
-	creates    bool // n ends with it
-	exclusive  bool // the consumer has had groups or the active role
-	recovered  bool // it is from the ledger, and its router may still be reconnecting
+	creates    bool      // n ends with it
+	exclusive  bool      // the consumer has had groups or the active role
+	recovered  bool      // it is from the ledger, and its router may still be reconnecting
+	handedOver queue.Seq // the last message that n has from a handover, until the binding has a link
 	entry      ledgerEntry
 
 	link    fencedLink // nil while it is absent
@@ -139,6 +140,7 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 	b := r.absent
 	if b != nil && b.n == n {
 		b.setAbsent(k, false)
+		b.checkHandover(k, r.Lapsed)
 	} else {
 		if b != nil {
 			b.end(k)

@@ -152,3 +152,15 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 		}
 	})
 }
+
+// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of an earlier
+// release, which leaves the record alone. The client may have processed them, and no longer claims them.
+func (b *binding) checkHandover(k *core, lapsed bool) {
+	for seq := range b.n.q.Waiting(0) {
+		if !lapsed || seq > b.handedOver {
+			break
+		}
+		b.n.removeMessage(k, seq, false, queue.Purged)
+	}
+	b.handedOver = 0
+}

@@ -104,7 +104,9 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	}
 	b := k.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
 	b.generation, b.consumes, b.exclusive, b.creates = s.Generation, s.Consumes, s.Exclusive, s.Creates
-	b.recovered = true
+	if b.recovered = true; n.isVolatile() && b.keepsNode() {
+		b.handedOver = n.q.Last()
+	}
 	b.joinRouter(k)
 	b.setAbsent(k, true)
 	if b.isWorthAwaiting(suspects[n.q.ID]) {

@@ -36,7 +36,8 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	x.serial, x.feedsClient = b.serial, !b.isSender()
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := b.r.nameBinding(b.id)
-	named.Serial, named.Generation, named.Claims, named.Leaving, named.Moved = x.serial, b.generation, x.announced, b.isClosed(), b.moved
+	named.Serial, named.Generation = x.serial, b.generation
+	named.Claims, named.Leaving, named.Moved, named.Lapsed = x.announced, b.isClosed(), b.moved, b.lapsed
 	if x.feedsClient && !b.isClosed() {
 		for _, k := range b.r.queues.closing[x.address()] {
 			named.Follows = append(named.Follows, k.x.binding.id)

@@ -38,6 +38,7 @@ type queueBinding struct {
 	serial       uint64
 	generation   uint64
 	wasResumable bool             // its latest link that came up could be resumed
+	lapsed       bool             // that link could not
 	hosts        []queuelink.Host // the latest to which it was to attach
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 

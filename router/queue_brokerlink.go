@@ -222,7 +222,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	x.up, b.backoff = true, 0
 	b.missingSince = time.Time{}
 	x.store = queuelink.ParseStore(a.Properties)
-	b.wasResumable = x.store.ID != ""
+	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	x.canResume.Store(b.wasResumable)
 	if b.Kind == bindstate.Relay && x.store.ID != "" {
 		b.r.withConnLocked(x.out.conn, func(*lockedConn, *batch) {

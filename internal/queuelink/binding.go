@@ -38,6 +38,7 @@ type Binding struct {
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another host
+	Lapsed     bool   // the previous link could not be resumed, so a broker of an earlier release may have served the client
 
 	// Follows has up to MaxFollowed bindings of consumers that have left. This one gets no messages while the broker still has their links.
 	Follows []string
@@ -53,7 +54,7 @@ const (
 
 // AddTo returns link properties with the binding added.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
-	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved}
+	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Lapsed}
 	for _, id := range b.Follows {
 		fields = append(fields, id)
 	}
@@ -83,8 +84,8 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	f := propertyFields(properties, propertyBinding)
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
-	b.Claims, b.Leaving, b.Moved = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7)
-	for i := 8; i < min(len(f), 8+MaxFollowed); i++ {
+	b.Claims, b.Leaving, b.Moved, b.Lapsed = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7), field[bool](f, 8)
+	for i := 9; i < min(len(f), 9+MaxFollowed); i++ {
 		b.Follows = append(b.Follows, field[string](f, i))
 	}
 	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {

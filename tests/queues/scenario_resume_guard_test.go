@@ -10,7 +10,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// In these tests the client plays a restricted edge router that names bindings which it does not have (QUEUE 9.2).
+// In these tests the client plays a restricted edge router, and attaches broker links itself (QUEUE 9.1).
 
 var guardedHost = queuelink.NewHost("H", "broker")
 
@@ -86,4 +86,23 @@ func TestRestrictedEdgeCannotPassForARestartedRouter(t *testing.T) {
 		)).expectRefusal()
 		owner.expectOnly("kept")
 	})
+}
+
+// QUEUE 9.6: the flag says that an earlier release has run between the stop and the start.
+func TestHandoverIsDroppedAfterAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string][]string{"resumed": {"before", "after"}, "lapsed": {"after"}} {
+		simulated(t, name, func(t *simulation) {
+			hub, port := startGuardedHub(t)
+			subscribe := func(b queuelink.Binding) *receiver {
+				return dialAs(t, port, "E").session().receiver(atGuardedHost("site/news"), asBrokerLink(b, queuelink.TopicClient{Container: "c"}))
+			}
+			subscribe(queuelink.Binding{Router: "E"})
+			hub.publish("site/news", "before")
+			hub.process.Terminate(t)
+			start(hub)
+			hub.publish("site/news", "after")
+			subscribe(queuelink.Binding{Router: "E", Generation: 1, Lapsed: name == "lapsed"}).expectOnly(want...)
+		})
+	}
 }
