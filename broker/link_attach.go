@@ -365,6 +365,9 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	consumed = consumed && !consumer.detached
 	if consumed {
 		consumer.orderly, consumer.end = d.Error == nil, e.endOf(d.Error)
+		if b := consumer.binding; consumer.end == clientLost && b != nil && k.isReturning(b.router) { // the relay has given up too early
+			consumer.end = pathLost
+		}
 	}
 	if l, ok := el.Owner.(linkOwner); ok {
 		l.cleanUp(k, e.yielder())

@@ -6,7 +6,9 @@ import "qdrouter/broker/queue"
 func (n *node) offerCredit() (sum int) {
 	for _, l := range n.readyConsumers {
 		if !l.detached && !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
-			sum += l.offerCredit()
+			if sum += l.offerCredit(); sum >= queue.MostOffered {
+				break
+			}
 		}
 	}
 	return min(sum, queue.MostOffered)

@@ -63,6 +63,7 @@ type resumption struct {
 	bindings     map[string]*binding
 	waiting      map[*binding]struct{} // absent, or awaited
 	byRouter     map[routerAtNode]*routerConsumers
+	bursts       map[routerProcess]returnBurst
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  senderList
 	endedSenders senderList         // see maxEndedSenders
@@ -73,6 +74,7 @@ type resumption struct {
 
 func (r *resumption) init() {
 	r.ledger.filling, r.promoted = map[entryKind]*ledgerPage{}, map[*node]*binding{}
+	r.bursts = map[routerProcess]returnBurst{}
 	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }
@@ -150,6 +152,9 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 		b.joinRouter(k)
 	}
 	b.link, b.generation, b.creates, b.recovered = l, r.Generation, creates, false
+	if r.Generation > 0 {
+		k.noteReturn(b.router)
+	}
 	if b.awaited && r.Claims {
 		b.awaitUntil = k.ticks + ticksIn(claimPatience)
 	} else {
@@ -272,49 +277,6 @@ func (b *binding) end(k *core) {
 	b.leaveRouter(k)
 	k.ledger.remove(&b.entry)
 	b.n.deleteWithCreator(k, b.creates)
-}
-
-// routerConnected starts the time in which absent bindings must return.
-func (k *core) routerConnected() {
-	for b := range k.waiting {
-		if b.awaitUntil == 0 {
-			b.startTimers(k)
-		}
-	}
-	k.expireBindings() // some routers may be known to be gone
-}
-
-// isOverdue reports whether the binding's time to return, or to make its claims, is over.
-func (b *binding) isOverdue(k *core) bool {
-	if !b.recovered || k.opts.Reconnecting == nil {
-		return k.ticks >= b.awaitUntil
-	}
-	waited := queuelink.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
-	b.recovered = k.opts.Reconnecting(b.router.id, b.router.process, waited)
-	return !b.recovered
-}
-
-// expireBindings ends the waits whose time is over.
-func (k *core) expireBindings() {
-	ended := 0
-	for b := range k.waiting {
-		switch {
-		case b.link == nil && b.n.q.Gone():
-			b.end(k)
-		case b.awaitUntil == 0:
-		case b.link == nil && k.ticks >= b.keepUntil:
-			if b.creates || (b.n.isAbandoned() && b.n.absent == 1) {
-				ended++
-			}
-			b.end(k)
-		case b.isOverdue(k):
-			b.giveUpWaiting(k)
-		}
-	}
-	if ended > 0 {
-		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
-			"their clients' routers have been away for %v", ended, queuelink.NodeGrace)
-	}
 }
 
 // awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.

@@ -3,6 +3,7 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"time"
 
@@ -17,14 +18,36 @@ const handoverName = queuelink.InternalPrefix + "handover"
 
 // StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and non-durable subscriptions for the next
 // leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
+// An error means that there are such messages, and that they may not be stored.
 func (b *Broker) StoreVolatile() error {
 	b.awaitPendingBatches()
-	return b.execute(func(k *core) error {
+	began, size := time.Now(), 0
+	err := b.execute(func(k *core) error {
 		k.retractAllOffers()
-		k.storeVolatile()
+		size = k.storeVolatile()
 		return nil
 	})
+	if size == 0 {
+		return nil
+	}
+	patience := min(time.Duration(size/slowestHandover)*time.Second, maxHandoverTime)
+	for err == errDiskTimeout && time.Since(began) < patience {
+		err = b.execute(func(k *core) error {
+			k.confirmLeadership() // its commit follows the earlier ones
+			return nil
+		})
+	}
+	if err == errDiskTimeout {
+		return fmt.Errorf("the cluster has not stored their %d bytes within %v", size, time.Since(began).Round(time.Second))
+	}
+	return err
 }
+
+const (
+	slowestHandover = 1 << 20 // bytes per second
+	// maxHandoverTime leaves the next leader time to open before the routers give up their messages.
+	maxHandoverTime = queuelink.SendPatience / 2
+)
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
 // volatile nodes too.
@@ -53,9 +76,10 @@ func (b *Broker) DiscardVolatile() error {
 	})
 }
 
-func (k *core) storeVolatile() {
+// storeVolatile proposes the record of the handover, and returns the bytes of its messages.
+func (k *core) storeVolatile() (size int) {
 	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
-		return
+		return 0
 	}
 	k.deleteRecord(handoverName)
 	kept := map[*node]bool{}
@@ -66,7 +90,9 @@ func (k *core) storeVolatile() {
 			}
 			key := n.handoverKey()
 			for seq, m := range n.q.Waiting(0) {
-				k.appendToRecord(handoverName, appendHandedOver(nil, key, seq, &m))
+				content := appendHandedOver(nil, key, seq, &m)
+				k.appendToRecord(handoverName, content)
+				size += len(content)
 			}
 		}
 	}
@@ -77,6 +103,7 @@ func (k *core) storeVolatile() {
 		}
 	}
 	k.writeLedger()
+	return size
 }
 
 // handoverKey stands for the node in each of its messages, because a name can be much longer than a message.

@@ -35,7 +35,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
 		},
 		Lead:           func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t, created) },
-		BeforeTransfer: func() func(bool) { return s.prepareTransfer(m, o.Name) },
+		BeforeTransfer: func() (func(bool), error) { return s.prepareTransfer(m, o.Name) },
 	}
 	if o.Fault != nil {
 		opt.Fault = func() error { return o.Fault(store.StepWrite) }
@@ -186,17 +186,18 @@ func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.
 
 // prepareTransfer disconnects a leader's broker from the router, and has it store what the next leader needs to resume its links. The
 // result connects it again if the leadership stays.
-func (s *Server) prepareTransfer(m *embeddedBroker, name string) (finish func(leads bool)) {
+func (s *Server) prepareTransfer(m *embeddedBroker, name string) (finish func(leads bool), err error) {
 	m.changing <- struct{}{}
 	s.mu.Lock()
 	b, link := m.Broker, m.connector
 	s.mu.Unlock()
 	if link == nil {
-		return func(bool) { <-m.changing }
+		return func(bool) { <-m.changing }, nil
 	}
 	s.disconnectBroker(link)
-	if err := b.StoreVolatile(); err != nil {
-		s.logf(logging.Container, logging.Warning, "Broker %s: temporary queues and non-durable subscriptions may lose their messages: %v", name, err)
+	if err = b.StoreVolatile(); err != nil {
+		err = fmt.Errorf("temporary queues and non-durable subscriptions cannot be handed over: %w", err)
+		s.logf(logging.Container, logging.Warning, "Broker %s: %v", name, err)
 	}
 	return func(leads bool) {
 		defer func() { <-m.changing }()
@@ -210,7 +211,7 @@ func (s *Server) prepareTransfer(m *embeddedBroker, name string) (finish func(le
 		}
 		s.mu.Unlock()
 		s.connectBroker(m)
-	}
+	}, err
 }
 
 // notReady returns why a broker keeps its router from being ready, or "". The caller holds Server.mu.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ func (m *Member) askLeader(h hello) error {
 			return e // the other members would only answer that they are not the leader
 		} else if said {
 			err = e
+		} else if p.ID == leader && errors.Is(e, os.ErrDeadlineExceeded) && m.Probe(p.Address) == nil {
+			return fmt.Errorf("the leader %s has not finished within %v, and continues: its log has the result", leader, handshakeTimeout)
 		}
 	}
 	return err
@@ -85,13 +88,16 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 			return err
 		}
 		if string(id) == m.opt.Member {
-			finish := m.prepareTransfer()
+			finish, err := m.prepareTransfer()
 			defer func() { finish(isVoter(node, id)) }()
+			if err != nil {
+				return fmt.Errorf("nothing was removed, because %w", err)
+			}
 		}
 		f, change = node.RemoveServer(id, 0, enqueueTimeout), fmt.Sprintf("removing member %s", id)
 	case wantStopAll:
 		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.requestedBy)
-		m.prepareTransfer()(false)
+		m.prepareStop()
 		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
 	case wantTransfer:
 		if string(id) == m.opt.Member {
@@ -100,8 +106,11 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
 			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
 		}
-		finish := m.prepareTransfer()
+		finish, err := m.prepareTransfer()
 		defer func() { finish(node.State() == raft.Leader) }()
+		if err != nil {
+			return fmt.Errorf("the leadership stays, because %w", err)
+		}
 		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
@@ -115,11 +124,17 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 }
 
 // prepareTransfer calls Options.BeforeTransfer, if that is set.
-func (m *Member) prepareTransfer() (finish func(leads bool)) {
+func (m *Member) prepareTransfer() (finish func(leads bool), err error) {
 	if m.opt.BeforeTransfer == nil {
-		return func(bool) {}
+		return func(bool) {}, nil
 	}
 	return m.opt.BeforeTransfer()
+}
+
+// prepareStop is prepareTransfer for a member that stops in any case.
+func (m *Member) prepareStop() {
+	finish, _ := m.prepareTransfer()
+	finish(false)
 }
 
 // Timeouts for a command to enter the Raft log, and then to commit. The requester waits for handshakeTimeout.

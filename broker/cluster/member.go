@@ -56,8 +56,8 @@ type Options struct {
 	Lead func(ctx context.Context, t *Term)
 
 	// BeforeTransfer, if not nil, is called before a requested transfer of the leadership, and before the member stops or removes
-	// itself. Its result is then called with whether this member continues as the leader.
-	BeforeTransfer func() (finish func(leads bool))
+	// itself. Its result is then called with whether this member continues as the leader. An error cancels a transfer or a removal.
+	BeforeTransfer func() (finish func(leads bool), err error)
 
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
@@ -280,7 +280,7 @@ func (m *Member) failure() error {
 
 // Close shuts the member down. A leader first closes its broker and tries to transfer leadership.
 func (m *Member) Close() error {
-	m.prepareTransfer()(false)
+	m.prepareStop()
 	m.fsm.stopWaiting()
 	m.stop()
 	m.running.Wait()

@@ -53,6 +53,6 @@ func (m *Member) stopSelf(requestedBy string) error {
 	if m.failure() == nil {
 		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)
 	}
-	m.prepareTransfer()(false)
+	m.prepareStop()
 	return m.submitOffline(offlineOp{do: m.markStopped})
 }

@@ -1,0 +1,73 @@
+package broker
+
+import (
+	"maps"
+	"time"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
+
+// routerConnected starts the time in which absent bindings must return.
+func (k *core) routerConnected() {
+	for b := range k.waiting {
+		if b.awaitUntil == 0 {
+			b.startTimers(k)
+		}
+	}
+	k.expireBindings() // some routers may be known to be gone
+}
+
+// isOverdue reports whether the binding's time to return, or to make its claims, is over.
+func (b *binding) isOverdue(k *core) bool {
+	if k.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(queuelink.MaxReconnectGrace-queuelink.ConsumerGrace) {
+		return false
+	}
+	if !b.recovered || k.opts.Reconnecting == nil {
+		return k.ticks >= b.awaitUntil
+	}
+	waited := queuelink.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
+	b.recovered = k.opts.Reconnecting(b.router.id, b.router.process, waited)
+	return !b.recovered
+}
+
+// expireBindings ends the waits whose time is over.
+func (k *core) expireBindings() {
+	maps.DeleteFunc(k.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
+	ended := 0
+	for b := range k.waiting {
+		switch {
+		case b.link == nil && b.n.q.Gone():
+			b.end(k)
+		case b.awaitUntil == 0:
+		case b.link == nil && k.ticks >= b.keepUntil:
+			if b.creates || (b.n.isAbandoned() && b.n.absent == 1) {
+				ended++
+			}
+			b.end(k)
+		case b.isOverdue(k):
+			b.giveUpWaiting(k)
+		}
+	}
+	if ended > 0 {
+		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
+			"their clients' routers have been away for %v", ended, queuelink.NodeGrace)
+	}
+}
+
+// A returnBurst counts the links that a router has attached again without a pause of queuelink.ConsumerGrace.
+type returnBurst struct {
+	links  int
+	endsAt int64 // in ticks
+}
+
+// largeBurst is the number of links from which a router may need longer than that for the rest.
+const largeBurst = 100
+
+func (k *core) noteReturn(r routerProcess) {
+	k.bursts[r] = returnBurst{k.bursts[r].links + 1, k.ticks + ticksIn(queuelink.ConsumerGrace)}
+}
+
+// isReturning reports whether a router is still attaching its many links again.
+func (k *core) isReturning(r routerProcess) bool { return k.bursts[r].links >= largeBurst }
