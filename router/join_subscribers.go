@@ -62,9 +62,6 @@ func (r *core) releaseSubscribers() {
 			continue
 		}
 		delete(r.join.held, b)
-		removeFromSet(r.queues.bindings, b.name, b)
-		b.State, b.client.binding = bindstate.Closed, nil
-		r.handleAttach(b.client, b.pendingAttach, nil)
-		r.scheduleFlush(b.client.conn)
+		b.attachAgain()
 	}
 }

@@ -155,6 +155,14 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 	return count
 }
 
+// attachAgain ends a binding in the state Held, and handles its client's attach as if that had just arrived.
+func (b *queueBinding) attachAgain() {
+	b.finishClose()
+	b.client.binding = nil
+	b.r.handleAttach(b.client, b.pendingAttach, nil)
+	b.r.scheduleFlush(b.client.conn)
+}
+
 // isSender reports whether the client sends to the queue.
 func (b *queueBinding) isSender() bool { return b.client.in != nil }
 
@@ -207,6 +215,7 @@ func (b *queueBinding) close() {
 	b.flushing = b.startFlushing()
 	b.State = bindstate.Leaving
 	delete(r.join.held, b)
+	delete(r.queues.creators.bindings, b)
 	if b.Kind == bindstate.Creator {
 		delete(r.queues.created, b.name)
 	}

@@ -49,7 +49,8 @@ type queueDirectory struct {
 	changedAt map[queuelink.Host]int64    // when hosts went offline or came online, on the router's clock
 	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
-	closing map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	creators heldCreators
+	closing  map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -65,7 +66,7 @@ func (d *queueDirectory) init(r *core) {
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
 	d.merges, d.graces, d.changedAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
-	d.closing = map[queuelink.Address][]*closingLink{}
+	d.closing, d.creators.bindings = map[queuelink.Address][]*closingLink{}, map[*queueBinding]struct{}{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
 }
 
@@ -138,6 +139,7 @@ func (d *queueDirectory) reconcile() {
 		}
 		d.mayHaveUnbound = d.waypointsOnly
 	}
+	d.reviewCreators()
 	d.reconcileNames(slices.Collect(maps.Keys(names)))
 	for _, x := range d.exchanges {
 		x.send()
@@ -223,19 +225,23 @@ func (d *queueDirectory) configChanged(cfg *AddressConfig, n int32) {
 	}
 }
 
-// reconcileNames reconciles the queue bindings of each name, and adopts its links. After about linksPerTurn steps it posts the
-// remaining names as a new event, so that it does not block the core.
-func (d *queueDirectory) reconcileNames(names []string) {
-	for work := 0; len(names) > 0 && work < linksPerTurn; names = names[1:] {
-		for b := range d.bindings[names[0]] {
-			b.searchStale = true
-			b.reconcile()
-			work++
+// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerTurn steps
+// it posts the rest as a new event, so that it does not block the core.
+func (d *queueDirectory) reconcileNames(names []string, bindings ...*queueBinding) {
+	for work := 0; len(names)+len(bindings) > 0; work++ {
+		switch {
+		case work >= linksPerTurn:
+			d.r.postCall(func(*core) { d.reconcileNames(names, bindings...) })
+			return
+		case len(bindings) > 0:
+			bindings[0].searchStale = true
+			bindings[0].reconcile()
+			bindings = bindings[1:]
+		default:
+			bindings = slices.Collect(maps.Keys(d.bindings[names[0]]))
+			work += d.adoptLinks(names[0])
+			names = names[1:]
 		}
-		work += 1 + d.adoptLinks(names[0])
-	}
-	if len(names) > 0 {
-		d.r.postCall(func(*core) { d.reconcileNames(names) })
 	}
 }
 

@@ -74,7 +74,7 @@ func (d *queueDirectory) nearestHost() (best queuelink.Host) {
 }
 
 // createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
-// online, and reports whether it did. It writes the node's address into a.Target.
+// online or expected, and reports whether it did. It writes the node's address into a.Target.
 func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
@@ -85,7 +85,7 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	}
 	host := r.queues.nearestHost()
 	if host == "" {
-		return false
+		return r.queues.holdCreator(l, a)
 	}
 	name := queuelink.TemporaryName(RandomName(), topic, host)
 	a.Target.Address = amqp.Some("amqp:/" + name)

@@ -1,6 +1,8 @@
 package queues
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -34,7 +36,7 @@ func atGuardedHost(name string) string {
 }
 
 func asBrokerLink(b queuelink.Binding, c queuelink.TopicClient) linkOption {
-	b.Binding = "binding"
+	b.Binding = cmp.Or(b.Binding, "binding")
 	return func(a *amqp.Attach) {
 		a.Properties, a.DesiredCapabilities = b.AddTo(c.Properties("user")), queuelink.ResumeCapabilities
 	}
@@ -105,4 +107,28 @@ func TestHandoverIsDroppedAfterAnEarlierRelease(t *testing.T) {
 			subscribe(queuelink.Binding{Router: "E", Generation: 1, Lapsed: name == "lapsed"}).expectOnly(want...)
 		})
 	}
+}
+
+// QUEUE 9.2: the router needs five seconds for its other links, and the relay gives up the consumer's meanwhile.
+func TestQueueWaitsWhileARouterAttachesManyLinks(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := startGuardedHub(t)
+		hub.publish("site/q", "held")
+		s, to := dialAs(t, port, "E").session(), atGuardedHost("site/q")
+		lost := s.receiver(to, asBrokerLink(queuelink.Binding{Router: "E"}, queuelink.TopicClient{}))
+		lost.fetch("held")
+		rival := hub.connect(t).receiver("site/q")
+		rival.grant(1)
+		s.conn.do(func() {
+			s.conn.write(s.channel, &amqp.Detach{Handle: lost.handle, Closed: true, Error: &amqp.Error{Condition: queuelink.PathLost}})
+		})
+		for i := range 500 {
+			b := queuelink.Binding{LinkID: queuelink.LinkID{Binding: fmt.Sprint(i)}, Router: "E", Generation: 1}
+			s.sender(named, to, asBrokerLink(b, queuelink.TopicClient{}))
+			time.Sleep(8 * time.Millisecond)
+		}
+		rival.check(rival.unread(), nil)
+		rival.expect("held")
+	})
 }

@@ -2,6 +2,7 @@ package queues
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -239,5 +240,74 @@ func TestNewLeaderDoesNotWaitForTheKilledOnesSubscriber(t *testing.T) {
 		for range 30 {
 			p.put(durable(largeBody(3000)))
 		}
+	})
+}
+
+// QUEUE 9.6: the followers' disks pause during the handover. That cancels a small one, and a large one has more time.
+func TestSlowHandoverLosesNothing(t *testing.T) {
+	t.Parallel()
+	for name, size := range map[string]int{"cancelled": 10, "completed": 500_000} {
+		simulated(t, name, func(t *simulation) {
+			c := &cluster{t: t}
+			for _, id := range []string{"A", "B", "C"} {
+				c.members = append(c.members, interior(t, id, queueSection("q")).join(c.members...))
+			}
+			formCluster(c.members, attributes{"watchdogInterval": 60})
+			start(c.members...)
+			leader := c.awaitLeader()
+			awaitMesh(c.members...)
+			followers := slices.DeleteFunc(slices.Clone(c.members), func(m *router) bool { return m == leader })
+			followers[0].publish("q", "the leader is online")
+			s, bodies := followers[0].connect(t), slices.Repeat([]string{strings.Repeat("x", size)}, 20)
+			r := s.receiver(s.temporary("temporary-queue"))
+			followers[0].publish(r.address, bodies...)
+			leader.publish("q", "stores the ledger")
+			time.Sleep(time.Second)
+			for _, f := range followers {
+				f.process.(*simProcess).hiccup.Store(int64(7 * time.Second))
+			}
+			err := leader.process.(*simProcess).Cluster("broker").Transfer(followers[0].id)
+			if err == nil || !strings.Contains(err.Error(), "has not finished") {
+				t.Errorf("the transfer reports %v", err)
+			}
+			r.grant(len(bodies))
+			r.expect(bodies...)
+			if stays := c.awaitLeader() == leader; stays != (name == "cancelled") {
+				t.Errorf("the leadership has stayed: %v", stays)
+			}
+		})
+	}
+}
+
+// QUEUE 8.1: another client gives up its request meanwhile.
+func TestTemporaryQueueFromAFailoverStoresMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"))
+		access.publish("q", "the leader is online")
+		c.awaitLeader().process.Kill()
+		time.Sleep(200 * time.Millisecond)
+		impatient, a := access.connect(t), senderAttach()
+		a.Target.Dynamic, a.Target.Capabilities = true, symbols("temporary-queue")
+		impatient.conn.do(func() { impatient.sendAttach("", a) })
+		impatient.conn.close()
+
+		s := access.connect(t)
+		address := s.temporary("temporary-queue")
+		s.sender(anonymous, address).put(text("reply"))
+		s.receiver(address).fetch("reply")
+	})
+}
+
+// QUEUE 8.1
+func TestTemporaryQueueFromALongOutageIsAnAddress(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		killAndWait(host)
+		s := access.connect(t)
+		r := s.receiver(s.temporary("temporary-queue"))
+		s.sender(named, r.address).send(text("reply"))
+		r.fetch("reply")
 	})
 }

@@ -112,9 +112,10 @@ type simProcess struct {
 	sim      *simulation
 	router   *router
 	host     *simnet.Host
-	number   int         // of this run
-	data     string      // the directory of the store and of the state file
-	stalled  atomic.Bool // the disk takes no write
+	number   int          // of this run
+	data     string       // the directory of the store and of the state file
+	hiccup   atomic.Int64 // a time.Duration by which the next write is late
+	stalled  atomic.Bool  // the disk takes no write
 	stop     context.CancelFunc
 	stopping <-chan struct{} // closed by stop
 	ended    chan struct{}
@@ -182,7 +183,7 @@ func (p *simProcess) loadConfig() (*config.Config, error) {
 
 // BeforeWrite implements server.Disk. A stalled disk holds the commit until the router is killed.
 func (p *simProcess) BeforeWrite() {
-	time.Sleep(p.sim.diskLatency)
+	time.Sleep(p.sim.diskLatency + time.Duration(p.hiccup.Swap(0)))
 	if p.stalled.Load() {
 		<-p.stopping
 	}

@@ -17,7 +17,7 @@ const (
 
 // A State says where a link's messages go.
 //
-//	New      -> Held                 the router does not know yet whether the name is a topic
+//	New      -> Held                 the router does not know yet whether the name is a topic, or a temporary node has no host yet
 //	New      -> Direct, Waypoint
 //	Direct  <-> Waypoint             the name becomes shared or is deleted, and the reverse
 //	Direct   -> Leaving              the link has ended, and a broker has yet to hear of that or of its last outcomes
