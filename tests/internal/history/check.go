@@ -11,6 +11,8 @@ const (
 	storeLag = 2 * time.Second
 	// fencingLag bounds the time in which a site that returns hands its queues over.
 	fencingLag = 10 * time.Second
+	// reconnectLag bounds the time in which the other routers connect to one that has restarted.
+	reconnectLag = 7 * time.Second
 	// nodeGrace is how long a client may be cut off and keep a non-durable subscription, allowing for the time to reconnect.
 	nodeGrace = 45 * time.Second
 	// hostPatience is how long a broker may be away until a temporary queue moves to another one, allowing for the same.
@@ -114,9 +116,14 @@ func (c *checker) wasCutOff(from, to Time, receipts ...*Receipt) bool {
 }
 
 // missedCreation reports whether the sender's router was cut off when the destination was created, and may take it for an ordinary address.
+// That includes a broker which had just restarted then, and has stopped again before the router could reconnect.
 func (c *checker) missedCreation(s *Send) bool {
 	created := s.To.Created
-	return created > 0 && slices.ContainsFunc(c.faultsBetween(created, s.Sent), func(f *Fault) bool { return slices.Contains(f.CutOff, s.Router) })
+	faults := c.faultsBetween(created, s.Sent)
+	return created > 0 && slices.ContainsFunc(faults, func(f *Fault) bool {
+		stopsAgain := func(next *Fault) bool { return next.StopsBroker && f.End <= next.Start && next.Start < f.End+reconnectLag }
+		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && slices.ContainsFunc(faults, stopsAgain))
+	})
 }
 
 // cutOffSinceCreation reports whether one fault has cut off the sender's router from before the destination's creation until the send.

@@ -254,6 +254,12 @@ func TestExemptions(t *testing.T) {
 			s.fault(f)
 			s.send(Released, func(m *Send) { m.Router = "here" })
 		}, UnacceptedLost},
+		{"created between two stops", Destination{Created: time.Second}, stop, Fault{}, func(s *script, f Fault) {
+			s.fault(stop)
+			time.Sleep(2 * time.Second)
+			s.fault(f)
+			s.send(Released)
+		}, UnacceptedLost},
 		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
 		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},
 		{"another router apart", topic, lasting(time.Hour, here), lasting(time.Hour, there), gap, SubscriberGap},
