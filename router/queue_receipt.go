@@ -163,9 +163,12 @@ func (r *consumerRecord) noteGroup(id uint64) {
 	r.groups[id] = struct{}{}
 }
 
+// maxKeptOutcomes bounds the outcomes that a broker can have a router remember for one link.
+const maxKeptOutcomes = 1 << 17
+
 // forgetOutcomes keeps only the latest n outcomes.
 func (r *consumerRecord) forgetOutcomes(n int) {
-	r.stored = max(r.stored, len(r.outcomes)-max(n, 0))
+	r.stored = max(r.stored, len(r.outcomes)-min(max(n, 0), maxKeptOutcomes))
 	if left := len(r.outcomes) - r.stored; left < r.stored {
 		copy(r.outcomes, r.outcomes[r.stored:])
 		r.outcomes, r.stored = r.outcomes[:left], 0

@@ -86,7 +86,9 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
 	b.Claims, b.Leaving, b.Moved, b.Lapsed = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7), field[bool](f, 8)
 	for i := 9; i < min(len(f), 9+MaxFollowed); i++ {
-		b.Follows = append(b.Follows, field[string](f, i))
+		if id := field[string](f, i); len(id) <= maxBindingText {
+			b.Follows = append(b.Follows, id)
+		}
 	}
 	if b.Binding == "" || len(b.Binding) > maxBindingText || len(b.Router) > maxBindingText {
 		return Binding{}, false
@@ -109,11 +111,14 @@ func (s Store) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyStore, fields)
 }
 
+// maxLineages bounds the work of [Store.HasMessagesOf].
+const maxLineages = 64
+
 // ParseStore reads the result of [Store.AddTo]. The id is "" if the link cannot be resumed.
 func ParseStore(properties amqp.Raw) (s Store) {
 	f := propertyFields(properties, propertyStore)
 	s.ID = field[string](f, 0)
-	for i := 1; i < len(f); i++ {
+	for i := 1; i < min(len(f), 1+maxLineages); i++ {
 		s.Lineages = append(s.Lineages, field[string](f, i))
 	}
 	return s

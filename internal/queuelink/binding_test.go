@@ -68,3 +68,23 @@ func TestStoreHasMessagesOfItselfAndOfReplicas(t *testing.T) {
 		}
 	}
 }
+
+// A relay replaces the binding of a restricted edge router, so none may remain that the broker would read.
+func TestWithoutBindingRemovesEverySpelling(t *testing.T) {
+	for _, key := range []any{propertyBinding, string(propertyBinding), []byte(propertyBinding), amqp.Described{Descriptor: uint64(1), Value: propertyBinding}} {
+		entry := amqp.MapEntry{Key: key, Value: amqp.List{"id"}}
+		if _, remains := ParseBinding(WithoutBinding(amqp.AppendValue(nil, amqp.Map{entry, entry}))); remains {
+			t.Errorf("a binding with a key of type %T remains", key)
+		}
+	}
+}
+
+func TestListsInPropertiesAreBounded(t *testing.T) {
+	if s := ParseStore(Store{"id", make([]string, 5000)}.AddTo(nil)); len(s.Lineages) != maxLineages {
+		t.Errorf("got %d lineages, want %d", len(s.Lineages), maxLineages)
+	}
+	sent := Binding{LinkID: LinkID{Binding: "id"}, Follows: []string{"a", strings.Repeat("b", maxBindingText+1), "c", "d", "e"}}
+	if got, _ := ParseBinding(sent.AddTo(nil)); strings.Join(got.Follows, "") != "acd" {
+		t.Errorf("the binding follows %q", got.Follows)
+	}
+}

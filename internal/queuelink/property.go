@@ -17,7 +17,7 @@ func withProperty(properties amqp.Raw, key amqp.Symbol, value any) amqp.Raw {
 func withoutProperty(properties amqp.Raw, key amqp.Symbol) amqp.Raw {
 	v, _ := properties.Value()
 	m, _ := v.(amqp.Map)
-	if m = slices.DeleteFunc(m, func(e amqp.MapEntry) bool { return e.Key == key }); len(m) == 0 {
+	if m = slices.DeleteFunc(m, func(e amqp.MapEntry) bool { return e.Key == key || e.Key == string(key) }); len(m) == 0 {
 		return nil
 	}
 	return amqp.AppendValue(nil, m)
