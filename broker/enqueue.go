@@ -18,7 +18,7 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	}
 	a.m.Format = l.format
 	n.unpark(k)
-	if l.mayWait(n) && n.mustPark() {
+	if l.mayWait(n) && (n.mustPark() || n.awaitsSubscriber(k, &a.m)) {
 		return n.park(k, &a)
 	}
 	return n.enqueue(k, &a)

@@ -145,6 +145,9 @@ func (n *node) unpark(k *core) {
 		if refusal == nil && (n.room() == 0 || (k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
 			return
 		}
+		if refusal == nil && n.awaitsSubscriber(k, &p.messages[0].m) {
+			return
+		}
 		a := p.messages[0]
 		p.messages[0] = incomingMessage{}
 		p.messages = p.messages[1:]

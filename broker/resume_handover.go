@@ -18,9 +18,17 @@ const handoverName = queuelink.InternalPrefix + "handover"
 
 // StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and non-durable subscriptions for the next
 // leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
-// An error means that there are such messages, and that they may not be stored.
+// An error means that there are such nodes, and that their messages may not be stored.
 func (b *Broker) StoreVolatile() error {
-	b.awaitPendingBatches()
+	complete := b.awaitPendingBatches()
+	err := b.commitHandover()
+	if err == nil && !complete { // those batches are applied now
+		err = b.commitHandover()
+	}
+	return err
+}
+
+func (b *Broker) commitHandover() error {
 	began, size := time.Now(), 0
 	err := b.execute(func(k *core) error {
 		k.retractAllOffers()
@@ -51,7 +59,7 @@ const (
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
 // volatile nodes too.
-func (b *Broker) awaitPendingBatches() {
+func (b *Broker) awaitPendingBatches() (complete bool) {
 	applied := make(chan struct{})
 	k := b.lock()
 	pending := k.progress.pending > 0
@@ -60,11 +68,13 @@ func (b *Broker) awaitPendingBatches() {
 	}
 	k.unlock()
 	if !pending {
-		return
+		return true
 	}
 	select {
 	case <-applied:
+		return true
 	case <-time.After(diskTimeout):
+		return false
 	}
 }
 
@@ -76,7 +86,7 @@ func (b *Broker) DiscardVolatile() error {
 	})
 }
 
-// storeVolatile proposes the record of the handover, and returns the bytes of its messages.
+// storeVolatile proposes the record of the handover, and returns about its size in bytes, or 0 if no node needs it.
 func (k *core) storeVolatile() (size int) {
 	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
 		return 0
@@ -89,6 +99,7 @@ func (k *core) storeVolatile() (size int) {
 				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
 			}
 			key := n.handoverKey()
+			size += len(key)
 			for seq, m := range n.q.Waiting(0) {
 				content := appendHandedOver(nil, key, seq, &m)
 				k.appendToRecord(handoverName, content)
@@ -183,11 +194,16 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 // checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of an earlier
 // release, which leaves the record alone. The client may have processed them, and no longer claims them.
 func (b *binding) checkHandover(k *core, lapsed bool) {
+	dropped := 0
 	for seq := range b.n.q.Waiting(0) {
 		if !lapsed || seq > b.handedOver {
 			break
 		}
 		b.n.removeMessage(k, seq, false, queue.Purged)
+		dropped++
 	}
-	b.handedOver = 0
+	if b.handedOver = 0; dropped > 0 {
+		k.opts.Logf("a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
+			"an earlier release has served its client since", dropped)
+	}
 }

@@ -146,7 +146,7 @@ func (n *node) serviceSubscription(k *core) {
 	}
 	t := s.topic.node
 	stopped := n.q.Stopped() && n.role == queue.Live && !n.isAbandoned()
-	if t != nil && (stopped != s.stopped || t.hasCountLimit()) {
+	if t != nil && (stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)

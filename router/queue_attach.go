@@ -37,7 +37,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := b.r.nameBinding(b.id)
 	named.Serial, named.Generation = x.serial, b.generation
-	named.Claims, named.Leaving, named.Moved, named.Lapsed = x.announced, b.isClosed(), b.moved, b.lapsed
+	named.Claims, named.Leaving, named.Moved, named.Lapsed = x.announced, b.isClosed(), b.moved, b.lapsed && !b.hadSeveral
 	if x.feedsClient && !b.isClosed() {
 		for _, k := range b.r.queues.closing[x.address()] {
 			named.Follows = append(named.Follows, k.x.binding.id)

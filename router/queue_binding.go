@@ -39,6 +39,7 @@ type queueBinding struct {
 	generation   uint64
 	wasResumable bool             // its latest link that came up could be resumed
 	lapsed       bool             // that link could not
+	hadSeveral   bool             // it has had links to several brokers at once, so lapsed says nothing about any one of them
 	hosts        []queuelink.Host // the latest to which it was to attach
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 

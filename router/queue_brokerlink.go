@@ -223,6 +223,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	b.missingSince = time.Time{}
 	x.store = queuelink.ParseStore(a.Properties)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
+	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)
 	if b.Kind == bindstate.Relay && x.store.ID != "" {
 		b.r.withConnLocked(x.out.conn, func(*lockedConn, *batch) {

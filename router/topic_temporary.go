@@ -45,7 +45,7 @@ func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 	if earlier := d.lastHosts[name]; earlier != nil {
 		earlier.expiry.Stop()
 	}
-	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+creatorPatience, func() {
+	d.lastHosts[name] = &lastHost{host, d.r.after(d.patienceWith(host)+creatorPatience, func() {
 		delete(d.lastHosts, name)
 		d.changed[name] = struct{}{}
 		d.scheduleReconcile()
@@ -128,8 +128,18 @@ func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
 	return time.Duration(d.r.now() - since)
 }
 
-// hostPatience is how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker.
-const hostPatience = 10 * time.Second
+// These say how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker.
+const (
+	hostPatience    = 10 * time.Second
+	clusterPatience = 45 * time.Second // covers the longest handover (QUEUE 9.6)
+)
+
+func (d *queueDirectory) patienceWith(host queuelink.Host) time.Duration {
+	if len(d.names.FellowMembers(host)) > 0 {
+		return clusterPatience
+	}
+	return hostPatience
+}
 
 // reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one. It
 // does not wait for a broker that has not kept it.
@@ -137,7 +147,7 @@ func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
 	hosts := d.hostsInPlaceOf(b.host)
 	nearest := d.nearestHost()
-	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, hostPatience)) {
+	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, d.patienceWith(b.host))) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {

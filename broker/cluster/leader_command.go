@@ -106,11 +106,16 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
 			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
 		}
+		if m.transferring.Swap(true) {
+			return errors.New("another transfer of the leadership is in progress")
+		}
+		defer m.transferring.Store(false)
 		finish, err := m.prepareTransfer()
-		defer func() { finish(node.State() == raft.Leader) }()
 		if err != nil {
+			finish(node.State() == raft.Leader)
 			return fmt.Errorf("the leadership stays, because %w", err)
 		}
+		defer func() { finish(m.staysLeader(node)) }()
 		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
@@ -129,6 +134,17 @@ func (m *Member) prepareTransfer() (finish func(leads bool), err error) {
 		return func(bool) {}, nil
 	}
 	return m.opt.BeforeTransfer()
+}
+
+// staysLeader reports whether this member is still the leader after a transfer. A slow target starts its election after Raft has given up,
+// so a leader waits for a commit, which takes as long as the followers' disks do, and then for an election timeout.
+func (m *Member) staysLeader(node *raft.Raft) bool {
+	if node.State() == raft.Leader && m.awaitCommit(node.Barrier(enqueueTimeout)) == nil {
+		for end := time.Now().Add(m.opt.ElectionTimeout); node.State() == raft.Leader && time.Now().Before(end); {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	return node.State() == raft.Leader
 }
 
 // prepareStop is prepareTransfer for a member that stops in any case.

@@ -102,6 +102,7 @@ type Member struct {
 	netCtx        context.Context // ends after ctx, when the member must stop communicating
 	stopNet       context.CancelFunc
 	serving       sync.WaitGroup
+	transferring  atomic.Bool // a requested transfer of the leadership is in progress
 	offlineOps    chan offlineOp
 	epochEnded    chan struct{} // signalled when an epoch has ended although this member may still be the leader
 	queuesChanged chan struct{} // signalled when the set of durable queues may have changed

@@ -306,3 +306,15 @@ func TestNewLeaderKnowsAConsumerThatHasJustAttached(t *testing.T) {
 		rival.expect("next")
 	})
 }
+
+// QUEUE 9.6
+func TestNewLeaderDoesNotWaitForTheKilledOnesConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		leader, follower := startLeaderAndFollower(t)
+		holdThree(t, leader)
+		leader.process.Kill()
+		follower.publish("q", "3")
+		follower.connect(t).receiver("q").expectOnly(numbers(0, 4)...)
+	})
+}

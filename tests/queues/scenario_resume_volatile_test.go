@@ -227,56 +227,39 @@ func TestFullSubscriptionStillStopsItsPublisher(t *testing.T) {
 	})
 }
 
-// QUEUE 9.6: the subscription would fill up and refuse publishes while the new leader waits for it.
-func TestNewLeaderDoesNotWaitForTheKilledOnesSubscriber(t *testing.T) {
+// QUEUE 9.2: the subscriber is at the leader's router, and its subscription fills up while the next leader waits for it.
+func TestLostSubscriberRefusesNoPublish(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		c, access := startClusterAndAccess(t, queueSection("q"), section("topic", attributes{"name": "news", "maxSize": 20000}))
-		leader := c.awaitLeader()
-		leader.connect(t).receiver("news", subscriber).grant(1000)
-		p := access.connect(t).sender(named, "news")
-		access.publish("q", "stores the ledger")
-		leader.process.Kill()
+	sections := []string{section("topic", attributes{"name": "news", "maxSize": 20000})}
+	forInterruptions(t, []string{"leader-kill", "leader-stop"}, sections, func(t *simulation, i interruption) {
+		i.host.connect(t).receiver("news", subscriber).grant(1000)
+		p := i.access.connect(t).sender(named, "news")
+		i.access.publish("q", "stores the ledger")
+		i.begin()
 		for range 30 {
 			p.put(durable(largeBody(3000)))
 		}
 	})
 }
 
-// QUEUE 9.6: the followers' disks pause during the handover. That cancels a small one, and a large one has more time.
-func TestSlowHandoverLosesNothing(t *testing.T) {
+// QUEUE 9.6: the attach to the second broker fits into a frame only without its binding.
+func TestLinkWithoutResumptionLeavesAnotherBrokersHandover(t *testing.T) {
 	t.Parallel()
-	for name, size := range map[string]int{"cancelled": 10, "completed": 500_000} {
-		simulated(t, name, func(t *simulation) {
-			c := &cluster{t: t}
-			for _, id := range []string{"A", "B", "C"} {
-				c.members = append(c.members, interior(t, id, queueSection("q")).join(c.members...))
-			}
-			formCluster(c.members, attributes{"watchdogInterval": 60})
-			start(c.members...)
-			leader := c.awaitLeader()
-			awaitMesh(c.members...)
-			followers := slices.DeleteFunc(slices.Clone(c.members), func(m *router) bool { return m == leader })
-			followers[0].publish("q", "the leader is online")
-			s, bodies := followers[0].connect(t), slices.Repeat([]string{strings.Repeat("x", size)}, 20)
-			r := s.receiver(s.temporary("temporary-queue"))
-			followers[0].publish(r.address, bodies...)
-			leader.publish("q", "stores the ledger")
-			time.Sleep(time.Second)
-			for _, f := range followers {
-				f.process.(*simProcess).hiccup.Store(int64(7 * time.Second))
-			}
-			err := leader.process.(*simProcess).Cluster("broker").Transfer(followers[0].id)
-			if err == nil || !strings.Contains(err.Error(), "has not finished") {
-				t.Errorf("the transfer reports %v", err)
-			}
-			r.grant(len(bodies))
-			r.expect(bodies...)
-			if stays := c.awaitLeader() == leader; stays != (name == "cancelled") {
-				t.Errorf("the leadership has stayed: %v", stays)
-			}
-		})
-	}
+	simulate(t, time.Millisecond, func(t *simulation) {
+		name := strings.Repeat("n", 250)
+		first, second := interior(t, "A", storeSection(t), topicSection(name)), interior(t, "B", storeSection(t), topicSection(name))
+		access := interior(t, "X").join(first)
+		access.connectTo(second.listen(attributes{"role": "inter-router", "maxFrameSize": 512}))
+		start(first, access)
+		access.awaitOnline(first)
+		r := access.connect(t).receiver(name, subscriber)
+		first.publish(name, "kept")
+		start(second)
+		time.Sleep(reconnectTime)
+		first.process.Terminate(t)
+		start(first)
+		r.fetch("kept")
+	})
 }
 
 // QUEUE 8.1: another client gives up its request meanwhile.
