@@ -295,11 +295,11 @@ func (n *node) isAbandoned() bool {
 	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && n.subscription != nil && !n.q.Definition.Subscription.Durable
 }
 
-// awaitsSubscriber reports whether n is a topic with a subscription that has no space for m and waits for its consumer. That consumer
-// may never return, so the message must not be refused yet.
+// awaitsSubscriber reports whether n is a topic with a non-durable subscription that is too full for m and waits for its consumer. That
+// consumer may never return, so the message must not be refused yet.
 func (n *node) awaitsSubscriber(k *core, m *queue.Message) bool {
 	return len(k.waiting) > 0 && n.topic != nil && !n.q.Definition.Topic.Drop && slices.ContainsFunc(n.topic.subscriptions, func(s *node) bool {
-		return s.awaited > 0 && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
+		return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
 	})
 }
 

@@ -48,6 +48,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 // A restricted edge router chooses its own id too, so that gets a suffix for its user and group.
 func (b *queueBinding) vouchForEdge() bool {
 	a, c := b.pendingAttach, b.client.conn
+	if _, err := a.Properties.Value(); err != nil && !a.Properties.IsNull() { // a change would drop those that policy has judged by
+		return false
+	}
 	named, ok := queuelink.ParseBinding(a.Properties)
 	if ok && named.Router != c.ContainerID() {
 		return false

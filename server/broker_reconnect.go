@@ -22,7 +22,9 @@ type reconnectWatch struct {
 	silent    []string        // the routers of such members
 	ended     []string        // the routers of members whose processes are gone
 	met       map[string]bool // the routers that a member knew at its election
+	members   []string        // the routers of the other members
 
+	reachable  map[string]bool
 	processes  map[string]uint64 // of the routers that have been reachable
 	grownAt    time.Time         // when processes last got a router, or the member was created
 	refreshing bool
@@ -43,7 +45,8 @@ func (s *Server) watchAfterElection(m *embeddedBroker, created time.Time) *recon
 	brief, cancel := context.WithTimeout(context.Background(), refusalWait)
 	defer cancel()
 	for _, other := range member.Others() {
-		_, reachable := w.processes[other.Router]
+		w.members = append(w.members, other.Router)
+		reachable := w.reachable[other.Router]
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -89,17 +92,26 @@ func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.D
 		return true
 	case waited >= queuelink.MaxReconnectGrace, slices.Contains(w.silent, id):
 		return false
-	case w.awaitsAll && waited < queuelink.ReconnectGrace:
+	case waited < queuelink.ReconnectGrace && (w.awaitsAll || w.mayHavePath(id)):
 		return true
 	}
 	return !w.met[id] && time.Since(w.grownAt) < queuelink.ReconnectGrace
+}
+
+// mayHavePath reports whether nothing shows a router to be cut off, so that it may only be late in noticing a silent path. Routing does not
+// show edge routers, whose only uplink may have ended with a member's router.
+func (w *reconnectWatch) mayHavePath(id string) bool {
+	if w.met[id] {
+		return w.reachable[id]
+	}
+	return !slices.ContainsFunc(w.members, func(member string) bool { return !w.reachable[member] })
 }
 
 // note records the routers that are reachable.
 func (w *reconnectWatch) note(nodes []router.NodeInfo) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.refreshing = false
+	w.refreshing, w.reachable = false, map[string]bool{}
 	if w.processes == nil {
 		w.processes = map[string]uint64{}
 	}
@@ -110,6 +122,6 @@ func (w *reconnectWatch) note(nodes []router.NodeInfo) {
 		if _, known := w.processes[n.ID]; !known {
 			w.grownAt = time.Now()
 		}
-		w.processes[n.ID] = n.Process
+		w.processes[n.ID], w.reachable[n.ID] = n.Process, true
 	}
 }

@@ -51,7 +51,7 @@ type leaderCommand struct {
 }
 
 // executeCommand carries out a command, and logs each change of membership or leadership.
-func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
+func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) (failure error) {
 	if node.State() != raft.Leader {
 		if _, leader := node.LeaderWithID(); leader != "" {
 			return fmt.Errorf("member %s is not the leader; the leader is %s", m.opt.Member, leader)
@@ -115,7 +115,12 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 			finish(node.State() == raft.Leader)
 			return fmt.Errorf("the leadership stays, because %w", err)
 		}
-		defer func() { finish(m.staysLeader(node)) }()
+		defer func() {
+			stays := m.staysLeader(node)
+			if finish(stays); !stays {
+				failure = nil // the requester finds out who has won
+			}
+		}()
 		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
@@ -139,13 +144,19 @@ func (m *Member) prepareTransfer() (finish func(leads bool), err error) {
 // staysLeader reports whether this member is still the leader after a transfer. A slow target starts its election after Raft has given up,
 // so a leader waits for a commit, which takes as long as the followers' disks do, and then for an election timeout.
 func (m *Member) staysLeader(node *raft.Raft) bool {
-	if node.State() == raft.Leader && m.awaitCommit(node.Barrier(enqueueTimeout)) == nil {
-		for end := time.Now().Add(m.opt.ElectionTimeout); node.State() == raft.Leader && time.Now().Before(end); {
+	leadsUntil := func(limit time.Duration, done func() bool) {
+		for end := time.Now().Add(limit); node.State() == raft.Leader && time.Now().Before(end) && !done(); {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
+	// Raft refuses a barrier until it has given up the transfer completely.
+	leadsUntil(lateElectionLimit, func() bool { return m.awaitCommit(node.Barrier(enqueueTimeout)) == nil })
+	leadsUntil(m.opt.ElectionTimeout, func() bool { return false })
 	return node.State() == raft.Leader
 }
+
+// lateElectionLimit is twice the time after which a member's watchdog takes its disk for hung, by default.
+const lateElectionLimit = 10 * time.Second
 
 // prepareStop is prepareTransfer for a member that stops in any case.
 func (m *Member) prepareStop() {

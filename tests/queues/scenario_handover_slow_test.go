@@ -88,19 +88,21 @@ func TestHandoverIncludesASlowPublish(t *testing.T) {
 // Each write takes longer than Raft waits for the target's election.
 func TestHandoverOutlastsATransferThatTimesOut(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		c := startSlowCluster(t)
-		s := c.followers[0].connect(t)
-		r := s.receiver(s.temporary("temporary-queue"))
-		c.followers[0].publish(r.address, "kept")
-		c.pauseDisks(1500 * time.Millisecond)
-		result := make(chan error, 1)
-		go func() { result <- c.transfer() }()
-		for range 4 {
-			c.pauseDisks(1500 * time.Millisecond)
-		}
-		t.Log(<-result)
-		time.Sleep(10 * time.Second)
-		r.fetch("kept")
-	})
+	for _, write := range []time.Duration{1500 * time.Millisecond, 4500 * time.Millisecond} {
+		simulated(t, write.String(), func(t *simulation) {
+			c := startSlowCluster(t)
+			s := c.followers[0].connect(t)
+			r := s.receiver(s.temporary("temporary-queue"))
+			c.followers[0].publish(r.address, "kept")
+			c.pauseDisks(write)
+			result := make(chan error, 1)
+			go func() { result <- c.transfer() }()
+			for range 9 {
+				c.pauseDisks(write)
+			}
+			t.Log(<-result)
+			time.Sleep(10 * time.Second)
+			r.fetch("kept")
+		})
+	}
 }

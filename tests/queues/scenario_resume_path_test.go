@@ -318,3 +318,28 @@ func TestNewLeaderDoesNotWaitForTheKilledOnesConsumer(t *testing.T) {
 		follower.connect(t).receiver("q").expectOnly(numbers(0, 4)...)
 	})
 }
+
+// QUEUE 9.6: the leadership moves before the consumer's router has noticed that its path is silent.
+func TestNewLeaderWaitsForARouterOnASilentPath(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"interior", "edge"} {
+		simulated(t, mode, func(t *simulation) {
+			c, access := newCluster(t, []string{queueSection("q")}), interior(t, "X")
+			if mode == "edge" {
+				access = edge(t, "X")
+			}
+			transit, startSpare := startTwoPaths(t, access, c.members...)
+			_, held := holdThree(t, access)
+			leader := c.awaitLeader()
+			rival := leader.connect(t).receiver("q")
+			rival.grant(10)
+			startSpare()
+			time.Sleep(queuelink.ReconnectGrace) // a member that has just started waits in any case
+			t.Cleanup(t.network.Block(simnet.Around(transit.id)))
+			c.transferFrom(leader)
+			accept(held...)
+			access.publish("q", "next")
+			rival.expect("next")
+		})
+	}
+}
