@@ -94,17 +94,21 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 }
 
 // awaitSwitchover makes a replicated primary count as live and offline while none of its copies serves the topic. It is for a topic that
-// another broker serves.
+// another broker serves. Any other broker that has had subscriptions is marked as switching.
 func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	for i := range holders {
-		primary := &holders[i]
-		if primary.Use != Primary || primary.Role != Standby || primary.Replaced {
+		site := &holders[i]
+		if site.Use == Unused || site.Role != Standby || site.Replaced {
 			continue
 		}
-		copies := d.copiesOf(primary.list, key)[1:]
+		copies := d.copiesOf(site.list, key)[1:]
 		isCopy := func(h Holder) bool { return slices.Contains(copies, h.list) }
-		if slices.ContainsFunc(holders, isCopy) && !slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }) {
-			primary.Role, primary.Online, primary.claims = Live, nil, true
+		switch {
+		case !slices.ContainsFunc(holders, isCopy), slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }):
+		case site.Use == Primary:
+			site.Role, site.Online, site.claims = Live, nil, true
+		default:
+			site.switching = !site.isOrphaned()
 		}
 	}
 }
