@@ -48,9 +48,6 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 // A restricted edge router chooses its own id too, so that gets a suffix for its user and group.
 func (b *queueBinding) vouchForEdge() bool {
 	a, c := b.pendingAttach, b.client.conn
-	if _, err := a.Properties.Value(); err != nil && !a.Properties.IsNull() { // a change would drop those that policy has judged by
-		return false
-	}
 	named, ok := queuelink.ParseBinding(a.Properties)
 	if ok && named.Router != c.ContainerID() {
 		return false
@@ -58,7 +55,7 @@ func (b *queueBinding) vouchForEdge() bool {
 	if ok && c.sponsor() != "" {
 		sum := sha256.Sum256([]byte(c.sponsor()))
 		named.Router = queuelink.Identifier(fmt.Sprintf("%s %x", named.Router, sum[:8]))
-		a.Properties = named.AddTo(queuelink.WithoutBinding(a.Properties))
+		a.Properties = named.AddTo(a.Properties)
 	}
 	return true
 }

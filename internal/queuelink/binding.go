@@ -52,7 +52,7 @@ const (
 	propertyStore   amqp.Symbol = "qd.store"
 )
 
-// AddTo returns link properties with the binding added.
+// AddTo returns link properties with the binding added, in place of any other.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
 	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Lapsed}
 	for _, id := range b.Follows {
@@ -73,7 +73,7 @@ func WithoutFollows(properties amqp.Raw) amqp.Raw {
 		return properties
 	}
 	b.Follows = nil
-	return b.AddTo(WithoutBinding(properties))
+	return b.AddTo(properties)
 }
 
 // maxBindingText bounds the length of a binding's id and of its router's id, in bytes.

@@ -1,26 +1,34 @@
 package queuelink
 
-import (
-	"slices"
-
-	"qdrouter/amqp"
-)
+import "qdrouter/amqp"
 
 // withProperty returns link properties with one more entry.
 func withProperty(properties amqp.Raw, key amqp.Symbol, value any) amqp.Raw {
-	v, _ := properties.Value()
-	m, _ := v.(amqp.Map)
-	return amqp.AppendValue(nil, append(m, amqp.MapEntry{Key: key, Value: value}))
+	return amqp.AppendValue(nil, append(otherProperties(properties, key), amqp.MapEntry{Key: key, Value: value}))
 }
 
 // withoutProperty returns link properties without one entry, or nil if none is left.
 func withoutProperty(properties amqp.Raw, key amqp.Symbol) amqp.Raw {
-	v, _ := properties.Value()
-	m, _ := v.(amqp.Map)
-	if m = slices.DeleteFunc(m, func(e amqp.MapEntry) bool { return e.Key == key || e.Key == string(key) }); len(m) == 0 {
+	others := otherProperties(properties, key)
+	if len(others) == 0 {
 		return nil
 	}
-	return amqp.AppendValue(nil, m)
+	return amqp.AppendValue(nil, others)
+}
+
+// otherProperties returns the entries that property would not take for key. They stay encoded, so that a broker reads the same as the
+// policy has.
+func otherProperties(properties amqp.Raw, key amqp.Symbol) (others amqp.Map) {
+	it, err := amqp.IterMap(properties)
+	if err != nil {
+		return nil
+	}
+	for k, value, ok := it.Next(); ok; k, value, ok = it.Next() {
+		if name, _ := k.Text(); string(name) != string(key) {
+			others = append(others, amqp.MapEntry{Key: k, Value: value})
+		}
+	}
+	return others
 }
 
 // property returns the value of one link property, or nil.

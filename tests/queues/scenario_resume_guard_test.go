@@ -135,17 +135,20 @@ func TestQueueWaitsWhileARouterAttachesManyLinks(t *testing.T) {
 }
 
 // Without its properties, the inquiry would reach the broker as a sender that maxSenders has not counted.
-func TestEdgeRoutersPropertiesMustDecode(t *testing.T) {
+func TestRelayKeepsPropertiesThatDoNotDecode(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		_, port := startGuardedHub(t)
 		const arrays = 5000 // of 16 empty lists each, which is beyond the decoder's limit
 		huge := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32([]byte{0xf0}, 5+3*arrays), arrays)
 		huge = append(huge, "\xe0"+strings.Repeat("\x02\x10\x45", arrays)...)
-		dialAs(t, port, "E").session().sender(named, atGuardedHost("site/q"),
+		l := dialAs(t, port, "E").session().sender(named, atGuardedHost("site/q"),
 			asBrokerLink(queuelink.Binding{Router: "E"}, queuelink.TopicClient{}), func(a *amqp.Attach) {
 				v, _ := queuelink.Inquiry{LinkID: queuelink.LinkID{Binding: "lost"}}.AddTo(a.Properties).Value()
 				a.Properties = amqp.AppendValue(nil, append(v.(amqp.Map), amqp.MapEntry{Key: amqp.Symbol("x"), Value: amqp.Raw(huge)}))
-			}).expectRefusal()
+			})
+		if l.within(time.Second, func() bool { return l.credit() > 0 }) {
+			t.Error("the inquiry has got credit")
+		}
 	})
 }
