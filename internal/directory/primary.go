@@ -108,9 +108,18 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 		case site.Use == Primary:
 			site.Role, site.Online, site.claims = Live, nil, true
 		default:
-			site.switching = !site.isOrphaned()
+			site.switching = haveTheirSources(append(copies, site.list), key)
 		}
 	}
+}
+
+// haveTheirSources reports whether each replica among the copies of a queue has its source among them. Otherwise the live one was deleted
+// or forgotten.
+func haveTheirSources(copies []*list, key Key) bool {
+	return !slices.ContainsFunc(copies, func(l *list) bool {
+		e := l.entries[key]
+		return e.From != "" && !slices.ContainsFunc(copies, func(o *list) bool { return e.wasReplicaOf(new(o.entries[key]), o) })
+	})
 }
 
 func anyServes(holders []Holder) bool {

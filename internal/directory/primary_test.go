@@ -163,7 +163,7 @@ func TestSwitchoverOfALongerTemplate(t *testing.T) {
 	n.expect("x.y", "topic B / B C", r...)
 }
 
-// QUEUE 7.4: an unsubscribe would miss the subscriptions of sites that are not the primary, and are switching over.
+// QUEUE 7.5: an unsubscribe would miss the subscriptions of sites that are not the primary, and are switching over.
 func TestTopicIsIncompleteDuringAnySwitchover(t *testing.T) {
 	n := newNetwork(t)
 	r, key := n.chain("A", "B", "C"), named("x")
@@ -184,6 +184,9 @@ func TestTopicIsIncompleteDuringAnySwitchover(t *testing.T) {
 	source.Role = Standby
 	r[0].put(key, source)
 	expect("topic C / C", true)
+	source.From, source.FromQueue = "log of a forgotten site", 3
+	r[0].put(key, source)
+	expect("topic C / C", false)
 	replica.Role, replica.Epoch = Live, 1
 	r[1].put(key, replica)
 	r[1].merge(r[2])
