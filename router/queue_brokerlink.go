@@ -124,7 +124,7 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 			a.Properties = queuelink.WithoutFollows(a.Properties)
 		}
 		if !s.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
-			if queuelink.NeedsBinding(a) {
+			if queuelink.NeedsBinding(a) || queuelink.ResumesAnother(a) {
 				return nil, errAttachSize
 			}
 			a.Properties, a.DesiredCapabilities = queuelink.WithoutBinding(a.Properties), nil

@@ -138,7 +138,7 @@ func (s Store) HasMessagesOf(other Store) bool {
 
 // ResumesAnother reports whether a sender's attach is that of an inquiry or of a link for claims.
 func ResumesAnother(a *amqp.Attach) bool {
-	if a.Target == nil {
+	if a.Target == nil || a.Target.Dynamic { // a broker ignores the address of a dynamic target
 		return false
 	}
 	to, ok := ParseAddress(a.Target.Address.V)

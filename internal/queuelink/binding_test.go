@@ -88,3 +88,14 @@ func TestListsInPropertiesAreBounded(t *testing.T) {
 		t.Errorf("the binding follows %q", got.Follows)
 	}
 }
+
+// Policy must count as a sender what the broker takes for one.
+func TestDynamicTargetIsNoInquiry(t *testing.T) {
+	for _, dynamic := range []bool{false, true} {
+		target := &amqp.Target{Address: amqp.Some(Address{Host: NewHost("A", "b"), Queue: "q"}.String()), Dynamic: dynamic}
+		a := &amqp.Attach{Target: target, Properties: Inquiry{LinkID{"lost", 1}, "store"}.AddTo(nil)}
+		if got := ResumesAnother(a); got == dynamic {
+			t.Errorf("with dynamic %v, got %v", dynamic, got)
+		}
+	}
+}

@@ -152,3 +152,23 @@ func TestRelayKeepsPropertiesThatDoNotDecode(t *testing.T) {
 		}
 	})
 }
+
+// The same would happen if the properties were dropped to fit the frame of the next hop.
+func TestRelayRefusesAnInquiryThatDoesNotFit(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, hub := interior(t, "H", storeSection(t), queueSection("q")), interior(t, "X")
+		hub.connectTo(host.listen(attributes{"role": "inter-router", "maxFrameSize": 512}))
+		port := hub.listen(attributes{"role": "edge"})
+		start(host, hub)
+		hub.awaitOnline(host)
+		for size, refused := range map[int]bool{10: false, 600: true} {
+			l := dialAs(t, port, fmt.Sprint("E", size)).session().sender(named, atGuardedHost("q"), func(a *amqp.Attach) {
+				a.Properties = queuelink.Inquiry{LinkID: queuelink.LinkID{Binding: "lost"}, Store: strings.Repeat("s", size)}.AddTo(nil)
+			})
+			if l.refused() != refused {
+				t.Errorf("an inquiry of %d bytes: refused is %v", size, l.refused())
+			}
+		}
+	})
+}
