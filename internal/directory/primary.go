@@ -94,32 +94,19 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 }
 
 // awaitSwitchover makes a replicated primary count as live and offline while none of its copies serves the topic. It is for a topic that
-// another broker serves. Any other broker that has had subscriptions is marked as switching.
+// another broker serves.
 func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	for i := range holders {
-		site := &holders[i]
-		if site.Use == Unused || site.Role != Standby || site.Replaced {
+		primary := &holders[i]
+		if primary.Use != Primary || primary.Role != Standby || primary.Replaced {
 			continue
 		}
-		copies := d.copiesOf(site.list, key)[1:]
+		copies := d.copiesOf(primary.list, key)[1:]
 		isCopy := func(h Holder) bool { return slices.Contains(copies, h.list) }
-		switch {
-		case !slices.ContainsFunc(holders, isCopy), slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }):
-		case site.Use == Primary:
-			site.Role, site.Online, site.claims = Live, nil, true
-		default:
-			site.switching = haveTheirSources(append(copies, site.list), key)
+		if slices.ContainsFunc(holders, isCopy) && !slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() && isCopy(h) }) {
+			primary.Role, primary.Online, primary.claims = Live, nil, true
 		}
 	}
-}
-
-// haveTheirSources reports whether each replica among the copies of a queue has its source among them. Otherwise the live one was deleted
-// or forgotten.
-func haveTheirSources(copies []*list, key Key) bool {
-	return !slices.ContainsFunc(copies, func(l *list) bool {
-		e := l.entries[key]
-		return e.From != "" && !slices.ContainsFunc(copies, func(o *list) bool { return e.wasReplicaOf(new(o.entries[key]), o) })
-	})
 }
 
 func anyServes(holders []Holder) bool {

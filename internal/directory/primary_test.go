@@ -162,33 +162,3 @@ func TestSwitchoverOfALongerTemplate(t *testing.T) {
 	r[2].merge(r[1])
 	n.expect("x.y", "topic B / B C", r...)
 }
-
-// QUEUE 7.5: an unsubscribe would miss the subscriptions of sites that are not the primary, and are switching over.
-func TestTopicIsIncompleteDuringAnySwitchover(t *testing.T) {
-	n := newNetwork(t)
-	r, key := n.chain("A", "B", "C"), named("x")
-	r[0].header.Logs = []string{"log"}
-	source, replica := topicSince(2, Subscribed), topicSince(2, Subscribed)
-	source.Lineage, replica.Lineage, replica.Role = Lineage{Queue: 1}, Lineage{Queue: 2, From: "log", FromQueue: 1}, Standby
-	r[2].put(key, topicSince(1, Subscribed))
-	r[0].put(key, source)
-	r[1].put(key, replica)
-	r[0].merge(r[2])
-	expect := func(hosts string, incomplete bool) {
-		t.Helper()
-		if n.expect("x", hosts, r...); r[2].Resolve("x").IsIncomplete() != incomplete {
-			t.Errorf("%s: want IsIncomplete to be %v", hosts, incomplete)
-		}
-	}
-	expect("topic C / A C", false)
-	source.Role = Standby
-	r[0].put(key, source)
-	expect("topic C / C", true)
-	source.From, source.FromQueue = "log of a forgotten site", 3
-	r[0].put(key, source)
-	expect("topic C / C", false)
-	replica.Role, replica.Epoch = Live, 1
-	r[1].put(key, replica)
-	r[1].merge(r[2])
-	expect("topic C / B C", false)
-}

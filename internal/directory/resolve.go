@@ -14,15 +14,14 @@ import (
 // A Holder is one broker that has a name.
 type Holder struct {
 	Entry
-	Host      queuelink.Host
-	Online    []queuelink.Host // where it can be reached; none = it is offline
-	Replaced  bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
-	older     bool             // it is the topic of an online broker that states no list, and so cannot merge
-	claims    bool             // see markClaims
-	switching bool             // see awaitSwitchover
-	byPrefix  bool             // it has a template for a name that other brokers list
-	list      *list
-	hostList  ID // the list that Host announces now; a cluster's member announces its cluster's
+	Host     queuelink.Host
+	Online   []queuelink.Host // where it can be reached; none = it is offline
+	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
+	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
+	claims   bool             // see markClaims
+	byPrefix bool             // it has a template for a name that other brokers list
+	list     *list
+	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
 
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
@@ -286,10 +285,8 @@ func (n *Name) Offline(sender bool) *Holder {
 	return nil
 }
 
-// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline, hidden or in a switchover.
-func (n *Name) IsIncomplete() bool {
-	return n.Hidden != nil || n.Offline(false) != nil || slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.switching })
-}
+// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or hidden.
+func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) != nil }
 
 // awaits reports whether clients of the name wait for the broker of a list, which is offline.
 func (n *Name) awaits(l *list) bool {
