@@ -121,7 +121,9 @@ func (c *checker) missedCreation(s *Send) bool {
 	created := s.To.Created
 	faults := c.faultsBetween(created, s.Sent)
 	return created > 0 && slices.ContainsFunc(faults, func(f *Fault) bool {
-		stopsAgain := func(next *Fault) bool { return next.StopsBroker && f.End <= next.Start && next.Start < f.End+reconnectLag }
+		stopsAgain := func(next *Fault) bool {
+			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+reconnectLag
+		}
 		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && slices.ContainsFunc(faults, stopsAgain))
 	})
 }
