@@ -166,15 +166,14 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	if b == nil || b.isClosed() || b.pendingAttach != nil || !b.isDurableSubscriber() {
 		return false
 	}
-	topic := r.queues.lookupTopic(b.name)
-	topics := sameTopic(topic.Hosts(false), b.name)
+	topics := sameTopic(r.queues.lookupTopic(b.name).Hosts(false), b.name)
 	for _, x := range b.links { // the topic's template may be gone
 		topics[x.host] = b.name
 	}
-	incomplete := topic.IsIncomplete()
+	incomplete := r.queues.hidesSubscriptions(b.name)
 	for host, name := range b.foundAt { // it may have moved from another topic while that was offline
 		if name != b.name {
-			topics[host], incomplete = name, incomplete || r.queues.lookupTopic(name).IsIncomplete()
+			topics[host], incomplete = name, incomplete || r.queues.hidesSubscriptions(name)
 		}
 	}
 	r.unbindLink(l, "Link detached", nil)
@@ -182,7 +181,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		answer(errSubscriptionUnavailable)
 		return true
 	}
-	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
+	b.askAsClient(l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
 		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
 			return topics[host] != b.name && a.failedWith(errUnauthorized)
 		})
@@ -193,6 +192,11 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		answer(err)
 	})
 	return true
+}
+
+// hidesSubscriptions reports whether a topic may have subscriptions that no request can reach now.
+func (d *queueDirectory) hidesSubscriptions(topic string) bool {
+	return d.lookupTopic(topic).IsIncomplete() || d.names.IsSwitchingOver(topic)
 }
 
 var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +

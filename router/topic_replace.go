@@ -267,13 +267,13 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	})
 }
 
-// askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
+// askAndWait is askAsClient for a binding that does not reconcile until done has returned. It does not call done if the binding
 // has closed, or has made a later request.
 func (b *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	b.Search = bindstate.Searching
 	b.requests++
 	request := b.requests
-	b.r.askBrokers(b.client, b.requested, asker, topics, func(answers brokerAnswers) {
+	b.askAsClient(asker, topics, func(answers brokerAnswers) {
 		if b.isClosed() || b.requests != request {
 			return
 		}

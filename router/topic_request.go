@@ -184,6 +184,32 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 }
 
+// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes first to the brokers that are merging, which would
+// otherwise copy the subscription to the primary after that has deleted it.
+func (b *queueBinding) askAsClient(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+	merging, others := map[queuelink.Host]string{}, map[queuelink.Host]string{}
+	for host, topic := range topics {
+		isAtHost := func(h *directory.Holder) bool { return h.IsAt(host) }
+		if asker.Action == queuelink.Unsubscribe && slices.ContainsFunc(b.r.queues.lookupTopic(topic).Rivals(), isAtHost) {
+			merging[host] = topic
+		} else {
+			others[host] = topic
+		}
+	}
+	b.r.askBrokers(b.client, b.requested, asker, merging, func(first brokerAnswers) {
+		if err := first.failure(); isOutage(err) { // the subscription would return without its messages
+			for host := range others {
+				first[host] = brokerAnswer{err: err}
+			}
+			clear(others)
+		}
+		b.r.askBrokers(b.client, b.requested, asker, others, func(answers brokerAnswers) {
+			maps.Copy(answers, first)
+			done(answers)
+		})
+	})
+}
+
 // markAsInspection adds [queuelink.Inspect] to the source of a search.
 func markAsInspection(s *amqp.Source) {
 	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))

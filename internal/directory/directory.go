@@ -198,6 +198,11 @@ func (d *Directory) indexByRouter(l *list, add bool) {
 
 // set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
 func (d *Directory) set(l *list, key Key, e *Entry) bool {
+	if e != nil && e.Topic && e.Role == Standby {
+		if old := l.entries[key]; old.Topic && old.serves() {
+			l.demotedAt = d.Now()
+		}
+	}
 	d.account(l, -1)
 	changed := l.set(key, e)
 	d.account(l, 1)

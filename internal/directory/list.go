@@ -137,7 +137,8 @@ type list struct {
 	uplinks      []string         // at an edge router: the interior routers that have had it
 	members      []queuelink.Host // of a cluster: the hosts that have announced it
 	offlineSince int64
-	wasOnline    bool // since this router's start, until offlineSince
+	demotedAt    int64 // when one of its topics last became a replica; 0 = never
+	wasOnline    bool  // since this router's start, until offlineSince
 
 	owned     bool          // this router's broker states it
 	shown     uint64        // the highest version of an owned list that another router has shown

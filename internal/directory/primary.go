@@ -109,6 +109,24 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	}
 }
 
+// switchoverLimit is the time in milliseconds after a site's handover in which another site is expected to take over. The lists do not
+// tell a switchover from replicas whose live site was deleted or forgotten.
+const switchoverLimit = 60_000
+
+// IsSwitchingOver reports whether a site has just handed a topic or its template over, and no other site serves it yet. Their subscriptions
+// are then out of reach.
+func (d *Directory) IsSwitchingOver(name string) bool {
+	template, matches := d.matchTemplate(name)
+	return d.isSwitchingOver(Key{Name: name}) || (matches && d.isSwitchingOver(template))
+}
+
+func (d *Directory) isSwitchingOver(key Key) bool {
+	hasTakenOver := func(l *list) bool { return l.entries[key].Role != Standby }
+	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
+		return l.demotedAt != 0 && d.Now()-l.demotedAt < switchoverLimit && !slices.ContainsFunc(d.copiesOf(l, key), hasTakenOver)
+	})
+}
+
 func anyServes(holders []Holder) bool {
 	return slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() })
 }

@@ -1,0 +1,57 @@
+package queues
+
+import (
+	"testing"
+	"time"
+)
+
+// startSecondarySites starts two sites with a durable subscription to "news", whose primary is a third broker.
+func startSecondarySites(t *simulation) sitePair {
+	hub := interior(t, "H")
+	p := sitePair{t, hub, interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub)}
+	formSites(p.first, p.second)
+	primary := interior(t, "C", storeSection(t), topicSection("news")).join(hub)
+	start(hub, primary)
+	hub.awaitOnline(primary)
+	hub.archive("news")
+	start(p.first, p.second)
+	hub.awaitOnline(p.first)
+	hub.archive("news")
+	p.second.awaitReplica(archiveOf("news"), 0)
+	return p
+}
+
+// QUEUE 7.5. The delays cover the time in which neither site is live, and the merge of the promoted one.
+func TestUnsubscribeDuringASwitchoverLasts(t *testing.T) {
+	t.Parallel()
+	for delay := 3 * time.Millisecond; delay < 15*time.Millisecond; delay += time.Millisecond {
+		simulated(t, delay.String(), func(t *simulation) {
+			p := startSecondarySites(t)
+			s, operator := dialAs(t, p.hub.clients, "archive").session(), p.second.agent(t)
+			r := s.findSubscription("news")
+			r.expectAttached()
+			time.AfterFunc(delay, r.sendDetach)
+			operator.must("PROMOTE", "replicationBridge", "bridge", attributes{"force": false})
+			r.await("the peer's detach", func() bool { return r.peerDetach != nil })
+			time.Sleep(10 * time.Second) // for a subscription to return
+			if r.peerDetach.Error != nil {
+				s.unsubscribe("news")
+			}
+			if !s.findSubscription("news").refused() {
+				t.Error("the subscription exists after its unsubscribe")
+			}
+		})
+	}
+}
+
+func TestUnsubscribeOutlastsAForgottenSite(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSecondarySites(t)
+		p.second.promoteAll(false)
+		p.second.process.Kill()
+		time.Sleep(time.Minute)
+		p.hub.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
+		dialAs(t, p.hub.clients, "archive").session().unsubscribe("news")
+	})
+}
