@@ -216,7 +216,6 @@ func (b *queueBinding) close() {
 	b.flushing = b.startFlushing()
 	b.State = bindstate.Leaving
 	delete(r.join.held, b)
-	delete(r.queues.creators.bindings, b)
 	if b.Kind == bindstate.Creator {
 		delete(r.queues.created, b.name)
 	}

@@ -49,7 +49,7 @@ type queueDirectory struct {
 	changedAt map[queuelink.Host]int64    // when hosts went offline or came online, on the router's clock
 	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
-	creators heldCreators
+	creators creatorWait
 	closing  map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 
 	// Pending work for the next call of reconcile.
@@ -66,7 +66,7 @@ func (d *queueDirectory) init(r *core) {
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
 	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
 	d.merges, d.graces, d.changedAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
-	d.closing, d.creators.bindings = map[queuelink.Address][]*closingLink{}, map[*queueBinding]struct{}{}
+	d.closing = map[queuelink.Address][]*closingLink{}
 	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
 }
 

@@ -45,7 +45,7 @@ func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 	if earlier := d.lastHosts[name]; earlier != nil {
 		earlier.expiry.Stop()
 	}
-	d.lastHosts[name] = &lastHost{host, d.r.after(d.patienceWith(host)+creatorPatience, func() {
+	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+creatorPatience, func() {
 		delete(d.lastHosts, name)
 		d.changed[name] = struct{}{}
 		d.scheduleReconcile()
@@ -116,7 +116,7 @@ func (d *queueDirectory) noteReachable(host queuelink.Host, reachable bool) {
 // mayBeOlderLeader reports whether an online host may have just become a cluster's leader. Members of earlier releases do not say to which
 // cluster they belong.
 func (d *queueDirectory) mayBeOlderLeader(host queuelink.Host) bool {
-	return d.names.IsOfEarlierRelease(host) && d.r.now()-d.changedAt[host] < int64(hostPatience)
+	return d.names.IsOfEarlierRelease(host) && d.r.now()-d.changedAt[host] < int64(olderElectionTime)
 }
 
 // offlineFor returns for how long a host and its cluster have been offline, or a time above queuelink.NodeGrace.
@@ -128,18 +128,13 @@ func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
 	return time.Duration(d.r.now() - since)
 }
 
-// These say how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker.
 const (
-	hostPatience    = 10 * time.Second
-	clusterPatience = 45 * time.Second // covers the longest handover (QUEUE 9.6)
+	// hostPatience is how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker. It
+	// covers the longest handover (QUEUE 9.6), and ends before the sends to the node expire.
+	hostPatience = 45 * time.Second
+	// olderElectionTime is how long a host that has come online counts as newly elected.
+	olderElectionTime = 10 * time.Second
 )
-
-func (d *queueDirectory) patienceWith(host queuelink.Host) time.Duration {
-	if len(d.names.FellowMembers(host)) > 0 {
-		return clusterPatience
-	}
-	return hostPatience
-}
 
 // reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one. It
 // does not wait for a broker that has not kept it.
@@ -147,7 +142,7 @@ func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
 	hosts := d.hostsInPlaceOf(b.host)
 	nearest := d.nearestHost()
-	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, d.patienceWith(b.host))) {
+	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, hostPatience)) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {

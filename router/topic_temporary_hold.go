@@ -5,10 +5,9 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// heldCreators are the links that have asked for a temporary node during a failover. Without a wait, they would get an address that
-// stores nothing (QUEUE 8.1).
-type heldCreators struct {
-	bindings    map[*queueBinding]struct{}
+// creatorWait holds the links that ask for a temporary node during a failover. They would otherwise get an address that stores nothing
+// (QUEUE 8.1). Their bindings have no name yet.
+type creatorWait struct {
 	expectsHost bool // one is online, or was within hostPatience
 	timeout     *Timer
 }
@@ -20,7 +19,6 @@ func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach) bool {
 	}
 	b := d.r.newClientBinding(bindstate.Sender, l, a, "")
 	b.State, l.in.targetAddress = bindstate.Held, nil
-	d.creators.bindings[b] = struct{}{}
 	d.reviewCreators()
 	return true
 }
@@ -29,19 +27,21 @@ func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach) bool {
 func (d *queueDirectory) reviewCreators() {
 	switch h := &d.creators; {
 	case d.nearestHost() != "":
-		h.release(true)
+		d.releaseCreators(true)
 	case h.expectsHost && h.timeout == nil:
-		h.timeout = d.r.after(hostPatience, func() { h.release(false) })
+		h.timeout = d.r.after(hostPatience, func() { d.releaseCreators(false) })
 	}
 }
 
-func (h *heldCreators) release(hasHost bool) {
+func (d *queueDirectory) releaseCreators(hasHost bool) {
+	h := &d.creators
 	if h.timeout != nil {
 		h.timeout.Stop()
 	}
 	h.expectsHost, h.timeout = hasHost, nil
-	for b := range h.bindings {
-		delete(h.bindings, b)
-		b.attachAgain()
+	for b := range d.bindings[""] {
+		if b.State == bindstate.Held && b.isSender() {
+			b.attachAgain()
+		}
 	}
 }

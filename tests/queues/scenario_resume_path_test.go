@@ -20,7 +20,7 @@ func startTwoPaths(t *simulation, access *router, hosts ...*router) (transit *ro
 	awaitQueue(t, access.clients, "q")
 	return transit, func() {
 		start(spare)
-		time.Sleep(reconnectTime)
+		spare.awaitNeighbours(append(slices.Clone(hosts), access)...)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestBrokerAtAnEdgeWaitsForItsSilentUplink(t *testing.T) {
 		start(access, host)
 		access.awaitOnline(host)
 		start(spare)
-		time.Sleep(reconnectTime)
+		spare.awaitNeighbours(access, host)
 		_, held := holdThree(t, access)
 		rival := host.connect(t).receiver("q")
 		rival.grant(10)
@@ -295,7 +295,8 @@ func TestNewLeaderKnowsAConsumerThatHasJustAttached(t *testing.T) {
 		access.connect(t).receiver("q").fetch("held")
 		access.process.Kill()
 		start(access)
-		time.Sleep(reconnectTime)
+		follower.awaitNeighbours(access)
+		awaitQueue(t, access.clients, "q")
 
 		held := access.connect(t).receiver("q").fetch("held")
 		leader.process.Kill()

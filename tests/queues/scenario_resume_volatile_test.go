@@ -255,7 +255,7 @@ func TestLinkWithoutResumptionLeavesAnotherBrokersHandover(t *testing.T) {
 		r := access.connect(t).receiver(name, subscriber)
 		first.publish(name, "kept")
 		start(second)
-		time.Sleep(reconnectTime)
+		access.awaitOnline(second)
 		first.process.Terminate(t)
 		start(first)
 		r.fetch("kept")

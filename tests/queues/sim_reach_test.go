@@ -11,9 +11,6 @@ import (
 // This file works out which promises a fault suspends, from the layout alone. No router can keep a consumer's messages for it while it is
 // cut off from their broker, or restore what a broker has had only in memory when that crashes.
 
-// reconnectTime is how long after a fault's end its links may still be down: a connector's pause, and the routing protocol.
-const reconnectTime = 7 * time.Second
-
 // A damage is the part of the network that a fault takes out.
 type damage struct {
 	fault   *history.Fault
@@ -25,7 +22,7 @@ type damage struct {
 // addDamage records what a fault has taken out, and updates the consequences of all faults whose damage may still last.
 func (r *run) addDamage(d damage) {
 	now := r.history.Now()
-	r.damages = append(slices.DeleteFunc(r.damages, func(d damage) bool { return d.fault.End+reconnectTime < now }), d)
+	r.damages = append(slices.DeleteFunc(r.damages, func(d damage) bool { return d.fault.End+history.ReconnectLag < now }), d)
 	var cutOff []string
 	for _, n := range r.nodes {
 		if r.isCutOff(n) {

@@ -11,12 +11,12 @@ const (
 	storeLag = 2 * time.Second
 	// fencingLag bounds the time in which a site that returns hands its queues over.
 	fencingLag = 10 * time.Second
-	// reconnectLag bounds the time in which the other routers connect to one that has restarted.
-	reconnectLag = 7 * time.Second
+	// ReconnectLag is how long after a fault's end its links may still be down: a connector's pause, and the routing protocol.
+	ReconnectLag = 7 * time.Second
 	// nodeGrace is how long a client may be cut off and keep a non-durable subscription, allowing for the time to reconnect.
 	nodeGrace = 45 * time.Second
 	// hostPatience is how long a broker may be away until a temporary queue moves to another one, allowing for the same.
-	hostPatience = 2 * time.Second
+	hostPatience = 30 * time.Second
 )
 
 // A checker holds the indexes of one check.
@@ -122,7 +122,7 @@ func (c *checker) missedCreation(s *Send) bool {
 	faults := c.faultsBetween(created, s.Sent)
 	return created > 0 && slices.ContainsFunc(faults, func(f *Fault) bool {
 		stopsAgain := func(next *Fault) bool {
-			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+reconnectLag
+			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+ReconnectLag
 		}
 		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && slices.ContainsFunc(faults, stopsAgain))
 	})
