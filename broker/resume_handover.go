@@ -20,16 +20,17 @@ const handoverName = queuelink.InternalPrefix + "handover"
 // leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
 // An error means that there are such nodes, and that their messages may not be stored.
 func (b *Broker) StoreVolatile() error {
+	began := time.Now()
 	complete := b.awaitPendingBatches()
-	err := b.commitHandover()
+	err := b.commitHandover(began)
 	if err == nil && !complete { // those batches are applied now
-		err = b.commitHandover()
+		err = b.commitHandover(began)
 	}
 	return err
 }
 
-func (b *Broker) commitHandover() error {
-	began, size := time.Now(), 0
+func (b *Broker) commitHandover(began time.Time) error {
+	size := 0
 	err := b.execute(func(k *core) error {
 		k.retractAllOffers()
 		size = k.storeVolatile()
@@ -38,8 +39,7 @@ func (b *Broker) commitHandover() error {
 	if size == 0 {
 		return nil
 	}
-	patience := min(time.Duration(size/slowestHandover)*time.Second, maxHandoverTime)
-	for err == errDiskTimeout && time.Since(began) < patience {
+	for err == errDiskTimeout && time.Since(began) < maxHandoverTime {
 		err = b.execute(func(k *core) error {
 			k.confirmLeadership() // its commit follows the earlier ones
 			return nil
@@ -51,11 +51,8 @@ func (b *Broker) commitHandover() error {
 	return err
 }
 
-const (
-	slowestHandover = 1 << 20 // bytes per second
-	// maxHandoverTime leaves the next leader time to open before the routers give up their messages.
-	maxHandoverTime = queuelink.SendPatience / 2
-)
+// maxHandoverTime leaves the next leader time to open before the routers give up their messages.
+const maxHandoverTime = queuelink.SendPatience / 2
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
 // volatile nodes too.

@@ -34,11 +34,18 @@ func (m *Member) askLeader(h hello) error {
 			return e // the other members would only answer that they are not the leader
 		} else if said {
 			err = e
-		} else if p.ID == leader && errors.Is(e, os.ErrDeadlineExceeded) && m.Probe(p.Address) == nil {
-			return fmt.Errorf("the leader %s has not finished within %v, and continues: its log has the result", leader, handshakeTimeout)
+		} else if p.ID == leader && m.isStillWorking(p, e) {
+			return fmt.Errorf("the leader %s %w", leader, errUnfinished)
 		}
 	}
 	return err
+}
+
+var errUnfinished = fmt.Errorf("has not finished within %v, and continues: its log has the result", handshakeTimeout)
+
+// isStillWorking reports whether a request has failed only because a member that is alive needs more time for it.
+func (m *Member) isStillWorking(p Peer, failure error) bool {
+	return errors.Is(failure, os.ErrDeadlineExceeded) && m.Probe(p.Address) == nil
 }
 
 // A leaderCommand is a request that only the leader can execute.
@@ -51,7 +58,7 @@ type leaderCommand struct {
 }
 
 // executeCommand carries out a command, and logs each change of membership or leadership.
-func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) (failure error) {
+func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 	if node.State() != raft.Leader {
 		if _, leader := node.LeaderWithID(); leader != "" {
 			return fmt.Errorf("member %s is not the leader; the leader is %s", m.opt.Member, leader)
@@ -100,37 +107,46 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) (failure error
 		m.prepareStop()
 		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
 	case wantTransfer:
-		if string(id) == m.opt.Member {
-			return nil
-		}
-		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
-			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
-		}
-		if m.transferring.Swap(true) {
-			return errors.New("another transfer of the leadership is in progress")
-		}
-		defer m.transferring.Store(false)
-		finish, err := m.prepareTransfer()
-		if err != nil {
-			finish(node.State() == raft.Leader)
-			return fmt.Errorf("the leadership stays, because %w", err)
-		}
-		defer func() {
-			stays := m.staysLeader(node)
-			if finish(stays); !stays {
-				failure = nil // the requester finds out who has won
-			}
-		}()
-		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
+		return m.transferLeadership(node, c)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
 	}
-	err, result := m.awaitCommit(f), "done"
+	return m.logResult(c, change, m.awaitCommit(f))
+}
+
+// logResult logs the result of a change, and returns it.
+func (m *Member) logResult(c leaderCommand, change string, err error) error {
+	result := "done"
 	if err != nil { // it is logged too, because it may still take effect
 		result = err.Error()
 	}
 	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.requestedBy, result)
 	return err
+}
+
+func (m *Member) transferLeadership(node *raft.Raft, c leaderCommand) error {
+	if string(c.id) == m.opt.Member {
+		return nil
+	}
+	if !isVoter(node, c.id) { // the leader would step down for a member that cannot be elected
+		return fmt.Errorf("member %s cannot become the leader before it has caught up", c.id)
+	}
+	if m.transferring.Swap(true) {
+		return errors.New("another transfer of the leadership is in progress")
+	}
+	defer m.transferring.Store(false)
+	change := fmt.Sprintf("transferring leadership to member %s", c.id)
+	finish, err := m.prepareTransfer()
+	if err != nil {
+		finish(node.State() == raft.Leader)
+		return m.logResult(c, change, fmt.Errorf("the transfer is cancelled, because %w", err))
+	}
+	err = m.awaitCommit(node.LeadershipTransferToServer(c.id, c.address))
+	stays := m.staysLeader(node)
+	if finish(stays); !stays {
+		err = nil // the requester finds out who has won
+	}
+	return m.logResult(c, change, err)
 }
 
 // prepareTransfer calls Options.BeforeTransfer, if that is set.

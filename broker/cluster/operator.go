@@ -107,7 +107,9 @@ func (o Operator) Stop(id string) error {
 	if _, err := o.m.statusAt(p.Address); err != nil {
 		return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
 	}
-	_, err = o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user})
+	if _, err = o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); o.m.isStillWorking(p, err) {
+		return fmt.Errorf("member %s %w", id, errUnfinished)
+	}
 	return err
 }
 
@@ -115,7 +117,13 @@ func (o Operator) Stop(id string) error {
 // majority, so that its followers stop with the same store.
 func (o Operator) StopAll() error {
 	peers := o.m.peers()
-	if o.m.askLeader(hello{Want: wantStopAll, User: o.user}) != nil { // there is no leader
+	err := o.m.askLeader(hello{Want: wantStopAll, User: o.user})
+	if errors.Is(err, errUnfinished) { // its handover needs the followers
+		for end := time.Now().Add(leaderStopWait); o.m.failure() == nil && o.m.ctx.Err() == nil && time.Now().Before(end); {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	if err != nil { // there is no leader
 		o.stopOthers(peers)
 	}
 	if err := o.Stop(o.m.opt.Member); err != nil {
@@ -132,6 +140,9 @@ func (o Operator) StopAll() error {
 	}
 	return nil
 }
+
+// leaderStopWait is how much longer StopAll leaves the stop to a leader that has not answered in time. It covers a handover (QUEUE 9.6).
+const leaderStopWait = 30 * time.Second
 
 // stopOthers asks all peers except this member to stop, in parallel, and waits for their answers. Failures are only logged.
 func (o Operator) stopOthers(peers []Peer) {

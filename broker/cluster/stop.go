@@ -48,11 +48,19 @@ func (m *Member) stopFollowers(node *raft.Raft, user string) {
 // errStopped is the failure of a member that an operator has stopped.
 var errStopped = errors.New("it was stopped")
 
-// stopSelf shuts Raft down and marks this member as stopped (see markStopped). requestedBy is only logged.
+// stopSelf shuts Raft down and marks this member as stopped (see markStopped). A leader whose handover fails stays in service.
+// requestedBy is only logged.
 func (m *Member) stopSelf(requestedBy string) error {
 	if m.failure() == nil {
 		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)
 	}
-	m.prepareStop()
+	finish, err := m.prepareTransfer()
+	node := m.raft.Load()
+	stays := err != nil && node != nil && node.State() == raft.Leader
+	if finish(stays); stays {
+		err = fmt.Errorf("member %s was not stopped, because %w", m.opt.Member, err)
+		m.opt.Logf("%v", err)
+		return err
+	}
 	return m.submitOffline(offlineOp{do: m.markStopped})
 }

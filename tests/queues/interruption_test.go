@@ -141,6 +141,19 @@ func (r *router) awaitCost(to *router, cost int) {
 	r.agent(r.t).await("router.node", "router.node/"+to.id, attributes{"cost": cost})
 }
 
+// awaitNeighbours waits until an interior router has a direct route to each interior peer, and a connection from each edge router.
+func (r *router) awaitNeighbours(peers ...*router) {
+	for _, peer := range peers {
+		if peer.mode != "edge" {
+			awaitMesh(r, peer)
+			continue
+		}
+		rig.Eventually(r.t, patience, func() bool {
+			return slices.ContainsFunc(peer.query(r.t, "connection", "container"), func(c attributes) bool { return c["container"] == r.id })
+		}, func() string { return peer.id + " has no connection to " + r.id })
+	}
+}
+
 // awaitMesh waits until each of the routers has a direct route to all others.
 func awaitMesh(routers ...*router) {
 	for i, r := range routers {

@@ -44,29 +44,67 @@ func (c *slowCluster) transfer() error {
 	return c.leader.process.(*simProcess).Cluster("broker").Transfer(c.followers[0].id)
 }
 
-// The pause cancels a small handover, and a large one has more time. The temporary queue must not move to the other broker.
+// The longer pause cancels the change. The temporary queue must not move to the other broker.
 func TestSlowHandoverLosesNothing(t *testing.T) {
 	t.Parallel()
-	for name, size := range map[string]int{"cancelled": 10, "completed": 800_000} {
-		simulated(t, name, func(t *simulation) {
-			c := startSlowCluster(t)
-			s, bodies := c.followers[0].connect(t), slices.Repeat([]string{strings.Repeat("x", size)}, 20)
-			r := s.receiver(s.temporary("temporary-queue"))
-			c.followers[0].publish(r.address, bodies...)
-			start(c.other)
-			c.pauseDisks(12 * time.Second)
-			for _, want := range []string{"has not finished", "another transfer"} {
-				if err := c.transfer(); err == nil || !strings.Contains(err.Error(), want) {
-					t.Errorf("the transfer reports %v, want %q", err, want)
+	for _, pause := range []time.Duration{12 * time.Second, 35 * time.Second} {
+		for name, change := range map[string]func(*slowCluster){
+			"transfer": func(c *slowCluster) {
+				c.expectError(c.transfer(), "has not finished")
+				c.expectError(c.transfer(), "another transfer")
+			},
+			"stop": func(c *slowCluster) {
+				c.expectError(c.followers[0].process.(*simProcess).Cluster("broker").Stop(c.leader.id), "has not finished")
+			},
+		} {
+			simulated(t, name+" "+pause.String(), func(t *simulation) {
+				c := startSlowCluster(t)
+				s := c.followers[0].connect(t)
+				r := s.receiver(s.temporary("temporary-queue"))
+				c.followers[0].publish(r.address, "kept")
+				start(c.other)
+				c.pauseDisks(pause)
+				change(c)
+				time.Sleep(pause)
+				r.fetch("kept")
+				leads := c.leader.process.(*simProcess).Cluster("broker").Status().Leader == c.leader.id
+				if leads != (pause > 30*time.Second) {
+					t.Errorf("the leadership has stayed: %v", leads)
 				}
-			}
-			r.grant(len(bodies))
-			r.expect(bodies...)
-			if stays := c.awaitLeader() == c.leader; stays != (name == "cancelled") {
-				t.Errorf("the leadership has stayed: %v", stays)
-			}
-		})
+			})
+		}
 	}
+}
+
+func (c *slowCluster) expectError(err error, text string) {
+	c.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		c.t.Errorf("the request reports %v, want %q", err, text)
+	}
+}
+
+func TestStopOfAllMembersWaitsForASlowHandover(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c := startSlowCluster(t)
+		access := interior(t, "X").join(c.members...)
+		start(access)
+		awaitQueue(t, access.clients, "q")
+		s := access.connect(t)
+		r := s.receiver(s.temporary("temporary-queue"))
+		bodies := slices.Repeat([]string{strings.Repeat("x", 800_000)}, 20)
+		access.publish(r.address, bodies...)
+		c.pauseDisks(12 * time.Second)
+		if err := c.leader.process.(*simProcess).Cluster("broker").StopAll(); err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range c.members {
+			m.process.Terminate(t)
+		}
+		start(c.members...)
+		r.grant(len(bodies))
+		r.expect(bodies...)
+	})
 }
 
 // The publish waits for the disks, because a durable subscription gets it too.

@@ -294,3 +294,22 @@ func TestTemporaryQueueFromALongOutageIsAnAddress(t *testing.T) {
 		r.fetch("reply")
 	})
 }
+
+func TestTemporaryQueueWaitsForASlowRestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, other := interior(t, "A", storeSection(t), queueSection("q")), interior(t, "Z", storeSection(t), queueSection("z"))
+		access := interior(t, "X").join(host, other)
+		start(host, access)
+		awaitQueue(t, access.clients, "q")
+		s := access.connect(t)
+		r := s.receiver(s.temporary("temporary-queue"))
+		access.publish(r.address, "kept")
+		start(other)
+		access.awaitOnline(other)
+		host.process.Terminate(t)
+		time.Sleep(30 * time.Second)
+		start(host)
+		r.fetch("kept")
+	})
+}
