@@ -12,12 +12,14 @@ import (
 // partialLimit returns how many bytes of partial messages a connection may hold if p is one of them. A request to the router may
 // have its full size, up to half of the budget.
 func (r *Router) partialLimit(p *partialDelivery) int64 {
-	limit := r.budget.Limit.Load()
 	if p.sizeLimit == maxRequestSize {
-		return max(limit/8, min(maxRequestSize, limit/2))
+		return max(r.incompleteLimit(), min(maxRequestSize, r.budget.Limit.Load()/2))
 	}
-	return limit / 8
+	return r.incompleteLimit()
 }
+
+// incompleteLimit returns how many bytes of ordinary messages that have not arrived whole a connection may hold.
+func (r *Router) incompleteLimit() int64 { return r.budget.Limit.Load() / 8 }
 
 // defaultMessageMemory is the default of messageMemory.
 const defaultMessageMemory = 512 << 20

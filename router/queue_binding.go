@@ -44,9 +44,10 @@ type queueBinding struct {
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 
 	// The rest depends on the kind.
-	kept    *sendBuffer // of a client's sender
-	expiry  *Timer      // for the messages that wait in it
-	recheck *Timer      // runs while the host of a temporary node is offline
+	kept     *sendBuffer   // of a client's sender
+	expiry   *Timer        // for the messages that wait in it
+	recheck  *Timer        // runs while the host of a temporary node is offline
+	outcomes outcomeMemory // of a client's consumer
 	leavingState
 	subscriberState
 	host      queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
@@ -284,6 +285,7 @@ func (b *queueBinding) finishClose() {
 		for _, x := range slices.Clone(b.lost) {
 			x.dropClaims("the client has left, and their broker has not returned")
 		}
+		b.releaseAllOutcomes()
 	}
 	b.releaseEntry()
 }

@@ -157,6 +157,7 @@ func (k *claimLink) complete() {
 // resumeClaim replaces the delivery of a claim by the one that has granted it on x.
 func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 	out, st, state := x.out, k.answer, k.state
+	k.binding.releaseOutcome(state)
 	var old *deliveryCopy
 	if !k.settled {
 		old = out.sess.out.Get(k.id)
@@ -187,6 +188,7 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 // dropClaim orphans the delivery of a claim that will not be granted, and fails the transaction that has acknowledged it. The result is 1
 // if the broker has not had its outcome and the client has not returned it, and otherwise 0.
 func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
+	k.binding.releaseOutcome(k.state)
 	if t := k.txn; t != nil {
 		c.r.postCall(func(r *core) { r.failAwaitedWork(t, queuelink.AbandonedReason) })
 	}

@@ -149,7 +149,7 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 // leaves half of the budget to others. Those that are incomplete may take an eighth of it for each connection.
 func (c *lockedConn) mayKeep(in *inLink, n int, waits, incomplete bool) bool {
 	budget := &c.r.budget
-	if incomplete && int64(c.keptIncomplete+n) > budget.Limit.Load()/8 {
+	if incomplete && int64(c.keptIncomplete+n) > c.r.incompleteLimit() {
 		return false
 	}
 	if !budget.Tight() {

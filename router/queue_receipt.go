@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -30,6 +32,7 @@ type receipt struct {
 
 // A claim is a message that the consumer has had on a broker link that has ended.
 type claim struct {
+	binding *queueBinding
 	mark    queuelink.Mark
 	id      amqp.Serial // of the delivery to the client, unless that is settled
 	settled bool
@@ -167,46 +170,22 @@ func (r *consumerRecord) noteGroup(id uint64) {
 const maxKeptOutcomes = 1 << 17
 
 // forgetOutcomes keeps only the latest n outcomes.
-func (r *consumerRecord) forgetOutcomes(n int) {
-	r.stored = max(r.stored, len(r.outcomes)-min(max(n, 0), maxKeptOutcomes))
-	if left := len(r.outcomes) - r.stored; left < r.stored {
-		copy(r.outcomes, r.outcomes[r.stored:])
-		r.outcomes, r.stored = r.outcomes[:left], 0
+func (x *brokerLink) forgetOutcomes(n int) {
+	for end := len(x.outcomes) - min(max(n, 0), maxKeptOutcomes); x.stored < end; x.stored++ {
+		x.binding.releaseOutcome(x.outcomes[x.stored].state)
+		x.outcomes[x.stored].state = nil
+	}
+	if len(x.outcomes)-x.stored < x.stored {
+		x.outcomes, x.stored = slices.Delete(x.outcomes, 0, x.stored), 0
 	}
 }
 
 // noteOutcome remembers an outcome that removes the message. Any other needs no claim, because the message returns in either case.
-func (r *consumerRecord) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
+func (x *brokerLink) noteOutcome(mark queuelink.Mark, state amqp.Raw) {
 	if consumes(state) {
-		r.outcomes = append(r.outcomes, pastOutcome{mark, shortened(state)})
+		x.outcomes = append(x.outcomes, pastOutcome{mark, x.binding.keepOutcome(state)})
 	}
 }
-
-// maxKeptOutcome bounds the bytes of a remembered outcome.
-const maxKeptOutcome = 512
-
-// shortened returns a state that is too long to remember without its error or annotations, and any other as it is.
-func shortened(state amqp.Raw) amqp.Raw {
-	if len(state) <= maxKeptOutcome {
-		return state
-	}
-	switch code, _ := amqp.StateCode(state); code {
-	case amqp.CodeAccepted:
-		return amqp.StateAccepted
-	case amqp.CodeRejected:
-		return rejectedPlain
-	case amqp.CodeModified:
-		m, _ := amqp.DecodeModified(state)
-		return amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
-	case amqp.CodeTransactionalState:
-		if id, outcome := queuelink.ParseState(state); len(id) <= maxKeptOutcome && !isTransactional(outcome) {
-			return queuelink.State(id, shortened(outcome))
-		}
-	}
-	return amqp.StateReleased
-}
-
-var rejectedPlain = amqp.Raw(amqp.AppendRejected(nil, nil))
 
 func consumes(state amqp.Raw) bool {
 	if sameRaw(state, amqp.StateAccepted) {
@@ -220,7 +199,7 @@ func consumes(state amqp.Raw) bool {
 func (out *outLink) endReceipt(st *deliveryCopy) {
 	switch r := out.sess.resume.receipts.Take(st.id); {
 	case r.claim != nil:
-		r.claim.settled, r.claim.state = true, shortened(st.state)
+		r.claim.settled, r.claim.state = true, r.claim.binding.keepOutcome(st.state)
 	case r.mark.Seq != 0:
 		x := st.source()
 		x.receipts--
@@ -244,7 +223,7 @@ func (c *lockedConn) cutOff(x *brokerLink, b *batch) {
 		}
 	}
 	for _, o := range x.outcomes[x.stored:] {
-		x.claims = append(x.claims, &claim{mark: o.mark, settled: true, state: o.state})
+		x.claims = append(x.claims, &claim{binding: x.binding, mark: o.mark, settled: true, state: o.state})
 	}
 	x.outcomes, x.stored = nil, 0
 	for st := out.first; st != nil; st = st.next {
@@ -255,7 +234,7 @@ func (c *lockedConn) cutOff(x *brokerLink, b *batch) {
 			out.sess.resume.receipts.Take(st.id)
 			st.silence = copyOrphaned
 		default:
-			r.claim = &claim{mark: r.mark, id: st.id, isOpen: !st.terminal}
+			r.claim = &claim{binding: x.binding, mark: r.mark, id: st.id, isOpen: !st.terminal}
 			x.claims = append(x.claims, r.claim)
 			out.sess.resume.receipts.Put(st.id, r)
 		}

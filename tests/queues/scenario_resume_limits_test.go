@@ -253,24 +253,30 @@ func TestIncompleteMessagesLeaveMemoryForOtherSenders(t *testing.T) {
 	})
 }
 
-// The router does not keep a long outcome whole, because nothing is charged for it.
-func TestLongOutcomeInAnOutageLosesItsAnnotations(t *testing.T) {
+// The connection's share of the memory has space for three of the outcomes, which it gets back after each outage.
+func TestLongOutcomesOutlastAnOutageWithinTheBudget(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		host, access := startHostAndAccess(t, nil)
-		r, held := holdThree(t, access)
-		host.process.Terminate(t)
-		access.awaitOffline(host)
-		for i, size := range []int{10, 1000} {
-			note := amqp.Map{{Key: amqp.Symbol("x-note"), Value: strings.Repeat("n", size)}}
-			held[i].settle(amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note)))
-		}
-		start(host)
-		for i, want := range []bool{true, false} {
-			d := r.fetch(held[i].body())
-			expectDeliveryCount(d, 1)
-			if _, has := d.message.MessageAnnotations.Get(amqp.Symbol("x-note")); has != want {
-				t.Errorf("message %d has its annotation: %v, want %v", i, has, want)
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "1M"})
+		r := access.connect(t).receiver("q")
+		note := amqp.Map{{Key: amqp.Symbol("x-note"), Value: strings.Repeat("n", 9000)}}
+		for range 2 {
+			access.publish("q", numbers(0, 4)...)
+			r.grant(4)
+			held := r.expect(numbers(0, 4)...)
+			host.process.Terminate(t)
+			access.awaitOffline(host)
+			for _, d := range held {
+				d.settle(amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note)))
+			}
+			start(host)
+			for i, want := range []bool{true, true, true, false} {
+				d := r.fetch(held[i].body())
+				expectDeliveryCount(d, 1)
+				if _, has := d.message.MessageAnnotations.Get(amqp.Symbol("x-note")); has != want {
+					t.Errorf("message %d has its annotation: %v, want %v", i, has, want)
+				}
+				d.settle(amqp.StateAccepted)
 			}
 		}
 	})

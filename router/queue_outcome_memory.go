@@ -1,0 +1,70 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// maxShortOutcome is the size in bytes up to which a remembered outcome is not charged.
+const maxShortOutcome = 512
+
+// outcomeMemory is what a consumer's long outcomes take of messageMemory until the broker has stored them. The lock of the client's
+// connection guards it.
+type outcomeMemory struct {
+	charged int
+	closed  bool // nothing is charged any more
+}
+
+// keepOutcome returns the state to remember for an outcome, which must later be passed to releaseOutcome. Without memory, a long one is
+// shortened.
+func (b *queueBinding) keepOutcome(state amqp.Raw) amqp.Raw {
+	if len(state) <= maxShortOutcome {
+		return state
+	}
+	if b.client.conn.account.Used.Load()+int64(len(state)) > b.r.budget.Share() || !b.r.budget.HalfFree(len(state)) {
+		return shortened(state)
+	}
+	b.chargeOutcomes(len(state))
+	return state
+}
+
+func (b *queueBinding) releaseOutcome(state amqp.Raw) {
+	if len(state) > maxShortOutcome {
+		b.chargeOutcomes(-len(state))
+	}
+}
+
+func (b *queueBinding) chargeOutcomes(n int) {
+	if !b.outcomes.closed {
+		b.outcomes.charged += n
+		b.client.conn.account.Charge(n)
+	}
+}
+
+// releaseAllOutcomes ends the charges of a binding that has closed. It takes the lock.
+func (b *queueBinding) releaseAllOutcomes() {
+	b.client.conn.lock()
+	defer b.client.conn.unlock()
+	b.chargeOutcomes(-b.outcomes.charged)
+	b.outcomes.closed = true
+}
+
+// shortened returns a state without its error or annotations. The result is short.
+func shortened(state amqp.Raw) amqp.Raw {
+	switch code, _ := amqp.StateCode(state); code {
+	case amqp.CodeAccepted:
+		return amqp.StateAccepted
+	case amqp.CodeRejected:
+		return rejectedPlain
+	case amqp.CodeModified:
+		m, _ := amqp.DecodeModified(state)
+		return amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
+	case amqp.CodeTransactionalState:
+		if id, outcome := queuelink.ParseState(state); len(id) <= maxShortOutcome/2 && !isTransactional(outcome) {
+			return queuelink.State(id, shortened(outcome))
+		}
+	}
+	return amqp.StateReleased
+}
+
+var rejectedPlain = amqp.Raw(amqp.AppendRejected(nil, nil))
