@@ -24,10 +24,11 @@ type reconnectWatch struct {
 	met       map[string]bool // the routers that a member knew at its election
 	members   []string        // the routers of the other members
 
-	reachable  map[string]bool
-	processes  map[string]uint64 // of the routers that have been reachable
-	grownAt    time.Time         // when processes last got a router, or the member was created
-	refreshing bool
+	reachable   map[string]bool
+	processes   map[string]uint64 // of the routers that have been reachable
+	grownAt     time.Time         // when processes last got a router, or the member was created
+	refreshing  bool
+	refreshedAt time.Time
 }
 
 // watchAfterElection returns the watch for a member that has just become the leader.
@@ -77,12 +78,15 @@ func (w *reconnectWatch) noteProbe(id string, reachable bool, err error) {
 	}
 }
 
+// minRefreshInterval keeps a broker that asks about many consumers in a row from having the routers listed for each.
+const minRefreshInterval = 20 * time.Millisecond
+
 // isReconnecting implements [broker.Options.Reconnecting]. It must not wait for the router, so it judges by the previous call's refresh.
 func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.refreshing {
-		w.refreshing = true
+	if !w.refreshing && time.Since(w.refreshedAt) >= minRefreshInterval {
+		w.refreshing, w.refreshedAt = true, time.Now()
 		go func() { w.note(w.nodes()) }()
 	}
 	switch {
