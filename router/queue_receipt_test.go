@@ -10,7 +10,7 @@ import (
 
 // The broker never reports an outcome as stored.
 func TestRememberedOutcomesAreBounded(t *testing.T) {
-	var r consumerRecord
+	r := &brokerLink{binding: &queueBinding{}}
 	for range 3 * maxKeptOutcomes {
 		r.noteOutcome(queuelink.Mark{Seq: 1}, amqp.StateAccepted)
 		r.forgetOutcomes(math.MaxInt32)

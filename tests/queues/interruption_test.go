@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"qdrouter/tests/internal/rig"
 )
 
 // An interruption is a running network with the queue "q", and an event that ends the broker links of the router access.

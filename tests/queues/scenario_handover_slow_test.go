@@ -15,6 +15,7 @@ type slowCluster struct {
 	leader    *router
 	followers []*router
 	other     *router // has another broker, and is not started
+	access    *router // has none, and is not started
 }
 
 func startSlowCluster(t *simulation) *slowCluster {
@@ -24,6 +25,7 @@ func startSlowCluster(t *simulation) *slowCluster {
 	}
 	formCluster(c.members, attributes{"watchdogInterval": 60})
 	c.other = interior(t, "Z", storeSection(t), queueSection("z")).join(c.members...)
+	c.access = interior(t, "X").join(c.members...)
 	start(c.members...)
 	c.leader = c.awaitLeader()
 	awaitMesh(c.members...)
@@ -87,9 +89,10 @@ func TestStopOfAllMembersWaitsForASlowHandover(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		c := startSlowCluster(t)
-		access := interior(t, "X").join(c.members...)
+		access := c.access
 		start(access)
-		awaitQueue(t, access.clients, "q")
+		access.awaitNeighbours(c.members...)
+		access.awaitOnline(c.leader)
 		s := access.connect(t)
 		r := s.receiver(s.temporary("temporary-queue"))
 		bodies := slices.Repeat([]string{strings.Repeat("x", 800_000)}, 20)

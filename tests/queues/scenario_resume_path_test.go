@@ -295,8 +295,7 @@ func TestNewLeaderKnowsAConsumerThatHasJustAttached(t *testing.T) {
 		access.connect(t).receiver("q").fetch("held")
 		access.process.Kill()
 		start(access)
-		follower.awaitNeighbours(access)
-		awaitQueue(t, access.clients, "q")
+		access.awaitNeighbours(c.members...)
 
 		held := access.connect(t).receiver("q").fetch("held")
 		leader.process.Kill()

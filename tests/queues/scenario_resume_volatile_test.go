@@ -74,6 +74,9 @@ func TestSendToADeletedTemporaryQueueIsRefused(t *testing.T) {
 	}
 }
 
+// hostPatience is how long a temporary queue waits for a broker (QUEUE 8.1, 8.3).
+const hostPatience = 45 * time.Second
+
 // The first broker returns with the queue that it has had, and the second restarts.
 func TestSendersStayWithATemporaryQueueThatHasMoved(t *testing.T) {
 	t.Parallel()
@@ -88,11 +91,11 @@ func TestSendersStayWithATemporaryQueueThatHasMoved(t *testing.T) {
 		start(second)
 		access.awaitOnline(second)
 		first.process.Terminate(t)
-		time.Sleep(15 * time.Second)
+		time.Sleep(hostPatience)
 		producer.put(durable("at the second"))
 		accept(consumer.fetch("at the second"))
 		start(first)
-		time.Sleep(15 * time.Second)
+		access.awaitOnline(first)
 
 		second.process.Terminate(t)
 		time.Sleep(time.Second)
@@ -136,11 +139,11 @@ func TestTemporaryQueueReturnsToItsFirstBroker(t *testing.T) {
 			start(second)
 			access.awaitOnline(second)
 			first.process.Terminate(t)
-			time.Sleep(15 * time.Second)
+			time.Sleep(hostPatience + 5*time.Second)
 			start(first)
 			time.Sleep(overlap)
 			second.process.Kill()
-			time.Sleep(11 * time.Second)
+			time.Sleep(hostPatience + time.Second)
 			access.publish(address, "reply")
 			s.receiver(address).fetch("reply")
 		})
@@ -288,6 +291,7 @@ func TestTemporaryQueueFromALongOutageIsAnAddress(t *testing.T) {
 	simulate(t, time.Millisecond, func(t *simulation) {
 		host, access := startHostAndAccess(t, nil)
 		killAndWait(host)
+		time.Sleep(hostPatience - 10*time.Second)
 		s := access.connect(t)
 		r := s.receiver(s.temporary("temporary-queue"))
 		s.sender(named, r.address).send(text("reply"))

@@ -3,7 +3,6 @@ package queues
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"qdrouter/tests/internal/history"
 )
