@@ -34,8 +34,8 @@ func (m *Member) askLeader(h hello) error {
 			return e // the other members would only answer that they are not the leader
 		} else if said {
 			err = e
-		} else if p.ID == leader && m.isStillWorking(p, e) {
-			return fmt.Errorf("the leader %s %w", leader, errUnfinished)
+		} else if (p.ID == leader || leader == "") && m.isStillWorking(p, e) {
+			return fmt.Errorf("member %s %w", p.ID, errUnfinished)
 		}
 	}
 	return err

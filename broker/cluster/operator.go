@@ -119,9 +119,7 @@ func (o Operator) StopAll() error {
 	peers := o.m.peers()
 	err := o.m.askLeader(hello{Want: wantStopAll, User: o.user})
 	if errors.Is(err, errUnfinished) { // its handover needs the followers
-		for end := time.Now().Add(leaderStopWait); o.m.failure() == nil && o.m.ctx.Err() == nil && time.Now().Before(end); {
-			time.Sleep(20 * time.Millisecond)
-		}
+		o.m.awaitNoLeader()
 	}
 	if err != nil { // there is no leader
 		o.stopOthers(peers)
@@ -143,6 +141,16 @@ func (o Operator) StopAll() error {
 
 // leaderStopWait is how much longer StopAll leaves the stop to a leader that has not answered in time. It covers a handover (QUEUE 9.6).
 const leaderStopWait = 30 * time.Second
+
+// awaitNoLeader waits until no member says that it is the leader, for at most leaderStopWait.
+func (m *Member) awaitNoLeader() {
+	leads := func(s *Status) bool { return s.Leader == s.Member && s.State != Stopped }
+	for end := time.Now().Add(leaderStopWait); m.ctx.Err() == nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if !leads(new(m.Status())) && !slices.ContainsFunc(m.pollPeers(), leads) {
+			return
+		}
+	}
+}
 
 // stopOthers asks all peers except this member to stop, in parallel, and waits for their answers. Failures are only logged.
 func (o Operator) stopOthers(peers []Peer) {

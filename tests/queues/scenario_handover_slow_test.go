@@ -85,6 +85,7 @@ func (c *slowCluster) expectError(err error, text string) {
 	}
 }
 
+// The request is made at a member that has stopped, and knows no leader.
 func TestStopOfAllMembersWaitsForASlowHandover(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -97,8 +98,12 @@ func TestStopOfAllMembersWaitsForASlowHandover(t *testing.T) {
 		r := s.receiver(s.temporary("temporary-queue"))
 		bodies := slices.Repeat([]string{strings.Repeat("x", 800_000)}, 20)
 		access.publish(r.address, bodies...)
-		c.pauseDisks(12 * time.Second)
-		if err := c.leader.process.(*simProcess).Cluster("broker").StopAll(); err != nil {
+		requester := c.followers[0].process.(*simProcess).Cluster("broker")
+		if err := requester.Stop(c.followers[0].id); err != nil {
+			t.Fatal(err)
+		}
+		c.pauseDisks(14 * time.Second)
+		if err := requester.StopAll(); err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range c.members {
