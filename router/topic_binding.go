@@ -129,7 +129,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 		case !l.conn.mayReceive(found.Address.V):
 			b.fail(errUnauthorized)
 		default:
-			if err := answers.checkResume(found, r.queues.lookupTopic(topicOf(found))); err != nil {
+			if err := answers.checkResume(&r.queues, found); err != nil {
 				b.fail(err)
 				return
 			}

@@ -80,7 +80,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		case !b.client.conn.mayReceive(answer.found.Address.V):
 			b.fail(errUnauthorized)
 			return
-		case b.pendingAttach != nil && !answers.coverTopic(d.lookupTopic(topicOf(answer.found))):
+		case b.pendingAttach != nil && !answers.coverTopic(d, topicOf(answer.found)):
 			b.fail(errSubscriptionUnavailable)
 			return
 		default:
@@ -92,7 +92,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 	p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
-	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(topic) {
+	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(d, b.name) {
 		b.Search, b.searchStale = bindstate.SearchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
 		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return

@@ -74,8 +74,8 @@ func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
 
 // checkResume returns why an attach with a source that was found could replace a better subscription of its name, or nil. The primary
 // of its topic must have answered. If that lacks the subscription, all the other brokers must have answered alike.
-func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Name) *amqp.Error {
-	for _, primary := range topic.Used(true) {
+func (answers brokerAnswers) checkResume(d *queueDirectory, found *amqp.Source) *amqp.Error {
+	for _, primary := range d.lookupTopic(topicOf(found)).Used(true) {
 		if !answers.cover([]*directory.Holder{primary}) {
 			return errSubscriptionUnavailable
 		}
@@ -85,7 +85,7 @@ func (answers brokerAnswers) checkResume(found *amqp.Source, topic *directory.Na
 			}
 		}
 	}
-	if !answers.coverTopic(topic) {
+	if !answers.coverTopic(d, topicOf(found)) {
 		return errSubscriptionUnavailable
 	}
 	for _, answer := range answers {
@@ -111,8 +111,8 @@ func (answers brokerAnswers) cover(brokers []*directory.Holder) bool {
 }
 
 // coverTopic is cover for all brokers that may have subscriptions to a topic.
-func (answers brokerAnswers) coverTopic(topic *directory.Name) bool {
-	return topic.Hidden == nil && answers.cover(topic.Used(false))
+func (answers brokerAnswers) coverTopic(d *queueDirectory, topic string) bool {
+	return !d.hidesSubscriptions(topic) && answers.cover(d.lookupTopic(topic).Used(false))
 }
 
 // failure returns one of the errors, or nil. A refusal takes precedence over an outage. A host that cannot be reached is
@@ -184,19 +184,19 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 }
 
-// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes first to the brokers that are merging, which would
-// otherwise copy the subscription to the primary after that has deleted it.
+// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes to the primary last, because any other broker
+// may be merging, and would copy the subscription back.
 func (b *queueBinding) askAsClient(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	merging, others := map[queuelink.Host]string{}, map[queuelink.Host]string{}
+	secondaries, others := map[queuelink.Host]string{}, map[queuelink.Host]string{}
 	for host, topic := range topics {
 		isAtHost := func(h *directory.Holder) bool { return h.IsAt(host) }
-		if asker.Action == queuelink.Unsubscribe && slices.ContainsFunc(b.r.queues.lookupTopic(topic).Rivals(), isAtHost) {
-			merging[host] = topic
+		if asker.Action == queuelink.Unsubscribe && !slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), isAtHost) {
+			secondaries[host] = topic
 		} else {
 			others[host] = topic
 		}
 	}
-	b.r.askBrokers(b.client, b.requested, asker, merging, func(first brokerAnswers) {
+	b.r.askBrokers(b.client, b.requested, asker, secondaries, func(first brokerAnswers) {
 		if err := first.failure(); isOutage(err) { // the subscription would return without its messages
 			for host := range others {
 				first[host] = brokerAnswer{err: err}

@@ -3,6 +3,8 @@ package queues
 import (
 	"testing"
 	"time"
+
+	"qdrouter/tests/internal/simnet"
 )
 
 // startSecondarySites starts two sites with a durable subscription to "news", whose primary is a third broker.
@@ -10,7 +12,7 @@ func startSecondarySites(t *simulation) sitePair {
 	hub := interior(t, "H")
 	p := sitePair{t, hub, interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub)}
 	formSites(p.first, p.second)
-	primary := interior(t, "C", storeSection(t), topicSection("news")).join(hub)
+	primary := interior(t, "C", storeSection(t), topicSection("news"), topicSection("other")).join(hub)
 	start(hub, primary)
 	hub.awaitOnline(primary)
 	hub.archive("news")
@@ -54,4 +56,26 @@ func TestUnsubscribeOutlastsAForgottenSite(t *testing.T) {
 		p.hub.agent(t).must("FORGET", "knownBroker", "B:broker", nil)
 		dialAs(t, p.hub.clients, "archive").session().unsubscribe("news")
 	})
+}
+
+// QUEUE 7.6: a subscription that remained at the promoted site would keep it from merging, and so stop the publishers.
+func TestSubscriptionMovesToAnotherTopicDuringASwitchover(t *testing.T) {
+	t.Parallel()
+	for delay := time.Duration(0); delay < 300*time.Millisecond; delay += 50 * time.Millisecond {
+		simulated(t, delay.String(), func(t *simulation) {
+			p := startSecondarySites(t)
+			s := dialAs(t, p.hub.clients, "archive").session()
+			t.Cleanup(t.network.Delay(simnet.Between(p.hub.id, p.second.id), 50*time.Millisecond))
+			p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", attributes{"force": false})
+			time.Sleep(delay)
+			r := s.receiver("other", durableSubscriber("news"))
+			time.Sleep(10 * time.Second) // for the merge to begin
+			if p.hub.publish("news", "old topic"); r.refused() {
+				p.hub.expectArchived("news", "old topic")
+				return
+			}
+			p.hub.publish("other", "new topic")
+			r.fetch("new topic")
+		})
+	}
 }
