@@ -8,7 +8,7 @@ import (
 // maxShortOutcome is the size in bytes up to which a remembered outcome is not charged.
 const maxShortOutcome = 512
 
-// outcomeMemory is what a consumer's long outcomes take of messageMemory until the broker has stored them. The lock of the client's
+// outcomeMemory is what a consumer's long outcomes take of messageMemory while the router remembers them. The lock of the client's
 // connection guards it.
 type outcomeMemory struct {
 	charged int
@@ -16,12 +16,13 @@ type outcomeMemory struct {
 }
 
 // keepOutcome returns the state to remember for an outcome, which must later be passed to releaseOutcome. Without memory, a long one is
-// shortened.
+// shortened. The outcomes of idle consumers stay, so they must not bring the budget near the level at which senders are slowed down.
 func (b *queueBinding) keepOutcome(state amqp.Raw) amqp.Raw {
 	if len(state) <= maxShortOutcome {
 		return state
 	}
-	if b.client.conn.account.Used.Load()+int64(len(state)) > b.r.budget.Share() || !b.r.budget.HalfFree(len(state)) {
+	budget, n := &b.r.budget, int64(len(state))
+	if b.client.conn.account.Used.Load()+n > budget.Share() || budget.Used.Load()+n > budget.Limit.Load()/8 {
 		return shortened(state)
 	}
 	b.chargeOutcomes(len(state))

@@ -301,3 +301,27 @@ func TestHandoverDoesNotRepeatNames(t *testing.T) {
 		r.expect(numbers(0, 1000)...)
 	})
 }
+
+func TestOutcomesOfIdleConsumersLeaveMemoryForSends(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "1M"})
+		for range 18 {
+			r := access.connect(t).receiver("q")
+			access.publish("q", numbers(0, 32)...)
+			r.grant(32)
+			for _, d := range r.expect(numbers(0, 32)...) {
+				d.settle(amqp.AppendRejected(nil, &amqp.Error{Condition: "app:failed", Description: strings.Repeat("n", 1000)}))
+			}
+		}
+		p := access.connect(t).sender(named, "q")
+		p.put(durable("first"))
+		heal := t.network.Block(simnet.Around(access.id))
+		sent := p.send(durable(largeBody(3000)))
+		time.Sleep(time.Second)
+		host.process.Kill()
+		heal()
+		start(host)
+		sent.expectOutcome(amqp.CodeAccepted)
+	})
+}
