@@ -128,8 +128,11 @@ func (r *run) chooseVictim() *node {
 	return pick(r.random, pick(r.random, r.brokers...), r.busy, pick(r.random, r.nodes...))
 }
 
-// faultLength returns a duration on either side of the routers' short timers.
+// faultLength returns a duration on either side of the routers' short timers, and now and then of the wait of a temporary queue.
 func (r *run) faultLength() time.Duration {
+	if r.random.IntN(20) == 0 {
+		return hostPatience - 10*time.Second + upTo(r.random, 20*time.Second)
+	}
 	return upTo(r.random, pick(r.random, time.Second, 4*time.Second, 10*time.Second, 25*time.Second))
 }
 
