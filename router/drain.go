@@ -10,7 +10,10 @@ import (
 
 // AvoidTransit asks the other routers to route around this one wherever they have another path. It cannot be undone.
 func (r *Router) AvoidTransit() {
-	r.callCore(func(r *core) { r.stepLinkState(linkstate.AvoidTransit{}) })
+	r.callCore(func(r *core) {
+		r.queues.draining = true
+		r.stepLinkState(linkstate.AvoidTransit{})
+	})
 }
 
 // ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.

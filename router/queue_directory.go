@@ -50,6 +50,7 @@ type queueDirectory struct {
 	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
 	creators creatorWait
+	draining bool                                 // the router and its brokers are about to stop
 	closing  map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 
 	// Pending work for the next call of reconcile.

@@ -126,6 +126,7 @@ func (x *brokerLink) endRelay() {
 	s := near.conn.lock()
 	detached, err := near.peerDetached, near.peerError
 	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && (s.dead || s.peerStopped) && !s.leaving && !r.stopping.Load()
+	brokerStops := s.leaving && r.queues.draining && x.link.conn.o.Broker != ""
 	s.unlock()
 	switch {
 	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
@@ -141,6 +142,8 @@ func (x *brokerLink) endRelay() {
 		grace := queuelink.ConsumerGrace
 		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
 			grace += max(0, time.Duration(near.conn.lastRead.Load()+near.conn.heartbeatTimeout()-r.now())) + heartbeatInterval
+		} else if brokerStops { // the edge router may have no other uplink, and returns after the restart
+			grace = queuelink.NodeGrace
 		}
 		r.queues.graces[x] = r.after(grace, x.endGrace)
 		x.checkGrace()

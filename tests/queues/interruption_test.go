@@ -28,6 +28,13 @@ var interruptions = map[string]func(t *simulation, sections []string) interrupti
 		host, access := startHostAndAccess(t, nil, sections...)
 		return interruption{host, access, host.process.Kill, func() { start(host) }}
 	},
+	"uplink-drain": func(t *simulation, sections []string) interruption {
+		host := interior(t, "A", append(sections, storeSection(t), queueSection("q"))...)
+		access := edge(t, "X").join(host)
+		start(host, access)
+		awaitQueue(t, access.clients, "q")
+		return interruption{host, access, host.process.(*simProcess).drain, func() { start(host) }}
+	},
 	"leader-kill": func(t *simulation, sections []string) interruption {
 		leader, follower := startLeaderAndFollower(t, sections...)
 		return interruption{leader, follower, leader.process.Kill, nothing}
@@ -64,7 +71,7 @@ func forInterruptions(t *testing.T, names, sections []string, test func(*simulat
 	}
 }
 
-var everyInterruption = []string{"restart", "crash", "leader-kill", "leader-stop", "leader-drain", "transit-drain"}
+var everyInterruption = []string{"restart", "crash", "uplink-drain", "leader-kill", "leader-stop", "leader-drain", "transit-drain"}
 
 // startHostAndAccess starts a single broker with the queue "q", and a neighbour with the given router settings.
 func startHostAndAccess(t *simulation, settings attributes, sections ...string) (host, access *router) {

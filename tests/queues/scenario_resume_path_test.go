@@ -343,3 +343,26 @@ func TestNewLeaderWaitsForARouterOnASilentPath(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 9.2: the drain closes the edge router's only uplink some seconds before it stops the broker.
+func TestDrainOfABrokerKeepsTheMessagesOfItsEdgeRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", storeSection(t), queueSection("q"))
+		access, other := edge(t, "E").join(host), interior(t, "B").join(host)
+		start(host, access, other)
+		awaitQueue(t, access.clients, "q")
+		other.awaitOnline(host)
+		_, held := holdThree(t, access)
+		rival := other.connect(t).receiver("q")
+		rival.grant(10)
+
+		host.process.(*simProcess).drain()
+		accept(held...)
+		heal := t.cutOff(access) // so that the rival returns first
+		start(host)
+		other.publish("q", "next")
+		heal()
+		rival.expect("next")
+	})
+}
