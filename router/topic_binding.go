@@ -52,7 +52,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
-	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) {
+	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) { // a switchover is polled
 		b.Search = bindstate.NotSearched
 	}
 	switch {
@@ -186,7 +186,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 			return topics[host] != b.name && a.failedWith(errUnauthorized)
 		})
 		err := answers.failure()
-		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
+		if err != nil && err.Condition == amqp.ErrCondResourceLocked && b.leavesSharedSubscription() {
 			err = nil // one of several consumers has left
 		}
 		answer(err)

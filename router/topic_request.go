@@ -184,30 +184,43 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 }
 
-// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes to the primary last, because any other broker
-// may be merging, and would copy the subscription back.
+// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes to a topic's primary only after the other brokers have
+// deleted their copies, which a merge would otherwise bring back without the messages.
 func (b *queueBinding) askAsClient(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	secondaries, others := map[queuelink.Host]string{}, map[queuelink.Host]string{}
+	secondaries, last := map[queuelink.Host]string{}, map[queuelink.Host]string{}
+	// Whether a consumer was the last is decided at once, before the others may disconnect.
+	inOrder := asker.Action == queuelink.Unsubscribe && !b.leavesSharedSubscription()
 	for host, topic := range topics {
 		isAtHost := func(h *directory.Holder) bool { return h.IsAt(host) }
-		if asker.Action == queuelink.Unsubscribe && !slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), isAtHost) {
+		if inOrder && !slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), isAtHost) {
 			secondaries[host] = topic
 		} else {
-			others[host] = topic
+			last[host] = topic
 		}
 	}
 	b.r.askBrokers(b.client, b.requested, asker, secondaries, func(first brokerAnswers) {
-		if err := first.failure(); isOutage(err) { // the subscription would return without its messages
-			for host := range others {
-				first[host] = brokerAnswer{err: err}
+		remains := map[string]*amqp.Error{} // by topic
+		for host, answer := range first {
+			if isOutage(answer.err) || refusesReplacement(answer.err) {
+				remains[topics[host]] = answer.err
 			}
-			clear(others)
 		}
-		b.r.askBrokers(b.client, b.requested, asker, others, func(answers brokerAnswers) {
+		for host, topic := range last {
+			if err := remains[topic]; err != nil {
+				first[host] = brokerAnswer{err: err}
+				delete(last, host)
+			}
+		}
+		b.r.askBrokers(b.client, b.requested, asker, last, func(answers brokerAnswers) {
 			maps.Copy(answers, first)
 			done(answers)
 		})
 	})
+}
+
+// leavesSharedSubscription reports whether the link has ended, and was one of possibly several consumers.
+func (b *queueBinding) leavesSharedSubscription() bool {
+	return b.isClosed() && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer
 }
 
 // markAsInspection adds [queuelink.Inspect] to the source of a search.

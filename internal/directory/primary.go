@@ -123,7 +123,11 @@ func (d *Directory) IsSwitchingOver(name string) bool {
 func (d *Directory) isSwitchingOver(key Key) bool {
 	hasTakenOver := func(l *list) bool { return l.entries[key].Role != Standby }
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
-		return l.demotedAt != 0 && d.Now()-l.demotedAt < switchoverLimit && !slices.ContainsFunc(d.copiesOf(l, key), hasTakenOver)
+		if l.demotedAt == 0 || d.Now()-l.demotedAt >= switchoverLimit {
+			return false
+		}
+		copies := d.copiesOf(l, key) // records state no lineage, so nothing would show the end of their switchover
+		return len(copies) > 1 && !slices.ContainsFunc(copies, hasTakenOver)
 	})
 }
 

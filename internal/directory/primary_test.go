@@ -162,3 +162,28 @@ func TestSwitchoverOfALongerTemplate(t *testing.T) {
 	r[2].merge(r[1])
 	n.expect("x.y", "topic B / B C", r...)
 }
+
+// QUEUE 7.5
+func TestSwitchoverCountsOnlyWhereItsEndWouldShow(t *testing.T) {
+	for _, related := range []bool{true, false} {
+		n := newNetwork(t)
+		r, key := n.chain("A", "B"), named("x")
+		r[0].header.Logs = []string{"log"}
+		source, replica := topicSince(2, Unused), topicSince(2, Unused)
+		if replica.Role = Standby; related {
+			source.Lineage, replica.Lineage = Lineage{Queue: 1}, Lineage{Queue: 2, From: "log", FromQueue: 1}
+		}
+		r[0].put(key, source)
+		r[1].put(key, replica)
+		n.expect("x", "topic A / A", r...)
+		source.Role = Standby
+		r[0].put(key, source)
+		during := r[0].IsSwitchingOver("x")
+		replica.Role = Live
+		r[1].put(key, replica)
+		n.expect("x", "topic B / B", r...)
+		if after := r[0].IsSwitchingOver("x"); during != related || after {
+			t.Errorf("with lineage %v, IsSwitchingOver is %v during the switchover and %v after it", related, during, after)
+		}
+	}
+}

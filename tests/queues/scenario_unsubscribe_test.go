@@ -79,3 +79,29 @@ func TestSubscriptionMovesToAnotherTopicDuringASwitchover(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 7.5: the last consumer disconnects while the slower broker is still being asked.
+func TestSharedSubscriptionOutlastsACloseWhileInUse(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		attach       func(*session) *receiver
+		delay, pause time.Duration
+	}{
+		"unsubscribe": {func(s *session) *receiver { return s.findSubscription("s|global", globally) }, 0, 250 * time.Millisecond},
+		"consumer": {
+			func(s *session) *receiver { return s.receiver("news", sharedSubscriber("s", true)) }, 100 * time.Millisecond, 500 * time.Millisecond,
+		},
+	} {
+		simulated(t, name, func(t *simulation) {
+			p := startSecondarySites(t)
+			last, first := p.hub.connect(t).receiver("news", sharedSubscriber("s", true)), tt.attach(p.hub.connect(t))
+			p.hub.publish("news", "kept")
+			t.Cleanup(t.network.Delay(simnet.Around(p.first.id), tt.delay))
+			first.sendDetach()
+			time.Sleep(tt.pause)
+			last.suspend()
+			first.await("the peer's detach", func() bool { return first.peerDetach != nil })
+			p.hub.connect(t).receiver("news", sharedSubscriber("s", true)).fetch("kept")
+		})
+	}
+}
