@@ -76,7 +76,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	if o.Dir != "" && cluster.HasLog(o.Dir) {
 		return fmt.Errorf("%s is the dataDir of a cluster member, but there is no brokerCluster section; to use its queues without the cluster, run: qdcluster store --mark-clean %[1]s", o.Dir)
 	}
-	o.Reconnecting = (&reconnectWatch{nodes: s.router.Nodes, awaitsAll: true}).isReconnecting
+	o.Reconnecting = (&reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, awaitsAll: true}).isReconnecting
 	b, err := broker.New(o)
 	if err != nil {
 		return err

@@ -15,7 +15,8 @@ import (
 
 // A reconnectWatch tells a broker that has just opened which routers may still be without a path to it (QUEUE 9.6).
 type reconnectWatch struct {
-	nodes func() []router.NodeInfo
+	nodes    func() []router.NodeInfo
+	draining func() bool // edge routers cannot connect then
 
 	mu        sync.Mutex
 	awaitsAll bool            // the broker's router has restarted, or paths may lead through a member that has fallen silent
@@ -33,7 +34,7 @@ type reconnectWatch struct {
 
 // watchAfterElection returns the watch for a member that has just become the leader.
 func (s *Server) watchAfterElection(m *embeddedBroker, created time.Time) *reconnectWatch {
-	w := &reconnectWatch{nodes: s.router.Nodes, met: map[string]bool{}}
+	w := &reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, met: map[string]bool{}}
 	nodes := w.nodes()
 	for _, n := range nodes {
 		w.met[n.ID] = true
@@ -99,7 +100,7 @@ func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.D
 	case waited < queuelink.ReconnectGrace && (w.awaitsAll || w.mayHavePath(id)):
 		return true
 	}
-	return !w.met[id] && time.Since(w.grownAt) < queuelink.ReconnectGrace
+	return !w.met[id] && (time.Since(w.grownAt) < queuelink.ReconnectGrace || w.draining())
 }
 
 // mayHavePath reports whether nothing shows a router to be cut off, so that it may only be late in noticing a silent path. Routing does not

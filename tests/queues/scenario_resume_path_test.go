@@ -366,3 +366,33 @@ func TestDrainOfABrokerKeepsTheMessagesOfItsEdgeRouter(t *testing.T) {
 		rival.expect("next")
 	})
 }
+
+// QUEUE 9.6: the drain begins before the edge router has returned, and its many clients make it outlast the wait for that router.
+func TestDrainJustAfterARestartKeepsWaitingForAnEdgeRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", storeSection(t), queueSection("q"), queueSection("busy"))
+		access, other := edge(t, "E").join(host), interior(t, "B").join(host)
+		start(host, access, other)
+		awaitQueue(t, access.clients, "q")
+		other.awaitOnline(host)
+		_, held := holdThree(t, access)
+		rival := other.connect(t).receiver("q")
+		rival.grant(10)
+
+		host.process.Terminate(t)
+		heal := t.cutOff(access)
+		start(host)
+		for range 400 {
+			host.connect(t)
+		}
+		host.publish("busy", "unsettled")
+		host.connect(t).receiver("busy").fetch("unsettled")
+		host.process.(*simProcess).drain()
+		heal()
+		accept(held...)
+		start(host)
+		other.publish("q", "next")
+		rival.expect("next")
+	})
+}
