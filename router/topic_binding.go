@@ -170,10 +170,10 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	for _, x := range b.links { // the topic's template may be gone
 		topics[x.host] = b.name
 	}
-	incomplete := r.queues.hidesSubscriptions(b.name)
+	incomplete := r.queues.mayUndoUnsubscribe(b.name)
 	for host, name := range b.foundAt { // it may have moved from another topic while that was offline
 		if name != b.name {
-			topics[host], incomplete = name, incomplete || r.queues.hidesSubscriptions(name)
+			topics[host], incomplete = name, incomplete || r.queues.mayUndoUnsubscribe(name)
 		}
 	}
 	r.unbindLink(l, "Link detached", nil)
@@ -181,12 +181,12 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 		answer(errSubscriptionUnavailable)
 		return true
 	}
-	b.askAsClient(l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
+	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
 		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
 			return topics[host] != b.name && a.failedWith(errUnauthorized)
 		})
 		err := answers.failure()
-		if err != nil && err.Condition == amqp.ErrCondResourceLocked && b.leavesSharedSubscription() {
+		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
 			err = nil // one of several consumers has left
 		}
 		answer(err)
@@ -197,6 +197,11 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 // hidesSubscriptions reports whether a topic may have subscriptions that no request can reach now.
 func (d *queueDirectory) hidesSubscriptions(topic string) bool {
 	return d.lookupTopic(topic).IsIncomplete() || d.names.IsSwitchingOver(topic)
+}
+
+// mayUndoUnsubscribe reports whether a subscription to a topic could return if it were ended now.
+func (d *queueDirectory) mayUndoUnsubscribe(topic string) bool {
+	return d.hidesSubscriptions(topic) || d.names.IsMergingPromotedSite(d.lookupTopic(topic))
 }
 
 var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -226,18 +227,31 @@ func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
 }
 
 // endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
-// a subscription may remain at a prepared host.
+// a subscription may remain at a prepared host. The primaries come last: a copy that outlasted theirs could keep its broker from merging.
 func (b *queueBinding) endReplaced(p *pendingSubscription) {
-	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), p.replaced, func(answers brokerAnswers) {
-		err := answers.failure()
-		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return answers[host].err != nil })
-		if blocked || refusesReplacement(err) {
-			b.fail(err)
-			return
+	next := maps.Clone(p.replaced)
+	maps.DeleteFunc(next, func(host queuelink.Host, topic string) bool {
+		return slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), func(h *directory.Holder) bool { return h.IsAt(host) })
+	})
+	if len(next) == 0 {
+		maps.Copy(next, p.replaced)
+	}
+	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), next, func(answers brokerAnswers) {
+		for host, answer := range answers {
+			if answer.err == nil {
+				delete(p.replaced, host)
+			}
 		}
-		b.warnOfRemainder(err)
-		p.replaced = nil
-		p.prepared = nil
+		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return p.replaced[host] != "" })
+		switch err := answers.failure(); {
+		case err == nil && len(p.replaced) > 0:
+			b.endReplaced(p)
+		case blocked || refusesReplacement(err):
+			b.fail(err)
+		default:
+			b.warnOfRemainder(err)
+			p.replaced, p.prepared = nil, nil
+		}
 	})
 }
 
@@ -267,13 +281,13 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	})
 }
 
-// askAndWait is askAsClient for a binding that does not reconcile until done has returned. It does not call done if the binding
+// askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
 // has closed, or has made a later request.
 func (b *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	b.Search = bindstate.Searching
 	b.requests++
 	request := b.requests
-	b.askAsClient(asker, topics, func(answers brokerAnswers) {
+	b.r.askBrokers(b.client, b.requested, asker, topics, func(answers brokerAnswers) {
 		if b.isClosed() || b.requests != request {
 			return
 		}

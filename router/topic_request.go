@@ -184,45 +184,6 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 }
 
-// askAsClient is askBrokers for the binding's subscription. An unsubscribe goes to a topic's primary only after the other brokers have
-// deleted their copies, which a merge would otherwise bring back without the messages.
-func (b *queueBinding) askAsClient(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	secondaries, last := map[queuelink.Host]string{}, map[queuelink.Host]string{}
-	// Whether a consumer was the last is decided at once, before the others may disconnect.
-	inOrder := asker.Action == queuelink.Unsubscribe && !b.leavesSharedSubscription()
-	for host, topic := range topics {
-		isAtHost := func(h *directory.Holder) bool { return h.IsAt(host) }
-		if inOrder && !slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), isAtHost) {
-			secondaries[host] = topic
-		} else {
-			last[host] = topic
-		}
-	}
-	b.r.askBrokers(b.client, b.requested, asker, secondaries, func(first brokerAnswers) {
-		remains := map[string]*amqp.Error{} // by topic
-		for host, answer := range first {
-			if isOutage(answer.err) || refusesReplacement(answer.err) {
-				remains[topics[host]] = answer.err
-			}
-		}
-		for host, topic := range last {
-			if err := remains[topic]; err != nil {
-				first[host] = brokerAnswer{err: err}
-				delete(last, host)
-			}
-		}
-		b.r.askBrokers(b.client, b.requested, asker, last, func(answers brokerAnswers) {
-			maps.Copy(answers, first)
-			done(answers)
-		})
-	})
-}
-
-// leavesSharedSubscription reports whether the link has ended, and was one of possibly several consumers.
-func (b *queueBinding) leavesSharedSubscription() bool {
-	return b.isClosed() && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer
-}
-
 // markAsInspection adds [queuelink.Inspect] to the source of a search.
 func markAsInspection(s *amqp.Source) {
 	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))

@@ -198,9 +198,9 @@ func (d *Directory) indexByRouter(l *list, add bool) {
 
 // set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
 func (d *Directory) set(l *list, key Key, e *Entry) bool {
-	if e != nil && e.Topic && e.Role == Standby {
-		if old := l.entries[key]; old.Topic && old.serves() {
-			l.demotedAt = d.Now()
+	if e != nil && e.Topic {
+		if old := l.entries[key]; old.Topic && (old.Role == Standby) != (e.Role == Standby) {
+			l.movedAt = d.Now()
 		}
 	}
 	d.account(l, -1)

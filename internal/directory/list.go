@@ -137,7 +137,7 @@ type list struct {
 	uplinks      []string         // at an edge router: the interior routers that have had it
 	members      []queuelink.Host // of a cluster: the hosts that have announced it
 	offlineSince int64
-	demotedAt    int64 // when one of its topics last became a replica; 0 = never
+	movedAt      int64 // when one of its topics was last handed over or promoted; 0 = never
 	wasOnline    bool  // since this router's start, until offlineSince
 
 	owned     bool          // this router's broker states it

@@ -123,12 +123,22 @@ func (d *Directory) IsSwitchingOver(name string) bool {
 func (d *Directory) isSwitchingOver(key Key) bool {
 	hasTakenOver := func(l *list) bool { return l.entries[key].Role != Standby }
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
-		if l.demotedAt == 0 || d.Now()-l.demotedAt >= switchoverLimit {
+		if !d.hasJustMoved(l) {
 			return false
 		}
 		copies := d.copiesOf(l, key) // records state no lineage, so nothing would show the end of their switchover
 		return len(copies) > 1 && !slices.ContainsFunc(copies, hasTakenOver)
 	})
+}
+
+func (d *Directory) hasJustMoved(l *list) bool {
+	return l.movedAt != 0 && d.Now()-l.movedAt < switchoverLimit
+}
+
+// IsMergingPromotedSite reports whether a topic has rivals just after a promotion. A merge that lasts longer may be waiting for a client
+// to end one of two subscriptions.
+func (d *Directory) IsMergingPromotedSite(n *Name) bool {
+	return len(n.Rivals()) > 0 && slices.ContainsFunc(n.Holders, func(h Holder) bool { return d.hasJustMoved(h.list) })
 }
 
 func anyServes(holders []Holder) bool {

@@ -105,3 +105,28 @@ func TestSharedSubscriptionOutlastsACloseWhileInUse(t *testing.T) {
 		})
 	}
 }
+
+// The client does not wait for the slow broker's answer, and subscribes again at another router.
+func TestSlowUnsubscribeLeavesALaterSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		primary := interior(t, "A", storeSection(t), topicSection("news"))
+		slow := interior(t, "B", storeSection(t), topicSection("news")).join(primary)
+		access := interior(t, "X").join(primary, slow)
+		start(primary, access)
+		primary.archive("news")
+		start(slow)
+		awaitMesh(primary, slow, access)
+		access.awaitOnline(primary, slow)
+		r := dialAs(t, access.clients, "archive").session().findSubscription("news")
+		r.expectAttached()
+		heal := t.network.Delay(simnet.Between(access.id, slow.id), 400*time.Millisecond)
+		r.sendDetach()
+		time.Sleep(500 * time.Millisecond)
+		primary.archive("news")
+		primary.publish("news", "kept")
+		r.await("the peer's detach", func() bool { return r.peerDetach != nil })
+		heal()
+		primary.expectArchived("news", "kept")
+	})
+}
