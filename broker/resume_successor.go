@@ -67,15 +67,23 @@ func (b *binding) leaveRouter(k *core) {
 }
 
 // endFormerSubscriber frees the unshared durable subscription that a broker link asks for, if an earlier process of the same router still
-// has it over a path that has not timed out yet.
+// has it over a path that has not timed out yet, or is expected to return to it.
 func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient, topic string) {
 	n := k.findDurable(client, a.Source)
 	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
 		return
 	}
 	asker, _ := queuelink.ParseBinding(a.Properties)
-	for l := range n.receivers {
-		if b := l.binding; b != nil && b.router.id == asker.Router && b.router.process < asker.Process {
+	consumers := k.byRouter[routerAtNode{asker.Router, n}]
+	if consumers == nil {
+		return
+	}
+	for b := range consumers.bindings {
+		switch l, _ := b.link.(*outLink); {
+		case b.router.process >= asker.Process:
+		case l == nil:
+			b.giveUpWaiting(k)
+		default:
 			l.end = clientLost
 			l.detachWithError(k, errReplaced)
 		}

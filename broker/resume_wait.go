@@ -1,9 +1,11 @@
 package broker
 
 import (
+	"fmt"
 	"maps"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
@@ -71,3 +73,14 @@ func (k *core) noteReturn(r routerProcess) {
 
 // isReturning reports whether a router is still attaching its many links again.
 func (k *core) isReturning(r routerProcess) bool { return k.bursts[r].links >= largeBurst }
+
+// expectsConsumer reports whether the subscription n has a consumer whose link is lost, and who still has time to return. It is in use
+// meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
+func (n *node) expectsConsumer(k *core) bool {
+	return n.absent > 0 && k.promoted[n] == nil && (n.q.Definition.Subscription.Durable || n.awaited > 0)
+}
+
+func errConsumerExpected(name string) *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+		"the subscription %q waits for its consumer to return from an outage; try again later", name)}
+}

@@ -95,6 +95,9 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	}
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
+		if joins := s.Shared && old.q.Definition.Subscription == s; !joins && old != kept && old.expectsConsumer(k) {
+			return nil, errConsumerExpected(s.Name)
+		}
 		if old.takesConsumerOf(&s) {
 			if old.subscription.createdBy != client.Attempt {
 				old.subscription.createdBy = ""
@@ -255,6 +258,8 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return k.errStoreFailed()
 	case n.hasConsumer():
 		return errSubscriptionInUse(client.Name)
+	case n.expectsConsumer(k):
+		return errConsumerExpected(client.Name)
 	}
 	n.endSubscription(k)
 	return answerWhenStored(n)
@@ -302,7 +307,7 @@ func (l *outLink) unsubscribe(k *core) {
 	case l.forClient || !n.q.Definition.Subscription.Durable || n.q.Gone() || n.role != queue.Live:
 	case n.storeFailed(k):
 		failure = k.errStoreFailed()
-	case !n.hasConsumer():
+	case !n.hasConsumer() && !n.expectsConsumer(k):
 		n.endSubscription(k)
 		l.s.afterCommit(k, n, func(err error) {
 			if err != nil {
