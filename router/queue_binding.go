@@ -283,7 +283,7 @@ func (b *queueBinding) finishClose() {
 	}
 	if !b.isSender() {
 		for _, x := range slices.Clone(b.lost) {
-			x.dropClaims("the client has left, and their broker has not returned")
+			x.dropClaims("the client has left, and the broker has not returned")
 		}
 		b.releaseAllOutcomes()
 	}

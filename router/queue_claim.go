@@ -150,7 +150,7 @@ func (k *claimLink) complete() {
 	for _, lost := range k.lost {
 		b.forgetLoss(lost)
 	}
-	b.warnOfMissing(missing, "they are gone, or another consumer has them")
+	b.warnOfMissing(missing, "the messages are gone, or another consumer has them")
 	x.enterService()
 }
 
@@ -228,7 +228,7 @@ func (b *queueBinding) reviewClaims() {
 	}
 	for _, lost := range slices.Clone(b.lost) {
 		if !b.isBeingClaimed(lost) {
-			lost.dropClaims("their broker no longer serves the link, or is of an earlier release")
+			lost.dropClaims("the broker no longer serves the link, or is of an earlier release")
 		}
 	}
 }
