@@ -259,7 +259,7 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 		if s := n.q.Stats(); ifEmpty && s.Count > 0 {
 			return fmt.Errorf("the %s %q has %s, and ifEmpty requires that it has none", noun, name, countOf(s.Count, "message"))
 		}
-		if links := len(n.senders) + len(n.receivers); ifUnused && links > 0 {
+		if links := len(n.senders) + len(n.receivers) + int(n.absent); ifUnused && links > 0 {
 			return fmt.Errorf("the %s %q has %s, and ifUnused requires that it has none", noun, name, countOf(links, user))
 		}
 		n.delete(k)

@@ -1,11 +1,9 @@
 package broker
 
 import (
-	"fmt"
 	"maps"
 	"time"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
@@ -76,11 +74,17 @@ func (k *core) isReturning(r routerProcess) bool { return k.bursts[r].links >= l
 
 // expectsConsumer reports whether the subscription n has a consumer whose link is lost, and who still has time to return. It is in use
 // meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
-func (n *node) expectsConsumer(k *core) bool {
-	return n.absent > 0 && k.promoted[n] == nil && (n.q.Definition.Subscription.Durable || n.awaited > 0)
-}
+func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.promoted[n] == nil }
 
-func errConsumerExpected(name string) *amqp.Error {
-	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-		"the subscription %q waits for its consumer to return from an outage; try again later", name)}
+// AbsentConsumers returns how many consumers of a queue have lost their links in an outage, and still have time to return.
+func (b *Broker) AbsentConsumers(name string) (count int) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	for w := range k.waiting {
+		if w.n == n && w.consumes && w.link == nil {
+			count++
+		}
+	}
+	return count
 }

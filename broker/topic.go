@@ -150,7 +150,7 @@ func (n *node) serviceSubscription(k *core) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)
-	if len(n.receivers) > 0 || n.expectsConsumer(k) || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
+	if len(n.receivers) > 0 || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
 		s.idleSince, s.hasMissed = 0, false
 		s.stopExpiry()
 		return
@@ -158,7 +158,7 @@ func (n *node) serviceSubscription(k *core) {
 	if s.idleSince == 0 {
 		s.idleSince, s.resumedBy = k.elapsed+1, nil
 	}
-	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || s.expiry != nil || k.closed || n.storeFailed(k) {
+	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || s.expiry != nil || n.expectsConsumer(k) || k.closed || n.storeFailed(k) {
 		return
 	}
 	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow

@@ -96,7 +96,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
 		if joins := s.Shared && old.q.Definition.Subscription == s; !joins && old != kept && old.expectsConsumer(k) {
-			return nil, errConsumerExpected(s.Name)
+			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.takesConsumerOf(&s) {
 			if old.subscription.createdBy != client.Attempt {
@@ -259,7 +259,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	case n.hasConsumer():
 		return errSubscriptionInUse(client.Name)
 	case n.expectsConsumer(k):
-		return errConsumerExpected(client.Name)
+		return queuelink.ConsumerExpected(client.Name)
 	}
 	n.endSubscription(k)
 	return answerWhenStored(n)

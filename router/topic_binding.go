@@ -186,7 +186,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 			return topics[host] != b.name && a.failedWith(errUnauthorized)
 		})
 		err := answers.failure()
-		if err != nil && err.Condition == amqp.ErrCondResourceLocked && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
+		if err != nil && queuelink.IsInUse(err) && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
 			err = nil // one of several consumers has left
 		}
 		answer(err)

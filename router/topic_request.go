@@ -132,11 +132,9 @@ func (answers brokerAnswers) failure() (err *amqp.Error) {
 	return err
 }
 
-// replacementRefusals are the conditions with which a broker refuses to end or replace a subscription.
-var replacementRefusals = []amqp.Symbol{amqp.ErrCondResourceLocked, amqp.ErrCondNotAllowed, amqp.ErrCondInvalidField}
-
+// refusesReplacement reports whether a broker has refused to end or replace a subscription. err may be nil.
 func refusesReplacement(err *amqp.Error) bool {
-	return err != nil && slices.Contains(replacementRefusals, err.Condition)
+	return err != nil && (queuelink.IsInUse(err) || err.Condition == amqp.ErrCondNotAllowed || err.Condition == amqp.ErrCondInvalidField)
 }
 
 // sameTopic returns the argument of askBrokers for one topic at several hosts.
@@ -237,7 +235,7 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
 	x.r.releaseSession(x.link.sess)
-	if err != nil && err.Condition == amqp.ErrCondResourceLocked && x.backoff < x.patience {
+	if err != nil && queuelink.IsInUse(err) && x.backoff < x.patience {
 		x.backoff = nextBackoff(x.backoff)
 		x.r.after(x.backoff, x.send)
 		return

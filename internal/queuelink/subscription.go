@@ -61,6 +61,19 @@ func IsReplacementDenied(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasSuffix(e.Description, replacementDenied)
 }
 
+const consumerExpected = " waits for its consumer to return from an outage; try again later"
+
+// ConsumerExpected returns the error for a link that would take over or end a subscription whose consumer's link is lost.
+func ConsumerExpected(name string) *amqp.Error {
+	return &amqp.Error{Condition: Unavailable, Description: fmt.Sprintf("the subscription %q%s", name, consumerExpected)}
+}
+
+// IsInUse reports whether an error says that a subscription has a consumer, or expects one. The text of [ConsumerExpected] is part of the
+// protocol (QUEUE 9.2).
+func IsInUse(e *amqp.Error) bool {
+	return e.Condition == amqp.ErrCondResourceLocked || (e.Condition == Unavailable && strings.HasSuffix(e.Description, consumerExpected))
+}
+
 const propertyTopicClient amqp.Symbol = "qd.topic-client"
 
 // Properties returns the properties of a broker link's attach. They include those of [UserProperties].
