@@ -38,7 +38,7 @@ func (k *core) expireBindings() {
 	ended := 0
 	for b := range k.waiting {
 		switch {
-		case b.link == nil && b.n.q.Gone():
+		case b.link == nil && (b.n.q.Gone() || b.n.isLeftByTopic()):
 			b.end(k)
 		case b.awaitUntil == 0:
 		case b.link == nil && k.ticks >= b.keepUntil:

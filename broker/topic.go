@@ -247,6 +247,12 @@ func (n *node) detachSubscribers(k *core) {
 	}
 }
 
+// isLeftByTopic reports whether n is a subscription whose topic has moved to another site, to which its consumers return.
+func (n *node) isLeftByTopic() bool {
+	s := n.subscription
+	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
+}
+
 // TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.
 type TopicInfo struct {
 	QueueInfo

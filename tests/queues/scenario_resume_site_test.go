@@ -70,3 +70,29 @@ func TestSendThatCrossesTheDeletionOfATemporaryQueueIsRefused(t *testing.T) {
 		})
 	}
 }
+
+// The subscriber is cut off during the first switchover. What it has left at that site must not follow the later messages.
+func TestSwitchoverEndsTheSubscriptionOfAnAbsentClient(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		first := interior(t, "A", replicatedSection("topic", "news"))
+		second := interior(t, "B").join(first)
+		access := interior(t, "X").join(first, second)
+		formSites(first, second)
+		start(first, second, access)
+		access.awaitOnline(first, second)
+		second.agent(t).await("topic", "news", nil)
+		r := access.connect(t).receiver("news", subscriber)
+		first.publish("news", "old")
+		heal := t.cutOff(access)
+		first.agent(t).awaitSubscriptions("news", attributes{"consumerCount": 0})
+		second.promoteAll(false)
+		heal()
+		second.agent(t).await("topic", "news", attributes{"subscriptionCount": 1})
+		second.publish("news", "second")
+		accept(r.fetch("second"))
+		first.promoteAll(false)
+		first.publish("news", "third")
+		r.fetch("third")
+	})
+}
