@@ -118,9 +118,10 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
 	names := r.queues.names
+	moves := names.Moves()
 	b.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
 		found, err := answers.source(&r.queues), answers.failure()
-		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic()) {
+		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic() || names.Moves() != moves) {
 			err = errSubscriptionUnavailable
 		}
 		switch {

@@ -44,6 +44,7 @@ type Directory struct {
 	dirtySources map[*source]struct{}
 	due, sweepAt int64 // 0 = never
 	changes      Changes
+	moves        uint64
 	awaitsTopic  *bool // the result of AwaitsTopic, or nil; it is valid while changes affects no name
 }
 
@@ -201,6 +202,7 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	if e != nil && e.Topic {
 		if old := l.entries[key]; old.Topic && (old.Role == Standby) != (e.Role == Standby) {
 			l.movedAt = d.Now()
+			d.moves++
 		}
 	}
 	d.account(l, -1)

@@ -131,6 +131,9 @@ func (d *Directory) isSwitchingOver(key Key) bool {
 	})
 }
 
+// Moves counts the handovers and promotions of topics. A search during which it changes may have found neither site live.
+func (d *Directory) Moves() uint64 { return d.moves }
+
 func (d *Directory) hasJustMoved(l *list) bool {
 	return l.movedAt != 0 && d.Now()-l.movedAt < switchoverLimit
 }
