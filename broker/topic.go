@@ -150,7 +150,8 @@ func (n *node) serviceSubscription(k *core) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)
-	if len(n.receivers) > 0 || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
+	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !n.isAbandoned())
+	if inUse || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
 		s.idleSince, s.hasMissed = 0, false
 		s.stopExpiry()
 		return

@@ -95,7 +95,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	}
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
-		if joins := s.Shared && old.q.Definition.Subscription == s; !joins && old != kept && old.expectsConsumer(k) {
+		if joins := old.q.Definition.Subscription == s && (s.Shared || old == kept); !joins && old.expectsConsumer(k) {
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.takesConsumerOf(&s) {

@@ -203,7 +203,7 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, copied map[queuelink.S
 			switch found, err := answers[i].found, answers[i].err; {
 			case err != nil && err.Condition == amqp.ErrCondNotFound && action == queuelink.Find:
 				absent = append(absent, s)
-			case err != nil && err.Condition != amqp.ErrCondResourceLocked:
+			case err != nil && !queuelink.IsInUse(err):
 				failure = m.cannotCopy(&s, err.Description)
 			case err == nil && action == queuelink.Find && !selectsLike(found, &s):
 				failure = m.cannotCopy(&s, "one of that name has another topic, selector or kind there. Delete one of the two")
@@ -220,7 +220,7 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, copied map[queuelink.S
 func (m *merge) withdrawBatch(batch []queuelink.Subscription, copied map[queuelink.Subscription]struct{}) error {
 	answers, err := m.ask(batch, queuelink.Withdraw)
 	for i, answer := range answers {
-		if e := answer.err; e != nil && e.Condition != amqp.ErrCondNotFound && e.Condition != amqp.ErrCondResourceLocked {
+		if e := answer.err; e != nil && e.Condition != amqp.ErrCondNotFound && !queuelink.IsInUse(e) {
 			return fmt.Errorf("the copy of the ended subscription %q cannot be deleted at %v: %s", batch[i].Client.Name, m.To, e.Description)
 		}
 		delete(copied, batch[i])

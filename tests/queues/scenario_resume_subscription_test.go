@@ -41,10 +41,11 @@ func TestSubscriptionIsInUseUntilItsConsumerReturns(t *testing.T) {
 	}
 }
 
+// The wait for that consumer does not count towards the expiry.
 func TestSubscriptionIsFreeWhenItsConsumerDoesNotReturn(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		host, access := startHostAndAccess(t, nil, topicSection("news"))
+		host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 5}))
 		dialAs(t, access.clients, "app").session().receiver("news", durableSubscriber("d")).expectAttached()
 		host.publish("news", "kept")
 		host.process.Terminate(t)
