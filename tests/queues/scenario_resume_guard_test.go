@@ -172,3 +172,24 @@ func TestRelayRefusesAnInquiryThatDoesNotFit(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.2: E joins the subscription of V's lost consumer, and resumes that link with another selector.
+func TestResumedLinkCannotReplaceASubscriptionInUse(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := startGuardedHub(t)
+		subscribe := func(c *session, id string, generation uint64, options ...linkOption) *receiver {
+			b := queuelink.Binding{LinkID: queuelink.LinkID{Binding: id}, Router: id, Generation: generation}
+			named := asBrokerLink(b, queuelink.TopicClient{Container: "app", Name: "s"})
+			return c.receiver(atGuardedHost("site/news"), append(options, sharedSubscriber("s", true), named)...)
+		}
+		subscribe(dialAs(t, port, "V").session(), "V", 0)
+		hub.publish("site/news", "kept")
+		hub.process.Terminate(t)
+		start(hub)
+		other := dialAs(t, port, "E")
+		subscribe(other.session(), "E", 0).expectAttached()
+		t.expectError(subscribe(other.session(), "E", 1, withSelector("n > 2")).expectRefusal(), "qd:queue-unavailable")
+		subscribe(dialAs(t, port, "V").session(), "V", 1).fetch("kept")
+	})
+}
