@@ -19,6 +19,7 @@ type binding struct {
 	consumes   bool
 	creates    bool      // n ends with it
 	exclusive  bool      // the consumer has had groups or the active role
+	leaving    bool      // its client has left, so it gets no other kind of link again
 	recovered  bool      // it is from the ledger, and its router may still be reconnecting
 	handedOver queue.Seq // the last message that n has from a handover, until the binding has a link
 	entry      ledgerEntry
@@ -116,7 +117,8 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 	r.resumes = a.DesiredCapabilities.HasSymbol(queuelink.Resume) && k.nodes[ledgerName] == nil
 	switch b := k.bindings[r.LinkID.Binding]; {
 	case b == nil:
-	case b.generation > r.Generation, b.consumes != (a.Role == amqp.RoleReceiver), b.creates && c.topicClient(k, a).Action != queuelink.Create:
+	case b.generation > r.Generation, b.leaving && !r.Leaving,
+		b.consumes != (a.Role == amqp.RoleReceiver), b.creates && c.topicClient(k, a).Action != queuelink.Create:
 		return r, errReplaced
 	case b.link == nil:
 		r.absent = b
@@ -152,7 +154,7 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 		_, b.consumes = l.(*outLink)
 		b.joinRouter(k)
 	}
-	b.link, b.generation, b.creates, b.recovered = l, r.Generation, creates, false
+	b.link, b.generation, b.creates, b.leaving, b.recovered = l, r.Generation, creates, r.Leaving, false
 	if r.Generation > 0 {
 		k.noteReturn(b.router)
 	}

@@ -19,6 +19,7 @@ type storedBinding struct {
 	Consumes   bool              `json:",omitempty"`
 	Exclusive  bool              `json:",omitempty"`
 	Creates    bool              `json:",omitempty"`
+	Leaving    bool              `json:",omitempty"`
 	Definition *queue.Definition `json:",omitempty"` // of a node that is not stored, and ends with its links
 	User       string            `json:",omitempty"` // who is charged for that node
 }
@@ -36,7 +37,7 @@ func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVola
 func (b *binding) appendEntry(content []byte) []byte {
 	s := storedBinding{
 		ID: b.id, Generation: b.generation, Router: b.router.id, Process: b.router.process, Node: b.n.q.Definition.Name,
-		Consumes: b.consumes, Exclusive: b.exclusive, Creates: b.creates,
+		Consumes: b.consumes, Exclusive: b.exclusive, Creates: b.creates, Leaving: b.leaving,
 	}
 	if n := b.n; n.isVolatile() && b.keepsNode() && n.onDemand != nil {
 		s.Definition, s.User = n.q.Definition, n.onDemand.user
@@ -103,7 +104,7 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 		return
 	}
 	b := k.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
-	b.generation, b.consumes, b.exclusive, b.creates = s.Generation, s.Consumes, s.Exclusive, s.Creates
+	b.generation, b.consumes, b.exclusive, b.creates, b.leaving = s.Generation, s.Consumes, s.Exclusive, s.Creates, s.Leaving
 	if b.recovered = true; n.isVolatile() && b.keepsNode() {
 		b.handedOver = n.q.Last()
 	}

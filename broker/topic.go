@@ -31,7 +31,8 @@ type subscription struct {
 	stopped   bool               // counted in topic.stopped
 	storing   bool               // its declaration is not committed yet
 	hasMissed bool               // see mayMiss
-	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has one
+	idleSince int64              // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
+	keepUntil int64              // core.elapsed before which it does not expire, because a client was told to try again
 	resumedBy *amqp.Link         // the latest direct link that attached without a source, until the subscription is idle
 	createdBy string             // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry    *time.Timer        // nil unless it is idle and can expire
@@ -164,7 +165,7 @@ func (n *node) serviceSubscription(k *core) {
 	}
 	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow
 	seconds := min(t.q.Definition.Topic.ExpirySeconds, century)
-	if left := s.idleSince - 1 + 1000*seconds - k.elapsed; left > 0 {
+	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
 		n.serviceAfter(k, time.Duration(left)*time.Millisecond)
 	} else if n.transactions == 0 && n.suspended == 0 {
 		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",

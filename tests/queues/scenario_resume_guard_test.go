@@ -193,3 +193,18 @@ func TestResumedLinkCannotReplaceASubscriptionInUse(t *testing.T) {
 		subscribe(dialAs(t, port, "V").session(), "V", 1).fetch("kept")
 	})
 }
+
+// A leaving link may attach to a subscription that waits for another consumer.
+func TestLeavingLinkCannotBecomeAConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := startGuardedHub(t)
+		hub.archive("site/news")
+		c, client := dialAs(t, port, "E"), queuelink.TopicClient{Container: "archive", Name: "site/news"}
+		subscribe := func(b queuelink.Binding) *receiver {
+			return c.session().receiver(atGuardedHost("site/news"), durableSubscriber("s"), asBrokerLink(b, client))
+		}
+		subscribe(queuelink.Binding{Router: "E", Leaving: true}).expectAttached()
+		t.expectError(subscribe(queuelink.Binding{Router: "E", Generation: 1}).expectRefusal(), "amqp:link:stolen")
+	})
+}

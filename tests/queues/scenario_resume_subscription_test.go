@@ -44,15 +44,18 @@ func TestSubscriptionIsInUseUntilItsConsumerReturns(t *testing.T) {
 // The wait for that consumer does not count towards the expiry.
 func TestSubscriptionIsFreeWhenItsConsumerDoesNotReturn(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 5}))
-		dialAs(t, access.clients, "app").session().receiver("news", durableSubscriber("d")).expectAttached()
-		host.publish("news", "kept")
-		host.process.Terminate(t)
-		access.process.Kill()
-		start(host)
-		dialAs(t, host.clients, "app").session().receiver("news", durableSubscriber("d")).fetch("kept")
-	})
+	for _, delay := range []time.Duration{0, 700 * time.Millisecond, 1400 * time.Millisecond} {
+		simulated(t, delay.String(), func(t *simulation) {
+			host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 1}))
+			dialAs(t, access.clients, "app").session().receiver("news", durableSubscriber("d")).expectAttached()
+			host.publish("news", "kept")
+			host.process.Terminate(t)
+			access.process.Kill()
+			start(host)
+			time.Sleep(delay)
+			dialAs(t, host.clients, "app").session().receiver("news", durableSubscriber("d")).fetch("kept")
+		})
+	}
 }
 
 func TestLostConsumersCountAtARestartedBroker(t *testing.T) {
