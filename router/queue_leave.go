@@ -190,8 +190,9 @@ func (b *queueBinding) continueLeaving() {
 	if b.State == bindstate.Closed {
 		return
 	}
-	unvisited := slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return slices.Contains(b.visited, h) })
-	needed := q != nil && len(b.lost) > 0 && !b.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || b.awaitsHost())
+	isVisited := func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }
+	unvisited := slices.DeleteFunc(hosts, isVisited)
+	needed := q != nil && len(b.lost) > 0 && !b.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || b.hasBrokerBesides(isVisited))
 	if b.Kind == bindstate.Creator {
 		needed = len(b.visited) == 0
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -44,10 +45,20 @@ func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 // usesBrokerLinks reports whether the client's link is attached, and not bound to the address table.
 func (b *queueBinding) usesBrokerLinks() bool { return b.State == bindstate.Direct }
 
-// awaitsHost reports whether one of the name's brokers is offline, or has refused a link for the moment.
+// awaitsHost reports whether one of the name's brokers has no link that is up. It does not ask which are offline, because the routes, the
+// directory and the binding learn that one after the other.
 func (b *queueBinding) awaitsHost() bool {
+	return b.hasBrokerBesides(func(host queuelink.Host) bool {
+		return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up && x.host == host })
+	})
+}
+
+// hasBrokerBesides reports whether the binding uses a broker that is not online at one of the selected hosts.
+func (b *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
 	q := b.r.queues.lookup(b.name)
-	return b.retry != nil || (q != nil && q.Offline(b.isSender()) != nil)
+	return q != nil && slices.ContainsFunc(q.AsKind(b.Topic).Used(b.isSender()), func(h *directory.Holder) bool {
+		return !slices.ContainsFunc(h.Online, selected)
+	})
 }
 
 // mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.

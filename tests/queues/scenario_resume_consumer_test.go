@@ -177,3 +177,31 @@ func TestTransientMessagesDoNotWaitForTheDisk(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.4: with this latency, the links' second retry falls between the loss of the route and the update of the directory.
+func TestConsumersKeepTheMessagesOfAShardThatRestarts(t *testing.T) {
+	t.Parallel()
+	simulate(t, 5*time.Millisecond, func(t *simulation) {
+		shard := interior(t, "A", storeSection(t), queueSection("q"))
+		other := interior(t, "B", storeSection(t), queueSection("q")).join(shard)
+		access := interior(t, "X").join(shard, other)
+		start(shard, access)
+		access.awaitOnline(shard)
+		var held []*delivery
+		for _, body := range numbers(0, 10) {
+			access.publish("q", body)
+			held = append(held, access.connect(t).receiver("q").fetch(body))
+		}
+		start(other)
+		for range 10 {
+			awaitMesh(shard, other, access)
+			access.awaitOnline(shard, other)
+			shard.agent(t).await("queue", "q", attributes{"unsettled": len(held)})
+			shard.process.Terminate(t)
+			access.awaitOffline(shard)
+			start(shard)
+		}
+		accept(held...)
+		shard.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+	})
+}
