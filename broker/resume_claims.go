@@ -186,7 +186,7 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 		if mark.Seq != 0 {
 			break
 		}
-		l.consumer.ClaimGroup(mark.Group)
+		l.consumer.ClaimGroup(mark.Group, mark.Arrived())
 		claims = rest
 	}
 	l.claims = claims

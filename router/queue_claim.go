@@ -30,13 +30,15 @@ func (x *brokerLink) startClaims() {
 	var claims queuelink.Claims
 	r.withConnLocked(b.client.conn, func(_ *lockedConn, work *batch) {
 		for _, lost := range k.lost {
-			for group := range lost.groups {
-				x.noteGroup(group)
+			for group, arrived := range lost.groups {
+				x.noteGroup(group, arrived)
 			}
 			x.claimed = append(x.claimed, lost.claims...)
 		}
-		for group := range x.groups {
-			claims = claims.Add(queuelink.Mark{Group: group})
+		for group, arrived := range x.groups {
+			mark := queuelink.NewMark(0, arrived, 0)
+			mark.Group = group
+			claims = claims.Add(mark)
 		}
 		for _, c := range x.claimed {
 			mark := c.mark

@@ -54,7 +54,7 @@ type consumerRecord struct {
 	receipts int
 	outcomes []pastOutcome // from stored on, they may not be stored; oldest first
 	stored   int
-	groups   map[uint64]struct{}
+	groups   map[uint64]int64 // the latest arrival time of a message of each
 
 	cut    bool // the link has ended, and claims has replaced receipts and outcomes
 	claims []*claim
@@ -113,7 +113,7 @@ func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
 	}
 	x := st.source()
 	if mark.Group != 0 {
-		x.noteGroup(mark.Group)
+		x.noteGroup(mark.Group, mark.Arrived())
 	}
 	x.forgetOutcomes(int(behind) - 1 - x.receipts)
 	if out.presettles {
@@ -150,20 +150,21 @@ func (out *outLink) putReceipt(st *deliveryCopy, mark queuelink.Mark) {
 	out.sess.resumption().receipts.Put(st.id, receipt{mark: mark})
 }
 
-func (r *consumerRecord) noteGroup(id uint64) {
-	if _, known := r.groups[id]; known {
+func (r *consumerRecord) noteGroup(id uint64, arrived int64) {
+	latest, known := r.groups[id]
+	if known && latest >= arrived {
 		return
 	}
 	if r.groups == nil {
-		r.groups = map[uint64]struct{}{}
+		r.groups = map[uint64]int64{}
 	}
-	if len(r.groups) == maxClaimedGroups {
+	if !known && len(r.groups) == maxClaimedGroups {
 		for other := range r.groups {
 			delete(r.groups, other)
 			break
 		}
 	}
-	r.groups[id] = struct{}{}
+	r.groups[id] = arrived
 }
 
 // maxKeptOutcomes bounds the outcomes that a broker can have a router remember for one link.

@@ -10,20 +10,26 @@ func (c *Consumer) Standby() bool {
 	return q.stats.Acquired > q.settling || (q.active != nil && !q.active.Relay)
 }
 
-// activate makes c the active consumer unless it is on standby or a browser, and reports whether it may get messages. The other
-// consumers then lose their message groups.
+// activate makes c the active consumer unless it is on standby or a browser, and reports whether it may get messages.
 func (c *Consumer) activate() bool {
-	q := c.queue
 	if c.Standby() {
 		return false
 	}
-	if q.active != c && !c.Browse {
-		q.active = c
-		for _, other := range q.consumers { // they own groups if the setting was off before
-			if other != c {
-				q.disownGroups(other)
-			}
-		}
+	if !c.Browse {
+		c.queue.setActive(c)
 	}
 	return true
+}
+
+// setActive makes c the active consumer. The others lose their message groups.
+func (q *Queue) setActive(c *Consumer) {
+	if q.roleClaimed = false; q.active == c {
+		return
+	}
+	q.active = c
+	for _, other := range q.consumers { // they own groups if the setting was off before
+		if other != c {
+			q.disownGroups(other)
+		}
+	}
 }

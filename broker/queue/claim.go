@@ -31,7 +31,8 @@ type Claim struct {
 }
 
 // Claim acquires a message for c out of turn, with its group and the role of the active consumer unless another consumer has those. It
-// fails if the message is not available, or if that other consumer would then miss it in its order.
+// fails if the message is not available, or if that other consumer would then miss it in its order. A consumer that has only claimed the
+// group or the role, and has had no message since, loses it: its claim may be older than that of c.
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -45,37 +46,58 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	if g == nil && claim.Group != 0 && b.entries[i].state&noGroup == 0 { // the payload is not in memory
 		g = q.joinGroup(s, claim.Group)
 	}
-	owned := g != nil && g.owner != nil && g.owner != c
-	if !claim.Consumed && (owned || (q.active != nil && q.active != c)) {
+	hasRival := (q.active != nil && q.active != c && !q.roleClaimed) || (g != nil && g.owner != nil && g.owner != c && g.claimed == 0)
+	switch {
+	case !hasRival:
+		c.takeOver(g, s)
+	case !claim.Consumed:
 		return Message{}, false
-	}
-	c.ClaimActiveRole()
-	if g != nil && !owned {
-		q.assignGroup(c, g, s)
 	}
 	b.entries[i].setSuspect(claim.Suspect)
 	return q.acquire(b, i, s), true
 }
 
+// takeOver gives c the active role, if the queue has one, and the group g of the message s that it acquires. g may be nil.
+func (c *Consumer) takeOver(g *group, s Seq) {
+	q := c.queue
+	if q.Definition.SingleActiveConsumer {
+		q.setActive(c)
+	}
+	if g == nil {
+		return
+	}
+	if g.owner != nil && g.owner != c {
+		q.disown(g)
+	}
+	q.assignGroup(c, g, s)
+}
+
 // ClaimActiveRole makes c the single active consumer, unless the queue has another or no such role.
 func (c *Consumer) ClaimActiveRole() {
 	if q := c.queue; q != nil && q.Definition.SingleActiveConsumer && q.active == nil && !c.Browse {
-		q.active = c
+		q.setActive(c)
+		q.roleClaimed = true
 	}
 }
 
-// ClaimGroup makes c the owner of a group, unless another consumer owns it or still has one of its messages.
-func (c *Consumer) ClaimGroup(id uint64) {
+// ClaimGroup makes c the owner of a group. arrived is the arrival time of the latest message that c has had of it. The claim fails if
+// another consumer has had a message of the group since it attached, or has claimed it with a later one. A queue with a single active
+// consumer ignores it, because a consumer on standby would block the group.
+func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 	q := c.queue
-	if q == nil || q.gone || c.Browse || id == 0 {
+	if q == nil || q.gone || c.Browse || id == 0 || q.Definition.SingleActiveConsumer {
 		return
 	}
 	g := q.ensureGroup(id)
+	if g.claimed != 0 && g.claimed < arrived {
+		q.disown(g)
+		g = q.ensureGroup(id)
+	}
 	if g.owner != nil || g.unsettled > 0 {
 		return
 	}
 	q.own(c, g)
-	if g.members == 0 {
+	if g.claimed = max(arrived, 1); g.members == 0 {
 		q.makeIdle(g)
 	}
 }

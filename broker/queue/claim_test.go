@@ -74,7 +74,7 @@ func TestClaimsWithoutAMessageTakeOnlyWhatIsFree(t *testing.T) {
 			if tt.single {
 				claimant.ClaimActiveRole()
 			} else {
-				claimant.ClaimGroup('a')
+				claimant.ClaimGroup('a', 1)
 			}
 			got, _ := r.take(other, 9)
 			r.want(got, tt.others...)
@@ -89,5 +89,52 @@ func TestMarksAreBoundedAndAreNoFailures(t *testing.T) {
 	}
 	if _, m, _ := c.Next(); m.Suspect != MaxSuspect || m.DeliveryCount != 0 {
 		t.Errorf("got suspect %d and %d failures, want %d and 0", m.Suspect, m.DeliveryCount, MaxSuspect)
+	}
+}
+
+func TestClaimWithoutAMessageYieldsToABetterOne(t *testing.T) {
+	message := func(c *Consumer) { c.Claim(Claim{Seq: 1}) }
+	for _, tt := range []struct {
+		name   string
+		single bool
+		taken  int // by the former owner, after its claim
+		claim  func(*Consumer)
+		former []string // what the former owner gets afterwards
+	}{
+		{name: "message of the group", claim: message, former: []string{"ba"}},
+		{name: "later message", claim: func(c *Consumer) { c.ClaimGroup('a', 6) }, former: []string{"ba"}},
+		{name: "earlier message", claim: func(c *Consumer) { c.ClaimGroup('a', 4) }, former: []string{"aa", "ab", "ba"}},
+		{name: "group in use", taken: 1, claim: func(c *Consumer) { c.ClaimGroup('a', 6); c.Claim(Claim{Seq: 2}) }, former: []string{"ab", "ba"}},
+		{name: "message for the role", single: true, claim: message},
+		{name: "role in use", single: true, taken: 1, claim: func(c *Consumer) { c.Claim(Claim{Seq: 2}) }, former: []string{"ab", "ba"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r, claimant, former := claimRig(t, Definition{SingleActiveConsumer: tt.single}, true)
+			former.ClaimActiveRole()
+			former.ClaimGroup('a', 5)
+			r.take(former, tt.taken)
+			tt.claim(claimant)
+			got, _ := r.take(former, 9)
+			r.want(got, tt.former...)
+		})
+	}
+}
+
+func TestClaimsOnStandbyBlockNoGroup(t *testing.T) {
+	for name, tt := range map[string]struct {
+		claim  func(*Consumer)
+		active []string
+	}{
+		"group":    {func(c *Consumer) { c.ClaimGroup('b', 1) }, []string{"ab", "ba", "bb"}},
+		"consumed": {func(c *Consumer) { c.Claim(Claim{Seq: 3, Consumed: true}) }, []string{"ab", "bb"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, standby, active := claimRig(t, Definition{SingleActiveConsumer: true}, true)
+			r.put("bb")
+			r.take(active, 1)
+			tt.claim(standby)
+			got, _ := r.take(active, 9)
+			r.want(got, tt.active...)
+		})
 	}
 }

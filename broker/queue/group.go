@@ -13,6 +13,7 @@ const MaxIdleGroups = 10_000
 type group struct {
 	id        uint64
 	owner     *Consumer // nil = none
+	claimed   int64     // the argument of [Consumer.ClaimGroup], until the owner gets a message; otherwise 0
 	members   int       // messages in groupTable.members
 	unsettled int       // members that the owner, or the previous one, has acquired
 	blocking  int       // members that wait for redelivery, which the later ones must not overtake
@@ -151,6 +152,7 @@ func (q *Queue) assignGroup(c *Consumer, g *group, s Seq) {
 	if g.owner == nil {
 		q.own(c, g)
 	}
+	g.claimed = 0
 	m := q.groups.members[s]
 	m.unsettled = true
 	q.groups.members[s] = m
@@ -256,7 +258,7 @@ func (q *Queue) disownGroups(c *Consumer) {
 // disown takes g from its owner, which must exist. It forgets the group if it has no messages, and otherwise reopens it.
 func (q *Queue) disown(g *group) {
 	delete(g.owner.groups, g)
-	g.owner = nil
+	g.owner, g.claimed = nil, 0
 	q.stats.Groups--
 	if g.members == 0 {
 		q.forgetGroup(g)

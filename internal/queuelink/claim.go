@@ -86,7 +86,7 @@ func ParseTag(tag []byte) (m Mark, behind uint32) {
 var EmptyMessage = []byte{0, 0x53, amqp.CodeValue, 0x40}
 
 // Claims is the encoding of the marks that a consumer claims. A mark without a sequence number claims only its group, and gets no
-// answer.
+// answer. Its arrival time is that of the consumer's latest message of the group.
 type Claims []byte
 
 // Add appends a claim.

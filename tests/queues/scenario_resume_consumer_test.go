@@ -205,3 +205,42 @@ func TestConsumersKeepTheMessagesOfAShardThatRestarts(t *testing.T) {
 		shard.agent(t).await("queue", "q", attributes{"msgDepth": 0})
 	})
 }
+
+// QUEUE 9.4: the former owner has lost the group while it was cut off, and is the first to reach the restarted broker.
+func TestFormerOwnerOfAGroupDoesNotTakeItBack(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"idle", "unsettled"} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), queueSection("q"))
+			first, second := interior(t, "X").join(host), interior(t, "Y").join(host)
+			start(host, first, second)
+			first.awaitOnline(host)
+			second.awaitOnline(host)
+			messages, producer := grouped("a0", "a1", "a2"), second.connect(t).sender(named, "q")
+			former, owner := first.connect(t).receiver("q"), second.connect(t).receiver("q")
+			producer.put(messages[0])
+			accept(former.fetch("a0"))
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+			heal := t.cutOff(first)
+			producer.put(messages[1])
+			held := []*delivery{owner.fetch("a1")}
+			if name == "idle" {
+				accept(held...)
+				held = nil
+				host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+			}
+			heal()
+			host.agent(t).await("queue", "q", attributes{"consumerCount": 2})
+
+			former.grant(10)
+			host.process.Terminate(t)
+			heal = t.cutOff(second)
+			start(host)
+			host.agent(t).await("queue", "q", attributes{"groupCount": 1})
+			heal()
+			producer.put(messages[2])
+			accept(append(held, owner.fetch("a2"))...)
+			former.expectOnly()
+		})
+	}
+}

@@ -29,7 +29,7 @@ var workloads = []struct {
 	}},
 	{"single active consumer", 1, func(r *run) {
 		queue := r.declare(r.place(false), history.Queue, "exclusive", attributes{"singleActiveConsumer": true})
-		r.addProducers(production{to: queue})
+		r.addProducers(production{to: queue, groups: pick(r.random, 0, 40)})
 		r.addConsumers(queue, 2, &r.reading, nil)
 	}},
 	{"delays", 1, func(r *run) {
