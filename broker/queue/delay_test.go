@@ -105,3 +105,15 @@ func BenchmarkDelayed(b *testing.B) {
 		}
 	})
 }
+
+// A log has these operations if a consumer has refused the message between its two delays, which takes it out of its group.
+func TestReplayedDelayBlocksOnlyTheGroupThatItNames(t *testing.T) {
+	r := newRig(t, Definition{})
+	r.put("aa")
+	for _, d := range []Delay{{Due: 10, Group: 'a'}, {Due: 20}} {
+		r.s.Apply([]Op{{Kind: Redeliver, Queue: r.q.ID, Seq: 1, Annotations: d.Annotate(nil)}})
+		if m, _ := r.q.Get(1); parseDelay(m.Annotations) != d {
+			t.Errorf("the message has the delay %+v, want %+v", parseDelay(m.Annotations), d)
+		}
+	}
+}

@@ -53,6 +53,14 @@ func (t *groupTable) idOf(s Seq) uint64 {
 	return t.members[s].group.id
 }
 
+// blockedBy returns the id of the group that waits for a message's delay, or 0. t may be nil.
+func (t *groupTable) blockedBy(s Seq) uint64 {
+	if t == nil || !t.members[s].blocking {
+		return 0
+	}
+	return t.idOf(s)
+}
+
 // findGroup returns the group that decides whether c gets message s, which is entry i of b; see readGroup. It returns nil if c is a
 // browser, if the message has no group, and if the payload has to be loaded first.
 func (c *Consumer) findGroup(b *block, i int, s Seq) *group {

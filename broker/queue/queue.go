@@ -423,7 +423,7 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 		m.Annotations = q.annotations[s]
 	}
 	if e.state&delayed != 0 {
-		m.Annotations = Delay{b.due[b.dueIndex(s)], q.groups.idOf(s)}.Annotate(m.Annotations)
+		m.Annotations = Delay{b.due[b.dueIndex(s)], q.groups.blockedBy(s)}.Annotate(m.Annotations)
 	}
 	return m
 }
