@@ -63,12 +63,17 @@ func TestSlowHandoverLosesNothing(t *testing.T) {
 				c := startSlowCluster(t)
 				s := c.followers[0].connect(t)
 				r := s.receiver(s.temporary("temporary-queue"))
-				c.followers[0].publish(r.address, "kept")
+				var bodies []string
+				for i := range 20 {
+					bodies = append(bodies, strings.Repeat("x", 1+42_000*i))
+				}
+				c.followers[0].publish(r.address, bodies...)
 				start(c.other)
 				c.pauseDisks(pause)
 				change(c)
-				time.Sleep(pause)
-				r.fetch("kept")
+				time.Sleep(pause) // the duration of the fault, in simulated time
+				r.grant(len(bodies))
+				r.expect(bodies...)
 				leads := c.leader.process.(*simProcess).Cluster("broker").Status().Leader == c.leader.id
 				if leads != (pause > 30*time.Second) {
 					t.Errorf("the leadership has stayed: %v", leads)

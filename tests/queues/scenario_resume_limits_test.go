@@ -253,24 +253,24 @@ func TestIncompleteMessagesLeaveMemoryForOtherSenders(t *testing.T) {
 	})
 }
 
-// The connection's share of the memory has space for three of the outcomes, which it gets back after each outage.
+// The connection's share of the memory has space for three of the long outcomes, which it gets back after each outage. A short one needs none.
 func TestLongOutcomesOutlastAnOutageWithinTheBudget(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		host, access := startHostAndAccess(t, attributes{"messageMemory": "1M"})
 		r := access.connect(t).receiver("q")
-		note := amqp.Map{{Key: amqp.Symbol("x-note"), Value: strings.Repeat("n", 9000)}}
 		for range 2 {
-			access.publish("q", numbers(0, 4)...)
-			r.grant(4)
-			held := r.expect(numbers(0, 4)...)
+			access.publish("q", numbers(0, 5)...)
+			r.grant(5)
+			held := r.expect(numbers(0, 5)...)
 			host.process.Terminate(t)
 			access.awaitOffline(host)
-			for _, d := range held {
-				d.settle(amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note)))
+			for i, size := range []int{9000, 9000, 9000, 9000, 10} {
+				note := amqp.Map{{Key: amqp.Symbol("x-note"), Value: strings.Repeat("n", size)}}
+				held[i].settle(amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note)))
 			}
 			start(host)
-			for i, want := range []bool{true, true, true, false} {
+			for i, want := range []bool{true, true, true, false, true} {
 				d := r.fetch(held[i].body())
 				expectDeliveryCount(d, 1)
 				if _, has := d.message.MessageAnnotations.Get(amqp.Symbol("x-note")); has != want {

@@ -31,9 +31,11 @@ func TestSubscriptionIsInUseUntilItsConsumerReturns(t *testing.T) {
 			holder := dialAs(t, access.clients, "app").session().receiver("news", tt.holder)
 			host.publish("news", "kept")
 			host.process.Terminate(t)
-			time.Sleep(3 * time.Second) // for the connector's pause to grow
+			heal := t.cutOff(access)
 			start(host)
-			if !tt.isRefused(dialAs(t, host.clients, "app").session()) {
+			other := dialAs(t, host.clients, "app").session()
+			time.AfterFunc(time.Second, heal)
+			if !tt.isRefused(other) {
 				t.Error("the other client was not refused")
 			}
 			holder.fetch("kept")

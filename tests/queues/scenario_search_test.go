@@ -170,7 +170,7 @@ func TestSearchDuringASwitchover(t *testing.T) {
 		"move to an edge router's topic": {standby: edge, source: to("local")},
 		"move to a restricted site":      {standby: edge, source: to("sport"), restricted: true},
 	} {
-		for after := time.Duration(0); after < 500*time.Millisecond; after += 48 * time.Millisecond {
+		for after := time.Duration(0); after < 500*time.Millisecond; after += 32 * time.Millisecond {
 			simulated(t, fmt.Sprint(name, "/", after), func(t *simulation) {
 				hub, _ := restrictingHub(t, routerVhost("site", `"sources": "*", "targets": "*", "managementScope": "none"`))
 				live := interior(t, "A", replicatedSection("topic", "news"), replicatedSection("topic", "sport")).join(hub)
