@@ -371,8 +371,10 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 // deleteQueue answers DELETE: it deletes the queue and its waypoint, subject to the arguments ifUnused and ifEmpty. With drain, a
 // queue that has messages starts to drain instead.
 func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	if used := a.countConsumers(q) + b.AbsentConsumers(q.Definition.Name); args["ifUnused"] == true && used > 0 {
-		return nil, badRequest("The queue '%s' is in use: its consumer count is %d, and ifUnused requires 0", q.Definition.Name, used)
+	if args["ifUnused"] == true {
+		if used := a.countConsumers(q) + b.AbsentConsumers(q.Definition.Name); used > 0 {
+			return nil, badRequest("The queue '%s' is in use: its consumer count is %d, and ifUnused requires 0", q.Definition.Name, used)
+		}
 	}
 	if args["drain"] == true && q.Count > 0 {
 		if !q.Definition.Waypoint {
