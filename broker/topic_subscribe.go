@@ -96,7 +96,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	old := k.topics.named[keyOf(&s)]
 	if old != nil {
 		if joins := old.q.Definition.Subscription == s && (s.Shared || old == kept); !joins && old.expectsConsumer(k) {
-			old.subscription.keepUntil = k.elapsed + retryPatience
+			old.subscription.keepUntil = k.elapsed + queuelink.RetryPatience.Milliseconds()
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.takesConsumerOf(&s) {
@@ -135,9 +135,6 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	}
 	return made, nil
 }
-
-// retryPatience is the time in milliseconds within which a router repeats a refused attach (QUEUE 3.4).
-const retryPatience = 4000
 
 // takesConsumerOf reports whether the subscription n is s, and can take another consumer.
 func (n *node) takesConsumerOf(s *queue.Subscription) bool {

@@ -56,9 +56,7 @@ func (b *queueBinding) awaitsHost() bool {
 // hasBrokerBesides reports whether the binding uses a broker that is not online at one of the selected hosts.
 func (b *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
 	q := b.r.queues.lookup(b.name)
-	return q != nil && slices.ContainsFunc(q.AsKind(b.Topic).Used(b.isSender()), func(h *directory.Holder) bool {
-		return !slices.ContainsFunc(h.Online, selected)
-	})
+	return q != nil && !directory.AllOnlineAt(q.AsKind(b.Topic).Used(b.isSender()), selected)
 }
 
 // mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.

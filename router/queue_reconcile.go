@@ -171,8 +171,12 @@ func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 	b.hosts = hosts
 	for state := b.State; len(hosts) > 0; hosts = hosts[1:] {
 		mayAttach := b.retry == nil && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
-		if mayAttach && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == hosts[0] }) {
+		if mayAttach && !b.hasLinkTo(hosts[0]) {
 			b.attachBrokerLink(hosts[0], b.brokerAttach(hosts[0]))
 		}
 	}
+}
+
+func (b *queueBinding) hasLinkTo(host queuelink.Host) bool {
+	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host })
 }

@@ -14,15 +14,12 @@ import (
 // The range of the exponential backoff between attempts to attach a broker link.
 const (
 	minBrokerLinkBackoff = 20 * time.Millisecond
-	maxBrokerLinkBackoff = 2 * time.Second
+	maxBrokerLinkBackoff = queuelink.RetryPatience / 2
 )
 
 func nextBackoff(last time.Duration) time.Duration {
 	return min(max(2*last, minBrokerLinkBackoff), maxBrokerLinkBackoff)
 }
-
-// creatorPatience is how long a link waits for a temporary node to be created again. Its creator may be in its longest backoff.
-const creatorPatience = 2 * maxBrokerLinkBackoff
 
 // linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
@@ -65,7 +62,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
 		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && time.Since(b.missingSince) < creatorPatience && (b.hadOutage || b.hasLocalCreator())
+		return isTemporaryNode(b.name) && time.Since(b.missingSince) < queuelink.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return isOutage(err)
 }

@@ -77,9 +77,7 @@ func (d *queueDirectory) lookupTopic(name string) *directory.Name {
 // for a new durable subscription, any broker of the topic (QUEUE 7.3).
 func (b *queueBinding) lacksBroker() bool {
 	needsAll := b.subscribing != nil && !b.subscribing.existed
-	return b.pendingAttach != nil && slices.ContainsFunc(b.r.queues.lookupTopic(b.name).Used(!needsAll), func(h *directory.Holder) bool {
-		return !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return slices.Contains(h.Online, x.host) })
-	})
+	return b.pendingAttach != nil && !directory.AllOnlineAt(b.r.queues.lookupTopic(b.name).Used(!needsAll), b.hasLinkTo)
 }
 
 // hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the

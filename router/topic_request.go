@@ -105,9 +105,7 @@ func (answers brokerAnswers) lacks(host queuelink.Host) bool {
 
 // cover reports whether all the brokers are online and have answered.
 func (answers brokerAnswers) cover(brokers []*directory.Holder) bool {
-	return !slices.ContainsFunc(brokers, func(h *directory.Holder) bool {
-		return !slices.ContainsFunc(h.Online, func(host queuelink.Host) bool { return !answers.lacks(host) })
-	})
+	return directory.AllOnlineAt(brokers, func(host queuelink.Host) bool { return !answers.lacks(host) })
 }
 
 // coverTopic is cover for all brokers that may have subscriptions to a topic.

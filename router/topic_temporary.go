@@ -45,7 +45,7 @@ func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 	if earlier := d.lastHosts[name]; earlier != nil {
 		earlier.expiry.Stop()
 	}
-	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+creatorPatience, func() {
+	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+queuelink.RetryPatience, func() {
 		delete(d.lastHosts, name)
 		d.changed[name] = struct{}{}
 		d.scheduleReconcile()

@@ -28,7 +28,7 @@ func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
 
 		broker.routerLinks[0].l.Detach(true, &amqp.Error{Condition: queuelink.Unavailable})
 		refuse(queuelink.Unavailable, 10*time.Second)
-		refuse(amqp.ErrCondNotFound, creatorPatience)
+		refuse(amqp.ErrCondNotFound, queuelink.RetryPatience)
 		if client.detach != nil {
 			t.Fatalf("the link was detached early: %v", client.detach.Error)
 		}

@@ -285,6 +285,11 @@ func (n *Name) Offline(sender bool) *Holder {
 	return nil
 }
 
+// AllOnlineAt reports whether each of the brokers is online at one of the selected hosts.
+func AllOnlineAt(brokers []*Holder, selected func(queuelink.Host) bool) bool {
+	return !slices.ContainsFunc(brokers, func(h *Holder) bool { return !slices.ContainsFunc(h.Online, selected) })
+}
+
 // IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or hidden.
 func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) != nil }
 

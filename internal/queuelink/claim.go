@@ -19,6 +19,8 @@ const (
 	MaxReconnectGrace = 30 * time.Second
 	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
 	NodeGrace = time.Minute
+	// RetryPatience is the time within which a router attaches a broker link again: twice its longest backoff (QUEUE 3.4).
+	RetryPatience = 4 * time.Second
 )
 
 // A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
