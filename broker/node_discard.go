@@ -43,9 +43,9 @@ func (d *discardState) backlogged(k *core) bool {
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
-// nothing: its source site does.
+// nothing: its source site does. Nor does a queue that waits for a consumer, which may have such messages.
 func (n *node) expire(k *core) {
-	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
+	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live || n.awaited > 0 {
 		return
 	}
 	for !n.discards.backlogged(k) {

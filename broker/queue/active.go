@@ -16,18 +16,18 @@ func (c *Consumer) activate() bool {
 		return false
 	}
 	if !c.Browse {
-		c.queue.setActive(c)
+		c.queue.setActive(c, rank{})
 	}
 	return true
 }
 
 // setActive makes c the active consumer. The others lose their message groups.
-func (q *Queue) setActive(c *Consumer) {
-	if q.roleClaimed = false; q.active == c {
+func (q *Queue) setActive(c *Consumer, r rank) {
+	if c.roleRank = r; q.active == c {
 		return
 	}
 	q.active = c
-	for _, other := range q.consumers { // they own groups if the setting was off before
+	for _, other := range q.consumers { // they own groups by a claim, or if the setting was off before
 		if other != c {
 			q.disownGroups(other)
 		}

@@ -30,9 +30,24 @@ type Claim struct {
 	Consumed bool   // the consumer has processed it, and is about to remove it
 }
 
-// Claim acquires a message for c out of turn, with its group and the role of the active consumer unless another consumer has those. It
-// fails if the message is not available, or if that other consumer would then miss it in its order. A consumer that has only claimed the
-// group or the role, and has had no message since, loses it: its claim may be older than that of c.
+// A rank orders the claims to one group, or to the active role. A consumer does not learn that it has lost those, so several may claim
+// them, and the one that has had the latest message wins. The zero value is for an owner that no claim displaces, because it has had a
+// message in turn.
+type rank struct {
+	seq     Seq   // of the latest message that was claimed, or 0
+	arrived int64 // of the latest message, if none was claimed; at least 1
+}
+
+func (r rank) isFinal() bool { return r == rank{} }
+
+// yieldsTo reports whether a claim of the rank other replaces one of the rank r.
+func (r rank) yieldsTo(other rank) bool {
+	return !r.isFinal() && (r.seq < other.seq || (r.seq == other.seq && r.arrived < other.arrived))
+}
+
+// Claim acquires a message for c out of turn. It fails if the message is not available, or if another consumer has had a message of its
+// group, or as the active consumer, in turn: that one would miss it in its order. The group and the role go to the claim of the highest
+// [rank].
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -42,54 +57,74 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	if b == nil || !b.entries[i].available() || b.entries[i].arrived() != claim.Arrived {
 		return Message{}, false
 	}
-	g := q.readGroup(b, i, s)
-	if g == nil && claim.Group != 0 && b.entries[i].state&noGroup == 0 { // the payload is not in memory
-		g = q.joinGroup(s, claim.Group)
-	}
-	hasRival := (q.active != nil && q.active != c && !q.roleClaimed) || (g != nil && g.owner != nil && g.owner != c && g.claimed == 0)
+	g := c.claimedGroup(b, i, claim)
+	hasRival := (q.active != nil && q.active != c && q.active.roleRank.isFinal()) || (g != nil && g.owner != nil && g.owner != c && g.rank.isFinal())
 	switch {
 	case !hasRival:
-		c.takeOver(g, s)
+		c.contest(g, rank{seq: s})
 	case !claim.Consumed:
 		return Message{}, false
+	}
+	if g != nil && !hasRival {
+		q.countUnsettled(g, s)
 	}
 	b.entries[i].setSuspect(claim.Suspect)
 	return q.acquire(b, i, s), true
 }
 
-// takeOver gives c the active role, if the queue has one, and the group g of the message s that it acquires. g may be nil.
-func (c *Consumer) takeOver(g *group, s Seq) {
+// claimedGroup returns the group of a claimed message, which is entry i of b, or nil. The claim tells what is not stored: that the message
+// has left its group.
+func (c *Consumer) claimedGroup(b *block, i int, claim Claim) *group {
+	e := &b.entries[i]
+	if claim.Group == 0 && c.queue.groups.idOf(claim.Seq) == 0 {
+		e.state |= noGroup
+	}
+	g := c.findGroup(b, i, claim.Seq)
+	if g == nil && e.state&noGroup == 0 { // the payload is not in memory
+		g = c.queue.joinGroup(claim.Seq, claim.Group)
+	}
+	return g
+}
+
+// contest gives c the active role, if the queue has one, and the group g, unless a claim of a higher rank has them. g may be nil.
+func (c *Consumer) contest(g *group, r rank) {
 	q := c.queue
 	if q.Definition.SingleActiveConsumer {
-		q.setActive(c)
+		if q.active == nil || q.active.roleRank.yieldsTo(r) {
+			q.setActive(c, r)
+		} else if q.active != c {
+			return
+		}
 	}
-	if g == nil {
+	if g == nil || (g.owner != nil && !g.rank.yieldsTo(r)) {
 		return
 	}
 	if g.owner != nil && g.owner != c {
 		q.disown(g)
 	}
-	q.assignGroup(c, g, s)
+	if g.rank = r; g.owner == nil {
+		q.own(c, g)
+		q.reopen(g)
+	}
 }
 
 // ClaimActiveRole makes c the single active consumer, unless the queue has another or no such role.
 func (c *Consumer) ClaimActiveRole() {
 	if q := c.queue; q != nil && q.Definition.SingleActiveConsumer && q.active == nil && !c.Browse {
-		q.setActive(c)
-		q.roleClaimed = true
+		q.setActive(c, rank{arrived: 1})
 	}
 }
 
-// ClaimGroup makes c the owner of a group. arrived is the arrival time of the latest message that c has had of it. The claim fails if
-// another consumer has had a message of the group since it attached, or has claimed it with a later one. A queue with a single active
-// consumer ignores it, because a consumer on standby would block the group.
+// ClaimGroup makes c the owner of a group, unless another consumer has unsettled messages of it or a higher [rank]. arrived is the arrival
+// time of the latest message that c has had of it. A queue with a single active consumer ignores the claim, because a consumer on standby
+// would block the group.
 func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 	q := c.queue
 	if q == nil || q.gone || c.Browse || id == 0 || q.Definition.SingleActiveConsumer {
 		return
 	}
-	g := q.ensureGroup(id)
-	if g.claimed != 0 && g.claimed < arrived {
+	g, r := q.ensureGroup(id), rank{arrived: max(arrived, 1)}
+	if g.rank.yieldsTo(r) {
 		q.disown(g)
 		g = q.ensureGroup(id)
 	}
@@ -97,7 +132,7 @@ func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 		return
 	}
 	q.own(c, g)
-	if g.claimed = max(arrived, 1); g.members == 0 {
+	if g.rank = r; g.members == 0 {
 		q.makeIdle(g)
 	}
 }

@@ -39,6 +39,9 @@ func TestClaim(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r, claimant, other := claimRig(t, Definition{SingleActiveConsumer: tt.single}, tt.grouped)
 			r.take(other, tt.taken)
+			if tt.grouped {
+				tt.claim.Group = 'a'
+			}
 			r.q.AddSuspect(tt.claim.Seq) // A granted claim restores the former count.
 			if m, ok := claimant.Claim(tt.claim); ok != tt.granted || m.Suspect != tt.claim.Suspect {
 				t.Errorf("granted %v with suspect %d, want %v with %d", ok, m.Suspect, tt.granted, tt.claim.Suspect)
@@ -93,7 +96,7 @@ func TestMarksAreBoundedAndAreNoFailures(t *testing.T) {
 }
 
 func TestClaimWithoutAMessageYieldsToABetterOne(t *testing.T) {
-	message := func(c *Consumer) { c.Claim(Claim{Seq: 1}) }
+	message := func(c *Consumer) { c.Claim(Claim{Seq: 1, Group: 'a'}) }
 	for _, tt := range []struct {
 		name   string
 		single bool
@@ -104,9 +107,9 @@ func TestClaimWithoutAMessageYieldsToABetterOne(t *testing.T) {
 		{name: "message of the group", claim: message, former: []string{"ba"}},
 		{name: "later message", claim: func(c *Consumer) { c.ClaimGroup('a', 6) }, former: []string{"ba"}},
 		{name: "earlier message", claim: func(c *Consumer) { c.ClaimGroup('a', 4) }, former: []string{"aa", "ab", "ba"}},
-		{name: "group in use", taken: 1, claim: func(c *Consumer) { c.ClaimGroup('a', 6); c.Claim(Claim{Seq: 2}) }, former: []string{"ab", "ba"}},
+		{name: "group in use", taken: 1, claim: func(c *Consumer) { c.ClaimGroup('a', 6); c.Claim(Claim{Seq: 2, Group: 'a'}) }, former: []string{"ab", "ba"}},
 		{name: "message for the role", single: true, claim: message},
-		{name: "role in use", single: true, taken: 1, claim: func(c *Consumer) { c.Claim(Claim{Seq: 2}) }, former: []string{"ab", "ba"}},
+		{name: "role in use", single: true, taken: 1, claim: func(c *Consumer) { c.Claim(Claim{Seq: 2, Group: 'a'}) }, former: []string{"ab", "ba"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r, claimant, former := claimRig(t, Definition{SingleActiveConsumer: tt.single}, true)
@@ -126,7 +129,7 @@ func TestClaimsOnStandbyBlockNoGroup(t *testing.T) {
 		active []string
 	}{
 		"group":    {func(c *Consumer) { c.ClaimGroup('b', 1) }, []string{"ab", "ba", "bb"}},
-		"consumed": {func(c *Consumer) { c.Claim(Claim{Seq: 3, Consumed: true}) }, []string{"ab", "bb"}},
+		"consumed": {func(c *Consumer) { c.Claim(Claim{Seq: 3, Group: 'b', Consumed: true}) }, []string{"ab", "bb"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, standby, active := claimRig(t, Definition{SingleActiveConsumer: true}, true)
@@ -136,5 +139,24 @@ func TestClaimsOnStandbyBlockNoGroup(t *testing.T) {
 			got, _ := r.take(active, 9)
 			r.want(got, tt.active...)
 		})
+	}
+}
+
+func TestClaimOfTheLatestMessageWins(t *testing.T) {
+	for _, single := range []bool{false, true} {
+		for _, order := range [][]Seq{{1, 2}, {2, 1}} {
+			r, earlier, later := claimRig(t, Definition{SingleActiveConsumer: single}, true)
+			r.put("ac")
+			for _, s := range order {
+				if _, ok := []*Consumer{earlier, later}[s-1].Claim(Claim{Seq: s, Group: 'a'}); !ok {
+					t.Fatalf("single %v, order %v: the claim of %d has failed", single, order, s)
+				}
+			}
+			r.q.Acquire(3) // of the other group
+			got, _ := r.take(earlier, 9)
+			r.want(got)
+			got, _ = r.take(later, 9)
+			r.want(got, "ac")
+		}
 	}
 }

@@ -21,6 +21,7 @@ type Consumer struct {
 	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 	groups      map[*group]struct{} // the message groups that it owns
+	roleRank    rank                // of its claim, while it is the active consumer
 
 	awaits, proposed bool // see Awaits
 	beyond           Seq  // see Beyond

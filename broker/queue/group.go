@@ -13,9 +13,9 @@ const MaxIdleGroups = 10_000
 type group struct {
 	id        uint64
 	owner     *Consumer // nil = none
-	claimed   int64     // the argument of [Consumer.ClaimGroup], until the owner gets a message; otherwise 0
+	rank      rank      // of the owner's claim
 	members   int       // messages in groupTable.members
-	unsettled int       // members that the owner, or the previous one, has acquired
+	unsettled int       // members that the owner, or a previous one, has acquired
 	blocking  int       // members that wait for redelivery, which the later ones must not overtake
 	skipped   []Seq     // members that a consumer has skipped since the group last opened; may include dequeued ones
 
@@ -160,7 +160,12 @@ func (q *Queue) assignGroup(c *Consumer, g *group, s Seq) {
 	if g.owner == nil {
 		q.own(c, g)
 	}
-	g.claimed = 0
+	g.rank = rank{}
+	q.countUnsettled(g, s)
+}
+
+// countUnsettled records that a consumer acquires the message s of g.
+func (q *Queue) countUnsettled(g *group, s Seq) {
 	m := q.groups.members[s]
 	m.unsettled = true
 	q.groups.members[s] = m
@@ -266,7 +271,7 @@ func (q *Queue) disownGroups(c *Consumer) {
 // disown takes g from its owner, which must exist. It forgets the group if it has no messages, and otherwise reopens it.
 func (q *Queue) disown(g *group) {
 	delete(g.owner.groups, g)
-	g.owner, g.claimed = nil, 0
+	g.owner, g.rank = nil, rank{}
 	q.stats.Groups--
 	if g.members == 0 {
 		q.forgetGroup(g)

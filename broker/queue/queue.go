@@ -30,7 +30,6 @@ type Queue struct {
 	flow           flowState
 	pendingFlowOps int32
 	pendingSetOps  int32
-	roleClaimed    bool // active has its role from [Consumer.ClaimActiveRole], and has not asked for a message since
 
 	annotations map[Seq][]byte      // only for the few messages whose annotations an outcome has changed
 	formats     map[Seq]uint32      // only for the few messages whose message-format is not 0

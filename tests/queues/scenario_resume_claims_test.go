@@ -1,0 +1,139 @@
+package queues
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// This file has claims that compete with another consumer's, or with a rule of the queue.
+
+// startHostAndTwoNeighbours starts a single broker with the given queue.
+func startHostAndTwoNeighbours(t *simulation, queue string) (host, first, second *router) {
+	host = interior(t, "A", storeSection(t), queue)
+	first, second = interior(t, "X").join(host), interior(t, "Y").join(host)
+	start(host, first, second)
+	first.awaitOnline(host)
+	second.awaitOnline(host)
+	return host, first, second
+}
+
+// QUEUE 9.4: the former owner has lost the group while it was cut off, and is the first to reach the restarted broker.
+func TestFormerOwnerOfAGroupDoesNotTakeItBack(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"idle", "unsettled"} {
+		simulated(t, name, func(t *simulation) {
+			host, first, second := startHostAndTwoNeighbours(t, queueSection("q"))
+			messages, producer := grouped("a0", "a1", "a2"), second.connect(t).sender(named, "q")
+			former, owner := first.connect(t).receiver("q"), second.connect(t).receiver("q")
+			producer.put(messages[0])
+			accept(former.fetch("a0"))
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+			heal := t.cutOff(first)
+			producer.put(messages[1])
+			held := []*delivery{owner.fetch("a1")}
+			if name == "idle" {
+				accept(held...)
+				held = nil
+				host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+			}
+			heal()
+			host.agent(t).await("queue", "q", attributes{"consumerCount": 2})
+
+			former.grant(10)
+			host.process.Terminate(t)
+			heal = t.cutOff(second)
+			start(host)
+			host.agent(t).await("queue", "q", attributes{"groupCount": 1})
+			heal()
+			producer.put(messages[2])
+			accept(append(held, owner.fetch("a2"))...)
+			former.expectOnly()
+		})
+	}
+}
+
+// QUEUE 9.4: the former owner still holds a message from before it was cut off, and is the first to reach the restarted broker.
+func TestStaleClaimOfAMessageDisplacesNoConsumer(t *testing.T) {
+	t.Parallel()
+	for name, single := range map[string]bool{"group": false, "active-role": true} {
+		simulated(t, name, func(t *simulation) {
+			host, first, second := startHostAndTwoNeighbours(t, section("queue", attributes{"name": "q", "singleActiveConsumer": single}))
+			messages, producer := grouped("a0", "a1", "a2", "a3"), second.connect(t).sender(named, "q")
+			former, owner := first.connect(t).receiver("q"), second.connect(t).receiver("q")
+			producer.put(messages[0])
+			stale := former.fetch("a0")
+			healFirst := t.cutOff(first)
+			producer.put(messages[1:3]...)
+			owner.grant(3)
+			held := owner.expect("a0", "a1", "a2")
+
+			former.grant(10)
+			host.process.Terminate(t)
+			healSecond := t.cutOff(second)
+			start(host)
+			healFirst()
+			host.agent(t).await("queue", "q", attributes{"unsettled": 1})
+			healSecond()
+			producer.put(messages[3])
+			accept(append(held, stale)...)
+			accept(owner.fetch("a3"))
+			former.expectOnly()
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		})
+	}
+}
+
+// QUEUE 9.4: the setting comes with the restart.
+func TestConsumersKeepTheirMessagesWhenOnlyOneMayBeActive(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		producer, first, second := access.connect(t).sender(named, "q"), access.connect(t).receiver("q"), access.connect(t).receiver("q")
+		producer.put(numbered(2)...)
+		held := []*delivery{first.fetch("0"), second.fetch("1")}
+		host.process.Terminate(t)
+		host.sections[slices.Index(host.sections, queueSection("q"))] = section("queue", attributes{"name": "q", "singleActiveConsumer": true})
+		start(host)
+		host.agent(t).await("queue", "q", attributes{"unsettled": 2, "singleActiveConsumer": true})
+		accept(held...)
+		host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+	})
+}
+
+// QUEUE 9.4: the broker does not store that a message which was undeliverable at the group's owner has left the group.
+func TestRefusedMessageStaysOutOfItsGroup(t *testing.T) {
+	t.Parallel()
+	forInterruptions(t, []string{"restart", "leader-kill", "transit-drain"}, nil, func(t *simulation, n interruption) {
+		producer, owner, other := n.access.connect(t).sender(named, "q"), n.access.connect(t).receiver("q"), n.access.connect(t).receiver("q")
+		messages := grouped("a0", "a1", "a2")
+		producer.put(messages[:2]...)
+		owner.grant(2)
+		held := owner.expect("a0", "a1")
+		held[1].settle(stateUndeliverable)
+		held[1] = other.fetch("a1")
+		n.begin()
+		n.end()
+		producer.put(messages[2])
+		accept(append(held, owner.fetch("a2"))...)
+		owner.expectOnly()
+		other.expectOnly()
+	})
+}
+
+// QUEUE 9.4: a message does not expire while a consumer has it.
+func TestHeldMessageDoesNotExpireInAnOutage(t *testing.T) {
+	t.Parallel()
+	work := section("queue", attributes{"name": "work", "defaultTtl": 5000, "expiryAddress": "q"})
+	forInterruptions(t, everyInterruption, []string{work}, func(t *simulation, n interruption) {
+		producer, consumer, expired := n.access.connect(t).sender(named, "work"), n.access.connect(t).receiver("work"), n.access.connect(t).receiver("q")
+		producer.put(durable("held"), durable("waiting"))
+		held := consumer.fetch("held")
+		accept(expired.fetch("waiting"))
+		n.begin()
+		n.end()
+		producer.put(durable("after"))
+		accept(expired.fetch("after"), held)
+		expired.expectOnly()
+	})
+}
