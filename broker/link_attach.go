@@ -200,7 +200,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	}
 	client := s.c.topicClient(k, a)
 	if forClient {
-		k.endFormerSubscriber(a, client, from.Queue)
+		asker, _ := queuelink.ParseBinding(a.Properties)
+		k.markAsLeaving(asker.Follows)
+		k.endFormerSubscriber(asker, k.findDurable(client, a.Source), from.Queue)
 	}
 	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {
 		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
@@ -66,14 +65,12 @@ func (b *binding) leaveRouter(k *core) {
 	}
 }
 
-// endFormerSubscriber frees the unshared durable subscription that a broker link asks for, if an earlier process of the same router still
-// has it over a path that has not timed out yet, or is expected to return to it.
-func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient, topic string) {
-	n := k.findDurable(client, a.Source)
+// endFormerSubscriber frees the unshared durable subscription n that a broker link asks for, if an earlier process of the same router still
+// has it over a path that has not timed out yet, or is expected to return to it. n may be nil.
+func (k *core) endFormerSubscriber(asker queuelink.Binding, n *node, topic string) {
 	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
 		return
 	}
-	asker, _ := queuelink.ParseBinding(a.Properties)
 	consumers := k.byRouter[routerAtNode{asker.Router, n}]
 	if consumers == nil {
 		return
@@ -86,6 +83,18 @@ func (k *core) endFormerSubscriber(a *amqp.Attach, client queuelink.TopicClient,
 		default:
 			l.end = clientLost
 			l.detachWithError(k, errReplaced)
+		}
+	}
+}
+
+// markAsLeaving notes that the consumers of some bindings have closed their links, although their detaches have not arrived. Such a link
+// gets no more messages, and does not keep its subscription in use.
+func (k *core) markAsLeaving(ids []string) {
+	for _, id := range ids {
+		if b := k.bindings[id]; b != nil {
+			if l, _ := b.link.(*outLink); l != nil {
+				l.leaving = true
+			}
 		}
 	}
 }

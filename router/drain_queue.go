@@ -1,7 +1,5 @@
 package router
 
-import "qdrouter/amqp"
-
 // A message that is on its way to a queue when the path ends is released or modified, which a JMS producer gets as an exception.
 // A router that is about to give up a queue, or a path to one, therefore pauses the producers first.
 //
@@ -62,14 +60,12 @@ func (r *Router) DetachRelayedConsumers() {
 }
 
 // pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the credit that the queue has not used
-// yet. A producer is paused through refreshDirect.
+// yet, and a drain finds nothing. A producer is paused through refreshDirect.
 func (c *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	l.direct.paused = pause
-	if in := l.in; in != nil { // of a consumer, which gets time to settle the messages that it has
-		in.withheld = pause
-		if pause {
-			in.l.SetLimit(amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries)))
-		}
+	if x := l.brokerLink; l.in != nil { // of a consumer, which gets time to settle the messages that it has
+		x.paused.Store(pause)
+		b.addLinkEvent(x.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: x}) // which renews the offer
 	}
 	c.refreshDirect(l, b)
 }

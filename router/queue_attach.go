@@ -39,9 +39,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	named.Serial, named.Generation = x.serial, b.generation
 	named.Claims, named.Leaving, named.Moved, named.Lapsed = x.announced, b.isClosed(), b.moved, b.lapsed && !b.hadSeveral
 	if x.feedsClient && !b.isClosed() {
-		for _, k := range b.r.queues.closing[x.address()] {
-			named.Follows = append(named.Follows, k.x.binding.id)
-		}
+		named.Follows = b.r.queues.closingAt(x.address())
 	}
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
 }

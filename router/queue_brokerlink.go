@@ -25,8 +25,9 @@ type brokerLink struct {
 
 	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
 	offer   atomic.Uint64
-	arrived uint32 // deliveries that have reached out; guarded by out's connection
-	routed  uint32 // deliveries that in has routed here; guarded by in's connection
+	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
+	arrived uint32      // deliveries that have reached out; guarded by out's connection
+	routed  uint32      // deliveries that in has routed here; guarded by in's connection
 
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker

@@ -87,7 +87,9 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	drain := out.l.Drain && d.consumer
 	for _, x := range d.links {
 		limit := x.arrived + room
-		if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
+		if x.paused.Load() {
+			limit = x.arrived
+		} else if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
 			limit = was // a shard that has drained its share gets no more
 		}
 		x.publishOffer(limit, drain || out.pausesProducer(), b)
@@ -242,6 +244,9 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
 	o.via, o.tag = m.via, m.tag
 	m.via.countDelivery(b)
+	if m.enlisted != nil && o.copy != nil {
+		o.copy.state = m.enlisted.accepted // see reportLoss
+	}
 	if m.notes.HasRouterEntries {
 		o.parts = m.strippedParts(b)
 	} else {

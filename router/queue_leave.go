@@ -95,6 +95,14 @@ type closingLink struct {
 	timeout *Timer
 }
 
+// closingAt returns the bindings whose links to a queue or topic a new consumer follows.
+func (d *queueDirectory) closingAt(at queuelink.Address) (ids []string) {
+	for _, k := range d.closing[at] {
+		ids = append(ids, k.x.binding.id)
+	}
+	return ids
+}
+
 // isConfirmed reports whether the end of x will be answered in that way.
 func (x *brokerLink) isConfirmed() bool { return !x.binding.isSender() && x.store.ID != "" }
 

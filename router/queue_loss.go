@@ -34,6 +34,8 @@ func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	case out.onLoss == ignoreOnLoss && out.closed:
 		return
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
+	case isTransactional(st.state): // the commit tells whether the broker has it
+		outcome = st.state
 	case sent:
 		outcome = stateUnanswered
 	default:

@@ -231,8 +231,11 @@ func (p *resendPass) send() {
 		if t := k.txn; t != nil {
 			k.txn, p.enlisted = nil, true
 			if !p.addAwaitedWork(t, x, p.work) {
-				p.end(k, queuelink.State(t.id, amqp.StateAccepted)) // the commit reports the failure
+				p.end(k, t.accepted) // the commit reports the failure
 				continue
+			}
+			if k.d != nil {
+				k.d.single[0].state = t.accepted // see reportLoss
 			}
 		}
 		p.transmitKept(k, x)

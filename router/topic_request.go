@@ -157,7 +157,8 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
-		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
+		at, named := queuelink.Address{Host: host, Queue: topic}, r.nameBinding(RandomName())
+		source.Address, named.Follows = amqp.Some(at.String()), r.queues.closingAt(at)
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		} else if b := client.binding; b != nil && b.Kind == bindstate.Resumer { // it has no request yet
@@ -165,7 +166,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
-			Properties: r.nameBinding(RandomName()).AddTo(asker.Properties(client.conn.quotaUser()))}
+			Properties: named.AddTo(asker.Properties(client.conn.quotaUser()))}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {

@@ -85,7 +85,7 @@ func (x *coordinator) handleRequest(q *Request) {
 		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", len(open)))
 	case request.Declare:
 		t = &transaction{id: queuelink.NewID(x.transactions.client), coordinator: x}
-		open[t.id] = t
+		t.accepted, open[t.id] = queuelink.State(t.id, amqp.StateAccepted), t
 		answer = queuelink.Declared([]byte(t.id))
 	case t == nil || t.coordinator != x || t.discharging:
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")

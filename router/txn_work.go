@@ -33,6 +33,7 @@ type connTransactions struct {
 // discharging, only the core changes it.
 type transaction struct {
 	id          string
+	accepted    amqp.Raw // the state of its messages, which promises nothing until the commit
 	coordinator *coordinator
 	discharging bool
 	failure     *amqp.Error // why it can only roll back
@@ -163,9 +164,8 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 		return
 	}
 	if branch == nil {
-		// The message is not forwarded now. An accepted state in a transaction promises nothing until the commit, which reports a
-		// failure once instead of for every message.
-		m.via, m.refusal = nil, queuelink.State(t.id, amqp.StateAccepted)
+		// The message is not forwarded now. The commit reports a failure once instead of for every message.
+		m.via, m.refusal = nil, t.accepted
 		return
 	}
 	m.enlisted = t

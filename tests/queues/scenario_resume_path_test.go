@@ -2,6 +2,7 @@ package queues
 
 import (
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -167,6 +168,53 @@ func TestSubscriberIsNotLockedOutByItsFormerRouter(t *testing.T) {
 			expectDeliveryCount(subscribe(next).fetch("held"), 1)
 		})
 	}
+}
+
+// QUEUE 9.2: the subscriber's detach is lost on a silent uplink of the broker's router, and its next link takes the other uplink.
+func TestSubscriberIsNotLockedOutByItsClosedLink(t *testing.T) {
+	t.Parallel()
+	for pause := time.Second; pause < 12*time.Second; pause += 2 * time.Second {
+		simulated(t, pause.String(), func(t *simulation) {
+			first := interior(t, "A")
+			access := interior(t, "X").join(first)
+			host := edge(t, "E", storeSection(t), topicSection("news")).join(first, access)
+			start(first, host)
+			first.awaitOnline(host)
+			start(access)
+			access.awaitNeighbours(first, host)
+			access.awaitOnline(host)
+			s := dialAs(t, access.clients, "alice").session()
+			former := s.receiver("news", durableSubscriber("sub"))
+			host.publish("news", "taken", "kept")
+			accept(former.fetch("taken"))
+			t.Cleanup(t.network.Block(simnet.Between(first.id, host.id)))
+			former.suspend()
+			time.Sleep(pause)
+			s.receiver("news", durableSubscriber("sub")).fetch("kept")
+		})
+	}
+}
+
+// A polling consumer ends each call with a drain. The draining router waits for the other consumer's outcome meanwhile.
+func TestDrainOfARouterDoesNotBlockAPollingConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		access.publish("q", "held")
+		access.connect(t).receiver("q").fetch("held")
+		poller := access.connect(t).receiver("q")
+		poller.expectOnly()
+		var draining sync.WaitGroup
+		defer draining.Wait()
+		draining.Go(host.process.(*simProcess).drain)
+		for range 20 {
+			began := time.Now()
+			if poller.expectOnly(); time.Since(began) > time.Second {
+				t.Fatalf("a poll took %v of simulated time", time.Since(began))
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
 }
 
 // QUEUE 9.6: the leader is also the edge router's active uplink, and the edge router notices its silence long after the election.

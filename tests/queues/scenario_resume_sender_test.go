@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"bytes"
 	"strconv"
 	"testing"
 	"time"
@@ -40,6 +41,30 @@ func TestSendsDuringACrashAreStoredOnce(t *testing.T) {
 			consumer := n.access.connect(t).receiver("q")
 			consumer.fetch("before")
 			consumer.expectOnly(append(want, "after")...)
+		})
+	})
+}
+
+// QUEUE 9.3: JMS reports any other outcome to the connection's exception listener, which many applications take for the connection's end.
+func TestLostTransactionalSendFailsOnlyItsCommit(t *testing.T) {
+	t.Parallel()
+	forEachSenderKind(t, "", func(t *testing.T, kind senderKind) {
+		t.Parallel()
+		forInterruptions(t, []string{"crash", "leader-kill"}, nil, func(t *simulation, n interruption) {
+			s := n.access.connect(t)
+			producer, x := s.sender(kind, "q"), s.controller().declare()
+			x.post(producer, durable("arrived"))
+			reset := t.loseTraffic(n.access, n.host)
+			lost := producer.send(durable("lost"), x.enlist)
+			time.Sleep(100 * time.Millisecond)
+			n.begin()
+			reset()
+			n.end()
+			if got := lost.expectOutcome(amqp.CodeAccepted); !bytes.Equal(got.txnID, x.id) {
+				t.Errorf("the outcome is %v, want one in the transaction", got)
+			}
+			x.expectFailedCommit()
+			expectNothingStored(producer, s.receiver("q"))
 		})
 	})
 }
