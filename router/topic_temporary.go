@@ -121,8 +121,11 @@ func (d *queueDirectory) mayBeOlderLeader(host queuelink.Host) bool {
 
 // offlineFor returns for how long a host and its cluster have been offline, or a time above queuelink.NodeGrace.
 func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
-	since := d.changedAt[host]
-	for _, member := range d.names.FellowMembers(host) {
+	var since int64
+	for _, member := range append([]queuelink.Host{host}, d.names.FellowMembers(host)...) {
+		if d.names.IsReachable(member) && d.route(member) == nil { // noteReachable has yet to record that
+			return 0
+		}
 		since = max(since, d.changedAt[member])
 	}
 	return time.Duration(d.r.now() - since)

@@ -317,3 +317,35 @@ func TestTemporaryQueueWaitsForASlowRestart(t *testing.T) {
 		r.fetch("kept")
 	})
 }
+
+// QUEUE 8.3: at some latency, the creator's retry falls between the loss of the last route and the update of the directory.
+func TestTemporaryQueueWaitsForABrokerThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	for latency := 3 * time.Millisecond; latency < 8*time.Millisecond; latency += time.Millisecond {
+		simulated(t, latency.String(), func(t *simulation) {
+			t.Cleanup(t.network.Delay(simnet.Around("X"), latency))
+			host := interior(t, "A", storeSection(t))
+			transit := interior(t, "B").join(host)
+			other := interior(t, "C", storeSection(t)).join(transit)
+			access := interior(t, "X").join(host, other)
+			start(host, transit, access)
+			access.awaitOnline(host)
+			s := access.connect(t)
+			var queues []string
+			for range 10 {
+				queues = append(queues, s.temporary("temporary-queue"))
+				s.sender(named, queues[len(queues)-1]).put(text("kept"))
+			}
+			start(other)
+			for range 3 {
+				time.Sleep(time.Minute) // so that no host has changed lately
+				heal := t.network.Block(simnet.Around(host.id))
+				access.awaitOffline(host)
+				heal()
+			}
+			for _, name := range queues {
+				s.receiver(name).fetch("kept")
+			}
+		})
+	}
+}
