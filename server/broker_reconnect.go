@@ -17,6 +17,7 @@ import (
 type reconnectWatch struct {
 	nodes    func() []router.NodeInfo
 	draining func() bool // edge routers cannot connect then
+	created  time.Time   // of a cluster's member
 
 	mu        sync.Mutex
 	awaitsAll bool            // the broker's router has restarted, or paths may lead through a member that has fallen silent
@@ -34,7 +35,7 @@ type reconnectWatch struct {
 
 // watchAfterElection returns the watch for a member that has just become the leader.
 func (s *Server) watchAfterElection(m *embeddedBroker, created time.Time) *reconnectWatch {
-	w := &reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, met: map[string]bool{}}
+	w := &reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, created: created, met: map[string]bool{}}
 	nodes := w.nodes()
 	for _, n := range nodes {
 		w.met[n.ID] = true
@@ -98,6 +99,8 @@ func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.D
 	case waited >= queuelink.MaxReconnectGrace, slices.Contains(w.silent, id):
 		return false
 	case waited < queuelink.ReconnectGrace && (w.awaitsAll || w.mayHavePath(id)):
+		return true
+	case time.Since(w.created) < queuelink.ReconnectGrace: // it may have been known only through the former leader's router
 		return true
 	}
 	return !w.met[id] && (time.Since(w.grownAt) < queuelink.ReconnectGrace || w.draining())

@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	brokercluster "qdrouter/broker/cluster"
 	"qdrouter/internal/queuelink"
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -141,6 +143,33 @@ func TestRestartedLeaderWaitsForConsumers(t *testing.T) {
 			rival.expectOnly()
 		})
 	}
+}
+
+// QUEUE 9.6: in a rolling restart, the new leader has so far reached the client's router only through the former one.
+func TestNewLeaderThatHasJustStartedWaitsForConsumers(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"))
+		leader, next := c.members[0], c.members[1] // next has a connector only to leader
+		for c.awaitLeader() != leader {
+			c.transferFrom(c.awaitLeader())
+		}
+		access.publish("q", "held")
+		held := access.connect(t).receiver("q").fetch("held")
+		next.process.Terminate(t)
+		time.Sleep(7 * time.Second) // The connectors of the other routers now try at long intervals.
+		start(next)
+		next.awaitCost(access, 2)
+		rival := next.connect(t).receiver("q")
+		rival.grant(1)
+		member := next.process.(*simProcess).Cluster("broker")
+		rig.Eventually(t, patience, func() bool { return member.Status().State == brokercluster.Ready }, func() string { return "it has not caught up" })
+		leader.process.Terminate(t)
+		access.awaitCost(next, 1)
+		accept(held)
+		next.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		rival.expectOnly()
+	})
 }
 
 // QUEUE 9.2: the subscriber's edge router has ended, and it reconnects at once.
