@@ -149,7 +149,7 @@ func (b *Broker) recoverFrom(s Store) error {
 		n.flowStopped = q.Stopped()
 		k.proposeOps(n, q.Definition.Durable, q.Flow)
 	}
-	if err := k.recoverLedger(suspects); err != nil {
+	if err := errors.Join(k.recoverLedger(suspects), k.recoverJournal()); err != nil {
 		b.mu.Unlock() // without submitting anything
 		return errors.Join(err, s.Close())
 	}
@@ -192,6 +192,7 @@ func (b *Broker) storeForRestart() {
 	defer k.unlock()
 	k.trimReaches()
 	k.storeVolatile()
+	k.saveJournal()
 }
 
 var errStopped = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the broker is stopped"}

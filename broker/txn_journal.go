@@ -2,6 +2,7 @@ package broker
 
 import (
 	"crypto/rand"
+	"encoding/binary"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -11,12 +12,13 @@ import (
 // A commitJournal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It is a record: each commit enqueues
 // and dequeues an empty message in its own batch, which leaves the transaction id in the queue's duplicate window. A cluster
 // replicates the journal like any queue, so a new leader can answer for the old one. A single broker keeps it in memory, because
-// storing it would make every commit wait for the disk.
+// storing it would make every commit wait for the disk, and saves a copy at an orderly stop.
 type commitJournal struct{ n *node }
 
 const (
-	journalName   = queuelink.InternalPrefix + "commit-journal"
-	journalWindow = 1 << 15
+	journalName      = queuelink.InternalPrefix + "commit-journal"
+	savedJournalName = queuelink.InternalPrefix + "saved-journal"
+	journalWindow    = 1 << 15
 )
 
 // journal returns the commit journal, which openJournal must have created.
@@ -27,8 +29,45 @@ func (k *core) openJournal() *amqp.Error {
 	if k.records[journalName] != nil {
 		return nil
 	}
+	return k.declareJournal(rand.Text())
+}
+
+func (k *core) declareJournal(id string) *amqp.Error {
 	return k.declareRecord(queue.Definition{
-		Name: journalName, Durable: k.opts.Store != nil, DuplicateWindow: journalWindow, Feed: queue.Feed{Origin: rand.Text()},
+		Name: journalName, Durable: k.opts.Store != nil, DuplicateWindow: journalWindow, Feed: queue.Feed{Origin: id},
+	})
+}
+
+// saveJournal stores the journal of a single broker that has no connections left, unless the result of a commit is still open. The record
+// has one message: the journal's id, its last sequence number, and its entries.
+func (k *core) saveJournal() {
+	n := k.records[journalName]
+	if n == nil || n.pendingBatches > 0 || !k.hasLedger() || k.diskFull || k.nodes[savedJournalName] != nil {
+		return
+	}
+	content := binary.AppendUvarint(appendSized(nil, n.q.Definition.Feed.Origin), uint64(n.q.Next()-1))
+	for _, id := range n.q.RememberedIDs() {
+		content = binary.BigEndian.AppendUint64(content, id)
+	}
+	k.appendToRecord(savedJournalName, content)
+}
+
+// recoverJournal undoes saveJournal. It deletes the record, which would otherwise deny later commits after a crash.
+func (k *core) recoverJournal() error {
+	defer k.deleteRecord(savedJournalName)
+	return k.readRecord(savedJournalName, func(_ queue.Seq, content []byte) {
+		id, content := cutSized(content)
+		last, entries := cutUvarint(content)
+		count := uint64(len(entries) / 8)
+		if len(id) == 0 || count > last || k.opts.Store != nil || k.records[journalName] != nil || k.declareJournal(string(id)) != nil {
+			return
+		}
+		j := k.journal()
+		b := k.batchFor(j.n, true)
+		b.ops = j.n.q.Advance(b.ops, queue.Seq(last-count))
+		for i := range count {
+			j.addEntry(k, b, binary.BigEndian.Uint64(entries[8*i:]))
+		}
 	})
 }
 
@@ -84,7 +123,7 @@ func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
 	case journal == n.q.Definition.Feed.Origin && next < since+journalWindow/2: // half, since a leader reports positions that it has only proposed
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.Rollback, Description: "the link to the broker was lost before the commit took effect"})
 	default:
-		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: "the broker's journal does not go back to the commit"})
+		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: "the broker has no record of the commit: it has crashed, or has had too many commits since"})
 	}
 	b := k.batchFor(n, true)
 	j.addEntry(k, b, 0)

@@ -1,5 +1,7 @@
 package queue
 
+import "slices"
+
 // A duplicateWindow remembers the ids of the newest messages. A nil window remembers none.
 type duplicateWindow struct {
 	size  int
@@ -56,6 +58,15 @@ func (w *duplicateWindow) resized(size int) *duplicateWindow {
 		}
 	}
 	return next
+}
+
+// RememberedIDs returns the ids in the duplicate window, oldest first.
+func (q *Queue) RememberedIDs() []uint64 {
+	w := q.duplicates
+	if w == nil {
+		return nil
+	}
+	return slices.Concat(w.ids[w.next:], w.ids[:w.next])
 }
 
 // all returns the remembered ids, in no particular order.

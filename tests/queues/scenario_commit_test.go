@@ -72,8 +72,35 @@ func TestCommitWhoseAnswerIsLost(t *testing.T) {
 		}
 		host.connect(t).receiver("q").expectOnly("first")
 	})
-	simulated(t, "the broker restarted", func(t *simulation) {
+	for name, want := range map[string][]string{"it took effect": {"first", "second"}, "it never arrived": {"first"}} {
+		simulated(t, name+" before an orderly restart", func(t *simulation) {
+			host, access := single(t)
+			x := prepareCommit(t, access)
+			from, to := access, host
+			if len(want) > 1 {
+				from, to = host, access
+			}
+			reset := t.loseTraffic(from, to)
+			commit := x.start()
+			host.agent(t).await("queue", "q", attributes{"msgDepth": len(want)})
+			host.process.Terminate(t)
+			reset()
+			start(host)
+			if got := commit.outcome(); len(want) > 1 {
+				commit.expectOutcome(amqp.CodeAccepted)
+			} else if !got.rejectedWith(condRollback) {
+				t.Errorf("commit: outcome %v, want rejected with %s", got, condRollback)
+			}
+			host.connect(t).receiver("q").expectOnly(want...)
+		})
+	}
+	simulated(t, "the broker crashed", func(t *simulation) {
 		host, access := single(t)
+		prepareCommit(t, access).commit()
+		accept(host.connect(t).receiver("q").expectOnly("first", "second")...)
+		host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		host.process.Terminate(t) // The journal that it saves must not answer for later commits.
+		start(host)
 		x := prepareCommit(t, access)
 		reset := t.loseTraffic(host, access)
 		commit := x.start()
