@@ -121,7 +121,13 @@ func (l *outLink) deliver(k *core) deliverResult {
 		return l.completeDrain(k)
 	}
 	k.work++
-	if m.Expires != 0 && m.Expires <= k.now && !l.consumer.Browse {
+	switch {
+	case m.Expires == 0 || m.Expires > k.now:
+	case l.consumer.Browse:
+		if l.n.awaited > 0 { // its expiry is deferred
+			return deliverSent
+		}
+	default:
 		l.n.discard(k, seq, &m, causeExpired)
 		if l.n.discards.backlogged(k) {
 			return deliverNoMessage

@@ -43,13 +43,17 @@ func (d *discardState) backlogged(k *core) bool {
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
-// nothing: its source site does. Nor does a queue that waits for a consumer, which may have such messages.
+// nothing: its source site does. While the queue waits for a consumer, the messages that this may have do not expire.
 func (n *node) expire(k *core) {
-	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live || n.awaited > 0 {
+	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
+	expired := n.q.Expired
+	if n.awaited > 0 {
+		expired = n.q.ExpiredUnlessSuspect
+	}
 	for !n.discards.backlogged(k) {
-		seq, ok := n.q.Expired(k.now)
+		seq, ok := expired(k.now)
 		if !ok {
 			return
 		}

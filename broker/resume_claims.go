@@ -186,7 +186,9 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 		if mark.Seq != 0 {
 			break
 		}
-		l.consumer.ClaimGroup(mark.Group, mark.Arrived())
+		if !l.leaving {
+			l.consumer.ClaimGroup(mark.Group, mark.Arrived())
+		}
 		claims = rest
 	}
 	l.claims = claims
@@ -211,7 +213,9 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	ok, consumed := false, mark.Stamp&queuelink.Consumed != 0
 	returns := l.leaving && !consumed && mark.Stamp&queuelink.Enlisted == 0
 	if !returns || l.binding.awaited { // otherwise later messages would overtake it
-		m, ok = l.consumer.Claim(queue.Claim{Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed})
+		m, ok = l.consumer.Claim(queue.Claim{
+			Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed, Leaving: l.leaving,
+		})
 	}
 	mark.Stamp |= queuelink.Claimed
 	l.s.c.markDirty(k)

@@ -15,10 +15,24 @@ func (c *Consumer) activate() bool {
 	if c.Standby() {
 		return false
 	}
-	if !c.Browse {
-		c.queue.setActive(c, rank{})
+	if q := c.queue; !c.Browse {
+		succeeds := q.active != c
+		if q.setActive(c, rank{}); succeeds && q.groups != nil {
+			q.inheritGroups(c)
+		}
 	}
 	return true
+}
+
+// inheritGroups gives the new active consumer the groups whose unsettled messages are still being dequeued. It would otherwise skip those
+// groups, and so get the queue's messages out of order.
+func (q *Queue) inheritGroups(c *Consumer) {
+	for _, g := range q.groups.byID {
+		if g.owner == nil && g.unsettled > 0 {
+			q.own(c, g)
+			q.reopen(g)
+		}
+	}
 }
 
 // setActive makes c the active consumer. The others lose their message groups.

@@ -28,11 +28,12 @@ type Claim struct {
 	Group    uint64 // see [Queue.GroupOf]
 	Suspect  uint8  // as it was at that delivery
 	Consumed bool   // the consumer has processed it, and is about to remove it
+	Leaving  bool   // the consumer will take no other message, and so needs neither the group nor the role
 }
 
 // A rank orders the claims to one group, or to the active role. A consumer does not learn that it has lost those, so several may claim
-// them, and the one that has had the latest message wins. The zero value is for an owner that no claim displaces, because it has had a
-// message in turn.
+// them, and the one that has had the latest message wins. The zero value is final: no claim displaces an owner once Next has given it a
+// message of the group, or has been called for it as the active consumer.
 type rank struct {
 	seq     Seq   // of the latest message that was claimed, or 0
 	arrived int64 // of the latest message, if none was claimed; at least 1
@@ -45,9 +46,8 @@ func (r rank) yieldsTo(other rank) bool {
 	return !r.isFinal() && (r.seq < other.seq || (r.seq == other.seq && r.arrived < other.arrived))
 }
 
-// Claim acquires a message for c out of turn. It fails if the message is not available, or if another consumer has had a message of its
-// group, or as the active consumer, in turn: that one would miss it in its order. The group and the role go to the claim of the highest
-// [rank].
+// Claim acquires a message for c out of turn. It fails if the message is not available, or if another consumer has its group or the
+// active role with a final [rank], and would miss it in its order. Otherwise those go to the claim of the highest rank.
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -59,11 +59,11 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	}
 	g := c.claimedGroup(b, i, claim)
 	hasRival := (q.active != nil && q.active != c && q.active.roleRank.isFinal()) || (g != nil && g.owner != nil && g.owner != c && g.rank.isFinal())
-	switch {
-	case !hasRival:
-		c.contest(g, rank{seq: s})
-	case !claim.Consumed:
+	if hasRival && !claim.Consumed {
 		return Message{}, false
+	}
+	if !hasRival && !claim.Leaving {
+		c.contest(g, rank{seq: s})
 	}
 	if g != nil && !hasRival {
 		q.countUnsettled(g, s)

@@ -147,9 +147,12 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 	return 0, false
 }
 
+// sparedFor keeps each search from visiting the expired messages that are spared again, in milliseconds.
+const sparedFor = 100
+
 // findExpired returns an available message that has expired. If there is none, it makes soonest exact again, since removing a
 // message does not update it.
-func (b *block) findExpired(now int64) (Seq, bool) {
+func (b *block) findExpired(now int64, sparesSuspects bool) (Seq, bool) {
 	if b.soonest > now {
 		return 0, false
 	}
@@ -157,11 +160,15 @@ func (b *block) findExpired(now int64) (Seq, bool) {
 	for there := b.has[anyState]; there != 0; there &= there - 1 {
 		slot := bits.TrailingZeros64(there)
 		if b.shift > 0 {
-			if s, ok := b.children[slot].findExpired(now); ok {
+			if s, ok := b.children[slot].findExpired(now, sparesSuspects); ok {
 				return s, true
 			}
 			soonest = min(soonest, b.children[slot].soonest)
 		} else if e := &b.entries[b.entryIndex(slot)]; e.available() && e.expires != 0 {
+			if e.expires <= now && sparesSuspects && e.suspect() > 0 {
+				soonest = min(soonest, now+sparedFor)
+				continue
+			}
 			if e.expires <= now {
 				return b.first + Seq(slot), true
 			}

@@ -324,7 +324,16 @@ func (q *Queue) Expired(now int64) (Seq, bool) {
 	if q.index.root == nil || q.gone {
 		return 0, false
 	}
-	return q.index.root.findExpired(now)
+	return q.index.root.findExpired(now, false)
+}
+
+// ExpiredUnlessSuspect is [Queue.Expired] for the messages that are not suspect. A suspect one that it passes over is hidden from both for
+// a tenth of a second.
+func (q *Queue) ExpiredUnlessSuspect(now int64) (Seq, bool) {
+	if q.index.root == nil || q.gone {
+		return 0, false
+	}
+	return q.index.root.findExpired(now, true)
 }
 
 // NextExpiry returns when to call Expired next, in Unix milliseconds: no available message expires earlier. It returns 0 if none of

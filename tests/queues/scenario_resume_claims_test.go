@@ -2,8 +2,11 @@ package queues
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // This file has claims that compete with another consumer's, or with a rule of the queue.
@@ -84,6 +87,72 @@ func TestStaleClaimOfAMessageDisplacesNoConsumer(t *testing.T) {
 	}
 }
 
+// QUEUE 9.4: the former owner has processed more of the group than its successor, and has closed while it was cut off.
+func TestClosedConsumerDisplacesNoOwner(t *testing.T) {
+	t.Parallel()
+	for name, single := range map[string]bool{"group": false, "active-role": true} {
+		simulated(t, name, func(t *simulation) {
+			host, first, second := startHostAndTwoNeighbours(t, section("queue", attributes{"name": "q", "singleActiveConsumer": single}))
+			former, owner := first.connect(t).receiver("q"), second.connect(t).receiver("q")
+			second.connect(t).sender(named, "q").put(grouped("a0", "a1", "a2")...)
+			former.grant(2)
+			held := former.expect("a0", "a1")
+			heal := t.cutOff(first)
+			accept(held...)
+			former.detach()
+			owner.fetch("a0") // stays unsettled, as in a batch
+			host.process.Terminate(t)
+			start(host)
+			host.agent(t).await("queue", "q", attributes{"unsettled": 1})
+			heal()
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 2})
+			owner.fetch("a2")
+		})
+	}
+}
+
+// QUEUE 9.4: the former owner has had a later message than its successor, but its claims were refused when it returned.
+func TestRefusedClaimEndsThatOfItsGroup(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, first, second := startHostAndTwoNeighbours(t, queueSection("q"))
+		former, owner := first.connect(t).receiver("q"), second.connect(t).receiver("q")
+		second.connect(t).sender(named, "q").put(grouped("a0")...)
+		second.connect(t).sender(named, "q").put(grouped("a1")...)
+		former.grant(2)
+		former.expect("a0", "a1")
+		heal := t.cutOff(first)
+		accept(owner.fetch("a0"))
+		heal()
+		first.awaitOnline(host)
+		former.expectOnly()
+
+		host.process.Terminate(t)
+		start(host)
+		host.agent(t).await("queue", "q", attributes{"consumerCount": 2})
+		time.Sleep(time.Second) // for the claims
+		former.expectOnly()
+		owner.expectOnly("a1")
+	})
+}
+
+// The standby consumer takes over while the removal of a0 is being stored.
+func TestNextActiveConsumerGetsGroupsInOrder(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = 5 * time.Millisecond
+		_, access := startHostAndAccess(t, nil, section("queue", attributes{"name": "single", "singleActiveConsumer": true}))
+		access.connect(t).sender(named, "single").put(grouped("a0", "a1", "b2")...)
+		active, standby := access.connect(t).receiver("single"), access.connect(t).receiver("single")
+		held := active.fetch("a0")
+		standby.grant(10)
+		time.Sleep(time.Second) // for the credit
+		accept(held)
+		active.detach()
+		standby.expect("a1", "b2")
+	})
+}
+
 // QUEUE 9.4: the setting comes with the restart.
 func TestConsumersKeepTheirMessagesWhenOnlyOneMayBeActive(t *testing.T) {
 	t.Parallel()
@@ -121,7 +190,7 @@ func TestRefusedMessageStaysOutOfItsGroup(t *testing.T) {
 	})
 }
 
-// QUEUE 9.4: a message does not expire while a consumer has it.
+// QUEUE 9.2: a message does not expire while a consumer has it.
 func TestHeldMessageDoesNotExpireInAnOutage(t *testing.T) {
 	t.Parallel()
 	work := section("queue", attributes{"name": "work", "defaultTtl": 5000, "expiryAddress": "q"})
@@ -136,4 +205,27 @@ func TestHeldMessageDoesNotExpireInAnOutage(t *testing.T) {
 		accept(expired.fetch("after"), held)
 		expired.expectOnly()
 	})
+}
+
+// QUEUE 9.2: the messages expire during a restart, and the consumer that has one is the last to return.
+func TestDeferredExpiryIsNotSeen(t *testing.T) {
+	t.Parallel()
+	for limit, settings := range map[string]attributes{"maxCount": {"maxCount": 3, "flowStopCount": 0}, "maxSize": {"maxSize": 3500, "flowStopSize": 0}} {
+		simulated(t, limit, func(t *simulation) {
+			t.diskLatency = 5 * time.Millisecond
+			settings["name"], settings["defaultTtl"] = "q", 3000
+			host, first, second := startHostAndTwoNeighbours(t, section("queue", settings))
+			producer, m := second.connect(t).sender(anonymous, "q"), durable(strings.Repeat("x", 1000))
+			producer.put(m, m, m)
+			first.connect(t).receiver("q").fetch(m.Body.(string))
+			host.process.Terminate(t)
+			t.Cleanup(t.cutOff(first))
+			time.Sleep(5 * time.Second)
+			fresh := strings.Repeat("y", 1000)
+			sent := producer.send(durable(fresh))
+			start(host)
+			sent.expectOutcome(amqp.CodeAccepted)
+			second.connect(t).receiver("q", browsing).expectOnly(fresh)
+		})
+	}
 }
