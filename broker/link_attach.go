@@ -201,7 +201,10 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	client := s.c.topicClient(k, a)
 	if forClient {
 		asker, _ := queuelink.ParseBinding(a.Properties)
-		k.markAsLeaving(asker.Follows)
+		if queuelink.IsDurable(a.Source) && k.isOvertaken(asker) {
+			return queuelink.ErrOvertaken
+		}
+		k.markAsLeaving(asker)
 		k.endFormerSubscriber(asker, k.findDurable(client, a.Source), from.Queue)
 	}
 	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {

@@ -87,11 +87,11 @@ func (k *core) endFormerSubscriber(asker queuelink.Binding, n *node, topic strin
 	}
 }
 
-// markAsLeaving notes that the consumers of some bindings have closed their links, although their detaches have not arrived. Such a link
+// markAsLeaving notes that the consumers which asker follows have closed their links, although their detaches have not arrived. Such a link
 // gets no more messages, and does not keep its subscription in use.
-func (k *core) markAsLeaving(ids []string) {
-	for _, id := range ids {
-		if b := k.bindings[id]; b != nil {
+func (k *core) markAsLeaving(asker queuelink.Binding) {
+	for _, id := range asker.Follows {
+		if b := k.bindings[id]; b != nil && b.router == (routerProcess{asker.Router, asker.Process}) {
 			if l, _ := b.link.(*outLink); l != nil {
 				l.leaving = true
 			}

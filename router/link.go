@@ -57,6 +57,7 @@ type inLink struct {
 	addr          atomic.Pointer[addressEntry]   // nil = anonymous, set by the core before any credit
 	lastQueuedOn  atomic.Pointer[budget.Account] // the account that last queued a message of this link while memory was scarce
 	anonymous     bool
+	prefersWhole  bool          // it feeds a queue's consumer; see keepsBuffering
 	keepsTags     bool          // part of a path to a queue that can be resumed, on which delivery tags identify the messages
 	toQueues      bool          // a client's anonymous link, whose messages may be addressed to queues
 	fromRouter    bool          // carries another router's traffic for many addresses; credit is returned on receipt (RT E46)

@@ -105,7 +105,7 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 		}
 		return
 	}
-	if len(p.buf) < streamThreshold && len(p.buf) < 2*p.parsedLen {
+	if (len(p.buf) < streamThreshold && len(p.buf) < 2*p.parsedLen) || c.keepsBuffering(in, p, len(payload)) {
 		return
 	}
 	p.parsedLen = len(p.buf)
@@ -137,6 +137,17 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	c.routePartial(p, m)
 	c.b.run()
 	c.freePartial(p)
+}
+
+// keepsBuffering reports whether a message to a queue's consumer waits for its next frame, for which it reserves n bytes. A stream would
+// be aborted if the broker link were lost, which some libraries do not survive. The buffer leaves half of the memory to the
+// messages that cannot be streamed.
+func (c *connReader) keepsBuffering(in *inLink, p *partialDelivery, n int) bool {
+	if !in.prefersWhole || len(p.buf) < streamThreshold || len(p.buf)+n <= cap(p.buf) {
+		return in.prefersWhole
+	}
+	growth := cap(p.buf)
+	return int64(c.partialBytes+growth) <= c.r.incompleteLimit()/2 && c.r.budget.HalfFree(growth) && c.growBuffer(in, p, n, true)
 }
 
 // startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it

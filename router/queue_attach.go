@@ -46,7 +46,9 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 
 // nameBinding returns the link property for a binding of this process.
 func (r *core) nameBinding(id string) *queuelink.Binding {
-	return &queuelink.Binding{LinkID: queuelink.LinkID{Binding: id}, Router: r.opts.ID, Process: uint64(r.start.UnixNano())}
+	return &queuelink.Binding{
+		LinkID: queuelink.LinkID{Binding: id}, Router: r.opts.ID, Process: uint64(r.start.UnixNano()), Abandoned: r.queues.abandoned,
+	}
 }
 
 // plainAttach returns the attach frame for a sender to host that creates nothing.

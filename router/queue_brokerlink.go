@@ -107,7 +107,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
-			link.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
+			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
 		} else if b.kept != nil {
 			link.out.onLoss = returnOnLoss
 		}
@@ -383,6 +383,9 @@ func (x *brokerLink) detach() {
 	}
 	x.ended = true
 	r, l := x.binding.r, x.link
+	if b := x.binding; !x.up && b.Kind != bindstate.Relay && b.isDurableSubscriber() {
+		r.queues.noteFailedAttach(cmp.Or(x.failure, errLinkLost))
+	}
 	if x.inlet != nil {
 		x.inlet.close()
 	}

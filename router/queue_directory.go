@@ -49,9 +49,10 @@ type queueDirectory struct {
 	changedAt map[queuelink.Host]int64    // when hosts went offline or came online, on the router's clock
 	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
 
-	creators creatorWait
-	draining bool                                 // the router and its brokers are about to stop
-	closing  map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	creators  creatorWait
+	draining  bool                                 // the router and its brokers are about to stop
+	abandoned uint64                               // see queuelink.Binding.Abandoned
+	closing   map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}

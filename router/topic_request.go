@@ -23,6 +23,7 @@ type brokerRequest struct {
 	host     queuelink.Host
 	topic    string
 	attach   amqp.Attach
+	binding  string // the id that it states; "" = none
 	link     *Link
 	timeout  *Timer
 	backoff  time.Duration
@@ -157,16 +158,14 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	}
 	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
-		at, named := queuelink.Address{Host: host, Queue: topic}, r.nameBinding(RandomName())
-		source.Address, named.Follows = amqp.Some(at.String()), r.queues.closingAt(at)
+		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
 		} else if b := client.binding; b != nil && b.Kind == bindstate.Resumer { // it has no request yet
 			markAsInspection(source)
 		}
-		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience}
-		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
-			Properties: named.AddTo(asker.Properties(client.conn.quotaUser()))}
+		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience, binding: RandomName()}
+		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {
@@ -202,6 +201,11 @@ func (x *brokerRequest) send() {
 		x.done(nil, errNoRoute)
 		return
 	}
+	if x.binding != "" {
+		named := x.r.nameBinding(x.binding)
+		named.Follows = x.r.queues.closingAt(queuelink.Address{Host: x.host, Queue: x.topic})
+		x.attach.Properties = named.AddTo(x.attach.Properties)
+	}
 	link, err := x.r.attachToBroker(to, x.near, &x.attach, x)
 	if err != nil {
 		x.done(nil, err)
@@ -228,16 +232,24 @@ func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or
 func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
-// instead, with a delay that doubles up to x.patience.
+// instead, with a delay that doubles up to x.patience. So it does if the request was overtaken.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	delete(x.r.queues.requests, x)
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
 	x.r.releaseSession(x.link.sess)
-	if err != nil && queuelink.IsInUse(err) && x.backoff < x.patience {
+	x.r.queues.noteFailedAttach(err)
+	if err != nil && (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.patience {
 		x.backoff = nextBackoff(x.backoff)
 		x.r.after(x.backoff, x.send)
 		return
 	}
 	x.done(found, err)
+}
+
+// noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
+func (d *queueDirectory) noteFailedAttach(err *amqp.Error) {
+	if queuelink.IsLoss(err) || (isOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
+		d.abandoned++
+	}
 }

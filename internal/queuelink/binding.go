@@ -35,6 +35,7 @@ type Binding struct {
 	Generation uint64 // counts the losses; a link replaces those of lower generations
 	Router     string // the id of the client's router
 	Process    uint64 // differs for each start of that router
+	Abandoned  uint64 // how many attaches for durable subscriptions that process had given up without an answer
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another host
@@ -54,7 +55,7 @@ const (
 
 // AddTo returns link properties with the binding added, in place of any other.
 func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
-	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Lapsed}
+	fields := amqp.List{b.Binding, b.Serial, b.Generation, b.Router, b.Process, b.Claims, b.Leaving, b.Moved, b.Lapsed, b.Abandoned}
 	for _, id := range b.Follows {
 		fields = append(fields, id)
 	}
@@ -85,7 +86,8 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
 	b.Router, b.Process = field[string](f, 3), field[uint64](f, 4)
 	b.Claims, b.Leaving, b.Moved, b.Lapsed = field[bool](f, 5), field[bool](f, 6), field[bool](f, 7), field[bool](f, 8)
-	for i := 9; i < min(len(f), 9+MaxFollowed); i++ {
+	b.Abandoned = field[uint64](f, 9)
+	for i := 10; i < min(len(f), 10+MaxFollowed); i++ {
 		if id := field[string](f, i); len(id) <= maxBindingText {
 			b.Follows = append(b.Follows, id)
 		}

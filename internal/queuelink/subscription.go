@@ -74,6 +74,14 @@ func IsInUse(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondResourceLocked || (e.Condition == Unavailable && strings.HasSuffix(e.Description, consumerExpected))
 }
 
+// ErrOvertaken refuses an attach whose [Binding.Abandoned] is out of date. Its text is part of the protocol (QUEUE 9.2).
+var ErrOvertaken = &amqp.Error{Condition: Unavailable, Description: "a later request of the same router has overtaken this one"}
+
+// IsOvertaken reports whether a peer has sent [ErrOvertaken].
+func IsOvertaken(e *amqp.Error) bool {
+	return e.Condition == ErrOvertaken.Condition && e.Description == ErrOvertaken.Description
+}
+
 const propertyTopicClient amqp.Symbol = "qd.topic-client"
 
 // Properties returns the properties of a broker link's attach. They include those of [UserProperties].

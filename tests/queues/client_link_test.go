@@ -2,6 +2,7 @@ package queues
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -191,7 +192,7 @@ func (l *link) handleTransfer(t *amqp.Transfer, payload []byte) (err error) {
 	d.peerSettled = d.peerSettled || t.Settled.V
 	switch {
 	case t.Aborted:
-		l.partial = nil
+		return errors.New("the router has aborted a delivery, which Qpid JMS and rhea do not survive")
 	case !t.More:
 		d.arrived = time.Now()
 		l.partial, l.inbox = nil, append(l.inbox, d)

@@ -1,9 +1,14 @@
 package queues
 
 import (
+	"bytes"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"qdrouter/internal/queuelink"
+	"qdrouter/tests/internal/simnet"
 )
 
 // QUEUE 9.2: after a restart, another client reaches the broker before the router of the subscription's consumer does.
@@ -110,4 +115,48 @@ func TestAbsentSubscriberOutlastsExpiryAndReplacement(t *testing.T) {
 		}
 		holder.fetch("kept")
 	})
+}
+
+// QUEUE 9.2: a router on the path falls silent with a request, and passes it on when the client has subscribed again over another path.
+func TestLateRequestLeavesASubscriptionAlone(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"unsubscribe", "subscribe"} {
+		simulated(t, name, func(t *simulation) {
+			var silence atomic.Pointer[func()]
+			t.network.Observe(func(written []byte) {
+				isRequest := bytes.Contains(written, []byte("qd.binding")) && !bytes.Contains(written, []byte(queuelink.Find))
+				if f := silence.Load(); f != nil && isRequest && silence.CompareAndSwap(f, nil) {
+					(*f)()
+				}
+			})
+			host, access := interior(t, "A", storeSection(t), queueSection("q"), topicSection("news")), interior(t, "X")
+			transit, startSpare := startTwoPaths(t, access, host)
+			s := dialAs(t, access.clients, "app").session()
+			s.receiver("news", durableSubscriber("d")).suspend()
+			startSpare()
+			heals := make(chan func(), 1)
+			block := func() { heals <- t.network.Block(simnet.Around(transit.id)) }
+			if name == "subscribe" {
+				silence.Store(&block)
+				first := s.receiver("news", durableSubscriber("d"))
+				first.expectAttached()
+				first.suspend()
+			} else {
+				first := s.findSubscription("d")
+				first.expectAttached()
+				block()
+				first.detach() // It fails.
+			}
+			s.unsubscribe("d")
+			options := []linkOption{durableSubscriber("d"), withSelector("n >= 0")}
+			second := s.receiver("news", options...)
+			second.expectAttached()
+			second.suspend()
+			host.connect(t).sender(named, "news").put(number(0))
+			time.Sleep(200 * time.Millisecond) // for the detach
+			(<-heals)()
+			time.Sleep(5 * time.Second)
+			s.receiver("news", options...).fetch("0")
+		})
+	}
 }
