@@ -237,9 +237,12 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		}
 		f.Unknown += uint64(r.to-r.seq) + 1 - found
 	case kindChange:
-		if s, ok := q.From(r.seq); ok && s == r.seq {
-			op := queue.Op{Kind: queue.Redeliver, Queue: q.ID, Seq: s, Annotations: r.annotations}
+		if m, ok := q.Get(r.seq); ok {
+			op := queue.Op{Kind: queue.Redeliver, Queue: q.ID, Seq: r.seq, Annotations: r.annotations}
 			op.DeliveryCount, op.Suspect = queue.SplitCounts(r.counts)
+			if q.Definition.Role != queue.Copy { // it was promoted, and may have had failed deliveries of its own
+				op.DeliveryCount = max(op.DeliveryCount, m.DeliveryCount)
+			}
 			ops = append(ops, op)
 		}
 	case kindDelete:

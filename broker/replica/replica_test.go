@@ -343,6 +343,24 @@ func TestMessageWaitsUntilItsSequenceNumberIsFree(t *testing.T) {
 	}
 }
 
+// The former site returns after a forced promotion, and sends its last changes.
+func TestLateChangeLowersNoDeliveryCount(t *testing.T) {
+	here, there := &site{T: t, origin: "here"}, &site{T: t}
+	q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
+	here.put(q, 1)
+	f.mustFollow(there, here, 0)
+	promoted := there.state.Queue("q")
+	there.commit(promoted.SetRole(nil, queue.Live))
+	failed, _ := promoted.Modify(nil, 1, true, nil)
+	there.commit(failed)
+	q.Acquire(1)
+	here.commit(q.RecordSuspects(nil))
+	f.mustFollow(there, here, 0)
+	if m, _ := promoted.Get(1); m.DeliveryCount != 1 || m.Suspect != 1 {
+		t.Errorf("the message has %d failed deliveries and the suspect count %d, want 1 and 1", m.DeliveryCount, m.Suspect)
+	}
+}
+
 // Events are lost repeatedly before a sync has finished.
 func TestGapsWithinASync(t *testing.T) {
 	for _, events := range []queue.Events{queue.Enqueues, queue.AllEvents} {
