@@ -73,6 +73,11 @@ func (p *plainQueue) activate(c *plainConsumer) bool {
 	}
 	p.active = c
 	maps.DeleteFunc(p.owners, func(_ uint64, owner *plainConsumer) bool { return owner != c })
+	for _, m := range p.messages {
+		if g := m.group(); g != 0 && m.holder != nil {
+			p.owners[g] = c
+		}
+	}
 	return true
 }
 
