@@ -58,11 +58,12 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 	return true
 }
 
-// dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and load. It reports no outcome.
+// dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and load. It reports no outcome. A
+// delivery to a presettling consumer that has begun stays, because nothing else can follow its first frames.
 func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
 	out := st.out
 	it := out.queue.find(uint32(st.id))
-	if it == nil || it.copy != st {
+	if it == nil || it.copy != st || it.started {
 		return
 	}
 	if s := it.stream; s != nil {

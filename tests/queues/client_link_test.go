@@ -27,10 +27,11 @@ type link struct {
 	limit         uint32 // the delivery-count at which the credit is used up
 
 	// Receivers only.
-	revoked    bool        // credit was lowered, so transfers may cross the flow
-	autoAccept bool        // the reader accepts each delivery
-	partial    *delivery   // incomplete delivery
-	inbox      []*delivery // complete deliveries that the test has not taken yet
+	revoked        bool        // credit was lowered, so transfers may cross the flow
+	autoAccept     bool        // the reader accepts each delivery
+	survivesAborts bool        // as Proton does
+	partial        *delivery   // incomplete delivery
+	inbox          []*delivery // complete deliveries that the test has not taken yet
 }
 
 // A delivery is a message that the test client sent or received.
@@ -191,6 +192,8 @@ func (l *link) handleTransfer(t *amqp.Transfer, payload []byte) (err error) {
 	d.payload = append(d.payload, payload...)
 	d.peerSettled = d.peerSettled || t.Settled.V
 	switch {
+	case t.Aborted && l.survivesAborts:
+		l.partial = nil
 	case t.Aborted:
 		return errors.New("the router has aborted a delivery, which Qpid JMS and rhea do not survive")
 	case !t.More:

@@ -143,19 +143,22 @@ func TestBacklogIsSentWithinMessageMemory(t *testing.T) {
 func TestInterruptedMessageIsDeliveredAgain(t *testing.T) {
 	t.Parallel()
 	for name, mode := range map[string]uint8{"unsettled": amqp.SndSettleModeUnsettled, "presettled": amqp.SndSettleModeSettled} {
-		simulated(t, name, func(t *simulation) {
-			host, access := startHostAndAccess(t, nil)
-			body := largeBody(4 << 20)
-			host.connect(t).sender(named, "q").put(durable(body))
-			r := access.connect(t).receiver("q", withSenderSettleMode(mode))
-			t.network.Delay(simnet.Between("A", "X"), 20*time.Millisecond)
-			r.grant(5)
-			r.await("a part of the message", func() bool { return r.partial != nil })
-			t.network.Reset(simnet.Between("A", "X"))
-			time.Sleep(25 * time.Second)
-			if got := r.unread(); len(got) != 1 || got[0].body() != body {
-				t.Fatalf("the consumer got %d messages, want the whole one", len(got))
-			}
-		})
+		for delivery, settings := range map[string]attributes{"whole": nil, "streamed": {"messageMemory": "16M"}} {
+			simulated(t, name+"/"+delivery, func(t *simulation) {
+				host, access := startHostAndAccess(t, settings)
+				body := largeBody(4 << 20)
+				host.connect(t).sender(named, "q").put(durable(body))
+				r := access.connect(t).receiver("q", withSenderSettleMode(mode))
+				r.conn.do(func() { r.survivesAborts = settings != nil })
+				t.network.Delay(simnet.Between("A", "X"), 20*time.Millisecond)
+				r.grant(5)
+				r.await("a part of the message", func() bool { return r.partial != nil })
+				t.network.Reset(simnet.Between("A", "X"))
+				time.Sleep(25 * time.Second)
+				if got := r.unread(); len(got) != 1 || got[0].body() != body {
+					t.Fatalf("the consumer got %d messages, want the whole one", len(got))
+				}
+			})
+		}
 	}
 }
