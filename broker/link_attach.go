@@ -201,7 +201,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	client := s.c.topicClient(k, a)
 	if forClient {
 		asker, _ := queuelink.ParseBinding(a.Properties)
-		if queuelink.IsDurable(a.Source) && k.isOvertaken(asker) {
+		if queuelink.IsDurable(a.Source) && !k.passFence(asker) {
 			return queuelink.ErrOvertaken
 		}
 		k.markAsLeaving(asker)

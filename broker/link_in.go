@@ -211,7 +211,9 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 		if n.log != nil {
 			refusal = l.handleBridgeRequest(k, n, id, t.Settled.V, tx != nil || unknown != nil, payload)
 		} else if unknown != nil && !l.bypassesTransaction(n, state) {
-			refusal = unknown
+			if !l.dropIfRolledBack(k, n, id, t.Settled.V, state) {
+				refusal = unknown
+			}
 		} else if tx != nil {
 			refusal = l.sendInTxn(k, n, id, t.Settled.V, tx, payload, own)
 		} else {

@@ -66,7 +66,7 @@ type resumption struct {
 	waiting      map[*binding]struct{} // absent, or awaited
 	byRouter     map[routerAtNode]*routerConsumers
 	bursts       map[routerProcess]returnBurst
-	fences       map[routerProcess]attachFence
+	fences       map[string]attachFence // by router
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  senderList
 	endedSenders senderList         // see maxEndedSenders
@@ -77,7 +77,7 @@ type resumption struct {
 
 func (r *resumption) init() {
 	r.ledger.filling, r.promoted = map[entryKind]*ledgerPage{}, map[*node]*binding{}
-	r.bursts, r.fences = map[routerProcess]returnBurst{}, map[routerProcess]attachFence{}
+	r.bursts, r.fences = map[routerProcess]returnBurst{}, map[string]attachFence{}
 	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }

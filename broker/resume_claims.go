@@ -200,7 +200,7 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 }
 
 // answerClaim sends a delivery without content for the next claim. It is unsettled if the consumer has the message again, and settled
-// if the message is gone or another consumer has it.
+// if the message is gone or another consumer has it. A settled one names the group only if another consumer has that.
 func (l *outLink) answerClaim(k *core) deliverResult {
 	if len(l.claims) == 0 {
 		return deliverNoMessage
@@ -216,6 +216,9 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 		m, ok = l.consumer.Claim(queue.Claim{
 			Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed, Leaving: l.leaving,
 		})
+	}
+	if !ok && !l.consumer.HasLostGroup(mark.Group) {
+		mark.Group = 0
 	}
 	mark.Stamp |= queuelink.Claimed
 	l.s.c.markDirty(k)

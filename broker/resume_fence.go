@@ -6,11 +6,12 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An attach that a router has given up on a silent path may still arrive. One for a durable subscription could then end or replace what
-// the client has made since, so the broker refuses it (QUEUE 9.2).
+// An attach that a router has abandoned on a silent path may still arrive. One for a durable subscription could then end or replace what
+// the client has created since, so the broker refuses it (QUEUE 9.2).
 
-// An attachFence is the highest queuelink.Binding.Abandoned that a router's process has stated.
+// An attachFence is the highest queuelink.Binding.Abandoned that a router's latest process has stated.
 type attachFence struct {
+	process   uint64
 	abandoned uint64
 	keepUntil int64 // in ticks
 }
@@ -20,15 +21,17 @@ const (
 	maxFences     = 10_000
 )
 
-// isOvertaken reports whether the router had sent an attach before it gave one up, and before another that has arrived already.
-func (k *core) isOvertaken(asker queuelink.Binding) bool {
+// passFence reports whether an attach is not behind its router's fence, and raises that to the attach's count.
+func (k *core) passFence(asker queuelink.Binding) bool {
 	if asker.Binding == "" {
-		return false
+		return true
 	}
-	from := routerProcess{asker.Router, asker.Process}
-	fence, known := k.fences[from]
+	fence, known := k.fences[asker.Router]
+	if fence.process != asker.Process {
+		fence = attachFence{}
+	}
 	if asker.Abandoned > fence.abandoned && (known || len(k.fences) < maxFences) {
-		k.fences[from] = attachFence{asker.Abandoned, k.ticks + ticksIn(fenceLifetime)}
+		k.fences[asker.Router] = attachFence{asker.Process, asker.Abandoned, k.ticks + ticksIn(fenceLifetime)}
 	}
-	return asker.Abandoned < fence.abandoned
+	return asker.Abandoned >= fence.abandoned
 }

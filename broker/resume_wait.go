@@ -35,7 +35,7 @@ func (b *binding) isOverdue(k *core) bool {
 // expireBindings ends the waits whose time is over.
 func (k *core) expireBindings() {
 	maps.DeleteFunc(k.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
-	maps.DeleteFunc(k.fences, func(_ routerProcess, f attachFence) bool { return k.ticks >= f.keepUntil })
+	maps.DeleteFunc(k.fences, func(_ string, f attachFence) bool { return k.ticks >= f.keepUntil })
 	ended := 0
 	for b := range k.waiting {
 		switch {

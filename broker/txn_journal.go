@@ -52,7 +52,7 @@ func (k *core) saveJournal() {
 	k.appendToRecord(savedJournalName, content)
 }
 
-// recoverJournal undoes saveJournal. It deletes the record, which would otherwise deny later commits after a crash.
+// recoverJournal undoes saveJournal. It deletes the record, which would otherwise report later commits as rolled back after a crash.
 func (k *core) recoverJournal() error {
 	defer k.deleteRecord(savedJournalName)
 	return k.readRecord(savedJournalName, func(_ queue.Seq, content []byte) {

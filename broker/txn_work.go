@@ -65,12 +65,27 @@ func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *tx
 			return err
 		}
 	}
+	l.acceptInTxn(k, n, id, settled, t.id)
+	return nil
+}
+
+func (l *inLink) acceptInTxn(k *core, n *node, id amqp.Serial, settled bool, txnID string) {
 	a := pendingAccept{l: l, n: n, first: id, last: id}
 	if !settled {
-		a.state = queuelink.State(t.id, amqp.StateAccepted)
+		a.state = queuelink.State(txnID, amqp.StateAccepted)
 	}
 	a.sendOrWithhold(k)
-	return nil
+}
+
+// dropIfRolledBack accepts and drops a message of a router's transaction that has rolled back, and reports whether it does. The rollback
+// may have taken a shorter path.
+func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool, state amqp.Raw) bool {
+	txnID, _ := queuelink.ParseState(state)
+	if !l.s.c.uplink || !k.clients.wasAborted(txnID) {
+		return false
+	}
+	l.acceptInTxn(k, n, id, settled, txnID)
+	return true
 }
 
 // addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify payload.

@@ -30,6 +30,7 @@ type partialDelivery struct {
 	failure   routingFailure // set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
 	charged   int            // bytes charged to the connection's account
+	isLarge   bool           // keepsBuffering has made buf, which does not count in connReader.partialBytes
 	parsedLen int            // length of buf at the last attempt to parse the sections
 	size      int            // bytes received so far
 
@@ -139,15 +140,22 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	c.freePartial(p)
 }
 
-// keepsBuffering reports whether a message to a queue's consumer waits for its next frame, for which it reserves n bytes. A stream would
-// be aborted if the broker link were lost, which some libraries do not survive. The buffer leaves half of the memory to the
-// messages that cannot be streamed.
+// keepsBuffering reports whether a message to a queue's consumer waits for its next frame, of about n bytes, and enlarges its buffer if
+// necessary. A stream would be aborted if the broker link were lost, which some libraries do not survive. The buffer must leave half of the
+// router's memory to messages that cannot be streamed.
 func (c *connReader) keepsBuffering(in *inLink, p *partialDelivery, n int) bool {
 	if !in.prefersWhole || len(p.buf) < streamThreshold || len(p.buf)+n <= cap(p.buf) {
 		return in.prefersWhole
 	}
-	growth := cap(p.buf)
-	return int64(c.partialBytes+growth) <= c.r.incompleteLimit()/2 && c.r.budget.HalfFree(growth) && c.growBuffer(in, p, n, true)
+	size := len(p.buf) + max(len(p.buf)/2, n)
+	if int64(size) > c.r.incompleteLimit() || !c.r.budget.HalfFree(size-p.charged) {
+		return false
+	}
+	buf := appendPieces(make([]byte, 0, size), p.buf)
+	c.freePartial(p)
+	p.buf, p.isLarge = buf, true
+	c.chargeBuffer(p)
+	return true
 }
 
 // startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it

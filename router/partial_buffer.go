@@ -130,7 +130,11 @@ func appendPieces(b, p []byte) []byte {
 
 // chargeBuffer updates the peer's charge to the current capacity of p's buffer.
 func (c *connReader) chargeBuffer(p *partialDelivery) {
-	c.chargePartialBytes(cap(p.buf) - p.charged)
+	if n := cap(p.buf) - p.charged; p.isLarge {
+		c.account.Charge(n)
+	} else {
+		c.chargePartialBytes(n)
+	}
 	p.charged = cap(p.buf)
 }
 
@@ -170,7 +174,7 @@ func (c *connReader) moveToMessage(p *partialDelivery, m *message) {
 		c.b.retained = append(c.b.retained, retainedBuffer{p.pooled, p.charged})
 	default:
 		m.owned = true
-		c.chargePartialBytes(-p.charged)
+		c.freePartial(p)
 	}
 	*p = partialDelivery{}
 	c.sparePartial = p

@@ -140,12 +140,10 @@ func (k *claimLink) complete() {
 	missing := 0
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
 		for _, c := range x.claimed {
-			if c.answer != nil {
+			if c.answer == nil {
+				missing += s.dropClaim(x.out, c, work)
+			} else {
 				s.resumeClaim(x, c, work)
-				continue
-			}
-			if missing += s.dropClaim(x.out, c, work); c.isOpen { // another consumer has had the group since
-				delete(x.groups, c.mark.Group)
 			}
 		}
 		x.claimed, x.answered = nil, 0

@@ -17,6 +17,7 @@ type directEnd struct {
 	entry     *addressEntry // of a client's link
 
 	consumer  bool // the link delivers from a queue towards a client
+	browses   bool // its consumer would not get a released message again
 	relay     bool // the client is at another router
 	anonymous bool // the messages come from an anonymous sender, which gets its credit from the router
 
@@ -281,7 +282,7 @@ func (x *brokerLink) countDelivery(b *batch) {
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
 // or 0 for none.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if !out.direct.consumer || out.noCreditSince == 0 {
+	if !out.direct.consumer || out.direct.browses || out.noCreditSince == 0 {
 		return 0
 	}
 	if due := out.noCreditSince + stallAfter; now < due {

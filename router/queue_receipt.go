@@ -98,6 +98,9 @@ func (c *lockedConn) intercept(o *outTransfer, b *batch) bool {
 		return true
 	}
 	o.out.releaseLoad(o.copy)
+	if o.copy == nil { // the answer names a group only if another consumer has that
+		delete(x.groups, mark.Group)
+	}
 	x.claimed[x.answered].answer = o.copy
 	if x.answered++; x.answered == len(x.claimed) {
 		c.r.postCall(func(*core) { x.completeClaims() })
@@ -123,9 +126,20 @@ func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
 	}
 }
 
-// abortStarted aborts a delivery that has started, and unregisters its copy, which may be nil.
+var errAborted = &amqp.Error{Condition: queuelink.Unavailable, Description: "the delivery of a message was interrupted, and the router's " +
+	"messageMemory was too short to hold it whole: create the consumer again"}
+
+// abortStarted aborts a delivery that has started, and unregisters its copy, which may be nil. It ends a queue's consumer of Qpid JMS,
+// which would wait for the rest of the message forever.
 func (out *outLink) abortStarted(it *queuedDelivery) {
 	out.l.Abort(&amqp.OutDelivery{})
+	if out.direct != nil && queuelink.IsQpidJMS(out.conn.remote.Load().properties) {
+		out.conn.r.postCall(func(*core) {
+			if b := out.binding; b != nil && !b.isClosed() {
+				b.fail(errAborted)
+			}
+		})
+	}
 	switch st := it.copy; {
 	case st == nil:
 	case !out.presettles:

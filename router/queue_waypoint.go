@@ -72,7 +72,7 @@ func (b *queueBinding) leaveWaypoint() {
 	}
 	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: l.out != nil, entry: a, kept: b.kept}
 	if b.requested != nil {
-		end.defaultOutcome = b.requested.DefaultOutcome
+		end.defaultOutcome, end.browses = b.requested.DefaultOutcome, b.requested.DistributionMode == "copy" && !b.Topic
 	}
 	var was *addressEntry
 	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {

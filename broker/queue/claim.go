@@ -21,6 +21,15 @@ func (c *Consumer) IsActive() bool { return c.queue != nil && c.queue.active == 
 // HasGroups reports whether c owns a message group.
 func (c *Consumer) HasGroups() bool { return len(c.groups) > 0 }
 
+// HasLostGroup reports whether a group belongs to a consumer other than c.
+func (c *Consumer) HasLostGroup(id uint64) bool {
+	if c.queue == nil || c.queue.groups == nil {
+		return false
+	}
+	g := c.queue.groups.byID[id]
+	return g != nil && g.owner != nil && g.owner != c
+}
+
 // A Claim names a message that a consumer has had on an earlier link.
 type Claim struct {
 	Seq      Seq

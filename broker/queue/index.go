@@ -147,7 +147,7 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 	return 0, false
 }
 
-// sparedFor keeps each search from visiting the expired messages that are spared again, in milliseconds.
+// sparedFor is how long searches skip a suspect message that has expired and was spared, in milliseconds.
 const sparedFor = 100
 
 // findExpired returns an available message that has expired. If there is none, it makes soonest exact again, since removing a

@@ -35,7 +35,7 @@ type Binding struct {
 	Generation uint64 // counts the losses; a link replaces those of lower generations
 	Router     string // the id of the client's router
 	Process    uint64 // differs for each start of that router
-	Abandoned  uint64 // how many attaches for durable subscriptions that process had given up without an answer
+	Abandoned  uint64 // how many attaches for durable subscriptions that process had abandoned without an answer
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another host

@@ -103,7 +103,10 @@ var CoordinatorCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"amqp
 // FailsByDetach reports whether a peer, known by the properties of its open, must learn of a failed commit through a
 // detach of its coordinator link. Qpid JMS inverts a rejection: it throws "in doubt" for the condition [Rollback], and
 // "rolled back" for any other. It reads the same conditions correctly in a detach, and attaches a new link.
-func FailsByDetach(open amqp.Map) bool {
+func FailsByDetach(open amqp.Map) bool { return IsQpidJMS(open) }
+
+// IsQpidJMS reports whether the properties of a peer's open are those of Qpid JMS.
+func IsQpidJMS(open amqp.Map) bool {
 	product, _ := open.Get(amqp.Symbol("product"))
 	return product == any("QpidJMS")
 }

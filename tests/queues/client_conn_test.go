@@ -64,6 +64,9 @@ func dialAs(t testing.TB, port int, container string) *conn {
 	return openConn(t, socket, container)
 }
 
+// qpidJMS is the container id of a client that also states it as its product.
+const qpidJMS = "QpidJMS"
+
 // openConn opens a connection on a socket.
 func openConn(t testing.TB, socket net.Conn, container string) *conn {
 	t.Helper()
@@ -73,7 +76,12 @@ func openConn(t testing.TB, socket net.Conn, container string) *conn {
 		a.adopt(c)
 	}
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
+	var properties amqp.Raw
+	if container == qpidJMS {
+		properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: qpidJMS}})
+	}
 	c.write(0, &amqp.Open{
+		Properties:  properties,
 		ContainerID: c.container, MaxFrameSize: amqp.Some[uint32](maxFrameSize),
 		DesiredCapabilities: symbols("DELAYED_DELIVERY", "SHARED-SUBS"), // as Qpid JMS does
 	})

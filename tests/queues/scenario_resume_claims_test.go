@@ -136,6 +136,28 @@ func TestRefusedClaimEndsThatOfItsGroup(t *testing.T) {
 	})
 }
 
+// QUEUE 9.4: the claim fails because the restart has lost the message, which the owner is still processing.
+func TestOwnerKeepsAGroupWhoseMessageIsGone(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, first, second := startHostAndTwoNeighbours(t, queueSection("q"))
+		owner, rival, producer := first.connect(t).receiver("q"), second.connect(t).receiver("q"), second.connect(t).sender(named, "q")
+		messages := grouped("a0", "a1")
+		messages[0].Header.Durable = false
+		producer.put(messages[0])
+		owner.fetch("a0")
+		for range 2 {
+			host.process.Terminate(t)
+			start(host)
+			host.agent(t).await("queue", "q", attributes{"consumerCount": 2, "groupCount": 1})
+			time.Sleep(time.Second) // for the answer to the claim
+		}
+		producer.put(messages[1])
+		rival.expectOnly()
+		owner.fetch("a1")
+	})
+}
+
 // The standby consumer takes over while the removal of a0 is being stored.
 func TestNextActiveConsumerGetsGroupsInOrder(t *testing.T) {
 	t.Parallel()

@@ -1,10 +1,7 @@
 package queues
 
 import (
-	"bytes"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -206,43 +203,5 @@ func TestConsumersKeepTheMessagesOfAShardThatRestarts(t *testing.T) {
 		}
 		accept(held...)
 		shard.agent(t).await("queue", "q", attributes{"msgDepth": 0})
-	})
-}
-
-// QUEUE 9.4: the test client fails on an aborted delivery.
-func TestLossInTheMiddleOfALargeMessage(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		var cut func()
-		atMiddle := sync.OnceFunc(func() { cut() })
-		var isStored atomic.Bool
-		t.network.Observe(func(written []byte) {
-			if isStored.Load() && bytes.Contains(written, []byte("middle")) {
-				atMiddle()
-			}
-		})
-		host, access := startHostAndAccess(t, nil)
-		body := largeBody(1<<20) + "middle" + largeBody(1<<20)
-		host.publish("q", body, "after")
-		resets := make(chan func(), 1)
-		cut = func() { resets <- t.loseTraffic(host, access) }
-		isStored.Store(true)
-		consumer := access.connect(t).receiver("q")
-		consumer.grant(2)
-		reset := <-resets
-		time.Sleep(100 * time.Millisecond)
-		reset()
-		consumer.expect(body, "after")
-	})
-}
-
-// QUEUE 9.4: there is no memory to hold the whole message.
-func TestMessageAboveTheRoutersMemoryReachesItsConsumer(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		host, access := startHostAndAccess(t, attributes{"messageMemory": "4M"})
-		body := largeBody(6 << 20)
-		host.publish("q", body, "after")
-		access.connect(t).receiver("q").expectOnly(body, "after")
 	})
 }

@@ -69,6 +69,30 @@ func TestLostTransactionalSendFailsOnlyItsCommit(t *testing.T) {
 	})
 }
 
+// QUEUE 5.5: the sender's link stays on the slow path, and the later control link takes the direct one.
+func TestRollbackThatOvertakesItsSendFailsNoSend(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", storeSection(t), queueSection("q"))
+		transit := interior(t, "B").join(host)
+		access := interior(t, "X").join(transit, host)
+		heal := t.network.Block(simnet.Between("A", "X"))
+		start(host, transit, access)
+		awaitQueue(t, access.clients, "q")
+		s := access.connect(t)
+		producer := s.sender(named, "q")
+		producer.awaitCredit()
+		heal()
+		awaitMesh(host, access)
+		t.network.Delay(simnet.Between("A", "B"), 100*time.Millisecond)
+		x := s.controller().declare()
+		sent := producer.send(durable("rolled back"), x.enlist)
+		x.rollback()
+		sent.expectOutcome(amqp.CodeAccepted)
+		expectNothingStored(producer, s.receiver("q"))
+	})
+}
+
 // QUEUE 9.2: a sender does not wait for the idle timeout of the silent connection.
 func TestSenderLeavesASilentPath(t *testing.T) {
 	t.Parallel()

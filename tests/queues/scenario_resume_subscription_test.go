@@ -120,7 +120,7 @@ func TestAbsentSubscriberOutlastsExpiryAndReplacement(t *testing.T) {
 // QUEUE 9.2: a router on the path falls silent with a request, and passes it on when the client has subscribed again over another path.
 func TestLateRequestLeavesASubscriptionAlone(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"unsubscribe", "subscribe"} {
+	for _, name := range []string{"unsubscribe", "subscribe", "another-router"} {
 		simulated(t, name, func(t *simulation) {
 			var silence atomic.Pointer[func()]
 			t.network.Observe(func(written []byte) {
@@ -145,9 +145,16 @@ func TestLateRequestLeavesASubscriptionAlone(t *testing.T) {
 				first := s.findSubscription("d")
 				first.expectAttached()
 				block()
-				first.detach() // It fails.
+				if first.detach(); first.peerDetach.Error != nil {
+					t.Errorf("the unsubscribe has failed with %v, although there is another path", first.peerDetach.Error)
+				}
 			}
-			s.unsubscribe("d")
+			switch name {
+			case "subscribe":
+				s.unsubscribe("d")
+			case "another-router":
+				s = dialAs(t, host.clients, "app").session()
+			}
 			options := []linkOption{durableSubscriber("d"), withSelector("n >= 0")}
 			second := s.receiver("news", options...)
 			second.expectAttached()
