@@ -116,7 +116,7 @@ func (c *checker) wasCutOff(from, to Time, receipts ...*Receipt) bool {
 }
 
 // missedCreation reports whether the sender's router was cut off when the destination was created, and may take it for an ordinary address.
-// That includes a broker which had just restarted then, and has stopped again before the router could reconnect.
+// That includes a broker which had just restarted then, if the router has had no time to reconnect before the send or the next stop.
 func (c *checker) missedCreation(s *Send) bool {
 	created := s.To.Created
 	faults := c.faultsBetween(created, s.Sent)
@@ -124,7 +124,8 @@ func (c *checker) missedCreation(s *Send) bool {
 		stopsAgain := func(next *Fault) bool {
 			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+ReconnectLag
 		}
-		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && slices.ContainsFunc(faults, stopsAgain))
+		isReconnecting := s.Router != f.Where && s.Sent < f.End+ReconnectLag
+		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && (isReconnecting || slices.ContainsFunc(faults, stopsAgain)))
 	})
 }
 

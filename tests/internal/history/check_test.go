@@ -260,6 +260,11 @@ func TestExemptions(t *testing.T) {
 			s.fault(f)
 			s.send(Released)
 		}, UnacceptedLost},
+		{"created before a router has reconnected", Destination{Created: time.Second}, stop, Fault{StopsBroker: true, Where: "here"}, func(s *script, f Fault) {
+			s.fault(f)
+			time.Sleep(2 * time.Second)
+			s.send(Released, func(m *Send) { m.Router = "here" })
+		}, UnacceptedLost},
 		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
 		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},
 		{"another router apart", topic, lasting(time.Hour, here), lasting(time.Hour, there), gap, SubscriberGap},
