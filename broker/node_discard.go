@@ -43,7 +43,7 @@ func (d *discardState) backlogged(k *core) bool {
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
-// nothing: its source site does. While the queue waits for a consumer, those that the consumer may have do not expire.
+// nothing: its source site does. While the queue waits for a consumer, suspect messages do not expire.
 func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return

@@ -21,13 +21,13 @@ const (
 	maxFences     = 10_000
 )
 
-// passFence reports whether an attach is not behind its router's fence, and raises that to the attach's count.
+// passFence reports whether an attach is up to date: no other of its router's process has had a higher count. It records the count.
 func (k *core) passFence(asker queuelink.Binding) bool {
-	if asker.Binding == "" {
+	fence, known := k.fences[asker.Router]
+	if asker.Binding == "" || asker.Process < fence.process {
 		return true
 	}
-	fence, known := k.fences[asker.Router]
-	if fence.process != asker.Process {
+	if asker.Process > fence.process {
 		fence = attachFence{}
 	}
 	if asker.Abandoned > fence.abandoned && (known || len(k.fences) < maxFences) {

@@ -30,7 +30,7 @@ type partialDelivery struct {
 	failure   routingFailure // set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
 	charged   int            // bytes charged to the connection's account
-	isLarge   bool           // keepsBuffering has made buf, which does not count in connReader.partialBytes
+	isLarge   bool           // growLarge has made buf, which does not count in connReader.partialBytes
 	parsedLen int            // length of buf at the last attempt to parse the sections
 	size      int            // bytes received so far
 
@@ -84,6 +84,7 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 // bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts to stream one that is long enough
 // (RT F59). It refuses a message that exceeds the available memory or its bufferedSizeLimit. more is the frame's more flag.
 func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
+	staysWhole := in.prefersWhole && (len(p.buf) < streamThreshold || c.growLarge(p, len(payload)))
 	if !c.appendPart(in, p, payload, more) {
 		c.refusePartial(in, p, c.noMemoryOutcome(in, p, len(payload)), more)
 		return
@@ -106,7 +107,7 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 		}
 		return
 	}
-	if (len(p.buf) < streamThreshold && len(p.buf) < 2*p.parsedLen) || c.keepsBuffering(in, p, len(payload)) {
+	if staysWhole || (len(p.buf) < streamThreshold && len(p.buf) < 2*p.parsedLen) {
 		return
 	}
 	p.parsedLen = len(p.buf)
@@ -138,24 +139,6 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	c.routePartial(p, m)
 	c.b.run()
 	c.freePartial(p)
-}
-
-// keepsBuffering reports whether a message to a queue's consumer waits for its next frame, of about n bytes, and enlarges its buffer if
-// necessary. A stream would be aborted if the broker link were lost, which some libraries do not survive. The buffer must leave half of the
-// router's memory to messages that cannot be streamed.
-func (c *connReader) keepsBuffering(in *inLink, p *partialDelivery, n int) bool {
-	if !in.prefersWhole || len(p.buf) < streamThreshold || len(p.buf)+n <= cap(p.buf) {
-		return in.prefersWhole
-	}
-	size := len(p.buf) + max(len(p.buf)/2, n)
-	if int64(size) > c.r.incompleteLimit() || !c.r.budget.HalfFree(size-p.charged) {
-		return false
-	}
-	buf := appendPieces(make([]byte, 0, size), p.buf)
-	c.freePartial(p)
-	p.buf, p.isLarge = buf, true
-	c.chargeBuffer(p)
-	return true
 }
 
 // startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it

@@ -13,6 +13,8 @@ import (
 //   - the read buffer, while they follow each other there and the read lasts. Nothing is charged.
 //   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
 //   - an allocated buffer that grows by doubling. Its capacity is charged in the same way.
+//
+// A large message to a queue's consumer then moves to a buffer of growLarge.
 
 // pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
 const pooledPartialSize = streamThreshold + 65536
@@ -117,6 +119,24 @@ func (c *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool
 	return true
 }
 
+// growLarge makes space for n more bytes of a message that could be streamed, and reports whether it may stay in its buffer after those.
+// Such buffers leave half of the router's memory to other messages.
+func (c *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
+	need := len(p.buf) + n
+	if need <= cap(p.buf) {
+		return true
+	}
+	size := max(need, len(p.buf)*3/2)
+	if stays = int64(size) <= c.r.incompleteLimit() && c.r.budget.HalfFree(size-p.charged); !stays {
+		size = need
+	}
+	buf := appendPieces(make([]byte, 0, size), p.buf)
+	c.freePartial(p)
+	p.buf, p.isLarge = buf, true
+	c.chargeBuffer(p)
+	return stays
+}
+
 // appendPieces is append in 64 KiB steps. Copying megabytes into untouched memory takes tens of milliseconds, during which the
 // goroutine cannot be preempted. The garbage collector would wait for it, and so would the other connections.
 func appendPieces(b, p []byte) []byte {
@@ -143,9 +163,10 @@ func (c *connReader) chargePartialBytes(n int) {
 	c.account.Charge(n)
 }
 
-// canChargePartial reports whether the connection may hold n more bytes of incomplete messages.
+// canChargePartial reports whether the connection may hold n more bytes of incomplete messages. One from a queue is never refused,
+// because later ones would overtake it. Its link has only one, which is streamed if it grows.
 func (c *connReader) canChargePartial(p *partialDelivery, n int) bool {
-	return c.account.Fits(n) && int64(c.partialBytes+n) <= c.r.partialLimit(p)
+	return p.in.fromQueue || (c.account.Fits(n) && int64(c.partialBytes+n) <= c.r.partialLimit(p))
 }
 
 // freePartial frees p's buffer and its charge.

@@ -106,7 +106,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		link.brokerLink = x
 		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
 		if link.in != nil {
-			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
+			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
 		} else if b.kept != nil {
 			link.out.onLoss = returnOnLoss

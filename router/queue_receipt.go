@@ -127,7 +127,7 @@ func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
 }
 
 var errAborted = &amqp.Error{Condition: queuelink.Unavailable, Description: "the delivery of a message was interrupted, and the router's " +
-	"messageMemory was too short to hold it whole: create the consumer again"}
+	"messageMemory was too small to hold it whole: create the consumer again"}
 
 // abortStarted aborts a delivery that has started, and unregisters its copy, which may be nil. It ends a queue's consumer of Qpid JMS,
 // which would wait for the rest of the message forever.

@@ -23,9 +23,8 @@ type brokerRequest struct {
 	host     queuelink.Host
 	topic    string
 	attach   amqp.Attach
-	binding  string    // the id that it states; "" = none
-	changes  bool      // it may end a subscription
-	lostAt   time.Time // when such a request first lost its path
+	binding  string   // the id that it states; "" = none
+	search   amqp.Raw // the properties for fence, if the request may end a subscription
 	link     *Link
 	timeout  *Timer
 	backoff  time.Duration
@@ -166,7 +165,11 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		} else if b := client.binding; b != nil && b.Kind == bindstate.Resumer { // it has no request yet
 			markAsInspection(source)
 		}
-		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience, binding: RandomName(), changes: asker.Action != queuelink.Find}
+		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience, binding: RandomName()}
+		if search := asker; asker.Action != queuelink.Find {
+			search.Action = queuelink.Find
+			x.search = search.Properties(client.conn.quotaUser())
+		}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
@@ -195,12 +198,12 @@ func (d *queueDirectory) isOutsider(host queuelink.Host, topic string) bool {
 	})
 }
 
-// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it may call
-// x.done at once.
+// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
+// at once.
 func (x *brokerRequest) send() {
 	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
 	if to == nil {
-		x.answerOrRetry(nil, errNoRoute)
+		x.done(nil, errNoRoute)
 		return
 	}
 	if x.binding != "" {
@@ -233,35 +236,48 @@ func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or
 // Lost finishes the request with errLinkLost.
 func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 
-// finish detaches the request's link and passes the result to x.done. If the subscription is in use, it sends the request again
-// instead, with a delay that doubles up to x.patience. It also retries a request that was overtaken, or one that changes a subscription
-// and has lost its path: the copy on that path may still arrive, and the retry fences it.
+// finish detaches the request's link and passes the result to x.done. If the subscription is in use or the request was overtaken, it sends
+// the request again instead, with a delay that doubles up to x.patience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	delete(x.r.queues.requests, x)
 	x.timeout.Stop()
 	x.link.Detach(true, nil)
 	x.r.releaseSession(x.link.sess)
 	x.r.queues.noteFailedAttach(err)
-	if x.changes && x.lostAt.IsZero() && err != nil && (queuelink.IsLoss(err) || err.Condition == errLinkLost.Condition) {
-		x.lostAt = time.Now()
-	}
-	x.answerOrRetry(found, err)
-}
-
-func (x *brokerRequest) answerOrRetry(found *amqp.Source, err *amqp.Error) {
 	switch {
 	case err == nil:
-	case (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.patience,
-		time.Since(x.lostAt) < pathPatience && (queuelink.IsLoss(err) || isOutage(err)):
-		x.backoff = nextBackoff(x.backoff)
-		x.r.after(x.backoff, x.send)
+	case (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.patience:
+		x.retry()
+		return
+	case x.search != nil && (queuelink.IsLoss(err) || err.Condition == errLinkLost.Condition):
+		x.fence(err)
 		return
 	}
 	x.done(found, err)
 }
 
+func (x *brokerRequest) retry() {
+	x.backoff = nextBackoff(x.backoff)
+	x.r.after(x.backoff, x.send)
+}
+
 // pathPatience is how long a request that has lost its path waits for routing to find another.
 const pathPatience = time.Second
+
+// fence turns a request that has lost its path into a search, after which the broker refuses the copy on that path. The client then gets
+// the loss. The request is not repeated, because it may have taken effect and the client may have subscribed again elsewhere.
+func (x *brokerRequest) fence(loss *amqp.Error) {
+	done, deadline := x.done, time.Now().Add(pathPatience)
+	x.attach.Properties, x.search, x.backoff, x.patience = x.search, nil, 0, 0
+	x.done = func(_ *amqp.Source, err *amqp.Error) {
+		if (queuelink.IsLoss(err) || isOutage(err)) && time.Now().Before(deadline) {
+			x.retry()
+		} else {
+			done(nil, loss)
+		}
+	}
+	x.retry()
+}
 
 // noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
 func (d *queueDirectory) noteFailedAttach(err *amqp.Error) {

@@ -32,11 +32,7 @@ func TestLossInTheMiddleOfLargeMessages(t *testing.T) {
 		}
 		time.Sleep(time.Second) // until the store has the messages, so that the broker sends them together
 		isArmed.Store(true)
-		s.conn.do(func() {
-			for _, c := range consumers {
-				c.writeFlow(1, false)
-			}
-		})
+		grantTogether(s, consumers, 1)
 		reset := <-resets
 		time.Sleep(100 * time.Millisecond)
 		reset()
@@ -54,6 +50,34 @@ func TestMessageAboveTheRoutersMemoryReachesItsConsumer(t *testing.T) {
 		body := largeBody(6 << 20)
 		host.publish("q", body, "after")
 		access.connect(t).receiver("q").expectOnly(body, "after")
+	})
+}
+
+// QUEUE 9.4: the messages that arrive together exceed the router's memory. A browser would miss one that is refused.
+func TestShortMemoryRefusesNoMessageOfAQueue(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, attributes{"messageMemory": "1M"})
+		bodies := []string{largeBody(100 << 10), largeBody(2 << 20), "small", largeBody(300 << 10)}
+		host.publish("q", bodies...)
+		s := access.connect(t)
+		var browsers []*receiver
+		for range 12 {
+			browsers = append(browsers, s.receiver("q", browsing))
+			browsers[len(browsers)-1].expectAttached()
+		}
+		grantTogether(s, browsers, len(bodies))
+		for _, b := range browsers {
+			b.expect(bodies...)
+		}
+	})
+}
+
+func grantTogether(s *session, receivers []*receiver, credit int) {
+	s.conn.do(func() {
+		for _, r := range receivers {
+			r.writeFlow(credit, false)
+		}
 	})
 }
 

@@ -145,16 +145,12 @@ func TestLateRequestLeavesASubscriptionAlone(t *testing.T) {
 				first := s.findSubscription("d")
 				first.expectAttached()
 				block()
-				if first.detach(); first.peerDetach.Error != nil {
-					t.Errorf("the unsubscribe has failed with %v, although there is another path", first.peerDetach.Error)
-				}
+				first.detach() // It fails.
 			}
-			switch name {
-			case "subscribe":
-				s.unsubscribe("d")
-			case "another-router":
+			if name == "another-router" {
 				s = dialAs(t, host.clients, "app").session()
 			}
+			s.unsubscribe("d")
 			options := []linkOption{durableSubscriber("d"), withSelector("n >= 0")}
 			second := s.receiver("news", options...)
 			second.expectAttached()
@@ -166,4 +162,26 @@ func TestLateRequestLeavesASubscriptionAlone(t *testing.T) {
 			s.receiver("news", options...).fetch("0")
 		})
 	}
+}
+
+// QUEUE 9.2: the unsubscribe takes effect, and its answer is lost. The application subscribes again elsewhere before its router notices.
+func TestUnsubscribeTakesEffectOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := interior(t, "A", storeSection(t), queueSection("q"), topicSection("news")), interior(t, "X")
+		transit, startSpare := startTwoPaths(t, access, host)
+		s := dialAs(t, access.clients, "app").session()
+		s.receiver("news", durableSubscriber("d")).suspend()
+		startSpare()
+		first := s.findSubscription("d")
+		first.expectAttached()
+		t.Cleanup(t.network.Block(func(from, to string) bool { return from == transit.id && to == access.id }))
+		first.sendDetach()
+		host.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+		s = dialAs(t, host.clients, "app").session()
+		s.receiver("news", durableSubscriber("d")).suspend()
+		host.publish("news", "kept")
+		first.awaitDetach()
+		s.receiver("news", durableSubscriber("d")).fetch("kept")
+	})
 }
