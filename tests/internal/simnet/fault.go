@@ -84,7 +84,7 @@ func (h *Host) Crash() {
 	n := h.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h.crashed = true
+	h.crashed.Store(true)
 	for _, l := range n.listeners {
 		if l.host == h {
 			l.close()

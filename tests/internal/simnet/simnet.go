@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -60,7 +61,7 @@ func (n *Network) Close() {
 type Host struct {
 	network *Network
 	name    string
-	crashed bool // guarded by network.mu
+	crashed atomic.Bool
 }
 
 // Host returns a new host. Faults select hosts by name.
@@ -78,7 +79,24 @@ type conn struct {
 // An endpoint is a host's end of a connection. Servers expect TCP addresses.
 type endpoint struct {
 	*socket.Pipe
+	host          *Host
 	local, remote net.Addr
+}
+
+// Write implements net.Conn. A process goes on running while [Host.Crash] closes its connections, and must not react to that on the others.
+func (e endpoint) Write(b []byte) (int, error) {
+	if e.host.crashed.Load() {
+		return 0, net.ErrClosed
+	}
+	return e.Pipe.Write(b)
+}
+
+// TryWrite is Write without waiting.
+func (e endpoint) TryWrite(b []byte) (int, error) {
+	if e.host.crashed.Load() {
+		return 0, net.ErrClosed
+	}
+	return e.Pipe.TryWrite(b)
 }
 
 // LocalAddr implements net.Conn.
@@ -106,7 +124,7 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 			return nil, syscall.ETIMEDOUT
 		case owner != nil && (n.blocked(h, owner) || n.blocked(owner, h)):
 			n.changed.Wait()
-		case h.crashed || l == nil || len(l.pending) == backlog:
+		case h.crashed.Load() || l == nil || len(l.pending) == backlog:
 			return nil, syscall.ECONNREFUSED
 		default:
 			return n.connect(h, l), nil
@@ -129,8 +147,8 @@ func (n *Network) connect(from *Host, l *listener) net.Conn {
 	n.relays.Go(func() { n.relay(c, c.from, c.to, nearInner, farInner) })
 	n.relays.Go(func() { n.relay(c, c.to, c.from, farInner, nearInner) })
 	caller := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
-	l.pending <- endpoint{far, l.address, caller}
-	return endpoint{near, caller, l.address}
+	l.pending <- endpoint{far, l.host, l.address, caller}
+	return endpoint{near, from, caller, l.address}
 }
 
 // relay carries one direction of a connection. The end of the stream travels as the bytes do.
@@ -190,7 +208,7 @@ func (h *Host) Listen(address string) (net.Listener, error) {
 	n := h.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if h.crashed || n.listeners[address] != nil {
+	if h.crashed.Load() || n.listeners[address] != nil {
 		return nil, syscall.EADDRINUSE
 	}
 	l := &listener{host: h, address: net.TCPAddrFromAddrPort(parsed), pending: make(chan net.Conn, backlog), closed: make(chan struct{})}
