@@ -124,7 +124,7 @@ func (c *checker) missedCreation(s *Send) bool {
 		stopsAgain := func(next *Fault) bool {
 			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+ReconnectLag
 		}
-		isReconnecting := s.Router != f.Where && s.Sent < f.End+ReconnectLag
+		isReconnecting := !c.Clustered && s.Router != f.Where && f.End <= s.Sent && s.Sent < f.End+ReconnectLag
 		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && (isReconnecting || slices.ContainsFunc(faults, stopsAgain)))
 	})
 }

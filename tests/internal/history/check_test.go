@@ -213,6 +213,11 @@ func TestExemptions(t *testing.T) {
 	gapAmongBrokers := func(s *script, f Fault) { s.SeveralBrokers = true; gap(s, f) }
 	lasting := func(d Time, f Fault) Fault { f.End = d; return f }
 	stop := Fault{StopsBroker: true}
+	releasedSoon := func(s *script, f Fault) {
+		s.fault(f)
+		time.Sleep(2 * time.Second)
+		s.send(Released, func(m *Send) { m.Router = "here" })
+	}
 	for _, tt := range []struct {
 		name             string
 		to               Destination
@@ -260,9 +265,11 @@ func TestExemptions(t *testing.T) {
 			s.fault(f)
 			s.send(Released)
 		}, UnacceptedLost},
-		{"created before a router has reconnected", Destination{Created: time.Second}, stop, Fault{StopsBroker: true, Where: "here"}, func(s *script, f Fault) {
-			s.fault(f)
-			time.Sleep(2 * time.Second)
+		{"not reconnected yet", Destination{Created: time.Second}, stop, Fault{StopsBroker: true, Where: "here"}, releasedSoon, UnacceptedLost},
+		{"another broker still away", Destination{Created: time.Second}, lasting(time.Second, stop), lasting(time.Minute, stop), func(s *script, f Fault) {
+			end := f.End
+			s.AddFault(&f).End = end
+			time.Sleep(3 * time.Second)
 			s.send(Released, func(m *Send) { m.Router = "here" })
 		}, UnacceptedLost},
 		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
