@@ -21,7 +21,7 @@ const (
 	maxFences     = 10_000
 )
 
-// passFence reports whether an attach is up to date: no other of its router's process has had a higher count. It records the count.
+// passFence records the count of an attach. It reports false if the router's latest process has stated a higher one before.
 func (k *core) passFence(asker queuelink.Binding) bool {
 	fence, known := k.fences[asker.Router]
 	if asker.Binding == "" || asker.Process < fence.process {

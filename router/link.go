@@ -58,7 +58,7 @@ type inLink struct {
 	lastQueuedOn  atomic.Pointer[budget.Account] // the account that last queued a message of this link while memory was scarce
 	anonymous     bool
 	prefersWhole  bool          // it feeds a queue's consumer here, and some libraries do not survive a stream that a loss aborts
-	fromQueue     bool          // a broker link towards a consumer, here or at another router
+	fromQueue     bool          // a broker link: its messages come from a queue
 	keepsTags     bool          // part of a path to a queue that can be resumed, on which delivery tags identify the messages
 	toQueues      bool          // a client's anonymous link, whose messages may be addressed to queues
 	fromRouter    bool          // carries another router's traffic for many addresses; credit is returned on receipt (RT E46)

@@ -167,7 +167,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		}
 		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience, binding: RandomName()}
 		if search := asker; asker.Action != queuelink.Find {
-			search.Action = queuelink.Find
+			search.Action, search.Attempt = queuelink.Find, ""
 			x.search = search.Properties(client.conn.quotaUser())
 		}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
