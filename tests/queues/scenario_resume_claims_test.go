@@ -40,15 +40,14 @@ func TestFormerOwnerOfAGroupDoesNotTakeItBack(t *testing.T) {
 				held = nil
 				host.agent(t).await("queue", "q", attributes{"msgDepth": 0})
 			}
-			heal()
-			host.agent(t).await("queue", "q", attributes{"consumerCount": 2})
 
 			former.grant(10)
 			host.process.Terminate(t)
-			heal = t.cutOff(second)
+			healSecond := t.cutOff(second)
 			start(host)
-			host.agent(t).await("queue", "q", attributes{"groupCount": 1})
 			heal()
+			host.agent(t).await("queue", "q", attributes{"groupCount": 1})
+			healSecond()
 			producer.put(messages[2])
 			accept(append(held, owner.fetch("a2"))...)
 			former.expectOnly()
