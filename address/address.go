@@ -21,23 +21,6 @@ const (
 	PatternOut Class = 'F'
 )
 
-// Plain strips the scheme, the host, one leading slash and one trailing dot or slash from an address (RT E40). If no slash follows
-// the host, the whole text is the address: ActiveMQ names its topics topic://news.
-func Plain(s string) string {
-	if i := strings.IndexByte(s, ':'); i > 0 && i+1 < len(s) && s[i+1] == '/' && strings.IndexByte(s[:i], '/') < 0 {
-		if rest, found := strings.CutPrefix(s[i+1:], "//"); !found {
-			s = s[i+2:]
-		} else if _, path, found := strings.Cut(rest, "/"); found {
-			s = path
-		}
-	}
-	s = strings.TrimPrefix(s, "/")
-	if n := len(s); n > 0 && (s[n-1] == '.' || s[n-1] == '/') {
-		s = s[:n-1]
-	}
-	return s
-}
-
 // A Key names one entry of the address table, as management shows it: the class letter, a phase digit for mobile addresses, then
 // the address (RT E41).
 type Key string
@@ -133,7 +116,12 @@ func (h *Home) Own(name string) string {
 
 // Key returns the key of an address as a client wrote it. ok is false if the address is empty or incomplete.
 func (h *Home) Key(written string, phase byte) (key Key, ok bool) {
-	a := Plain(written)
+	return h.KeyOf(NameOf(written), phase)
+}
+
+// KeyOf is [Home.Key] for an address that has been parsed.
+func (h *Home) KeyOf(name Name, phase byte) (key Key, ok bool) {
+	a := name.text
 	if a == "" {
 		return "", false
 	}

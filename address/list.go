@@ -14,9 +14,14 @@ const (
 	ErrUserPlace = Fault("may contain match pattern '${user}' as a prefix or a suffix only.")
 )
 
-// A List holds the addresses that a policy allows, as the configuration writes them. They are compared with the address in an
-// attach or a message. A List is immutable and is shared by all users, so it allocates nothing per user.
+// A List holds the addresses that a policy allows. A List is immutable and is shared by all users, so it allocates nothing per user.
 type List struct {
+	written   *itemSet // the items as the configuration writes them
+	canonical *itemSet // the items without what a Name lacks; the same set if none has that
+}
+
+// An itemSet matches a text against the items of a List.
+type itemSet struct {
 	exact     map[string]struct{}
 	prefixes  []prefixItem // sorted
 	userItems []userItem
@@ -61,8 +66,26 @@ func isSeparator(c byte) bool { return c == '.' || c == '/' }
 
 // NewList returns a list of addresses (CFG P19). A trailing "*" matches any suffix, and UserToken may appear anywhere. Items that
 // CheckItem rejects are skipped.
-func NewList(items []string) *List {
-	l := &List{exact: map[string]struct{}{}}
+func NewList(items []string) *List { return newList(items, newItemSet) }
+
+// NewPatternList returns a list of patterns (CFG P20), which may start or end with UserToken. Items that CheckPatternItem rejects
+// are skipped.
+func NewPatternList(items []string) *List { return newList(items, newPatternSet) }
+
+func newList(items []string, compile func([]string) *itemSet) *List {
+	canonical := make([]string, len(items))
+	for i, item := range items {
+		canonical[i] = Plain(item)
+	}
+	l := &List{written: compile(items)}
+	if l.canonical = l.written; !slices.Equal(items, canonical) {
+		l.canonical = compile(canonical)
+	}
+	return l
+}
+
+func newItemSet(items []string) *itemSet {
+	l := &itemSet{exact: map[string]struct{}{}}
 	var begins []string
 	for _, item := range items {
 		if CheckItem(item) != nil {
@@ -86,10 +109,8 @@ func NewList(items []string) *List {
 	return l
 }
 
-// NewPatternList returns a list of patterns (CFG P20), which may start or end with UserToken. Items that CheckPatternItem rejects
-// are skipped.
-func NewPatternList(items []string) *List {
-	l := &List{}
+func newPatternSet(items []string) *itemSet {
+	l := &itemSet{}
 	for _, item := range items {
 		if CheckPatternItem(item) != nil {
 			continue
@@ -107,29 +128,24 @@ func NewPatternList(items []string) *List {
 	return l
 }
 
-// Has reports whether a user may use an address.
-//
-// A wildcard must not grant access by matching a scheme: "a*" and "*/b" could match "amqp:/secret" and "amqp:/b", which mean
-// "secret" and "b". So an address with a scheme is allowed only if an item spells out the scheme, or if the address matches both
-// with and without it.
-func (l *List) Has(address, user string) bool {
-	if l == nil || address == "" {
+// Allows reports whether a user may use an address, given as it was written and as it was parsed. Both must match. The name decides what
+// the address reaches in the network, and a link route passes the written form on to a broker that may read it differently.
+func (l *List) Allows(written string, name Name, user string) bool {
+	if !l.HasText(written, user) {
 		return false
 	}
-	colon := strings.IndexByte(address, ':')
-	if colon < 0 {
-		return l.matchItems(address, user, 0)
-	}
-	if l.matchItems(address, user, colon+1) {
-		return true
-	}
-	plain := Plain(address)
-	return l.matchItems(address, user, 0) && (plain == address || l.matchItems(plain, user, 0))
+	return (written == name.text && l.canonical == l.written) || l.canonical.match(name.text, user)
 }
 
-// matchItems reports whether an item matches the address. The first literal bytes of the address must be matched literally, not by
-// a wildcard.
-func (l *List) matchItems(address, user string, literal int) bool {
+// Has is [List.Allows] for an address that has not been parsed.
+func (l *List) Has(address, user string) bool { return l.Allows(address, NameOf(address), user) }
+
+// HasText reports whether an item matches a text that is not an address, such as a client id.
+func (l *List) HasText(text, user string) bool {
+	return l != nil && l.written != nil && text != "" && l.written.match(text, user)
+}
+
+func (l *itemSet) match(address, user string) bool {
 	if _, ok := l.exact[address]; ok {
 		return true
 	}
@@ -137,22 +153,22 @@ func (l *List) matchItems(address, user string, literal int) bool {
 	if found {
 		return true
 	}
-	if i = l.longestPrefix(i-1, address); i >= 0 && len(l.prefixes[i].text) >= literal {
+	if l.longestPrefix(i-1, address) >= 0 {
 		return true
 	}
 	if user != "" {
 		for i := range l.userItems {
-			if a := &l.userItems[i]; len(a.before) >= literal && a.match(address, user) {
+			if l.userItems[i].match(address, user) {
 				return true
 			}
 		}
 	}
-	return l.matchPatterns(address, user, literal)
+	return l.matchPatterns(address, user)
 }
 
 // longestPrefix returns the index of the longest prefixItem that text starts with, or -1. i is the last item that sorts before
 // text. Every prefix of text is also a prefix of that item, so the search follows its parents.
-func (l *List) longestPrefix(i int, text string) int {
+func (l *itemSet) longestPrefix(i int, text string) int {
 	for i >= 0 && !strings.HasPrefix(text, l.prefixes[i].text) {
 		i = l.prefixes[i].parent
 	}
@@ -170,12 +186,7 @@ func (a *userItem) match(address, user string) bool {
 	return rest == a.after || (a.wildcard && strings.HasPrefix(rest, a.after))
 }
 
-// matchPatterns reports whether a pattern matches the address. If literal is positive, the first token is a scheme and must be
-// matched exactly.
-func (l *List) matchPatterns(address, user string, literal int) bool {
-	if literal > 0 {
-		return l.patterns.matchWithExactFirst(address)
-	}
+func (l *itemSet) matchPatterns(address, user string) bool {
 	if _, ok := l.patterns.Match(address); ok {
 		return true
 	}

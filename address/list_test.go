@@ -47,6 +47,14 @@ func TestList(t *testing.T) {
 		{"amqp:/_topo/*", "amqp:/_topo/0/R/temp.x", "u", true},
 		{"*", "amqp:/_topo/0/R/temp.x", "u", true},
 		{"topic*", "topic://news", "u", true},
+
+		// The name must match as well as the text.
+		{"jobs.*", "jobs.x:/jobs.x:/payroll", "u", false},
+		{"jobs.*", "jobs.", "u", false},
+		{"topic://news*", "topic://news/payroll", "u", false},
+		{"${user}", "x:/payroll", "x:/payroll", false},
+		{"mail.${user}", "mail.bob.", "bob.", false},
+		{"/queue/x/", "/queue/x/", "u", true},
 	}
 	for _, tt := range tests {
 		if got := NewList(strings.Split(tt.items, ",")).Has(tt.address, tt.user); got != tt.want {

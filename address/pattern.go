@@ -172,14 +172,6 @@ func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bo
 	return n.value, true
 }
 
-// matchWithExactFirst reports whether a pattern matches the address without using a wildcard for its first token.
-func (p *Patterns[T]) matchWithExactFirst(address string) bool {
-	first, rest := cutToken(strings.TrimLeft(address, separators))
-	n := p.root.exact[first]
-	var m patternSearch[T]
-	return n != nil && m.find(n, rest) != nil
-}
-
 // cutToken splits off the first token. text must not start with a separator, and rest never does.
 func cutToken(text string) (token, rest string) {
 	for i := range len(text) {

@@ -3,6 +3,7 @@ package address
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 // Temporary is the prefix of the address of a dynamic target. Unlike the address of a dynamic source, it names no router (RT E34).
@@ -24,23 +25,33 @@ func NewSpace(name string) (Space, error) {
 		return "", nil
 	case len(name) > maxTenantName:
 		return "", fmt.Errorf("the tenant name is too long: it has %d characters, and the limit is %d", len(name), maxTenantName)
-	case isGlobal(string(s)) || Plain(string(s)+"x") != string(s)+"x":
+	case !utf8.ValidString(name):
+		return "", fmt.Errorf("the tenant name %q is not valid UTF-8", name)
+	case IsGlobal(string(s)) || Plain(string(s)+"x") != string(s)+"x":
 		return "", fmt.Errorf("%q cannot be the name of a tenant: as an address prefix it is reserved or would be rewritten", name)
 	}
 	return s, nil
 }
 
-// Full returns the network-wide form of plain, an address that a client of the tenant uses, after [Plain]. Generated addresses and
-// those of a particular router are the same in all spaces (CFG U3).
+// Qualify returns the network-wide form of a name that a client of the tenant uses. The empty name, generated addresses and those of a
+// particular router are the same in all spaces (CFG U3).
+func (s Space) Qualify(name Name) Name {
+	if name.IsZero() {
+		return name
+	}
+	return Name{s.Full(name.text)}
+}
+
+// Full is [Space.Qualify] for the result of [Plain].
 func (s Space) Full(plain string) string {
-	if s == "" || isGlobal(plain) {
+	if s == "" || IsGlobal(plain) {
 		return plain
 	}
 	return string(s) + plain
 }
 
-// isGlobal reports whether an address is the same in all spaces.
-func isGlobal(plain string) bool {
+// IsGlobal reports whether the text of a [Name] is the same in all spaces.
+func IsGlobal(plain string) bool {
 	if plain == "" || plain[0] != '_' {
 		return false
 	}

@@ -75,6 +75,7 @@ type Conn struct {
 	Kept   int  // estimated memory of sessions and links, in octets, until the peer ends or detaches them
 
 	cfg                ConnConfig
+	unprepared         int // see Pending
 	h                  Handler
 	state              atomic.Uint32 // bit set of openSent to closeReceived; written under the lock
 	remoteMaxFrameSize uint32        // octets the peer accepts in one frame
@@ -496,5 +497,8 @@ func (c *Conn) Prepare() {
 		s.prepare()
 		c.dirty[i] = nil
 	}
-	c.dirty = c.dirty[:0]
+	c.dirty, c.unprepared = c.dirty[:0], 0
 }
+
+// Pending returns about how many octets wait to be written: those in Out, and the dispositions that Prepare has yet to encode.
+func (c *Conn) Pending() int { return len(c.Out) + c.unprepared }

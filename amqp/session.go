@@ -191,7 +191,11 @@ func (s *Session) Dispose(role Role, first, last Serial, settled bool, state Raw
 		}
 	}
 	s.dispositions = append(s.dispositions, dispositionRange{first, last, role, settled, state})
+	s.Conn.unprepared += dispositionOctets + len(state)
 }
+
+// dispositionOctets is about the size of a disposition frame without its state.
+const dispositionOctets = 24
 
 func sameState(a, b Raw) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || bytes.Equal(a, b))

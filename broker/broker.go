@@ -144,6 +144,9 @@ func (b *Broker) recoverFrom(s Store) error {
 	}
 	k.store, k.diskFull = s, s.Full()
 	b.commits.wake = make(chan struct{}, 1)
+	for _, q := range k.state.RenameHidden() {
+		k.opts.Logf("a stored queue is now named %q: its name was not valid UTF-8, and could not be told from another", q.Definition.Name)
+	}
 	for _, q := range k.state.All() {
 		n := k.addNode(q)
 		n.flowStopped = q.Stopped()

@@ -25,11 +25,11 @@ var outputBuffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); re
 
 // takeOutput makes the caller the connection's writer and returns the pending output, which the caller must pass to write. If
 // another goroutine is writing, it flags the output for that one and returns false; it then aborts the connection if the output
-// exceeds maxPendingOutput. The caller holds the broker's lock.
+// exceeds maxPendingOutput, unless it is the router's. The caller holds the broker's lock.
 func (c *conn) takeOutput() (out []byte, ok bool) {
 	for !c.writeState.CompareAndSwap(writerIdle, writerActive) {
 		if c.writeState.Load() == writerPending || c.writeState.CompareAndSwap(writerActive, writerPending) {
-			if len(c.e.Out) > maxPendingOutput {
+			if len(c.e.Out) > maxPendingOutput && !c.uplink {
 				c.abort()
 			}
 			return nil, false

@@ -131,10 +131,10 @@ const replayUser = "the queues of replayed dead letters"
 // replayMessage moves the dead letter seq from n to the queue origin, without its delay, delivery count and expiry time. It creates
 // that queue again if a template allows it. After an error the message stays in n.
 func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message) *amqp.Error {
-	target := k.lookup(origin)
+	target := k.lookupConfigured(origin)
 	if target == nil {
 		var e *amqp.Error
-		if target, e = k.findOrCreate(origin, &account{user: replayUser}); e != nil {
+		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: replayUser}); e != nil {
 			return e
 		}
 	}

@@ -1,9 +1,11 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -130,7 +132,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		}
 		n, err := s.c.resolveTerminus(k, &user, a, client.Action, &bound)
 		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
-			l.uncreatedQueue = to.Queue
+			l.uncreatedQueue = address.NameOf(to.Queue)
 			break
 		}
 		if err == nil {
@@ -146,6 +148,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			return err
 		}
 		l.n, l.createdQueue, l.forClient, l.waypoint = n, t.Dynamic || client.Action == queuelink.Create, forClient, s.c.isWaypoint(a)
+		l.ownsQueue = asksForTemporary(a.Target)
 		if n.topic != nil {
 			t = queuelink.TopicTargetInForce(a.Target)
 			r.Target = t
@@ -238,7 +241,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if bound.Leaving {
 		l.n, err = s.c.findForLeaving(k, a, &bound, from.Queue)
 	} else if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, "", &bound); err == nil && !src.Dynamic {
-		err = l.n.checkKind(a, forClient)
+		err = cmp.Or(l.n.checkKind(a, forClient), s.c.checkOwner(k, l.n, a, forClient))
 	}
 	if err != nil {
 		return err
@@ -306,20 +309,24 @@ func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action
 	} else {
 		dynamic, properties, capabilities = a.Source.Dynamic, a.Source.DynamicNodeProperties, a.Source.Capabilities
 	}
-	switch at, forClient := c.brokerAddress(k, a); {
+	at, forClient := c.brokerAddress(k, a)
+	name, err := c.parseName(at.Queue)
+	switch {
+	case err != nil:
+		return nil, err
 	case forClient && action == queuelink.Create:
-		return k.createTemporary(at.Queue, creator, r)
+		return k.createTemporary(name, creator, r)
 	case forClient:
-		return k.findForClient(at.Queue, creator)
+		return k.findForClient(name, creator)
 	case !dynamic:
-		return k.findOrCreate(c.queueName(at.Queue), creator)
+		return k.findOrCreate(name, creator)
 	}
 	d := k.opts.Dynamic
 	d.Durable, d.Lifetime, d.Topic.Enabled = false, parseLifetime(properties), capabilities.HasSymbol(queuelink.TemporaryTopic)
 	if d.Topic.Enabled && (a.Role == amqp.RoleReceiver || d.Lifetime != queue.WithLink) {
 		d.Lifetime = queue.WithoutLinks // a receiver's link belongs to its subscription, which counts as a link of the topic
 	}
-	d.Name = c.queueName(k.uniqueName(d.Name))
+	d.Name = c.tenant.Full(k.uniqueName(d.Name))
 	return k.createOnDemand(&d, nil, creator)
 }
 

@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
@@ -18,17 +19,18 @@ type inLink struct {
 	sender       queue.Sender // the link's credit, within the budget that the budget method returns
 	detached     bool
 	createdQueue bool // the link created its dynamic queue
+	ownsQueue    bool // and has asked for a temporary one; see checkOwner
 
-	forClient      bool       // a router attached it for one of its clients
-	reportsFull    bool       // it is the broker link of an anonymous sender, whose flows may have the property qd.full
-	uncreatedQueue string     // the queue of a broker link without n, which a limit kept from being created
-	waypoint       bool       // the router's own link for message-routed traffic
-	client         *txnClient // nil unless this is a router's control link
-	declared       int        // open transactions that were declared on this link
-	ownAccount     account    // see payer
-	linkAccount    account    // see chargeLink
-	container      string     // of the client, for the no-local filter of subscriptions
-	logPeer        *logPeer   // nil unless the link leads to a replicationSource
+	forClient      bool         // a router attached it for one of its clients
+	reportsFull    bool         // it is the broker link of an anonymous sender, whose flows may have the property qd.full
+	uncreatedQueue address.Name // the queue of a broker link without n, which a limit kept from being created
+	waypoint       bool         // the router's own link for message-routed traffic
+	client         *txnClient   // nil unless this is a router's control link
+	declared       int          // open transactions that were declared on this link
+	ownAccount     account      // see payer
+	linkAccount    account      // see chargeLink
+	container      string       // of the client, for the no-local filter of subscriptions
+	logPeer        *logPeer     // nil unless the link leads to a replicationSource
 
 	binding  *binding      // nil unless the link names one
 	record   *senderRecord // nil unless its router numbers the messages
@@ -233,7 +235,7 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 // resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
 // the message's to field names. It may create the queue. The error is the refusal for the message, which may come from the guard.
 func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) {
-	if l.uncreatedQueue != "" {
+	if !l.uncreatedQueue.IsZero() {
 		return k.findForClient(l.uncreatedQueue, &l.ownAccount)
 	}
 	c := l.s.c
@@ -253,10 +255,11 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 			return nil, e
 		}
 	}
-	if n := k.nodes[string(to)]; n != nil && c.tenant == "" && n.subscription == nil {
-		return n, nil
+	name, refusal := c.parseName(string(to))
+	if refusal != nil {
+		return nil, refusal
 	}
-	return k.findOrCreate(c.queueName(string(to)), &l.ownAccount)
+	return k.findOrCreate(name, &l.ownAccount)
 }
 
 // cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it. It deletes a

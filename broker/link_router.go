@@ -56,8 +56,8 @@ func isAnonymousSender(a *amqp.Attach) bool {
 
 // findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises. Any
 // other name gives queuelink.Unavailable. A temporary queue is never created: a missing one gives amqp:not-found.
-func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
-	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary {
+func (k *core) findForClient(name address.Name, creator *account) (*node, *amqp.Error) {
+	if _, _, temporary := queuelink.ParseTemporaryName(name.String()); temporary {
 		if n := k.lookup(name); n != nil {
 			return n, nil
 		}
@@ -70,11 +70,11 @@ func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error)
 }
 
 // isAdvertised reports whether the router offers a name to its clients, as that of a queue or topic or through a template.
-func (k *core) isAdvertised(name string) bool {
+func (k *core) isAdvertised(name address.Name) bool {
 	if n := k.lookup(name); n != nil && (n.q.Definition.Waypoint || n.isListedByName(k)) {
 		return true
 	}
-	t, templated := k.templates.Match(address.Plain(name))
+	t, templated := k.templates.Match(name.String())
 	return templated && !t.Unlisted
 }
 

@@ -142,7 +142,7 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 		}
 	}
 	if !key.Template {
-		if n := k.lookup(key.Name); n != nil && n.topic != nil {
+		if n := k.lookupConfigured(key.Name); n != nil && n.topic != nil {
 			add(n)
 		}
 		return all, !k.closed
@@ -195,7 +195,7 @@ func (n *node) fences(k *core, next queue.Seq) bool {
 func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	k := b.lock()
 	defer k.unlock()
-	n := k.lookup(key.Name)
+	n := k.lookupConfigured(key.Name)
 	if key.Template {
 		n = k.nodes[anchorPrefix+key.Name]
 	}

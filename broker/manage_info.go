@@ -74,7 +74,7 @@ func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	return k.lookup(address).publicInfo(k)
+	return k.lookupConfigured(address).publicInfo(k)
 }
 
 // publicInfo returns the queue's statistics. ok is false if n is nil or a bridge.

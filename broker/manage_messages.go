@@ -51,7 +51,7 @@ func errIsReplica(name string) error {
 // With most = 0 it moves all that were in the queue at the start. It stops with an error when the target is full.
 func (b *Broker) Move(from, to string, most int) (count int, err error) {
 	findTarget := func(k *core, n *node) (*node, error) {
-		target := k.lookup(to)
+		target := k.lookupConfigured(to)
 		if target == nil {
 			return nil, fmt.Errorf("there is no queue %q", to)
 		}

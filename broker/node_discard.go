@@ -152,7 +152,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		n.schedule(k)
 		return
 	}
-	target, err := k.findOrCreate(to, nil)
+	target, err := k.findOrCreate(address.NameOf(to), nil)
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
@@ -180,7 +180,7 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 			return false
 		}
 		name = d.ExpiryAddress
-		if n := k.lookup(name); n != nil {
+		if n := k.lookupConfigured(name); n != nil {
 			d = n.q.Definition
 		} else if t, ok := k.templates.Match(address.Plain(name)); ok {
 			d = &t.Definition

@@ -69,16 +69,25 @@ func (k *core) removeNode(n *node) {
 	}
 }
 
-// lookup returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
-func (k *core) lookup(name string) *node {
-	plain := address.Plain(name)
-	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
+// lookup returns the queue or topic with a name, or nil. Its definition may spell the name in another way, such as "/orders".
+func (k *core) lookup(name address.Name) *node {
+	return cmp.Or(k.nodes[name.String()], k.aliases[name.String()])
 }
 
-// findOrCreate returns the node of an address, and creates it if a template matches. creator is nil when the broker itself needs a
+// lookupConfigured is lookup for the text of a definition or a management request. Stored queues can differ only in their spelling, so
+// the exact text comes first.
+func (k *core) lookupConfigured(text string) *node {
+	if n := k.nodes[text]; n != nil {
+		return n
+	}
+	return k.lookup(address.NameOf(text))
+}
+
+// findOrCreate returns the node of a name, and creates it if a template matches. creator is nil when the broker itself needs a
 // queue; a topic is then refused. With a creator, the queue of a subscription is refused. See also createOnDemand.
-func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) {
-	switch n := k.lookup(name); {
+func (k *core) findOrCreate(wanted address.Name, creator *account) (*node, *amqp.Error) {
+	name := wanted.String()
+	switch n := k.lookup(wanted); {
 	case n == nil:
 	case n.storeFailed(k):
 		return nil, k.errStoreFailed()
@@ -91,7 +100,7 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 	default:
 		return n, nil
 	}
-	t, ok := k.templates.Match(address.Plain(name))
+	t, ok := k.templates.Match(name)
 	if !ok || strings.Contains(name, subscriptionMark) {
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
@@ -100,11 +109,8 @@ func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) 
 	}
 	d := t.Definition
 	d.Name = name
-	if d.Topic.Enabled {
-		if creator == nil {
-			return nil, errIsTopic(name)
-		}
-		d.Name = address.Plain(name)
+	if d.Topic.Enabled && creator == nil {
+		return nil, errIsTopic(name)
 	}
 	return k.createOnDemand(&d, t, creator)
 }

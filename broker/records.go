@@ -1,6 +1,9 @@
 package broker
 
 import (
+	"fmt"
+
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -25,6 +28,9 @@ func (k *core) registryOf(q *queue.Queue) map[string]*node {
 func checkName(d *queue.Definition) *amqp.Error {
 	if isRecord(d) || isAnchor(d) || d.Subscription.Topic != "" {
 		return nil
+	}
+	if _, err := address.Parse(d.Name); err != nil {
+		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: fmt.Sprintf("cannot create %q: %v", d.Name, err)}
 	}
 	if prefix := queuelink.ReservedPrefix(d.Name); prefix != "" {
 		return errNotAllowed("cannot create %q: names that start with %q are reserved", d.Name, prefix)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -70,8 +71,8 @@ func (l *outLink) awaitsLedger(k *core) bool {
 // findForLeaving returns the queue or subscription of a consumer whose client has detached.
 func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name string) (*node, *amqp.Error) {
 	var n *node
-	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary || k.isAdvertised(name) {
-		n = k.lookup(name)
+	if _, _, temporary := queuelink.ParseTemporaryName(name); temporary || k.isAdvertised(address.NameOf(name)) {
+		n = k.lookupConfigured(name)
 	}
 	if n != nil && n.topic != nil {
 		topic := n.topic

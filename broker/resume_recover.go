@@ -91,7 +91,7 @@ func (k *core) hasOutlived(s *storedBinding) bool {
 
 // recoverNode creates the volatile node of a binding again, without messages.
 func (k *core) recoverNode(s *storedBinding) {
-	if d := s.Definition; d != nil && !d.Durable && k.lookup(d.Name) == nil {
+	if d := s.Definition; d != nil && !d.Durable && k.lookupConfigured(d.Name) == nil {
 		if n, e := k.declare(d); e == nil {
 			n.startMetering(k, s.User, nil)
 		}

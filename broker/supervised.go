@@ -33,13 +33,13 @@ func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 	}
 }
 
-// queueName returns the broker's name for an address that the client has written: the address qualified with the connection's
-// tenant, or unchanged if there is none.
-func (c *conn) queueName(written string) string {
-	if c.tenant == "" {
-		return written
+// parseName returns the broker's name for an address that the peer has written, which includes the connection's tenant.
+func (c *conn) parseName(written string) (address.Name, *amqp.Error) {
+	name, err := address.Parse(written)
+	if err != nil {
+		return name, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return c.tenant.Full(address.Plain(written))
+	return c.tenant.Qualify(name), nil
 }
 
 // nextLinkID allocates a management identity for a link. It returns 0 if the connection has no supervisor.

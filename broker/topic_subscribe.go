@@ -237,7 +237,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return nil
 	}
 	asked := requestedSubscription(client, a.Source)
-	switch ending, t := k.topics.ending[keyOf(&asked)], k.lookup(topic); {
+	switch ending, t := k.topics.ending[keyOf(&asked)], k.lookupConfigured(topic); {
 	case n == nil && ending != nil:
 		return answerWhenStored(ending)
 	case client.Action != queuelink.Find && ((n != nil && n.role != queue.Live) || (t != nil && t.role != queue.Live)):
@@ -373,12 +373,13 @@ func (w *waitingAttach) cleanUp(*core, yielder) {
 
 // createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
 // kept it (QUEUE 8).
-func (k *core) createTemporary(name string, creator *account, r *bindingRequest) (*node, *amqp.Error) {
+func (k *core) createTemporary(chosen address.Name, creator *account, r *bindingRequest) (*node, *amqp.Error) {
+	name := chosen.String()
 	_, topic, ok := queuelink.ParseTemporaryName(name)
 	if !ok {
 		return nil, errNotAllowed("%q is not the name of a temporary queue or topic", name)
 	}
-	if n := k.lookup(name); n != nil && n == r.keptNode() && r.absent.creates {
+	if n := k.lookup(chosen); n != nil && n == r.keptNode() && r.absent.creates {
 		return n, nil
 	} else if r.Leaving {
 		return nil, errNothingLeft(name)

@@ -115,6 +115,8 @@ var policyTypes = []EntityType{
 				Description: "patterns of the addresses that users may receive from. An alternative to sources"},
 			{Name: "targetPattern", Type: String, Create: true,
 				Description: "patterns of the addresses that users may send to. An alternative to targets"},
+			{Name: "clientIds", Type: String, Create: true, New: true,
+				Description: "comma-separated list of the client ids (container ids) under which users may have durable and shared subscriptions, with the same syntax as sources. A shared subscription without a client id needs its name in the list. Any, if not set"},
 			{Name: "allowManagementChanges", Type: Boolean, Default: true, Create: true, New: true,
 				Description: "whether users may create, update, delete and browse through management. If false, management is read-only and requests to other routers are refused"},
 			{Name: "managementScope", Type: Enum, Enum: access.ScopeNames, Create: true, New: true,

@@ -6,14 +6,15 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
 // Special addresses. Link routes match a transaction coordinator as $coordinator (RT E36). $subscription is an extension: it stands
 // for a receiver without a source, with which JMS deletes a durable subscription (RT L12a).
 const (
-	coordinator  = "$coordinator"
-	subscription = "$subscription"
+	coordinator  = queuelink.Coordinator
+	subscription = queuelink.AnyTopic
 	management   = "$management"
 )
 
@@ -150,7 +151,7 @@ func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Att
 // termini, with the address translated back to the form that the peer used. A refusal lacks the requested terminus, but the peer's
 // own terminus is always echoed (RT E18). here is true if the far end is a container at this router.
 func replyBuilder(q *router.LinkQuery, w attachRequest, sp *routeTarget, here bool) func(*amqp.Attach) *amqp.Attach {
-	a, tenant := q.Attach, q.Tenant
+	a, tenant, full := q.Attach, q.Tenant, q.Name.String()
 	sp = &routeTarget{addPrefix: sp.addPrefix, delPrefix: sp.delPrefix} // copy the prefixes, which may change before the reply
 	return func(far *amqp.Attach) *amqp.Attach {
 		r := &amqp.Attach{
@@ -168,7 +169,6 @@ func replyBuilder(q *router.LinkQuery, w attachRequest, sp *routeTarget, here bo
 			return r // the container has chosen the address
 		}
 		return withAddress(r, func(name string) string {
-			full := tenant.Full(address.Plain(w.address))
 			sent := full
 			if tenant == "" {
 				sent = w.address

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/router"
 )
@@ -100,7 +101,7 @@ func TestSurvives(t *testing.T) {
 func TestAnswer(t *testing.T) {
 	source, target := full()
 	a := &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: target}
-	q := &router.LinkQuery{Attach: a, Tenant: "t/"}
+	q := &router.LinkQuery{Attach: a, Name: address.NameOf("t/lr.s"), Tenant: "t/"}
 	far := &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("X.t/lr.s"), Capabilities: symbols("theirs")}, Target: target, Properties: raw(amqp.Map{})}
 	got := replyBuilder(q, attachRequest{out, "lr.s", false}, &routeTarget{addPrefix: "X."}, true)(far)
 	if got.Source.Address.V != "lr.s" || !bytes.Equal(got.Source.Capabilities, far.Source.Capabilities) || !bytes.Equal(got.Properties, far.Properties) {

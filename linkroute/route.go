@@ -391,7 +391,10 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	if w.address == "" || (len(s.targets) == 0 && !w.dynamic && q.Uplink == nil) {
 		return nil
 	}
-	full := q.Tenant.Full(address.Plain(w.address))
+	full := q.Name.String()
+	if a.Coordinator != nil {
+		full = q.Tenant.Full(coordinator)
+	}
 	spaces, ok := s.trees[w.direction].Match(full)
 	if tenant := tenantOfCoordinator(q); tenant != "" {
 		if own, has := s.trees[w.direction].Match(tenant.Full(coordinator)); has {

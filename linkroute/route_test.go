@@ -374,7 +374,7 @@ func TestLearnedRoutes(t *testing.T) {
 		g.r.InCore(func(*router.Core) {
 			r := routing{s}
 			q := func(address string) *router.LinkQuery {
-				return &router.LinkQuery{Attach: toTarget(address), Container: "c", Reachable: func(id string) bool { return id != "gone" }}
+				return senderQuery(address, "")
 			}
 			if d := r.Route(q("lr.x")); d != nil {
 				t.Errorf("routed before it was learned: %+v", d)
@@ -413,12 +413,20 @@ func TestLearnedRoutes(t *testing.T) {
 		b := g.container("broker", "B", echo)
 		g.run()
 		g.r.InCore(func(*router.Core) { // RT L16
-			d := routing{s}.Route(&router.LinkQuery{Attach: toTarget("a.b.c"), Container: "c", Reachable: func(string) bool { return true }})
+			d := routing{s}.Route(senderQuery("a.b.c", ""))
 			if d == nil || d.Conn != b.c {
 				t.Errorf("routed %+v", d)
 			}
 		})
 	})
+}
+
+// senderQuery returns the query for a client's sender. Every router is reachable except "gone".
+func senderQuery(written string, tenant address.Space) *router.LinkQuery {
+	return &router.LinkQuery{
+		Attach: toTarget(written), Name: tenant.Qualify(address.NameOf(written)), Tenant: tenant, Container: "c",
+		Reachable: func(id string) bool { return id != "gone" },
+	}
 }
 
 // RT E43: a tenant's addresses carry its prefix in the network, but not at the client.
@@ -430,7 +438,7 @@ func TestTenant(t *testing.T) {
 		g.run()
 		g.r.InCore(func(*router.Core) {
 			r := routing{s}
-			q := &router.LinkQuery{Attach: toTarget("/lr/x"), Tenant: "vhost/", Container: "c"}
+			q := senderQuery("/lr/x", "vhost/")
 			d := r.Route(q)
 			if d == nil || d.Conn != b.c || d.Attach.Target.Address.V != "vhost/lr/x" {
 				t.Fatalf("routed %+v", d)
@@ -438,7 +446,7 @@ func TestTenant(t *testing.T) {
 			if a := d.Answer(&amqp.Attach{Source: &amqp.Source{}, Target: d.Attach.Target}); a.Target.Address.V != "/lr/x" {
 				t.Errorf("the client got the address %q", a.Target.Address.V)
 			}
-			q = &router.LinkQuery{Tenant: "vhost/", Attach: &amqp.Attach{Target: &amqp.Target{Dynamic: true,
+			q = &router.LinkQuery{Name: address.NameOf("vhost/lr/d"), Tenant: "vhost/", Attach: &amqp.Attach{Target: &amqp.Target{Dynamic: true,
 				DynamicNodeProperties: raw(amqp.Map{{Key: amqp.Symbol("x-opt-qd.address"), Value: "lr/d"}})}}}
 			d = r.Route(q)
 			if d == nil {
@@ -447,14 +455,14 @@ func TestTenant(t *testing.T) {
 			if v, _ := d.Attach.Target.DynamicNodeProperties.Value(); v.(amqp.Map)[0].Value != "vhost/lr/d" {
 				t.Errorf("properties %v", v)
 			}
-			if d := r.Route(&router.LinkQuery{Attach: toTarget("lr/x"), Container: "c"}); d != nil {
+			if d := r.Route(senderQuery("lr/x", "")); d != nil {
 				t.Errorf("routed without the tenant: %+v", d)
 			}
 		})
 		g.addRoute(s, LinkRoute{Prefix: "vhost", Direction: "in", Connection: "broker"}) // all that the tenant has
 		g.r.InCore(func(*router.Core) {
 			for _, name := range []string{"amqp:/_topo/0/R/temp.x", "_local/$management", "amqp:/_$temp.x"} { // CFG U3
-				if d := (routing{s}).Route(&router.LinkQuery{Attach: toTarget(name), Tenant: "vhost/", Container: "c"}); d != nil {
+				if d := (routing{s}).Route(senderQuery(name, "vhost/")); d != nil {
 					t.Errorf("%s is routed: %+v", name, d)
 				}
 			}

@@ -105,6 +105,9 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		DynamicLinkRoutes: g.Bool("allowDynamicLinkRoutes"), AdminStatusUpdate: g.Bool("allowAdminStatusUpdate"),
 		ReadOnly: !g.Bool("allowManagementChanges"),
 	}
+	if g.Has("clientIds") {
+		made.rights.ClientIDs = address.NewList(g.List("clientIds"))
+	}
 	if g.Has("managementScope") {
 		made.rights.ManagementScope = amqp.Some(access.Scope(slices.Index(access.ScopeNames, g.Choice("managementScope"))))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
 )
 
@@ -39,49 +40,46 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	} else {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 	}
-	var denied *denial
-	if c.remote.Load().restricted() && !c.isListLink(a) {
-		denied = e.out.admitLink(k, a)
-	}
-	e.in.b.post(event{kind: eventAttach, link: k, attach: a, denied: denied})
+	e.in.b.post(event{kind: eventAttach, link: k, attach: a, permit: e.out.admitLink(k, a)})
 	return e.out.chargeLinks()
 }
 
-// handleAttach refuses, routes or serves a link that a peer attached. denied is non-nil if policy has denied the link.
-func (r *core) handleAttach(l *link, a *amqp.Attach, denied *denial) {
-	if denied != nil {
-		if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
-			s.unlock()
-		} else {
-			r.refuseAndUnlock(s, l, a, denied.err, denied.setting)
-		}
+// handleAttach refuses, routes or serves a link that a peer attached.
+func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
+	if p.denied != nil {
+		r.refuseAttach(l, a, p.denied.err, p.denied.setting)
 		return
 	}
 	if l.conn.isListLink(a) {
 		r.queues.acceptListLink(l, a)
 		return
 	}
-	p := l.conn.attachPeer()
+	peer := l.conn.attachPeer()
 	t := terminusOf(a)
-	capability, refusal := p.routerCapability(t.capabilities, r.linkState != nil)
+	capability, refusal := peer.routerCapability(t.capabilities, r.linkState != nil)
 	toBroker, isBrokerLink := queuelink.ParseAddress(t.address)
-	if plain := address.Plain(t.address); (queuelink.Reserved(plain) || queuelink.IsRecord(plain)) && !(isBrokerLink && p.role.OfRouters()) {
-		refusal = errForbidden
-	}
 	switch {
 	case refusal != nil:
-		r.answerAttach(l, a, nil, refusal)
-		return
+		r.refuseAttach(l, a, refusal, "")
 	case capability != "":
 		r.attachRouter(l, a, capability)
-		return
 	case isBrokerLink:
+		toBroker.Queue = p.name.String()
 		r.relayToBroker(l, a, toBroker)
-		return
-	case r.routing != nil && r.routeLink(l, a, SaidNothing): // RT F4
-		return
+	case !p.searched && l.conn.resumesSubscription(a):
+		r.resumeSubscription(l, a, p)
+	case !r.routeLink(l, a, p, SaidNothing): // RT F4
+		r.attachEndpoint(l, a, p)
 	}
-	r.attachEndpoint(l, a)
+}
+
+// refuseAttach refuses a link, unless its session has ended. setting names the policy setting that is the cause, if any.
+func (r *core) refuseAttach(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
+		s.unlock()
+	} else {
+		r.refuseAndUnlock(s, l, a, e, setting)
+	}
 }
 
 var (
@@ -105,32 +103,32 @@ func RandomName() string {
 }
 
 func (c *Conn) attachPeer() attachPeer {
-	return attachPeer{role: c.o.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, tenant: c.remote.Load().tenant}
+	return attachPeer{role: c.o.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, ownerMark: c.ownerMark}
 }
 
 // attachEndpoint handles the attach of a link that is neither routed nor between routers.
-func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
-	p := l.conn.attachPeer()
+func (r *core) attachEndpoint(l *link, a *amqp.Attach, p permit) {
+	peer := l.conn.attachPeer()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
 		r.attachCoordinator(l, a)
 		return
 	}
-	if l.conn.resumesSubscription(a) {
-		r.resumeSubscription(l, a)
+	if p.searched {
+		r.refuseAttach(l, a, errNoSubscription, "")
 		return
 	}
-	if r.createTemporary(l, a) {
+	if r.createTemporary(l, a, p) {
 		return
 	}
-	v := r.resolver.resolve(a, &p)
+	v := r.resolver.resolve(a, p.name, &peer)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
-		if r.queues.inUse.Load() && r.queues.lookup(v.key.Text()) != nil {
-			r.bindToQueue(l, a, v.key.Text())
+		if r.queues.inUse.Load() && r.queues.lookup(p.name.String()) != nil {
+			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
 			return
 		}
 		if l.out != nil {
-			if r.holdSubscriber(l, a, v.key.Text()) {
+			if r.holdSubscriber(l, a, p) {
 				return
 			}
 			l.out.requestedSource = queueSourceOptions(a.Source)
@@ -205,7 +203,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		if s.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
 			l.in.targetAddress = []byte(at.key.Text())
 		}
-		l.in.auditName = l.conn.auditName(targetAddress(a))
+		l.in.toAgent = access.NamesAgent(targetAddress(a))
 		if at.endpoint != nil {
 			l.in.capacity = at.endpoint.credit
 		}
@@ -220,7 +218,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 	if at != nil && at.endpoint != nil {
 		at.endpoint.attached(r, l)
 	}
-	r.logAttach(l, a)
+	r.noteAttached(l, a)
 }
 
 // attachRouter answers the attach of a link between routers.
@@ -236,7 +234,7 @@ func (r *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 	s.unlock()
 	if !gone {
 		r.activateRouterLink(l)
-		r.logAttach(l, a)
+		r.noteAttached(l, a)
 	}
 }
 
@@ -363,7 +361,9 @@ func (r *core) sendRefusal(s *lockedConn, l *link, a *amqp.Attach, e *amqp.Error
 	l.l.Owner = nil
 }
 
-func (r *Router) logAttach(l *link, a *amqp.Attach) {
+// noteAttached records that a link has entered service: it ends the turn of its attach, and logs it.
+func (r *Router) noteAttached(l *link, a *amqp.Attach) {
+	r.endTurn(&l.turn)
 	level := l.logLevel(nil)
 	if !r.opts.Log.Enabled("ROUTER_CORE", level) {
 		return

@@ -2,9 +2,11 @@ package router
 
 import (
 	"slices"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // Errors with which an attach is refused (RT 1.4).
@@ -30,7 +32,7 @@ type attachResolver struct {
 type attachPeer struct {
 	role          Role
 	controlLinkUp bool // the peer is a router whose control link is up
-	tenant        address.Space
+	ownerMark     ownerMark
 }
 
 // An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
@@ -82,8 +84,8 @@ func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool)
 }
 
 // resolve decides whether a link that is neither routed nor between routers is refused, anonymous, or bound to an address (RT E17).
-// It generates the address of a dynamic terminus.
-func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
+// name is from the link's permit. It generates the address of a dynamic terminus.
+func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPeer) attachDecision {
 	t := terminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
 	switch {
@@ -98,8 +100,11 @@ func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 		return attachDecision{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, dynamicAddress: j.home.Own(name)}
 	case t.dynamic: // RT E34
 		name := address.Temporary + j.newName()
+		if slices.Contains(t.capabilities, queuelink.TemporaryQueue) || slices.Contains(t.capabilities, queuelink.TemporaryTopic) {
+			name = queuelink.BrokerlessName(p.ownerMark.String() + j.newName())
+		}
 		v := attachDecision{key: address.MobileKey('0', name), dist: Balanced, priority: -1, dynamicAddress: "amqp:/" + name}
-		if t.isBrokerlessTopic() {
+		if slices.Contains(t.capabilities, queuelink.TemporaryTopic) {
 			v.dist = Multicast
 		}
 		return v
@@ -108,21 +113,17 @@ func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 	case t.address == "": // RT E32
 		return attachDecision{}
 	}
-	return j.resolveAddress(&t, p, receiver)
+	return j.resolveAddress(name, t.capabilities, p.role, receiver)
 }
 
 // resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31). receiver says whether
 // the peer receives. It refuses an address that has no key, and a receiver at a router's address.
-func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver bool) attachDecision {
-	key, ok := j.home.Key(t.address, '0')
+func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.Symbol, role Role, receiver bool) attachDecision {
+	key, ok := j.home.KeyOf(name, '0')
 	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
 		return refusalDecision(errNoRoute)
 	}
-	text := address.Plain(t.address)
-	mobile := key.Class() == address.Mobile
-	if mobile {
-		text = p.tenant.Full(text) // RT E43
-	}
+	text, mobile := name.String(), key.Class() == address.Mobile
 	v := attachDecision{key: key, dist: j.defaultDist, priority: -1}
 	phase := byte(0)
 	if cfg := j.config(text); cfg != nil {
@@ -132,20 +133,20 @@ func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver boo
 			phase = byte(cfg.EgressPhase)
 		}
 	}
-	if t.isBrokerlessTopic() && v.dist != Unavailable {
+	if slices.Contains(capabilities, queuelink.TemporaryTopic) && strings.HasPrefix(text, address.Temporary) && v.dist != Unavailable { // no broker keeps it
 		v.dist = Multicast
 	}
-	if n, ok := waypointPhase(t.capabilities, receiver); ok {
+	if n, ok := waypointPhase(capabilities, receiver); ok {
 		phase = n
 	}
 	phase += '0'
-	if (receiver || p.role == RoleEdge) && mobile && slices.Contains(t.capabilities, capFallback) {
+	if (receiver || role == RoleEdge) && mobile && slices.Contains(capabilities, capFallback) {
 		phase = address.FallbackPhase // IR 4.3
 		if v.dist != Unavailable {
 			v.dist = Balanced // RT F42
 		}
 	}
-	if mobile && (phase != '0' || p.tenant != "") {
+	if mobile && phase != '0' {
 		v.key = address.MobileKey(phase, text)
 	}
 	_, fixed := fixedDistribution(key)

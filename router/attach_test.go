@@ -346,8 +346,7 @@ func TestAttachResolver(t *testing.T) {
 		home: address.Home{ID: "A", Area: "0"}, defaultDist: Balanced,
 		config: func(text string) *AddressConfig { return configs[text] }, newName: func() string { return "x" },
 	}
-	client := attachPeer{}
-	tenant := attachPeer{tenant: "acme/"}
+	client, tenant := principal{}, principal{tenant: "acme/"}
 	sender := func(address string, capabilities ...amqp.Symbol) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleSender, Target: &amqp.Target{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, capabilities)}}
 	}
@@ -357,7 +356,7 @@ func TestAttachResolver(t *testing.T) {
 	tests := []struct {
 		name string
 		a    *amqp.Attach
-		by   attachPeer
+		by   principal
 		want attachDecision
 	}{
 		{"an unconfigured address", sender("q"), client, attachDecision{key: "M0q", dist: Balanced, priority: -1}},
@@ -378,7 +377,7 @@ func TestAttachResolver(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := j.resolve(tt.a, &tt.by); got != tt.want {
+			if got := j.resolve(tt.a, tt.by.permitAttach(tt.a, 0).name, &attachPeer{}); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})

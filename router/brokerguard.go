@@ -82,19 +82,26 @@ func (v *Visitor) Leave() {
 
 // Attach applies policy to a link that the peer attaches, and counts the link if it is allowed.
 func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
-	if r := v.admission.Rights; r != nil {
-		if d := r.checkAttach(a, v.o.User, int(v.links[roleIndex(a.Role)].Load())); d != nil {
-			v.r.logDeniedLink(&v.o, v.admission.Vhost, v.admission.Denials, a.Role, d)
-			v.r.NoteFailure(Failure{
-				What: LinkRefused, Reason: d.err.Error() + ": " + d.setting + " of " + r.Group, Where: v.o.Listener, ConnectionID: v.o.ID,
-				Host: v.o.Host, Container: v.container, User: v.o.User, Link: a.Name, Direction: [...]string{"in", "out"}[roleIndex(a.Role)],
-				Address: terminusOf(a).address,
-			})
-			return d.err
-		}
+	who := v.principal()
+	d := who.permitAttach(a, int(v.links[roleIndex(a.Role)].Load())).denied
+	if d == nil {
+		v.links[roleIndex(a.Role)].Add(1)
+		return nil
 	}
-	v.links[roleIndex(a.Role)].Add(1)
-	return nil
+	reason := d.err.Error()
+	if d.setting != "" {
+		v.r.logDeniedLink(&v.o, v.admission.Vhost, v.admission.Denials, a.Role, d)
+		reason += ": " + d.setting + " of " + who.rights.Group
+	}
+	v.r.NoteFailure(Failure{
+		What: LinkRefused, Reason: reason, Where: v.o.Listener, ConnectionID: v.o.ID, Host: v.o.Host, Container: v.container, User: v.o.User,
+		Link: a.Name, Direction: [...]string{"in", "out"}[roleIndex(a.Role)], Address: terminusOf(a).address,
+	})
+	return d.err
+}
+
+func (v *Visitor) principal() principal {
+	return principal{rights: v.admission.Rights, tenant: v.tenant, user: v.o.User, container: v.container}
 }
 
 // Detach records the end of a link that Attach allowed. peers is the peer's role on the link.
@@ -117,12 +124,13 @@ func (v *Visitor) MaxMessageSize() uint64 {
 
 // Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
-	r := v.admission.Rights
-	switch {
-	case r == nil:
-	case to != "" && !r.Targets.Has(to, v.o.User) && (v.tenant == "" || !r.Targets.Has(v.tenant.Full(address.Plain(to)), v.o.User)):
-		return errTarget
-	case !r.UserIDProxy:
+	who := v.principal()
+	if who.rights != nil && to != "" {
+		if _, err := who.permitTarget(to); err != nil {
+			return err
+		}
+	}
+	if who.rights != nil && !who.rights.UserIDProxy {
 		s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 		if err != nil {
 			return nil // the broker reports the malformed message

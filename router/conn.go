@@ -28,6 +28,7 @@ type Conn struct {
 	wire           Wire
 	shard          *shard
 	createdAt      int64 // nanoseconds on the router's clock
+	ownerMark      ownerMark
 
 	messageLog  frametext.MessageFields
 	linkAccount budget.Account // charged for the connection's sessions and links
@@ -42,6 +43,7 @@ type Conn struct {
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
+	paused             atomic.Bool  // the reader waits for its turn; see connReader.pause
 	closedForReconnect atomic.Bool  // closed so that the client reconnects
 	slowCheckDue       atomic.Int64 // when checkSlowConsumers must run next; 0 = never
 	laneDue            atomic.Int64 // when expireLaneWaits must run next; 0 = never
@@ -102,6 +104,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
 	c := &Conn{r: r, o: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
 	c.in.Conn, c.out.Conn = c, c
+	copy(c.ownerMark[:], RandomName())
 	c.shard = &r.shards[r.nextShard.Add(1)%uint64(len(r.shards))]
 	c.remote.Store(peerBeforeOpen)
 	c.lastRead.Store(now)
@@ -231,8 +234,7 @@ func (c *Conn) Done() {
 	c.Begin()
 	snd := c.lock()
 	for snd.writing { // wait for the final write, on which the owner has set a deadline
-		snd.writeDone = make(chan struct{})
-		gone := snd.writeDone
+		gone := snd.endOfWrite()
 		snd.unlock()
 		<-gone
 		c.lock()

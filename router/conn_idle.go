@@ -65,6 +65,9 @@ func (c *Conn) idleTimeoutReason(now int64) string {
 		return ""
 	}
 	awake := c.r.resumedAt.Load()
+	if c.paused.Load() {
+		c.lastRead.Store(now)
+	}
 	if now-max(c.lastRead.Load(), awake) >= idle {
 		return "local-idle-timeout expired"
 	}

@@ -28,6 +28,7 @@ type connReader struct {
 	coalesce     bool                  // the shard was busy at BorrowBuffer
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
+	lastTurn     *attachTurn
 
 	tracing     *Tracing    // snapshot for the current read; nil = tracing is off
 	disallowed  *Disallowed // policy has ended the connection
@@ -89,6 +90,7 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	if len(c.in.b.links) > 0 {
 		c.in.renewWindows()
 	}
+	c.in.awaitCongested()
 	c.in.b.writes = writeAtOnce
 	c.in.b.arena = c.in.b.arena[:0] // the rewritten annotations have been sent or copied
 	if err != nil {
@@ -116,6 +118,7 @@ func (c *connReader) runBatch() {
 			if c.b.detachPending { // the reader is about to wait for the core
 				c.shard.gate.yield(&c.slot)
 			}
+			c.paceAttaches()
 			c.b.writes = writeAtOnce // the core may have output for other routers
 			c.r.submitEvents(c.b)
 		}

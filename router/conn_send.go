@@ -44,7 +44,7 @@ type lockedConn struct {
 	unackedBytes      int                        // bytes in the socket that the peer's host had not accepted at the last check
 	socketProgressAt  int64                      // when unackedBytes was last seen to change
 	closingCleanly    bool                       // set while links close because the peer closed them without an error
-	writeDone         chan struct{}              // closed at the end of a write; created by Done
+	writeDone         chan struct{}              // see endOfWrite
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	sendBuffers    map[*sendBuffer]struct{}
@@ -66,6 +66,9 @@ func (c *Conn) unlock() { c.mu.Unlock() }
 func (c *lockedConn) flushAndUnlock(b *batch) {
 	if c.writing || c.dead {
 		cut := c.writing && !c.checkOutputLimit()
+		if c.isCongested() {
+			b.congested = c.Conn
+		}
 		c.unlock()
 		if cut {
 			c.wire.Cut()
@@ -210,7 +213,7 @@ func (c *lockedConn) beginOvertake(out *outLink) bool {
 
 // maxOutputBytes limits the output buffered for a peer that provokes replies but does not read. Transfers stop at outputHighWater,
 // and dispositions are bounded by the session window, which is not renewed until a flow can be written. But attaches and ends must
-// be answered. Beyond the limit the connection is cut.
+// be answered. Beyond the limit the connection is cut. That to an embedded broker never is: the clients that fill it are slowed.
 const maxOutputBytes = 32 << 20
 
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
@@ -232,7 +235,8 @@ func (c *lockedConn) checkOutputLimit() bool {
 	if len(c.eng.Out) <= outputHighWater && c.outputCharged == 0 {
 		return true
 	}
-	if more := c.chargeOutput(); len(c.eng.Out) <= maxOutputBytes && (more <= 0 || c.account.Fits(0)) {
+	more := c.chargeOutput()
+	if c.o.Broker != "" || (len(c.eng.Out) <= maxOutputBytes && (more <= 0 || c.account.Fits(0) || c.o.Role == RoleInterRouter)) {
 		return true
 	}
 	c.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
@@ -240,7 +244,15 @@ func (c *lockedConn) checkOutputLimit() bool {
 	return false
 }
 
-// endWrite marks the end of a write, updates the charge for unread output, and wakes Done if it is waiting.
+// endOfWrite returns a channel that is closed when the write in progress ends.
+func (c *lockedConn) endOfWrite() <-chan struct{} {
+	if c.writeDone == nil {
+		c.writeDone = make(chan struct{})
+	}
+	return c.writeDone
+}
+
+// endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines that wait for it.
 func (c *lockedConn) endWrite() {
 	c.writing, c.writingBytes = false, 0
 	if c.outputCharged != 0 {

@@ -25,7 +25,7 @@ type event struct {
 	kind     eventKind
 	link     *link
 	attach   *amqp.Attach // valid until the event has been handled
-	denied   *denial      // set if policy refuses the attach
+	permit   permit       // for the attach
 	closed   bool         // the closed flag of the peer's detach
 	err      *amqp.Error  // the error of the peer's detach
 	lossText string       // for eventLost: the start of the log line
@@ -194,7 +194,7 @@ func (r *core) moveFlushesTo(b *batch) {
 func (r *core) handleEvent(ev *event) {
 	switch ev.kind {
 	case eventAttach:
-		r.handleAttach(ev.link, ev.attach, ev.denied)
+		r.handleAttach(ev.link, ev.attach, ev.permit)
 		r.scheduleFlush(ev.link.conn)
 	case eventDetach:
 		c := ev.link.conn

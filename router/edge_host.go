@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
@@ -238,8 +239,9 @@ func (r *core) handleLookup(q *Request) {
 	known, served := false, false
 	c := r.open.all[q.Connection]
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
-	if r.routing != nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, address.Plain(x.address))) {
-		known, served = r.routing.Serves(x.sends, address.Plain(x.address), r.reachableRouter) // EDGE 2.10
+	name := address.NameOf(x.address).String()
+	if r.routing != nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, name)) {
+		known, served = r.routing.Serves(x.sends, name, r.reachableRouter) // EDGE 2.10
 	}
 	r.Send(x.replyTo, x.encodeReply(known, served))
 	q.Settle(amqp.StateAccepted)
@@ -248,4 +250,4 @@ func (r *core) handleLookup(q *Request) {
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))
 
 // isEdgeService reports whether an address belongs to a service that interior routers provide to edge routers.
-func isEdgeService(text string) bool { return strings.HasPrefix(text, "_$qd.") }
+func isEdgeService(text string) bool { return strings.HasPrefix(text, queuelink.EdgeServicePrefix) }

@@ -21,6 +21,7 @@ type pendingAttach struct {
 	r         *core
 	l         *link
 	attach    *amqp.Attach
+	permit    permit
 	cancelled bool
 }
 
@@ -34,8 +35,8 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 }
 
 // startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
-func (e *edge) startLookup(l *link, a *amqp.Attach, address string) {
-	x := &pendingAttach{r: e.r, l: l, attach: a.Clone()}
+func (e *edge) startLookup(l *link, a *amqp.Attach, p permit, address string) {
+	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p}
 	l.own = &Link{r: e.r, owner: x, link: l}
 	e.lookups.call(&rpcCall{timeout: max(lookupTimeout, e.lookups.stallTimeout), onReply: x.resume, encode: func(replyTo, id string) []byte {
 		q := lookupRequest{replyTo: replyTo, id: id, address: address, sends: l.in != nil}
@@ -61,9 +62,9 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 	}
 	switch {
 	case known && !served:
-		r.answerAttach(l, x.attach, nil, errNoRoute)
-	case !r.routeLink(l, x.attach, said):
-		r.attachEndpoint(l, x.attach)
+		r.refuseAttach(l, x.attach, errNoRoute, "")
+	case !r.routeLink(l, x.attach, x.permit, said):
+		r.attachEndpoint(l, x.attach, x.permit)
 	}
 	r.scheduleFlush(l.conn)
 }

@@ -163,7 +163,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 		l.link.putInService()
 		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // RT F45
 		l.link.recordTermini(a)
-		l.p.e.r.logAttach(l.link.link, a)
+		l.p.e.r.noteAttached(l.link.link, a)
 		l.p.updateBinding()
 	}
 }

@@ -118,20 +118,21 @@ func (m *message) ownedPayload() []byte {
 
 // Send forwards a presettled message that originates at this router. The message is dropped if the address has no consumer (RT
 // X12).
-func (r *Router) Send(to string, msg []byte) { r.sendVia(to, msg, nil) }
+func (r *Router) Send(to string, msg []byte) { r.sendVia(to, address.NameOf(to), msg, nil) }
 
-// entryAt returns the table entry for an address in the form that a client uses, or nil.
-func (r *Router) entryAt(written string) *addressEntry {
-	key, ok := r.home.Key(written, '0')
+// entryAt returns the table entry for a network-wide name, or nil.
+func (r *Router) entryAt(name address.Name) *addressEntry {
+	key, ok := r.home.KeyOf(name, '0')
 	if !ok {
 		return nil
 	}
 	return r.lookup(key)
 }
 
-// sendVia is Send. If only is not nil, it sends the message only to a consumer on that connection, and drops it if there is none.
-func (r *Router) sendVia(to string, msg []byte, only *Conn) {
-	a := r.entryAt(to)
+// sendVia is Send for an address in both its forms. If only is not nil, it sends the message only to a consumer on that connection, and
+// drops it if there is none.
+func (r *Router) sendVia(to string, name address.Name, msg []byte, only *Conn) {
+	a := r.entryAt(name)
 	if a == nil || a.controlOnly {
 		return
 	}

@@ -145,6 +145,7 @@ func (r *Router) Failures() Failures {
 
 // noteRefused records a refused link. setting names the policy setting that refused it, or is "".
 func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	r.endTurn(&l.turn)
 	c, reason, direction := l.conn, e.Description, "in"
 	if e.Condition != "" {
 		reason = e.Error()

@@ -305,8 +305,8 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 		o.owned = m.owned
 		return
 	}
-	if m.in.auditName != nil {
-		m.notes.Requester = m.in.auditName
+	if m.in.toAgent {
+		m.in.conn.signRequest(&m.notes)
 	}
 	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() { // identical for every such message of the link
 		if in.cachedAnnotations == nil {

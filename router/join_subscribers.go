@@ -30,12 +30,12 @@ func (r *Router) ExpectNeighbours() {
 }
 
 // holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
-func (r *core) holdSubscriber(l *link, a *amqp.Attach, name string) bool {
-	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(name) != nil || r.opts.DefaultDistribution != Balanced {
+func (r *core) holdSubscriber(l *link, a *amqp.Attach, p permit) bool {
+	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(p.name.String()) != nil || r.opts.DefaultDistribution != Balanced {
 		return false
 	}
-	b := r.newClientBinding(bindstate.Receiver, l, a, name)
-	b.State = bindstate.Held
+	b := r.newClientBinding(bindstate.Receiver, l, a, p)
+	b.hold(p)
 	r.join.held[b] = struct{}{}
 	return true
 }

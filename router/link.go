@@ -31,6 +31,7 @@ type link struct {
 	carriesLists bool // between two routers' queue directories; set before any credit
 
 	// Owned by the core.
+	turn      *attachTurn   // of a client's attach, until it is answered
 	binding   *queueBinding // of a client's link to a queue, or of a relayed broker link
 	adoptable bool          // a client's link that moves to a queue if one is created at its address
 	waypoint  bool          // the router's own link to the waypoint of one of its queues
@@ -65,6 +66,7 @@ type inLink struct {
 	edgeConn      *Conn         // conn if it is an edge connection, else nil; messages are never sent back on it (RT F50)
 	beyond        *addressEntry // on an edge router, takes messages that have no local consumer (IR 6.5); nil elsewhere
 	control       bool          // another router's control link
+	toAgent       bool          // its target names a management agent; see Conn.signRequest
 	targetAddress []byte        // the target as attached; becomes x-opt-qd.to of incoming messages
 	sizeLimit     int           // in bytes
 	depth         amqp.Depth
@@ -81,7 +83,6 @@ type inLink struct {
 	runAddr           *addressEntry
 	runInFlight       *atomic.Int64
 	partial           *partialDelivery
-	auditName         []byte                     // see Conn.auditName
 	cachedAnnotations []byte                     // cached router annotations for messages that have none; nil until first needed
 	owedCredit        uint32                     // credit not yet returned to a router
 	addresses         map[string]*addressEntry   // cache of an anonymous link, keyed by "to"

@@ -24,6 +24,7 @@ type LinkRouting interface {
 // LinkQuery describes an attach for LinkRouting.Route.
 type LinkQuery struct {
 	Attach      *amqp.Attach  // the peer's attach
+	Name        address.Name  // the network-wide form of the address that it asks for, which policy has allowed; zero if it has none
 	Container   string        // the peer's container id
 	Tenant      address.Space // the tenant of the peer's connection
 	InterRouter bool          // the peer is an interior router

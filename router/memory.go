@@ -215,7 +215,8 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 }
 
 // reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links
-// and control links. If the connection still holds more than its share, for example in partial messages, it is closed.
+// and control links. If the connection still holds more than its share, for example in partial messages, it is closed, unless its
+// peer is an embedded broker.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
@@ -234,7 +235,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}
-	if kept = c.account.Used.Load(); kept > r.budget.Share() {
+	if kept = c.account.Used.Load(); kept > r.budget.Share() && c.o.Broker == "" {
 		r.timers.set(c, c.closeTimedOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 	"qdrouter/router/internal/annotation"
 )
 
@@ -202,24 +203,22 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		m.to = a
 		return
 	}
-	if c.remote.Load().restricted() && !c.maySend(string(to)) {
-		m.refusal = rejectTarget
+	name, err := c.permitTarget(string(to))
+	if err != nil {
+		m.refusal = amqp.AppendRejected(nil, err)
 		return
 	}
-	auditName := c.auditName(string(to))
-	if auditName != nil {
-		m.notes.Requester = auditName
+	toAgent := access.NamesAgent(name.String())
+	if toAgent {
+		c.signRequest(&m.notes)
 	}
-	key, ok := c.r.home.Key(string(to), '0'+phase)
+	key, ok := c.r.home.KeyOf(name, '0'+phase)
 	if !ok {
 		m.refusal = rejectNoAddress
 		return
 	}
-	if tenant := c.remote.Load().tenant; key.Class() == address.Mobile && tenant != "" {
-		key = address.MobileKey('0'+phase, tenant.Full(key.Text()))
-		if in.beyond != nil {
-			m.notes.To = []byte(key.Text()) // EDGE 2.7
-		}
+	if in.beyond != nil && key.Class() == address.Mobile && c.remote.Load().tenant != "" {
+		m.notes.To = []byte(name.String()) // EDGE 2.7
 	}
 	if in.toQueues && phase == 0 {
 		m.route = c.findRoute(in, to, key)
@@ -239,7 +238,7 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		return
 	}
 	m.to = a
-	if phase == 0 && auditName == nil {
+	if phase == 0 && !toAgent {
 		if in.addresses == nil || len(in.addresses) >= 1024 {
 			in.addresses = make(map[string]*addressEntry)
 		}

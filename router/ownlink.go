@@ -174,7 +174,7 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 		c.unlock()
 		l.r.updateEdgeProxies(to)
 		l.r.scheduleFlush(c)
-		l.r.logAttach(l.link, a)
+		l.r.noteAttached(l.link, a)
 		return
 	}
 	l.out.presettles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled // RT F75
@@ -182,7 +182,7 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 	l.out.source, l.out.target = sourceAddress(a), targetAddress(a)
 	c.unlock()
 	if l.addAsConsumer(to) {
-		l.r.logAttach(l.link, a)
+		l.r.noteAttached(l.link, a)
 	}
 }
 

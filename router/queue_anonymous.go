@@ -1,6 +1,7 @@
 package router
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +19,13 @@ type anonymousRoute struct {
 	target *addressEntry
 	used   atomic.Uint32 // the reader's round in which it last chose the route
 	closed atomic.Bool
-	swept  uint32 // used plus one, as of the last sweep; owned by the core
+	swept  uint32      // used plus one, as of the last sweep; owned by the core
+	turn   *attachTurn // until a broker has answered; owned by the core
+}
+
+// isAttaching reports whether the route has broker links, and none of them has an answer. The core calls it.
+func (route *anonymousRoute) isAttaching() bool {
+	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(x *brokerLink) bool { return x.up })
 }
 
 // anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns it.
@@ -57,7 +64,14 @@ func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *a
 	if d := &c.r.core.queues; !d.inUse.Load() || key.Class() != address.Mobile || !d.mayServe(key.Text()) {
 		return nil
 	}
-	c.r.callCore(func(r *core) { route = r.bindAnonymous(&in.link, key.Text(), c.round) })
+	turn := c.takeTurn(attachOverhead+len(key), 1)
+	c.r.callCore(func(r *core) {
+		if route = r.bindAnonymous(&in.link, key.Text(), c.round); route != nil && route.turn == nil && route.isAttaching() {
+			route.turn = turn
+		} else {
+			r.endTurn(&turn)
+		}
+	})
 	if route != nil {
 		if in.routes == nil || len(in.routes) >= maxAnonymous {
 			in.routes = map[string]*anonymousRoute{}

@@ -156,7 +156,7 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 	if !fits {
 		b.fail(errReplyTooLarge)
 	} else if b.pendingAttach == nil {
-		r.logAttach(l, a)
+		r.noteAttached(l, a)
 	}
 }
 

@@ -26,6 +26,7 @@ type queueBinding struct {
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
 	pendingAttach *amqp.Attach // nil once it has been answered
+	permit        *permit      // of that attach, in the state Held
 	requested     *amqp.Source // see queueSourceOptions; may be nil
 
 	links        []*brokerLink
@@ -50,10 +51,11 @@ type queueBinding struct {
 	outcomes outcomeMemory // of a client's consumer
 	leavingState
 	subscriberState
-	host      queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
-	moved     bool            // the creator has had another host
-	anonymous *anonymousRoute // of an anonymous sender
-	leftLinks []*brokerLink   // the links that such a binding had when it closed; see shardLinks
+	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
+	moved         bool            // the creator has had another host
+	relaysCreator bool            // the relay leads the link that keeps a temporary node in existence
+	anonymous     *anonymousRoute // of an anonymous sender
+	leftLinks     []*brokerLink   // the links that such a binding had when it closed; see shardLinks
 }
 
 // isClosed reports whether the client no longer uses the binding.
@@ -92,15 +94,10 @@ func (l *link) plainKind() bindstate.Kind {
 	return bindstate.Receiver
 }
 
-// bindToQueue handles an attach to an address that is in the queue directory.
-func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
-	r.newClientBinding(l.plainKind(), l, a, name).reconcile()
-}
-
 // newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
 // link; reconcile does.
-func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, name string) *queueBinding {
-	b := r.newBinding(kind, l, name)
+func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p permit) *queueBinding {
+	b := r.newBinding(kind, l, p.name.String())
 	l.binding, b.pendingAttach = b, a.Clone()
 	l.conn.lock()
 	l.l.KeepCopies(routedCopies) // for the broker link and the attach
@@ -110,7 +107,7 @@ func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, na
 			b.requested = queueSourceOptions(a.Source)
 		}
 	} else if l.conn.remote.Load().tenant != "" { // RT E43
-		l.in.targetAddress = []byte(name)
+		l.in.targetAddress = []byte(b.name)
 	} else {
 		l.in.targetAddress = []byte(a.Target.Address.V)
 	}
@@ -157,11 +154,14 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 	return count
 }
 
+// hold leaves the client's attach unanswered until attachAgain.
+func (b *queueBinding) hold(p permit) { b.State, b.permit = bindstate.Held, &p }
+
 // attachAgain ends a binding in the state Held, and handles its client's attach as if that had just arrived.
 func (b *queueBinding) attachAgain() {
 	b.finishClose()
 	b.client.binding = nil
-	b.r.handleAttach(b.client, b.pendingAttach, nil)
+	b.r.handleAttach(b.client, b.pendingAttach, *b.permit)
 	b.r.scheduleFlush(b.client.conn)
 }
 

@@ -200,9 +200,14 @@ type TemplateRouting interface {
 	Matches(sends bool, address string) (key address.Key, ok bool)
 }
 
-// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name.
-// sends says whether the peer is the sender.
+// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name or
+// no template covers it. sends says whether the peer is the sender.
 func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
+	return d.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || d.lookup(name) != nil)
+}
+
+// matchesTemplateRoute reports whether the best link route for a name is that of a template.
+func (d *queueDirectory) matchesTemplateRoute(sends bool, name string) bool {
 	routing, ok := d.r.routing.(TemplateRouting)
 	if !ok || !d.names.HasTemplateRoutes() {
 		return false
@@ -213,5 +218,5 @@ func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	}
 	_, pattern, _ := key.Route()
 	prefix, ok := queuelink.PrefixOf(pattern)
-	return ok && d.names.IsTemplateRoute(prefix) && d.lookup(name) != nil
+	return ok && d.names.IsTemplateRoute(prefix)
 }

@@ -22,6 +22,11 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.fail(errUnauthorized)
 		return
 	}
+	if l.out != nil && l.conn.sponsor() != "" && queuelink.IsOwned(to.Queue) && !b.hasCreatorBeside() {
+		b.fail(queuelink.NotOwner(to.Queue))
+		return
+	}
+	b.relaysCreator = l.in != nil && isTemporaryNode(to.Queue) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 		if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
@@ -58,4 +63,14 @@ func (b *queueBinding) vouchForEdge() bool {
 		a.Properties = named.AddTo(a.Properties)
 	}
 	return true
+}
+
+// hasCreatorBeside reports whether the relay's connection also has the link that has created its temporary node (QUEUE 8.6).
+func (b *queueBinding) hasCreatorBeside() bool {
+	for other := range b.r.queues.bindings[b.name] {
+		if other.relaysCreator && other.client.conn == b.client.conn && other.host == b.host && other.pendingAttach == nil {
+			return true
+		}
+	}
+	return false
 }

@@ -17,7 +17,7 @@ func (b *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 		return v, false
 	}
 	cfg := r.configFor(b.name)
-	v = r.resolver.resolveAddress(&terminus{address: b.name}, &attachPeer{}, !b.isSender())
+	v = r.resolver.resolveAddress(address.NameOf(b.name), nil, RoleNormal, !b.isSender())
 	return v, v.refusal == nil && !v.mustExist && v.key.Text() == b.name && (cfg == nil || cfg.IngressPhase == cfg.EgressPhase)
 }
 

@@ -6,6 +6,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/router/internal/annotation"
 )
 
 // This file decides which management agents a client may reach, and where its replies may go (MG 9).
@@ -60,31 +61,33 @@ func (c *Conn) requester(m *message) *access.Requester {
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.o.User, Host: c.o.Host, Container: p.container}
 	if c.o.Role.OfRouters() {
 		q.Forwarded, q.User = true, string(m.notes.Requester)
+		q.Withhold(access.Withheld(m.notes.Withheld))
 	}
 	return q
 }
 
-// auditName returns the user name that a client's messages to an address carry for the audit log of another router's
-// agent. It is nil for any other address, and for a router, whose messages already have the name.
-func (c *Conn) auditName(to string) []byte {
-	if c.o.Role.OfRouters() || !access.NamesAgent(to) {
-		return nil
+// signRequest adds to a message for an agent what the agent of another router cannot know: the client's user name for the audit log, and
+// the permissions that policy withholds from it. An edge router that policy restricts withholds its own too.
+func (c *Conn) signRequest(notes *annotation.Section) {
+	p := c.remote.Load()
+	if !c.o.Role.OfRouters() {
+		notes.Requester, notes.Withheld = []byte(cmp.Or(c.o.User, "anonymous")), 0
 	}
-	return []byte(cmp.Or(c.o.User, "anonymous"))
+	may := p.rights.Permissions(p.tenant)
+	notes.Withheld |= uint8(may.Withheld())
 }
 
-// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". Only this
-// router's agent knows the peer's rights. Any other agent would act with the rights of the connection that delivers the request, so
-// only a peer with full rights may reach it.
-func (c *Conn) agentRefusal(to string) (setting string) {
-	if !access.NamesAgent(to) {
+// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". A request to another
+// agent carries only what signRequest adds, and earlier releases ignore that. So only a peer that may change the whole network reaches one.
+func (c *Conn) agentRefusal(to address.Name) (setting string) {
+	if !access.NamesAgent(to.String()) {
 		return ""
 	}
 	p := c.remote.Load()
 	may := p.rights.Permissions(p.tenant)
-	key, _ := c.r.home.Key(to, '0')
+	key, _ := c.r.home.KeyOf(to, '0')
 	local := key == address.NewKey(address.Local, access.Agent) || key == address.NewKey(address.Local, access.InternalAgent) ||
-		(key == address.MobileKey('0', access.Agent) && p.tenant == "")
+		key == address.MobileKey('0', access.Agent)
 	switch {
 	case may.Scope == access.None, !local && may.Scope != access.Network:
 		return "managementScope " + may.Scope.String()
@@ -97,27 +100,6 @@ func (c *Conn) agentRefusal(to string) (setting string) {
 var errTenantAgent = &amqp.Error{
 	Condition:   amqp.ErrCondUnauthorizedAccess,
 	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
-}
-
-// checkReservedAddress returns the denial of a restricted peer's link to an agent that it may not use, or from the routing
-// protocol, whose messages list the addresses of all users. It returns nil for any other link.
-func (c *Conn) checkReservedAddress(a *amqp.Attach) *denial {
-	to := terminusOf(a).address
-	if a.Role == amqp.RoleReceiver {
-		if at := c.r.entryAt(to); at != nil && at.controlOnly {
-			return &denial{errUnauthorized, "routing protocol addresses are not among the sources", "receiver link '" + to + "'", ".  Routing protocol not permitted"}
-		}
-		return nil
-	}
-	setting := c.agentRefusal(to)
-	if setting == "" {
-		return nil
-	}
-	d := &denial{errUnauthorized, setting, "sender link '" + to + "'", ".  Management not permitted: " + setting}
-	if p := c.remote.Load(); p.rights.Permissions(p.tenant).Scope == access.Tenant {
-		d.err = errTenantAgent
-	}
-	return d
 }
 
 var errReplyTo = &amqp.Error{
@@ -136,18 +118,19 @@ func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.E
 		return nil, nil
 	}
 	var only *Conn
-	if !c.maySend(to) {
+	name, err := c.permitTarget(to)
+	if err != nil {
 		only = c
 	}
-	if tenant := c.remote.Load().tenant; tenant != "" {
-		to = tenant.Full(address.Plain(to))
+	if c.remote.Load().tenant != "" {
+		to = name.String()
 	}
-	if a := c.r.entryAt(to); only != nil && a != nil {
+	if a := c.r.entryAt(name); only != nil && a != nil {
 		if f := a.fwd.Load(); f.paths() > 0 && f.consumerOn(c) == nil {
 			return nil, errReplyTo
 		}
 	}
-	return func(reply []byte) { c.r.sendVia(to, reply, only) }, nil
+	return func(reply []byte) { c.r.sendVia(to, name, reply, only) }, nil
 }
 
 // consumerOn returns a consumer of the address on the connection, or nil.

@@ -2,16 +2,12 @@ package router
 
 import (
 	"fmt"
-	"math"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
-	"qdrouter/internal/queuelink"
 )
 
 // Rights are the permissions of a connection's peer, from its vhost group or from the service that authenticated it. They are
@@ -19,6 +15,10 @@ import (
 type Rights struct {
 	Group            string        // names the vhost and group, so that errors can tell an operator what to change
 	Sources, Targets *address.List // the addresses that the peer may receive from and send to; nil = none (CFG P16)
+
+	// ClientIDs are the container ids under which the peer may have durable and shared subscriptions, and the names that it may give to
+	// those without one; nil = any.
+	ClientIDs *address.List
 
 	MaxSenders, MaxReceivers int    // concurrent links that the peer may attach; 0 = no limit (CFG P18)
 	MaxMessageSize           uint64 // bytes; 0 = no limit (CFG P22)
@@ -171,199 +171,10 @@ func (c *connReader) noteSessionDenied(e *amqp.Error) {
 	}
 }
 
-// A linkTally is one of the counts of a peer's links that policy limits.
-type linkTally uint8
-
-const (
-	tallyNone linkTally = iota
-	tallySenders
-	tallyReceivers
-
-	// These links of an edge router must not take the place of its clients' links.
-	tallyLeavingSenders // for clients that have left; the same limits apply to them separately
-	tallyLeavingReceivers
-	tallyResuming // claims and inquiries
-	tallies
-)
-
-// tallyOf returns the count to which a peer's link adds.
-func (c *lockedConn) tallyOf(a *amqp.Attach) linkTally {
-	leaving := c.o.Role == RoleEdge && queuelink.IsLeaving(a, terminusOf(a).address)
-	switch {
-	case leaving && a.Role == amqp.RoleReceiver:
-		return tallyLeavingReceivers
-	case leaving:
-		return tallyLeavingSenders
-	case a.Role == amqp.RoleReceiver:
-		return tallyReceivers
-	case c.o.Role == RoleEdge && queuelink.ResumesAnother(a):
-		return tallyResuming
-	}
-	return tallySenders
-}
-
-// admitLink checks a peer's attach against its rights and the reserved addresses. It counts an allowed link and returns nil, or
-// logs and returns the denial. The check is in the reader because that sees attaches and detaches in the peer's order, while the
-// core may lag.
-func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
-	p := c.remote.Load()
-	tally := c.tallyOf(a)
-	others := c.peerLinkCounts[tally]
-	if tally == tallyResuming { // one for each other link, and maxSenders more for those that are lost
-		for _, resumable := range c.peerLinkCounts[tallySenders:tallyResuming] {
-			others -= resumable
-		}
-	}
-	var d *denial
-	if p.rights != nil {
-		d = p.rights.checkAttach(a, c.o.User, others)
-	}
-	if d != nil && d.err == errUnauthorized && c.resumesSubscription(a) {
-		d = nil // the topic is checked when the subscription has been found
-	}
-	if d == nil {
-		d = c.checkReservedAddress(a)
-	}
-	if d == nil {
-		l.tally = tally
-		c.peerLinkCounts[tally]++
-		return nil
-	}
-	c.r.logDeniedLink(&c.o, p.vhost, p.denials, a.Role, d)
-	return d
-}
-
-// applyRights makes the in-link check each message against r.
-func (in *inLink) applyRights(r *Rights) {
-	if r.MaxMessageSize > 0 {
-		in.sizeLimit = int(min(r.MaxMessageSize, math.MaxInt))
-	}
-	in.rights = r
-	if !r.UserIDProxy {
-		in.depth = amqp.DepthProperties
-	}
-}
-
-var (
-	errUserID       = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "user_id proxy violation"}
-	errTarget       = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "policy violation on target"}
-	rejectUserID    = amqp.Raw(amqp.AppendRejected(nil, errUserID))
-	rejectTarget    = amqp.Raw(amqp.AppendRejected(nil, errTarget))
-	rejectOversized = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
-)
-
-// checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set and is not the connection's user.
-// Otherwise it returns nil (CFG U6, RT E55).
-func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
-	id, _, err := s.UserID(payload)
-	switch {
-	case err != nil:
-		return rejectInvalidMessage
-	case len(id) > 0 && string(id) != c.o.User:
-		return rejectUserID
-	}
-	return nil
-}
-
-// maySend reports whether a restricted peer may send an anonymous message to an address (CFG P21). A tenant's targets may list the
-// address with the tenant prefix.
-func (c *Conn) maySend(to string) bool {
-	p := c.remote.Load()
-	if c.agentRefusal(to) != "" {
-		return false
-	}
-	r := p.rights
-	return r == nil || r.Targets.Has(to, c.o.User) || (p.tenant != "" && r.Targets.Has(p.tenant.Full(address.Plain(to)), c.o.User))
-}
-
-// refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
-// have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
-func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
-	c.routeBuffered() // forward the earlier messages of this read first
-	c.b.run()
-	p := c.remote.Load()
-	p.denials.count(deniedMessages)
-	c.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}
-	c.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", c.o.ID, in.id, c.disallowed.Why)
-	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // the start of the message has been routed and counted
-	s := c.lock()
-	id := amqp.Serial(t.DeliveryID.V)
-	d := in.sess.in.Get(id)
-	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.receiverSettled) // the sender already has an outcome
-	frameHandler{c.Conn}.closeIn(in)
-	if !gone {
-		in.counts.Deliveries++
-	}
-	if !t.Settled.V && !decided {
-		in.counts.Rejected++
-		in.sess.s.Dispose(amqp.RoleReceiver, id, id, true, rejectOversized)
-	}
-	in.l.Detach(true, nil)
-	s.closeAndLinger(errOversized, closeWait)
-	s.unlock()
-	c.b.scheduleFlush(c.Conn)
-}
-
-var errOversized = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}
-
 // closeAndLinger sends a close frame with e and sets the connection's timer, without blocking. The reader then discards the peer's
 // frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
 func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
 	c.abortReason.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
-}
-
-// The errors that the peer receives when policy refuses an attach (CFG 7.3).
-var (
-	errTooManyLinks = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "link disallowed by local policy"}
-	errUnauthorized = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "link disallowed by local policy"}
-)
-
-// A denial describes an attach that policy refuses, for the peer and for the operator.
-type denial struct {
-	err                   *amqp.Error // the error sent to the peer
-	setting               string      // the setting that refused the link, with its value if that is a number
-	logSubject, logSuffix string      // the parts of the log line (CFG P23) before and after the user, host and vhost
-}
-
-// checkAttach returns nil if a user with these rights may attach the link (CFG 7.3, RT E26, E27). links is how many the peer
-// already has in that direction. This check precedes all others (RT E17).
-func (r *Rights) checkAttach(a *amqp.Attach, user string, links int) *denial {
-	t, claims := terminusOf(a), false
-	if to, ok := queuelink.ParseAddress(t.address); ok { // a queue link of an edge router; a control link counts as a coordinator link
-		t.address, claims = to.Queue, to.Claimant != "" && a.Role == amqp.RoleSender
-	}
-	side, kind, most, list, lists := "sender", "target", r.MaxSenders, r.Targets, "targets"
-	if a.Role == amqp.RoleReceiver {
-		side, kind, most, list, lists = "receiver", "source", r.MaxReceivers, r.Sources, "sources"
-	}
-	named := side + " link '" + t.address + "'"
-	if most > 0 && links >= most {
-		limit := "max" + strings.ToUpper(side[:1]) + side[1:] + "s"
-		return &denial{errTooManyLinks, fmt.Sprintf("%s %d", limit, most), side, " based on " + limit + " limit"}
-	}
-	switch routed := DynamicAddress(a); {
-	case claims && !t.dynamic: // the link acts only for a receiver that has passed this check
-		return nil
-	case routed != "" && !list.Has(routed, user):
-		return &denial{errUnauthorized, lists, side + " link '" + routed + "'", " based on dynamic " + kind + " address"}
-	case a.Role == amqp.RoleReceiver && t.dynamic:
-		if !r.DynamicSource {
-			return &denial{errUnauthorized, "allowDynamicSource", "receiver dynamic source", ","}
-		}
-		return nil
-	case a.Role == amqp.RoleSender && (t.address == "" || (t.dynamic && !r.AnonymousSender)):
-		if !r.AnonymousSender {
-			return &denial{errUnauthorized, "allowAnonymousSender", "anonymous sender", ""}
-		}
-		return nil
-	case !r.WaypointLinks && slices.ContainsFunc(t.capabilities, func(s amqp.Symbol) bool { return strings.HasPrefix(string(s), capWaypoint) }):
-		return &denial{errUnauthorized, "allowWaypointLinks", named, ".  Waypoint capability not permitted"}
-	case !r.FallbackLinks && slices.Contains(t.capabilities, capFallback):
-		return &denial{errUnauthorized, "allowFallbackLinks", named, ".  Fallback capability not permitted"}
-	case !list.Has(t.address, user):
-		return &denial{errUnauthorized, lists, named, " based on link " + kind + " name"}
-	}
-	return nil
 }

@@ -159,7 +159,7 @@ func TestRights(t *testing.T) {
 	}
 	for _, tt := range tests {
 		got, cond := "", errUnauthorized
-		d := tt.rights.checkAttach(tt.a, "joe", tt.links)
+		d := (&principal{rights: tt.rights, user: "joe"}).permitAttach(tt.a, tt.links).denied
 		if d != nil {
 			got = d.setting
 		}

@@ -39,14 +39,13 @@ var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Co
 // routeLink handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
 // interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's
 // answer to a lookup.
-func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
+func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done bool) {
 	c := l.conn
-	if r.queues.names.HasTemplateRoutes() && (isQueueClient(l, a) || l.isEdgeProxy()) &&
-		r.queues.onlyTemplateRoute(l.in != nil, c.remote.Load().tenant.Full(address.Plain(terminusOf(a).address))) {
+	if r.routing == nil || !p.routable || r.skipsTemplateRoute(l, a, p) {
 		return false
 	}
 	q := &r.query // reused, so that attaches that are not routed allocate nothing
-	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
+	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, p.name, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
 	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
 	d := r.routing.Route(q)
 	near := q.Attach
@@ -55,7 +54,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	case d == nil:
 		return false
 	case d.Ask != "":
-		r.edge.startLookup(l, near, d.Ask)
+		r.edge.startLookup(l, near, p, d.Ask)
 		return true
 	}
 	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
@@ -73,6 +72,21 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	x.r.noteRefused(x.near.link.link, x.attach, refusal, "")
 	r.dropLink(l)
 	return true
+}
+
+// skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
+// only the clients of routers without a directory.
+func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p permit) bool {
+	name := p.name.String()
+	switch {
+	case !r.queues.names.HasTemplateRoutes():
+		return false
+	case a.Coordinator != nil:
+		return l.conn.servesClients() && r.queues.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
+	case p.searched, queuelink.IsRouterName(name):
+		return r.queues.matchesTemplateRoute(l.in != nil, name)
+	}
+	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.queues.onlyTemplateRoute(l.in != nil, name)
 }
 
 // routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the
@@ -223,8 +237,8 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	if near.in == nil {
 		in, out = out, in
 	}
-	x.r.logAttach(in.link, x.attach)
-	x.r.logAttach(out.link, x.attach)
+	x.r.noteAttached(in.link, x.attach)
+	x.r.noteAttached(out.link, x.attach)
 	x.answer = nil
 	if !refused { // free the attach, which may be as large as a frame, because the link may live long
 		x.attach = nil

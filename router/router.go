@@ -41,6 +41,8 @@ type Router struct {
 	configs  Roster[*AddressConfig]
 	patterns address.Patterns[*AddressConfig]
 
+	attachWindows attachWindows
+
 	connMu sync.Mutex // guards conns
 	conns  map[uint64]*Conn
 	closed bool

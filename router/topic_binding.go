@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -90,17 +89,11 @@ func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
 }
 
-// mayReceive reports whether policy lets the client receive from an address, given with its tenant prefix.
-func (c *Conn) mayReceive(full string) bool {
-	p := c.remote.Load()
-	return p.rights == nil || p.rights.Sources.Has(strings.TrimPrefix(full, string(p.tenant)), c.o.User)
-}
-
 // revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
 // search all topics is allowed to learn that.
 func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
 	return b.Kind == bindstate.Relay && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
-		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.mayReceive(answer.Source.Address.V)
+		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.permitTopic(answer.Source)
 }
 
 // resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
@@ -108,11 +101,13 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.queues.inUse.Load()
 }
 
+var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
+
 // resumeSubscription handles an attach without a source: it searches the brokers for the durable subscription of the link's name,
-// and binds the link to its topic. It refuses the link if none is found or policy forbids the topic. JMS clients unsubscribe by
-// such an attach and a closing detach.
-func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
-	b := r.newClientBinding(bindstate.Resumer, l, a, "")
+// and binds the link to its topic. It refuses the link if policy forbids the topic. If none is found, a link route may take the link. JMS
+// clients unsubscribe by such an attach and a closing detach.
+func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
+	b := r.newClientBinding(bindstate.Resumer, l, a, permit{})
 	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
 	names := r.queues.names
@@ -123,9 +118,13 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
+		case found == nil && err == nil:
+			p.searched = true
+			b.hold(p)
+			b.attachAgain()
 		case found == nil:
-			b.fail(cmp.Or(err, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}))
-		case !l.conn.mayReceive(found.Address.V):
+			b.fail(err)
+		case !l.conn.permitTopic(found):
 			b.fail(errUnauthorized)
 		default:
 			if err := answers.checkResume(&r.queues, found); err != nil {
@@ -136,7 +135,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach) {
 			b.name, b.requested = topicOf(found), found
 			addToSet(r.queues.bindings, b.name, b, struct{}{})
 			for host, answer := range answers {
-				if s := answer.found; s != nil && l.conn.mayReceive(s.Address.V) {
+				if s := answer.found; s != nil && l.conn.permitTopic(s) {
 					b.foundAt[host] = topicOf(s)
 				}
 			}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -78,8 +79,9 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 			}
 		case topicOf(answer.found) == b.name:
 			p.present = append(p.present, host)
-		case !b.client.conn.mayReceive(answer.found.Address.V):
-			b.fail(errUnauthorized)
+		case !b.client.conn.permitTopic(answer.found):
+			b.fail(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: a subscription "+
+				"with the name %q exists on a topic that is not among this user's sources; use another name or client id", b.subscriptionName())})
 			return
 		case b.pendingAttach != nil && !answers.coverTopic(d, topicOf(answer.found)):
 			b.fail(errSubscriptionUnavailable)
@@ -199,7 +201,7 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 				}
 				b.warnOfFailedSearch(answers.failure())
 				finish(nil)
-			case topicOf(found) == b.name || !b.client.conn.mayReceive(found.Address.V):
+			case topicOf(found) == b.name || !b.client.conn.permitTopic(found):
 				finish(nil)
 			case b.isClosed():
 				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})

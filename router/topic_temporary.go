@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"qdrouter/address"
@@ -75,7 +74,7 @@ func (d *queueDirectory) nearestHost() (best queuelink.Host) {
 
 // createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
 // online or expected, and reports whether it did. It writes the node's address into a.Target.
-func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
+func (r *core) createTemporary(l *link, a *amqp.Attach, p permit) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
 	}
@@ -85,11 +84,12 @@ func (r *core) createTemporary(l *link, a *amqp.Attach) bool {
 	}
 	host := r.queues.nearestHost()
 	if host == "" {
-		return r.queues.holdCreator(l, a)
+		return r.queues.holdCreator(l, a, p)
 	}
-	name := queuelink.TemporaryName(RandomName(), topic, host)
+	name := queuelink.TemporaryName(l.conn.ownerMark.String()+RandomName(), topic, host)
+	p.name = address.NameOf(name)
 	a.Target.Address = amqp.Some("amqp:/" + name)
-	b := r.newClientBinding(bindstate.Creator, l, a, name)
+	b := r.newClientBinding(bindstate.Creator, l, a, p)
 	b.host, b.Topic = host, topic
 	r.queues.created[name] = b
 	b.reconcile()
@@ -241,9 +241,4 @@ func (t *temporaryInlet) close() {
 	t.detach()
 	t.hold.Release()
 	t.r.queues.setOrigin(t.record, recordOrigin{}, false)
-}
-
-// isBrokerlessTopic reports whether a terminus is a temporary topic that no broker keeps. Its address is multicast.
-func (t *terminus) isBrokerlessTopic() bool {
-	return slices.Contains(t.capabilities, queuelink.TemporaryTopic) && (t.dynamic || strings.HasPrefix(address.Plain(t.address), address.Temporary))
 }

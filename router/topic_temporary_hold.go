@@ -13,12 +13,13 @@ type creatorWait struct {
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
-func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach) bool {
+func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach, p permit) bool {
 	if !d.creators.expectsHost {
 		return false
 	}
-	b := d.r.newClientBinding(bindstate.Sender, l, a, "")
-	b.State, l.in.targetAddress = bindstate.Held, nil
+	b := d.r.newClientBinding(bindstate.Sender, l, a, permit{})
+	b.hold(p)
+	l.in.targetAddress = nil
 	d.reviewCreators()
 	return true
 }

@@ -13,9 +13,9 @@ import (
 func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
-		broker := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Broker = RoleRouteContainer, "store" })
-		broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
-		client := g.peer(nil).receiver(queuelink.TemporaryName("x", false, queuelink.NewHost("R", "store")), 1)
+		broker := embeddedBroker(g)
+		owner := g.peer(nil)
+		client := owner.receiver(owner.ownQueue("x"), 1)
 		refuse := func(condition amqp.Symbol, d time.Duration) {
 			broker.onAttach = func(e *end) {
 				e.l.Attach(&amqp.Attach{})
@@ -43,8 +43,7 @@ func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
 func TestCreatorsRouterRefusesNoLinkToALostTemporaryQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
-		broker := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Broker = RoleRouteContainer, "store" })
-		broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
+		broker := embeddedBroker(g)
 		client := g.peer(nil)
 		temporary := &amqp.Target{Dynamic: true, Capabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.TemporaryQueue})}
 		creator := client.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: temporary})

@@ -29,7 +29,7 @@ type coordinatorRequest struct {
 // attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
-	inbox := &addressEntry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
+	inbox := &addressEntry{key: address.NewKey(address.Local, queuelink.Coordinator), dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !r.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)

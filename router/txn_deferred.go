@@ -45,7 +45,7 @@ func (c *lockedConn) deferMessage(t *transaction, m *message) {
 		return
 	}
 	in := m.in
-	x.in = &inLink{link: link{conn: in.conn}, anonymous: in.anonymous, depth: in.depth, targetAddress: in.targetAddress, beyond: in.beyond}
+	x.in = &inLink{link: link{conn: in.conn}, anonymous: in.anonymous, depth: in.depth, targetAddress: in.targetAddress, toAgent: in.toAgent, beyond: in.beyond}
 	x.in.addr.Store(in.addr.Load())
 	x.payload = bytes.Clone(m.payload)
 	c.account.Charge(size)

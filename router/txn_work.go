@@ -414,9 +414,6 @@ func (m *message) isVolatile() bool {
 		return m.to.isVolatile()
 	}
 	c := m.in.conn
-	key, ok := c.r.home.Key(m.address(), '0')
-	if ok && key.Class() == address.Mobile {
-		key = address.MobileKey('0', c.remote.Load().tenant.Full(key.Text()))
-	}
+	key, ok := c.r.home.KeyOf(c.remote.Load().tenant.Qualify(address.NameOf(m.address())), '0')
 	return ok && (isDynamic(key) || c.r.distributionOf(key) == Multicast)
 }

@@ -226,7 +226,7 @@ func (n guardedNetwork) queueRoutes() (routes []guardedRoute) {
 	return append(routes, guardedRoute{"reply-to", []string{"admin", "readonly", "local"}, func(t *testing.T, identity string) bool {
 		victim := n.connect(t, "A", "beta")
 		defer victim.close()
-		inbox, err := victim.session.NewReceiver(victim.ctx, "inbox", &goamqp.ReceiverOptions{Credit: 10})
+		inbox, err := victim.session.NewReceiver(victim.ctx, "inbox-"+identity, &goamqp.ReceiverOptions{Credit: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -242,11 +242,10 @@ func (n guardedNetwork) queueRoutes() (routes []guardedRoute) {
 				id = "second"
 			}
 			_ = c.send(addressed, agent, &goamqp.Message{
-				Properties:            &goamqp.MessageProperties{ReplyTo: new("beta/inbox"), CorrelationID: id},
+				Properties:            &goamqp.MessageProperties{ReplyTo: new("beta/inbox-" + identity), CorrelationID: id},
 				ApplicationProperties: request("GET-TYPES", ""), Value: map[string]any{},
 			})
 		}
-		n.awaitAgent(t, "A") // or the admin's reply could reach the next identity's receiver
 		m, err := inbox.Receive(victim.ctx, nil)
 		if err != nil {
 			t.Fatal(err)

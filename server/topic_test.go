@@ -300,8 +300,11 @@ func TestFullSubscriptionBlocksOrDrops(t *testing.T) {
 func TestTemporaryNodesEndWithTheirCreator(t *testing.T) {
 	atEachListener(t, "", func(t *testing.T, host *testServer, connect func(string) *topicClient) {
 		owner, other := connect("owner"), connect("other")
+		var creators []*goamqp.Sender
 		create := func(capability string) string {
-			return must(owner.session.NewSender(owner.ctx, "", &goamqp.SenderOptions{DynamicAddress: true, TargetCapabilities: []string{capability}}))(t).Address()
+			l := must(owner.session.NewSender(owner.ctx, "", &goamqp.SenderOptions{DynamicAddress: true, TargetCapabilities: []string{capability}}))(t)
+			creators = append(creators, l)
+			return l.Address()
 		}
 		queue, topic := create("temporary-queue"), create("temporary-topic")
 		other.publish(queue, 1) // there is no consumer yet
@@ -311,13 +314,16 @@ func TestTemporaryNodesEndWithTheirCreator(t *testing.T) {
 			t.Fatal(err)
 		}
 		owner.expect(owner.subscribe(queue, nil), 1, 2)
-		first, second := owner.subscribe(topic, nil), other.subscribe(topic, nil)
+		first, second := owner.subscribe(topic, nil), owner.subscribe(topic, nil)
 		other.publish(topic, 3, 4)
 		owner.expect(first, 3, 4)
-		other.expect(second, 3, 4)
-		owner.conn.Close()
-		_, err := second.Receive(other.ctx, nil)
+		owner.expect(second, 3, 4)
+		if err := creators[1].Close(owner.ctx); err != nil {
+			t.Fatal(err)
+		}
+		_, err := second.Receive(owner.ctx, nil)
 		wantCondition(t, "a subscriber after the creator has left", err, goamqp.ErrCondResourceDeleted)
+		owner.conn.Close()
 		eventually(t, "only the configured queue to remain", func() bool { return len(host.Broker("broker").Queues()) == 1 })
 		_, err = other.session.NewReceiver(other.ctx, queue, nil)
 		wantCondition(t, "a receiver of the deleted queue", err, goamqp.ErrCondNotFound)

@@ -38,6 +38,32 @@ type Permissions struct {
 // All are the permissions of a client that is subject to no policy and is not a tenant.
 var All = Permissions{Scope: Network, Change: true, CloseConnections: true, RouteLinks: true}
 
+// Withheld is a set of permissions that a requester lacks. It travels with a request to another router, so its values are part of the
+// protocol (MG 9).
+type Withheld uint8
+
+const (
+	noCloseConnections Withheld = 1 << iota
+	noRouteLinks
+)
+
+// Withheld returns the permissions that p lacks, of those that a client with access to other routers can lack.
+func (p *Permissions) Withheld() (w Withheld) {
+	if !p.CloseConnections {
+		w |= noCloseConnections
+	}
+	if !p.RouteLinks {
+		w |= noRouteLinks
+	}
+	return w
+}
+
+// Withhold removes permissions from p.
+func (p *Permissions) Withhold(w Withheld) {
+	p.CloseConnections = p.CloseConnections && w&noCloseConnections == 0
+	p.RouteLinks = p.RouteLinks && w&noRouteLinks == 0
+}
+
 // Confined reports whether the client sees only its own address space.
 func (p *Permissions) Confined() bool { return p.Scope == Tenant }
 

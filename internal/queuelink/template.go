@@ -11,7 +11,7 @@ import (
 //
 // A prefix matches whole words, as the prefix of an address or a link route does: "orders" matches "orders",
 // "orders.eu" and "orders/eu", but not "orders-eu". A prefix that ends in '-', '_' or ':' marks its own word boundary
-// and matches every name that starts with it. The longest match wins.
+// and matches every name that starts with it. The longest match wins. The routers' own names match nothing; see [IsRouterName].
 type Templates[T any] struct {
 	values map[string]T // by prefix in normal form
 	// words has the prefixes of each pattern, sorted. "orders" and "orders.#" are one pattern, and so are "a.b" and "a..b".
@@ -95,6 +95,9 @@ func (t *Templates[T]) countOpen(prefix string, n int) {
 
 // Match returns the value of the best template for a name without decoration (see [address.Plain]).
 func (t *Templates[T]) Match(name string) (value T, ok bool) {
+	if IsRouterName(name) {
+		return value, false
+	}
 	var best string
 	alike, ok := t.words.Match(name)
 	if ok {
@@ -111,6 +114,9 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 
 // Any reports whether f returns true for a template that matches a name without decoration.
 func (t *Templates[T]) Any(name string, f func(T) bool) bool {
+	if IsRouterName(name) {
+		return false
+	}
 	accept := func(prefix string) bool { return f(t.values[prefix]) }
 	_, ok := t.words.MatchFunc(name, func(alike []string) bool { return slices.ContainsFunc(alike, accept) })
 	return ok || t.matchOpen(name, accept) != ""

@@ -24,10 +24,13 @@ func TestTransactionIncludesTemporaryQueueOfAnotherBroker(t *testing.T) {
 	near, far := twoBrokers(t)
 	for place, at := range map[string]*router{"near": near, "far": far} {
 		forEachSenderKind(t, place+"/", func(t *testing.T, kind senderKind) {
-			address := near.connect(t).temporary("temporary-queue")
-			s := at.connect(t)
+			owner := near.connect(t)
+			address, s := owner.temporary("temporary-queue"), owner
+			if at != near {
+				s = at.connect(t)
+			}
 			control, toWork, toTemporary := s.controller(), s.sender(kind, "work"), s.sender(kind, address)
-			fromWork, fromTemporary := s.receiver("work"), s.receiver(address)
+			fromWork, fromTemporary := s.receiver("work"), owner.receiver(address)
 
 			// A service may reply before or after it acknowledges the request.
 			for _, replyFirst := range []bool{true, false} {
@@ -43,6 +46,11 @@ func TestTransactionIncludesTemporaryQueueOfAnotherBroker(t *testing.T) {
 				x.commit()
 				fromWork.expectOnly()
 				accept(fromTemporary.expectOnly("reply")...)
+			}
+
+			if s != owner { // only the creator can acknowledge a reply
+				s.conn.close()
+				return
 			}
 
 			// A requester acknowledges a reply and sends the next request. Both follow a rollback, and a failure at either broker.

@@ -18,8 +18,9 @@ const (
 	KeyTrace   = "x-opt-qd.trace"
 	KeyClass   = "x-opt-qd.class"
 
-	KeyExchanges = "x-opt-qd.exchanges" // These two are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
+	KeyExchanges = "x-opt-qd.exchanges" // These are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
 	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
+	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that this user lacks
 )
 
 // A Section is the parsed message-annotations section of a message: the user's entries and the routers'. Its slices alias the
@@ -36,6 +37,7 @@ type Section struct {
 	Trace       amqp.Raw
 	Hops        int // length of the trace
 	Phase       byte
+	Withheld    uint8
 	Exchanges   int // number of exchanges that have forwarded the message, not counting the first (RT X2)
 }
 
@@ -99,6 +101,9 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 			n.Stream = true
 		case KeyRequester:
 			n.Requester, _ = StringText(v)
+		case KeyWithheld:
+			w, _ := v.Int()
+			n.Withheld |= uint8(w)
 		case KeyExchanges:
 			if k, ok := v.Int(); ok && k > 0 {
 				n.Exchanges = int(min(k, MaxExchanges))
@@ -115,7 +120,7 @@ func isRouterKey(key []byte) bool {
 	}
 	switch string(key) {
 	case KeyPhase, KeyStream, KeyTo, KeyIngress, KeyTrace, KeyClass, KeyExchanges,
-		KeyRequester, keyPrefix:
+		KeyRequester, KeyWithheld, keyPrefix:
 		return true
 	}
 	return false
@@ -189,6 +194,10 @@ func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte 
 	}
 	if len(n.Requester) > 0 {
 		b = amqp.AppendString(amqp.AppendSymbol(b, KeyRequester), n.Requester)
+		count++
+	}
+	if n.Withheld != 0 {
+		b = amqp.AppendInt(amqp.AppendSymbol(b, KeyWithheld), int32(n.Withheld))
 		count++
 	}
 	if phase != 0 {

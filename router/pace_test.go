@@ -1,0 +1,137 @@
+package router
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// embeddedBroker adds a peer that acts as the router's broker, and accepts every link.
+func embeddedBroker(g *rig) *peer {
+	broker := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) {
+		o.Role, o.Broker, o.MaxFrameSize = RoleRouteContainer, "store", 65536
+	})
+	broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
+	return broker
+}
+
+// ownQueue returns the name of a temporary queue of the peer at embeddedBroker, which needs no directory.
+func (p *peer) ownQueue(word string) string {
+	return queuelink.TemporaryName(p.c.ownerMark.String()+word, false, queuelink.NewHost("R", "store"))
+}
+
+func (p *peer) unwritten() int {
+	s := p.c.lock()
+	defer s.unlock()
+	return s.writingBytes + s.eng.Pending()
+}
+
+func asUser(name string) func(*ConnOptions, *amqp.ConnConfig) {
+	return func(o *ConnOptions, _ *amqp.ConnConfig) { o.User = name }
+}
+
+// QUEUE 3.9: what a user can pile up for a broker does not depend on how fast it writes, nor on how many connections it has.
+func TestUnansweredAttachesSlowOnlyTheirUser(t *testing.T) {
+	long := strings.Repeat("x", 15000)
+	floods := map[string]func(p *peer, i uint32){
+		"attach and detach": func(p *peer, i uint32) {
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: 100, Role: amqp.RoleReceiver,
+				Source: &amqp.Source{Address: amqp.Some(p.ownQueue(long))}})
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
+		},
+		"anonymous messages to new queues": func(p *peer, i uint32) {
+			transfer := &amqp.Transfer{Handle: 0, DeliveryID: amqp.Some(i), DeliveryTag: []byte{1}}
+			p.eng.Out = amqp.AppendTransferFrame(p.eng.Out, 0, transfer, addressed(p.ownQueue(fmt.Sprint(i, long)), ""))
+		},
+	}
+	for name, flood := range floods {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t, func(o *Options) { o.Log = silent{} })
+				broker, other := embeddedBroker(g), g.peer(asUser("bob"))
+				hostile := []*peer{g.peer(asUser("eve")), g.peer(asUser("eve")), g.peer(asUser("eve"))}
+				for _, p := range hostile {
+					p.sender("")
+					p.w.sink = func([]byte) {}
+				}
+				broker.w.fullAfter(0)
+				start := time.Now()
+				for i := uint32(0); i < 200 && time.Since(start) < time.Second; i++ {
+					for _, p := range hostile {
+						flood(p, i)
+						p.pump()
+					}
+					g.awaitCore()
+				}
+				if n := broker.unwritten(); n < attachWindow/2 || n > 5*attachWindow {
+					t.Errorf("%d bytes wait for the broker after %v, want a few windows of %d", n, time.Since(start), attachWindow)
+				}
+				before := broker.unwritten()
+				start = time.Now()
+				other.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some(other.ownQueue(long))}})
+				if g.run(); broker.unwritten() < before+len(long) {
+					t.Error("another user's attach was not passed on")
+				}
+				if waited := time.Since(start); waited > 0 {
+					t.Errorf("another user's attach waited for %v", waited)
+				}
+			})
+		})
+	}
+}
+
+// QUEUE 3.9: an answer frees its part of the window at once.
+func TestAnsweredAttachesDoNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(o *Options) { o.Log = silent{} })
+		embeddedBroker(g)
+		p, start := g.peer(nil), time.Now()
+		anonymous := p.sender("")
+		for i := range 30 {
+			long := fmt.Sprint(i, strings.Repeat("x", 10000))
+			p.receiver(long, 1)
+			p.receiver(p.ownQueue(long), 1)
+			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("_topo/0/B/" + long)}}) // refused
+			anonymous.sendSettled(string(addressed(p.ownQueue(long), "")))
+			g.run()
+		}
+		if waited := time.Since(start); waited > 0 {
+			t.Errorf("the client waited for %v", waited)
+		}
+	})
+}
+
+// QUEUE 3.9: any other frames that pile up for an embedded broker slow their sender, and never end the broker's connection.
+func TestFloodNeverEndsTheBrokersConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(o *Options) { o.Log = silent{} })
+		broker, p := embeddedBroker(g), g.peer(nil)
+		const count = 2400
+		in := p.receiver(p.ownQueue("q"), count)
+		for range count {
+			broker.routerLinks[0].send("m")
+			g.run()
+		}
+		broker.w.fullAfter(0)
+		var slowedAt int
+		start := time.Now()
+		for i, d := range in.got {
+			state := amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-note"), Value: fmt.Sprint(i, strings.Repeat("x", 15000))}}))
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(d.id), Settled: true, State: state})
+			if p.pump(); time.Since(start) == 0 {
+				slowedAt = broker.unwritten()
+			}
+		}
+		if _, cut := broker.w.take(); cut || broker.unwritten() <= maxOutputBytes {
+			t.Errorf("the broker's connection has %d bytes waiting, and is cut: %v", broker.unwritten(), cut)
+		}
+		if slowedAt > 2*congestedOutput {
+			t.Errorf("the client was not slowed until %d bytes were waiting", slowedAt)
+		}
+	})
+}
