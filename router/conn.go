@@ -240,6 +240,8 @@ func (c *Conn) Done() {
 		c.lock()
 	}
 	frameHandler{c}.releaseAdmission()
+	c.account.Leave()
+	c.linkAccount.Leave()
 	snd.dead = true
 	var lost []*amqp.Session
 	snd.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
@@ -294,6 +296,10 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		if err != nil { // CFG U2, SEC 7.2
 			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 		}
+	}
+	if peer.tenant != "" {
+		c.account.Join(string(peer.tenant))
+		c.linkAccount.Join(string(peer.tenant))
 	}
 	if n := o.MaxFrameSize; n.Set && n.V < amqp.MinMaxFrameSize { // CFG R27
 		c.r.logf("SERVER", Warning, "[C%d] max-frame-size %d of the peer is too small, %d is used", c.o.ID, n.V, amqp.MinMaxFrameSize)

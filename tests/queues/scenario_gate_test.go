@@ -50,7 +50,7 @@ func TestNamesMustBeUTF8(t *testing.T) {
 	})
 }
 
-// QUEUE 2.12: a template for all names leaves the routers their own.
+// QUEUE 2.13: a template for all names leaves the routers their own.
 func TestCatchAllTemplate(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"queue", "topic"} {

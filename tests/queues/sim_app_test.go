@@ -23,7 +23,8 @@ type app struct {
 	retry  time.Duration // the longest pause before it reconnects
 	main   func(*app)
 
-	lateFailures int // attempts that failed while the network was calm
+	hostile      bool // its attempts may fail
+	lateFailures int  // attempts that failed while the network was calm
 
 	// The current attempt.
 	at       *node // its router; nil before the first
@@ -78,20 +79,24 @@ func (a *app) report(kind history.Kind, since history.Time, format string, args 
 // try connects to the application's router, runs work and closes the connection. It reports whether work returned.
 func (a *app) try(work func(*session)) bool { return a.tryAt(a.node, work) }
 
-func (a *app) tryAt(n *node, work func(*session)) bool {
+func (a *app) tryAt(n *node, work func(*session)) bool { return a.tryAtPort(n, n.appPort, work) }
+
+func (a *app) tryAtPort(n *node, port int, work func(*session)) bool {
 	outages := n.outages.Load()
 	completed := false
 	a.at = n
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		s := dialAs(a, n.clients, a.name).session()
+		s := dialAs(a, port, a.name).session()
 		work(s)
 		completed = true
 		s.conn.close()
 	}()
 	<-ended
-	if a.failure != "" {
+	if a.hostile {
+		a.failure = ""
+	} else if a.failure != "" {
 		a.reportFailure(outages%2 == 1 || n.outages.Load() != outages)
 	}
 	for _, f := range slices.Backward(a.cleanups) {

@@ -111,7 +111,7 @@ func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prep
 	ordered := (count == 1 || queue.Exclusive) && prepare == nil
 	reader := r.history.AddReader(&history.Reader{Name: queue.Name, Of: queue, Ordered: ordered, Emptied: true})
 	if queue.Kind == history.Queue {
-		r.queues = append(r.queues, queue.Name)
+		r.queues = append(r.queues, r.fullName(queue.Name))
 	}
 	for i := range count {
 		r.addApp(fmt.Sprintf("%s-consumer%d", queue.Name, i), s, func(a *app) {

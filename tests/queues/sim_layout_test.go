@@ -3,6 +3,7 @@ package queues
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 // A node is a router of a run, with what the faults have done to it.
 type node struct {
 	*router
+	appPort int                        // of the listener that the applications use
 	running atomic.Pointer[simProcess] // nil while it is stopped
 
 	// outages counts the starts and the ends of faults that may end its clients' connections. It is odd during one.
@@ -161,10 +163,10 @@ func (r *run) place(shardable bool) placement {
 // declare adds a queue or topic to the configuration of its brokers.
 func (r *run) declare(at placement, kind history.DestinationKind, name string, settings attributes) *history.Destination {
 	sectionName := map[history.DestinationKind]string{history.Queue: "queue", history.Topic: "topic"}[kind]
-	all := attributes{"name": name}
+	all := attributes{"name": r.fullName(name)}
 	if r.templates {
 		sectionName += "Template"
-		all = attributes{"prefix": name}
+		all = attributes{"prefix": r.fullName(name)}
 		name += ".1"
 	}
 	if r.hosting == twoSite {
@@ -174,8 +176,12 @@ func (r *run) declare(at placement, kind history.DestinationKind, name string, s
 	for _, n := range at.nodes {
 		n.sections = append(n.sections, section(sectionName, all))
 	}
+	r.destinations = append(r.destinations, name)
 	return &history.Destination{Name: name, Kind: kind, Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
 }
+
+// fullName returns the name in the network of an address of the applications.
+func (r *run) fullName(name string) string { return path.Join(r.tenant, name) }
 
 // startRouters starts all routers at once, and lets them find each other. In some runs the power then fails everywhere, and the
 // applications start at the same moment as the routers.
@@ -187,7 +193,7 @@ func (r *run) startRouters() {
 	}
 	startAll()
 	time.Sleep(30 * time.Second)
-	if !chance(r.random, 4) {
+	if !chance(r.random, 4) || r.faultless {
 		return
 	}
 	f := r.beginFault(&history.Fault{Kind: "cold start"})

@@ -186,7 +186,7 @@ func (p production) goAMQPConnection(a *app) error {
 	defer cancel()
 	progress := make(chan struct{}, 1)
 	go a.cancelWhenStuck(ctx, cancel, progress)
-	socket, err := a.dial(a.node.clients)
+	socket, err := a.dial(a.node.appPort)
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func simulateSeed(t *testing.T, seed uint64) {
 	latency := pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	simulate(t, latency, func(s *simulation) {
 		s.diskLatency = pick(random, 0, time.Millisecond, 10*time.Millisecond)
-		r := newRun(s, random)
+		r := newRun(s, random, "")
 		r.execute()
 		text := fmt.Sprintf("seed %d: latency %v, disk %v, %s", seed, latency, s.diskLatency, r.describe())
 		if violations := r.history.Check(); len(violations) > 0 {
@@ -109,21 +109,30 @@ type run struct {
 	history *history.History
 	layout
 	faultState
+	tenant    string
+	faultless bool
 
 	apps                         []*app
 	sending, forwarding, reading stage
 	workloads                    []string
 	preparations                 []func() // run before the network starts
+	destinations                 []string // as the applications write them
 	queues                       []string // the workloads' queues, which must be empty in the end
 	temporaries                  sync.Map // the replyQueue of each reply address
 	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
 }
 
-func newRun(s *simulation, random *rand.Rand) *run {
-	r := &run{simulation: s, random: random, history: history.New()}
+// newRun chooses a layout and workloads. Their applications are those of a tenant, unless that is "".
+func newRun(s *simulation, random *rand.Rand, tenant string) *run {
+	r := &run{simulation: s, random: random, history: history.New(), tenant: tenant}
 	r.chooseLayout()
 	r.history.Clustered = r.hosting == raftCluster
 	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite
+	for _, n := range r.nodes {
+		if n.appPort = n.clients; tenant != "" {
+			n.appPort = n.listen(attributes{"multiTenant": true, "policyVhost": tenant})
+		}
+	}
 	r.chooseWorkloads()
 	return r
 }
@@ -136,7 +145,11 @@ func (r *run) execute() {
 	for _, a := range r.apps {
 		a.stage.apps.Go(func() { a.main(a) })
 	}
-	r.injectFaults()
+	if r.faultless {
+		r.wait(faultPeriod / 4)
+	} else {
+		r.injectFaults()
+	}
 	time.Sleep(calmAfter + 10*time.Second)
 	for _, s := range []*stage{&r.sending, &r.forwarding, &r.reading} {
 		s.ending.Store(true)

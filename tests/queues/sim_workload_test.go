@@ -44,6 +44,7 @@ var workloads = []struct {
 	}},
 	{"no broker", 1, func(r *run) {
 		service := &history.Destination{Name: "service", Kind: history.Routed}
+		r.destinations = append(r.destinations, service.Name)
 		r.addProducers(production{to: service})
 		r.addConsumers(service, 2, &r.reading, nil)
 	}},
@@ -58,7 +59,7 @@ var workloads = []struct {
 func (r *run) chooseWorkloads() {
 	for len(r.workloads) < 3 {
 		w := pick(r.random, workloads...)
-		if r.random.IntN(3) < w.weight && !slices.Contains(r.workloads, w.name) {
+		if r.random.IntN(3) < w.weight && !slices.Contains(r.workloads, w.name) && (r.tenant == "" || isTenantWorkload(w.name)) {
 			r.workloads = append(r.workloads, w.name)
 			w.add(r)
 		}

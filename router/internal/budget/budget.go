@@ -8,10 +8,13 @@ import "sync/atomic"
 //
 // Above a quarter of the limit the budget is tight: publishers get no credit towards consumers that hold more than their share, and
 // streams are paused sooner. Above three quarters, messages that would have to be queued are refused. The last quarter is reserved
-// for accounts within their share, so that a few heavy connections cannot stop the rest.
+// for accounts within their share, so that a few heavy connections cannot stop the rest. Its second half is closed to a tenant that holds
+// over a quarter of the limit, so that many light connections cannot stop the other tenants.
 type Budget struct {
 	Limit atomic.Int64 // bytes
 	Used  atomic.Int64 // bytes charged to all accounts
+
+	tenants tenants
 }
 
 // An Account is one connection's part of a budget. Memory is charged to the connection that can free it, by receiving queued
@@ -19,6 +22,7 @@ type Budget struct {
 type Account struct {
 	Budget *Budget
 	Used   atomic.Int64
+	tenant *tenant // nil = none
 }
 
 // Tight reports whether accounts above their share should be slowed down.
@@ -49,12 +53,18 @@ func (b *Budget) ReclaimThreshold(n int) int64 {
 func (a *Account) Charge(n int) {
 	a.Used.Add(int64(n))
 	a.Budget.Used.Add(int64(n))
+	if a.tenant != nil {
+		a.tenant.used.Add(int64(n))
+	}
 }
 
 // Fits reports whether n more bytes may be charged to the account.
 func (a *Account) Fits(n int) bool {
 	limit := a.Budget.Limit.Load()
 	all := a.Budget.Used.Load() + int64(n)
+	if a.tenant != nil && all > limit/8*7 && a.tenant.used.Load()+int64(n) > limit/4 {
+		return false
+	}
 	return all <= limit/4*3 || (all <= limit && a.Used.Load()+int64(n) <= a.Budget.Share())
 }
 
