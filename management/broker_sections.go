@@ -207,8 +207,8 @@ func (a *Agent) applyFile(name string) {
 			digests[missing] = digest
 		}
 		if t := sectionType(&stored[missing].Definition); wasInFile || !isQueueOrTopic(t) {
-			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[4]s",
-				t, name, missing, safetext.ShellWord(missing))
+			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
+				t, name, missing, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--name", missing))
 		}
 		if d := &stored[missing].Definition; d.Role == queue.Log {
 			a.warnIfOpen(d)

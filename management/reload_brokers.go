@@ -254,7 +254,8 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 	if q.Definition.Topic.Enabled { // a subscription cannot drain, because its consumer needs the topic to attach
 		err := b.RetireTopic(name)
 		if kept := a.followBroker(q.broker, name); err != nil && kept {
-			return fmt.Errorf("%w, so the topic is kept: to remove it, run qdmanage delete --type topic --identity %s", err, safetext.ShellWord(c.key))
+			return fmt.Errorf("%w, so the topic is kept: to remove it, run %s", err,
+				safetext.NewCommand("qdmanage", "delete", "--type", "topic").Option("--identity", c.key))
 		}
 		if err == nil {
 			r.addDone(c)

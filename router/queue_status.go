@@ -31,7 +31,7 @@ func BrokerName(h queuelink.Host) string {
 
 // ForgetCommand returns the command that forgets a broker.
 func ForgetCommand(h queuelink.Host) string {
-	return "qdmanage forget --name " + safetext.ShellWord(BrokerName(h))
+	return safetext.NewCommand("qdmanage", "forget").Option("--name", BrokerName(h)).String()
 }
 
 // NameConflicts returns the names that have two meanings in the network.

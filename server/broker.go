@@ -15,6 +15,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/safetext"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/transport"
@@ -74,7 +75,8 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 		}
 	}
 	if o.Dir != "" && cluster.HasLog(o.Dir) {
-		return fmt.Errorf("%s is the dataDir of a cluster member, but there is no brokerCluster section; to use its queues without the cluster, run: qdcluster store --mark-clean %[1]s", o.Dir)
+		return fmt.Errorf("%s is the dataDir of a cluster member, but there is no brokerCluster section; to use its queues without the cluster, run: %s",
+			o.Dir, safetext.NewCommand("qdcluster", "store").Option("--mark-clean", o.Dir))
 	}
 	o.Reconnecting = (&reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, awaitsAll: true}).isReconnecting
 	b, err := broker.New(o)

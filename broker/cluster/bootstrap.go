@@ -55,7 +55,7 @@ func decideStartup(self *Status, others []*Status, size int) (d startupAction, w
 			continue
 		}
 		if self.Stored && self.Cluster == "" {
-			return actionRefuse, fmt.Sprintf("it has queues of its own, and %s is already in a cluster; to move them to a backup and join that cluster, run qdcluster --add %s at the router of %[1]s", s.Member, self.Member)
+			return actionRefuse, fmt.Sprintf("it has queues of its own, and %s is already in a cluster; to move them to a backup and join that cluster, run %s at the router of %[1]s", s.Member, addCommand(self.Member))
 		}
 		if s.Founding || s.Founders[self.Member] == self.Life {
 			return actionFollow, "the cluster is starting"
@@ -86,7 +86,7 @@ func decideStartup(self *Status, others []*Status, size int) (d startupAction, w
 
 // recoveryAdvice tells the operator how a member with unusable data can return to service.
 func recoveryAdvice(id string) string {
-	return "it resyncs when it finds a working cluster, or after qdcluster --add " + id + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
+	return "it resyncs when it finds a working cluster, or after " + addCommand(id) + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
 }
 
 // bootstrapOrJoin polls the peers and carries out the decision of [decideStartup], which may start Raft. It also returns nil

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/safetext"
 )
 
 // A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
@@ -179,11 +180,16 @@ func (s *Status) inService() bool { return s.State == Active || s.State == Ready
 // InSync reports whether the member is the leader, or a follower that has caught up.
 func (s *Status) InSync() bool { return s.State == Active || s.State == Ready }
 
+// addCommand returns the command that adds a member to the cluster.
+func addCommand(id string) string {
+	return safetext.NewCommand("qdcluster").Option("--add", id).String()
+}
+
 // diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses.
 // refused, if not nil, is added to the reason when no majority is reachable. It suggests --recover only if no peer is known to be
 // in service.
 func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
-	add := "qdcluster --add " + self.Member + " at the router of "
+	add := addCommand(self.Member) + " at the router of "
 	for _, s := range others {
 		switch {
 		case !s.inService() || s.Leader == self.Member:

@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/diskio"
+	"qdrouter/internal/safetext"
 )
 
 // Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.
@@ -146,7 +147,8 @@ func Open(dir string, o Options) (*Store, error) {
 	if err != nil {
 		s.closeFiles()
 		if errors.Is(err, ErrDamaged) && fileLength(filepath.Join(dir, fileName)) > 0 {
-			err = fmt.Errorf("%w; to recover the readable messages, run: qdcluster store --salvage %s --into NEWDIR", err, dir)
+			err = fmt.Errorf("%w; to recover the readable messages, run: %s", err,
+				safetext.NewCommand("qdcluster", "store").Option("--salvage", dir).Option("--into", "NEWDIR"))
 		}
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/safetext"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/tool"
 )
@@ -27,7 +28,8 @@ func check(out io.Writer, dir string) error {
 	}
 	fmt.Fprint(out, r)
 	if r.Damaged > 0 {
-		return fmt.Errorf("%s is damaged; to recover the readable messages, run: qdcluster store --salvage %[1]s --into NEWDIR", dir)
+		return fmt.Errorf("%s is damaged; to recover the readable messages, run: %s", dir,
+			safetext.NewCommand("qdcluster", "store").Option("--salvage", dir).Option("--into", "NEWDIR"))
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ func isLeaderOrFollower(status string) bool {
 // checkClusters reports a cluster without a leader and, once each, the members that are neither leader nor follower or that report a
 // problem such as a full disk. Losing one more member may make the queues unavailable.
 func (x *healthCheck) checkClusters(s *routerState) error {
-	next := "qdstat " + s.targetOption() + " --cluster"
+	next := s.targetOption().qdstat("--cluster")
 	for c := range s.clusters.all() {
 		if name := c.text("name"); !x.net.hasLeader(c) {
 			// Listed first, because it says what the unreachable routers and members that follow it amount to.

@@ -44,23 +44,25 @@ func (s *routerState) awaitedBroker(why reason) string {
 		return ""
 	}
 	for b := range s.knownBrokers.all() {
-		if name := b.text("name"); !b.isTrue("online") && strings.HasSuffix(why.text, " "+forgetArguments(name)) {
+		if name := b.text("name"); !b.isTrue("online") && strings.HasSuffix(why.text, " "+connectedRouter.forgetCommand(name).String()) {
 			return name
 		}
 	}
 	return ""
 }
 
-func forgetArguments(broker string) string { return "forget --name " + safetext.ShellWord(broker) }
-
-// forgetStep returns the suggestion to forget a broker by a request to this router.
-func (s *routerState) forgetStep(broker string) string {
-	return "qdmanage " + s.targetOption() + " " + forgetArguments(broker) +
-		"   # only if the broker is gone permanently: names that no other broker has become ordinary addresses"
+// forgetCommand returns the command that forgets a broker by a request to the selected router.
+func (o routerOption) forgetCommand(broker string) safetext.Command {
+	return o.command("qdmanage", "forget").Option("--name", broker)
 }
 
-func (s *routerState) conflictStep(advice string) string {
-	return "qdmanage " + s.targetOption() + " query --type nameConflict   # " + advice
+// forgetStep returns the suggestion to forget a broker by a request to this router.
+func (s *routerState) forgetStep(broker string) step {
+	return step{s.targetOption().forgetCommand(broker), "only if the broker is gone permanently: names that no other broker has become ordinary addresses"}
+}
+
+func (s *routerState) conflictStep(advice string) step {
+	return s.targetOption().qdmanage("query", "--type", "nameConflict").advising(advice)
 }
 
 // sharesDirectory reports whether the router knows a broker, in a network of several routers.
@@ -81,17 +83,17 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		}
 		if b.isTrue("follower") {
 			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has %d queues, topics or templates that its cluster's leader lacks, so their clients wait",
-				b.text("broker"), b.text("router"), b.number("awaitedCount")), "give every member of the cluster the same queues, topics and templates")
+				b.text("broker"), b.text("router"), b.number("awaitedCount")), step{advice: "give every member of the cluster the same queues, topics and templates"})
 			continue
 		}
 		if b.isTrue("starting") {
 			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has just started and has not reached a site with its replicas, so its clients wait",
-				b.text("broker"), b.text("router")), fmt.Sprintf("repeat this check in %d seconds", queuelink.ReplicaPatience/1000))
+				b.text("broker"), b.text("router")), step{advice: fmt.Sprintf("repeat this check in %d seconds", queuelink.ReplicaPatience/1000)})
 			continue
 		}
 		next := s.forgetStep(b.text("name"))
 		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
-			next = "qdstat " + member.targetOption() + " --cluster"
+			next = member.targetOption().qdstat("--cluster")
 		}
 		x.fail(s.router, fmt.Sprintf("Broker %s of router %s has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
 			b.text("broker"), b.text("router"), formatAge(seconds), b.number("awaitedCount")), next)
@@ -137,14 +139,14 @@ func (x *healthCheck) checkNameConflicts(s *routerState) error {
 	for c := range conflicts.all() {
 		switch c.text("conflict") {
 		case "subscriptions":
-			x.fail(s.router, c.text("description"), s.conflictStep("if this lasts, the log of the router of "+safetext.ShellWord(c.text("otherBroker"))+" has the cause"))
+			x.fail(s.router, c.text("description"), s.conflictStep("if this lasts, the log of the router that copies the subscriptions has the cause"))
 		case "kind":
 			if a := x.net.addresses[c.text("name")]; a != nil && !c.isTrue("template") {
 				a.twoKinds = true
 			}
 			x.fail(s.router, "The name "+c.text("description"), s.conflictStep("delete or rename one of the two, also in its configuration file"))
 		default:
-			x.warn(s.router, c.text("description"), s.conflictStep("make it durable at "+safetext.ShellWord(c.text("otherBroker"))+", which needs a dataDir, or delete it there"))
+			x.warn(s.router, c.text("description"), s.conflictStep("make the one in memory durable, which needs a dataDir, or delete it"))
 		}
 	}
 	return nil
@@ -155,7 +157,7 @@ func (x *healthCheck) checkStateFile(s *routerState) error {
 	x.applies = x.applies || (x.sharesDirectory(s) && s.self.first().text("stateFile") != "")
 	if problem := s.self.first().text("stateFileError"); problem != "" {
 		x.warn(s.router, fmt.Sprintf("Router %s will not remember the network's queues and topics after a restart: %s", s.router, problem),
-			"set stateDir in its router section to a writable directory")
+			step{advice: "set stateDir in its router section to a writable directory"})
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ type finding struct {
 	status string // one of statusOrder
 	router string // "" if the finding concerns the whole network
 	text   string
-	next   string // the suggested next step, usually a command
+	next   step
 }
 
 // statusOrder lists the statuses of findings in the order of the output. Only "fail" changes the exit status.
@@ -85,7 +85,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		if r.forbidden {
 			x.add(finding{status: "unknown", router: r.id, text: "Router " + r.id + " was not checked: " + r.reason})
 		} else {
-			x.fail("", "Router "+r.id+" is unreachable: "+r.reason, "qdstat -n")
+			x.fail("", "Router "+r.id+" is unreachable: "+r.reason, connectedRouter.qdstat("-n"))
 		}
 	}
 	x.runRouterChecks()
@@ -96,7 +96,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		if !p.reportsFailures() {
 			x.add(finding{"unknown", p.router, fmt.Sprintf(
 				"Router %s is an older version: it reports connectors and autolinks, but not refusals, blocked addresses or certificate expiry", p.router),
-				"qdstat " + p.targetOption() + " --clients"})
+				p.targetOption().qdstat("--clients")})
 		}
 	}
 	x.add(finding{status: "ok", text: "routers checked: " + strings.Join(ids, ", ")})
@@ -109,8 +109,8 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	}
 	for _, f := range x.findings {
 		fmt.Fprintf(out, "%-8s%s\n", strings.ReplaceAll(f.status, "fail", "FAIL"), escapeInvisible(f.text))
-		if f.next != "" {
-			fmt.Fprintf(out, "        next: %s\n", escapeInvisible(opts.withBus(f.next)))
+		if f.next != (step{}) {
+			fmt.Fprintf(out, "        next: %s\n", opts.stepText(f.next))
 		}
 	}
 	return healthy, nil
@@ -132,7 +132,7 @@ func (x *healthCheck) runRouterChecks() {
 					continue
 				} else if err := check.run(x, s); err != nil {
 					failed[s] = true
-					x.fail(s.router, fmt.Sprintf("Router %s does not answer: %s", s.router, err), "qdstat -n")
+					x.fail(s.router, fmt.Sprintf("Router %s does not answer: %s", s.router, err), connectedRouter.qdstat("-n"))
 				}
 			}
 			return okText
@@ -165,15 +165,19 @@ func (x *healthCheck) addFirst(f finding) {
 	}
 }
 
-func (x *healthCheck) fail(router, text, next string) { x.add(finding{"fail", router, text, next}) }
-func (x *healthCheck) warn(router, text, next string) { x.add(finding{"warn", router, text, next}) }
+func (x *healthCheck) fail(router, text string, next step) {
+	x.add(finding{"fail", router, text, next})
+}
+func (x *healthCheck) warn(router, text string, next step) {
+	x.add(finding{"warn", router, text, next})
+}
 
 func (x *healthCheck) checkDuplicateIDs(p *routerState) error {
 	x.applies = x.applies || len(x.net.routers) > 1
 	for _, f := range p.failures {
 		if f.Text("what") == "router id twice" {
 			// Listed first, because a duplicate id is the cause of unreachable or unresponsive routers.
-			x.addFirst(finding{"fail", p.router, capitalize(f.Text("reason")), "qdstat " + p.targetOption() + " --failures"})
+			x.addFirst(finding{"fail", p.router, capitalize(f.Text("reason")), p.targetOption().qdstat("--failures")})
 		}
 	}
 	return nil
@@ -190,7 +194,7 @@ func (x *healthCheck) checkEdges(p *routerState) error {
 		id := e.text("container")
 		returned := x.net.includes(id) || slices.ContainsFunc(x.net.missing, func(r unreachableRouter) bool { return r.id == id && r.forbidden })
 		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && isRecent(e.text("time"), x.now) && !returned {
-			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), "qdstat "+p.targetOption()+" --events")
+			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), p.targetOption().qdstat("--events"))
 		}
 	}
 	return nil
@@ -199,13 +203,13 @@ func (x *healthCheck) checkEdges(p *routerState) error {
 func (x *healthCheck) checkConnectors(p *routerState) error {
 	for _, f := range p.failures {
 		if text := wrongListener(p, f); text != "" {
-			x.fail(p.router, capitalize(text), "qdstat "+p.targetOption()+" --failures   # point the connector at a listener of the same role")
+			x.fail(p.router, capitalize(text), p.targetOption().qdstat("--failures").advising("point the connector at a listener of the same role"))
 		}
 	}
 	for c := range p.connectors.all() {
 		x.applies = true
 		if connectorIsDown(c) {
-			x.fail(p.router, capitalize(connectorProblem(p.router, c)), "qdstat "+p.targetOption()+" --failures")
+			x.fail(p.router, capitalize(connectorProblem(p.router, c)), p.targetOption().qdstat("--failures"))
 		}
 	}
 	return x.checkUplinks(p)
@@ -255,7 +259,7 @@ func (x *healthCheck) checkListeners(p *routerState) error {
 		if why == "" || slices.ContainsFunc(failures, func(f client.Map) bool { return f.Text("reason") == why }) {
 			continue
 		}
-		x.fail(p.router, fmt.Sprintf("Listener %s of router %s (%s:%s): %s", l.text("name"), p.router, l.text("host"), l.text("port"), why), "qdstat "+p.targetOption()+" --failures")
+		x.fail(p.router, fmt.Sprintf("Listener %s of router %s (%s:%s): %s", l.text("name"), p.router, l.text("host"), l.text("port"), why), p.targetOption().qdstat("--failures"))
 	}
 	return nil
 }
@@ -275,7 +279,7 @@ func (x *healthCheck) checkCertificates(p *routerState) error {
 		if days < 0 {
 			text = fmt.Sprintf("The certificate %s of router %s (sslProfile %s) has expired", profile.text("certFile"), p.router, profile.text("name"))
 		}
-		x.fail(p.router, text, "replace the file; new connections use it immediately")
+		x.fail(p.router, text, step{advice: "replace the file; new connections use it immediately"})
 	}
 	return nil
 }
@@ -293,7 +297,7 @@ func (x *healthCheck) checkAutoLinks(p *routerState) error {
 		}
 		x.fail(p.router, fmt.Sprintf("The broker %s refused the link for %s to router %s: %s",
 			cmp.Or(al.text("connection"), al.text("containerId")), cmp.Or(al.text("externalAddress"), al.text("address")), p.router, al.text("lastError")),
-			"qdstat "+p.targetOption()+" --autolinks")
+			p.targetOption().qdstat("--autolinks"))
 	}
 	return nil
 }
@@ -313,7 +317,7 @@ func (x *healthCheck) checkUplinks(p *routerState) error {
 	}
 	for c := range open.all() {
 		if f, ok := refused[c.text("identity")]; ok && c.text("role") == "edge" && c.text("dir") == "out" {
-			x.fail(p.router, fmt.Sprintf("Router %s is cut off from the network by %s at %s: %s", p.router, f.Text("container"), f.Text("where"), f.Text("reason")), "qdstat "+p.targetOption()+" --failures")
+			x.fail(p.router, fmt.Sprintf("Router %s is cut off from the network by %s at %s: %s", p.router, f.Text("container"), f.Text("where"), f.Text("reason")), p.targetOption().qdstat("--failures"))
 		}
 	}
 	return nil
@@ -338,7 +342,7 @@ func (x *healthCheck) checkFailures(p *routerState) error {
 		case toAgent, what == "connection failed", what == "topic bypassed", x.net.isIncidental(f), routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
 			report = x.warn
 		}
-		report(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), "qdstat "+p.targetOption()+" --failures")
+		report(p.router, fmt.Sprintf("%s at router %s", failureText(f), p.router), p.targetOption().qdstat("--failures"))
 	}
 	return nil
 }
@@ -348,7 +352,7 @@ func (x *healthCheck) checkMemory(p *routerState) error {
 	used, limit := p.self.first().number("messageMemoryUsed"), p.self.first().number("messageMemoryLimit")
 	x.applies = x.applies || limit > 0
 	if limit > 0 && used >= limit/4*3 {
-		x.fail(p.router, fmt.Sprintf("Buffered messages at router %s use %d of %d bytes of messageMemory", p.router, used, limit), "qdstat "+p.targetOption()+" --clients")
+		x.fail(p.router, fmt.Sprintf("Buffered messages at router %s use %d of %d bytes of messageMemory", p.router, used, limit), p.targetOption().qdstat("--clients"))
 	}
 	return nil
 }
@@ -385,7 +389,7 @@ func capitalize(text string) string {
 func (x *healthCheck) writeJSON(healthy bool, opts Options, out io.Writer) error {
 	list := []any{}
 	for _, f := range x.findings {
-		list = append(list, client.Map{{Key: "status", Value: f.status}, {Key: "router", Value: f.router}, {Key: "text", Value: f.text}, {Key: "next", Value: opts.withBus(f.next)}})
+		list = append(list, client.Map{{Key: "status", Value: f.status}, {Key: "router", Value: f.router}, {Key: "text", Value: f.text}, {Key: "next", Value: opts.stepText(f.next)}})
 	}
 	return writeDocument(Screen{Out: out}, "doctor", opts, client.Map{{Key: "ok", Value: healthy}, {Key: "findings", Value: list}})
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-
-	"qdrouter/internal/safetext"
 )
 
 // maxAddressFindings is how many addresses each check reports individually, for each status.
@@ -18,7 +16,7 @@ func (x *healthCheck) checkAddresses() {
 	reported := map[string]bool{}
 	x.run(func() string {
 		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures)
-		found := x.limitedList("addresses have problems", "qdstat --all-routers --clients")
+		found := x.limitedList("addresses have problems", connectedRouter.qdstat("--all-routers", "--clients"))
 		for _, name := range names {
 			if x.net.addresses[name].twoKinds {
 				reported[name], x.applies = true, false
@@ -67,17 +65,18 @@ func (d *diagnosis) finding(r reason) finding {
 	if hint := d.reasons[0].explanation(); hint != "" {
 		text += ". " + hint
 	}
-	return finding{router: r.router, text: text, next: "qdstat --why " + safetext.ShellWord(d.address)}
+	return finding{router: r.router, text: text, next: whyStep(d.address)}
 }
 
 // A findingList adds at most maxAddressFindings findings of each severity, and counts the rest.
 type findingList struct {
-	x          *healthCheck
-	rest, next string // for the finding that counts the rest
-	counts     [severityNormal]int
+	x      *healthCheck
+	rest   string // for the finding that counts the rest
+	next   step   // for that finding too
+	counts [severityNormal]int
 }
 
-func (x *healthCheck) limitedList(rest, next string) *findingList {
+func (x *healthCheck) limitedList(rest string, next step) *findingList {
 	return &findingList{x: x, rest: rest, next: next}
 }
 
@@ -101,7 +100,7 @@ func (l *findingList) close() {
 
 // checkSections warns about address sections that some routers lack or set differently, before a client is affected.
 func (x *healthCheck) checkSections(reported map[string]bool) {
-	found := x.limitedList("address sections differ between routers", "qdmanage query --type address")
+	found := x.limitedList("address sections differ between routers", connectedRouter.qdmanage("query", "--type", "address"))
 	defer found.close()
 	compared, differ := false, false
 	defer func() { x.applies = compared && !differ }()
@@ -135,7 +134,7 @@ func (s addressSettings) String() string {
 
 // checkQueueTargets warns about queues whose dead letters or expired messages would be lost.
 func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool) {
-	found := x.limitedList("queues name a queue that does not exist", "qdmanage query --type queue name deadLetterAddress expiryAddress")
+	found := x.limitedList("queues name a queue that does not exist", connectedRouter.qdmanage("query", "--type", "queue", "name", "deadLetterAddress", "expiryAddress"))
 	defer found.close()
 	for _, name := range names {
 		for _, q := range x.net.addresses[name].queues {
@@ -146,7 +145,7 @@ func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool
 				x.applies = true
 				if x.net.lacksTarget(q, attribute) {
 					found.add(severityWarning, func() finding {
-						return finding{router: q.at.router, next: "qdstat " + q.at.targetOption() + " --queues", text: fmt.Sprintf(
+						return finding{router: q.at.router, next: q.at.targetOption().qdstat("--queues"), text: fmt.Sprintf(
 							"The %s at router %s will lose messages: its %s %s is not a queue on broker %s", q.label(), q.at.router, attribute, q.text(attribute), q.text("broker"))}
 					})
 				}

@@ -269,7 +269,7 @@ func printHanging(s Screen, head, text string) {
 	indent := utf8.RuneCountInString(head)
 	columns, _ := s.size()
 	room := columns - indent
-	if room < narrowest {
+	if room < narrowest || strings.Contains(text, "run: qd") { // a line break would change a suggested command
 		fmt.Fprintln(s.Out, head+text)
 		return
 	}

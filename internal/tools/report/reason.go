@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -18,11 +17,11 @@ type reason struct {
 	hint     string // a sentence with a likely explanation, such as a similar address
 	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
 	severity severity
-	option   string // the -r or -d option that selects the router
-	awaited  string // the knownBroker that the address waits for; text then ends with the command that forgets it
-	next     string // replaces the suggestion for the code
-	relay    bool   // the connection leads to another router, which knows the real cause
-	keepOpen bool   // closing the connection would affect other clients, or would not help
+	option   routerOption // selects the router
+	awaited  string       // the knownBroker that the address waits for; text then ends with the command that forgets it
+	next     step         // replaces the suggestion for the code
+	relay    bool         // the connection leads to another router, which knows the real cause
+	keepOpen bool         // closing the connection would affect other clients, or would not help
 }
 
 // A severity says how --doctor reports a reason. --why reports all of them.
@@ -75,17 +74,11 @@ func (r reason) sentence() string {
 // explanation returns the reason's cause and hint together, or "".
 func (r reason) explanation() string { return strings.TrimSpace(r.cause + " " + r.hint) }
 
-// nextStep returns the command to suggest, or "" if there is none. Advice follows it as a comment, so the whole line can be pasted
-// into a shell. The only commands that change anything close the connection of a stuck client, or forget a broker.
-func (r reason) nextStep() string {
-	show := func(report, advice string) string {
-		command := "qdstat " + r.option + " " + report
-		if advice != "" {
-			command += "   # " + advice
-		}
-		return command
-	}
-	if r.relay || r.option == "" || r.next != "" {
+// nextStep returns the step to suggest, if any. The only commands that change anything close the connection of a stuck client, or
+// forget a broker.
+func (r reason) nextStep() step {
+	show := func(report, advice string) step { return r.option.qdstat(report).advising(advice) }
+	if r.relay || r.option == (routerOption{}) || r.next != (step{}) {
 		return r.next
 	}
 	switch r.code {
@@ -93,21 +86,21 @@ func (r reason) nextStep() string {
 		if r.connection == "" || r.keepOpen {
 			return show("--clients", "")
 		}
-		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   "+
-			"# if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, "+
-			"and deletes its temporary queues and non-durable subscriptions", r.option, safetext.ShellWord(r.connection))
+		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),
+			"if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, " +
+				"and deletes its temporary queues and non-durable subscriptions"}
 	case "broker-down", "refused":
 		return show("--failures", "")
 	case "merging":
 		return show("--log", "")
 	case "merge-failed":
-		return "qdmanage " + r.option + " query --type subscription"
+		return r.option.qdmanage("query", "--type", "subscription")
 	case "other-site", "copy":
 		return show("--replication", "")
 	case "no-leader", "not-stored":
 		return show("--cluster", "")
 	case "path-lost":
-		return "qdstat -n"
+		return connectedRouter.qdstat("-n")
 	case "disk-full":
 		return show("--queues", "consume messages or free disk space; never delete files in dataDir")
 	case "disk-failed":
@@ -131,9 +124,9 @@ func (r reason) nextStep() string {
 	case "no-subscription":
 		return show("--topics", "")
 	case "mismatch":
-		return "qdmanage " + r.option + " query --type address   # give every router the same address sections"
+		return r.option.qdmanage("query", "--type", "address").advising("give every router the same address sections")
 	}
-	return ""
+	return step{}
 }
 
 // blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.

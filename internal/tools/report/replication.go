@@ -102,7 +102,7 @@ func (s *routerState) hasBlockedSource(broker string) bool {
 // checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
 // are not fetched.
 func (x *healthCheck) checkReplication(p *routerState) error {
-	next := "qdstat " + p.targetOption() + " --replication"
+	next := p.targetOption().qdstat("--replication")
 	bridges, err := p.queryIfAllowed("replicationBridge")
 	if err != nil {
 		return err
@@ -125,8 +125,8 @@ func (x *healthCheck) checkReplication(p *routerState) error {
 				"Set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica", q.text("name"), p.router), next)
 		case "promoting":
 			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
-				"Only if that site is lost, run qdreplicate at this site with --promote %s --force; messages that were not replicated yet stay behind",
-				q.text("name"), p.router, safetext.ShellWord(q.text("name"))), next)
+				"Only if that site is lost, and messages that were not replicated yet may stay behind, run at this site: %s",
+				q.text("name"), p.router, safetext.NewCommand("qdreplicate").Option("--promote", q.text("name")).Words("--force")), next)
 		}
 	}
 	for s := range p.sources.all() {

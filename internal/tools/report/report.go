@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -90,15 +89,6 @@ type Options struct {
 	Now        func() time.Time
 	Self       string // the tool's own container-id, which is hidden from lists of clients
 	Bus        string // the value of -b, if given
-}
-
-// withBus adds the user's -b option to a suggested command. Without it, the command could reach another network that has a router
-// and a connection of the same name.
-func (o Options) withBus(next string) string {
-	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
-		return tool + " -b " + safetext.ShellWord(o.Bus) + " " + args
-	}
-	return next
 }
 
 // Open returns the agent at an address.

@@ -94,7 +94,8 @@ type clientLink struct {
 	stuck                                             int64 // unsettled for more than ten seconds
 	ignored                                           string
 	peer                                              peer
-	connection, option                                string // for suggested commands: the connection's id, and the -r or -d option
+	connection                                        string // the connection's identity, for suggested commands
+	option                                            routerOption
 }
 
 // embeddedHost is the host of a router's connection to its embedded broker.

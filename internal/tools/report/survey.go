@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -159,12 +158,4 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 		s.addRouter(ctx, open, &routerView{router: id, edge: true}, "_edge/"+id+"/$management")
 	}
 	return ctx.Err()
-}
-
-// targetOption returns the -r or -d option that selects the router in a suggested command.
-func (p *routerView) targetOption() string {
-	if p.edge {
-		return "-d " + safetext.ShellWord(p.router)
-	}
-	return "-r " + safetext.ShellWord(p.router)
 }

@@ -54,7 +54,7 @@ func (t *table) add(cells ...string) {
 }
 
 // escapeInvisible escapes control and format characters as in a quoted string. Clients choose their names, and must not be able to
-// control the terminal, reorder a line or forge rows. Quotes and backslashes stay as they are, because the text may have a shell command.
+// control the terminal, reorder a line or forge rows. It does not change a [safetext.Command] in the text.
 func escapeInvisible(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, safetext.Invisible) {
 		return text

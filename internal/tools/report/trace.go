@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -185,7 +184,7 @@ func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *ad
 	took := time.Since(start)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		t.sent = "The test message was not delivered: there is no credit for it. For the cause, run: " + t.opts.withBus("qdstat --why "+safetext.ShellWord(t.address))
+		t.sent = "The test message was not delivered: there is no credit for it. For the cause, run: " + t.opts.stepText(whyStep(t.address))
 		return
 	case err != nil:
 		t.sent = "The test message was not delivered: " + err.Error()
@@ -231,7 +230,7 @@ func (t *traceResult) print(out io.Writer) {
 	switch {
 	case receivers == 0:
 		line("%s: no receiver is attached.", t.address)
-		line("Next: %s", t.opts.withBus("qdstat --why "+safetext.ShellWord(t.address)))
+		fmt.Fprintln(out, "Next:", t.opts.stepText(whyStep(t.address)))
 	case receivers == 1:
 		line("%s: one receiver, seen from router %s.", t.address, t.from)
 	default:

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	routing "qdrouter/address"
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -41,11 +40,6 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	}
 	d.print(&routerView{opts: opts, out: out})
 	return nil
-}
-
-// WhyCommand returns the shell command that runs Why for an address. bus is the value of -b, or "".
-func WhyCommand(bus, address string) string {
-	return Options{Bus: bus}.withBus("qdstat --why " + safetext.ShellWord(address))
 }
 
 // diagnose applies all rules to an address.
@@ -137,8 +131,8 @@ func (d *diagnosis) print(p *routerView) {
 		line("%s: %s.", d.address, d.summary())
 	} else {
 		line("%s: %s", d.address, d.reasons[0].sentence())
-		if next := d.reasons[0].nextStep(); next != "" {
-			line("Next: %s", p.opts.withBus(next))
+		if next := d.reasons[0].nextStep(); next != (step{}) {
+			fmt.Fprintln(p.out, "Next:", p.opts.stepText(next))
 		}
 		for _, r := range d.reasons[1:] {
 			more = append(more, r.sentence())
@@ -191,7 +185,7 @@ func (d *diagnosis) writeJSON(opts Options, out io.Writer) error {
 	for _, r := range d.reasons {
 		reasons = append(reasons, client.Map{
 			{Key: "code", Value: r.code}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection},
-			{Key: "next", Value: opts.withBus(r.nextStep())}, {Key: "hint", Value: r.explanation()},
+			{Key: "next", Value: opts.stepText(r.nextStep())}, {Key: "hint", Value: r.explanation()},
 		})
 	}
 	for _, e := range d.links {

@@ -2,11 +2,11 @@ package report
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
-
-	"qdrouter/internal/safetext"
 )
 
 // addHint adds a likely explanation to the first reason, if that says that a broker or the other end of the address is missing.
@@ -67,7 +67,10 @@ func (d *diagnosis) similarAddress(needsReceiver bool) string {
 	if best == "" {
 		return ""
 	}
-	return fmt.Sprintf("Did you mean %s, which %s?", safetext.ShellWord(best), bestRole)
+	if !plainName.MatchString(best) {
+		best = strconv.Quote(best) // shows where it starts and ends, and any unusual space
+	}
+	return fmt.Sprintf("Did you mean %s, which %s?", best, bestRole)
 }
 
 // normalizeName returns a name in lower case, with one kind of separator and none at its ends.
@@ -134,3 +137,6 @@ func (n *snapshot) networkFault() string {
 	}
 	return ""
 }
+
+// plainName matches a name that needs no quotes in a sentence.
+var plainName = regexp.MustCompile(`^[\w./:@+-]+$`)

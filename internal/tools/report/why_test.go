@@ -129,8 +129,8 @@ func TestSuggestedCommandSelectsTheRouterOfTheReason(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if why, _ := s.parseReason(blocked); !strings.HasPrefix(why.nextStep(), "qdstat "+want+" --queues") {
-			t.Errorf("the step for router %s is %q, want the option %s", router, why.nextStep(), want)
+		if why, _ := s.parseReason(blocked); !strings.HasPrefix((Options{}).stepText(why.nextStep()), "qdstat "+want+" --queues") {
+			t.Errorf("the step for router %s is %q, want the option %s", router, Options{}.stepText(why.nextStep()), want)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/manage"
 	"qdrouter/internal/tools/report"
@@ -221,7 +222,8 @@ func (s *replicaSite) resume(ctx context.Context, name string) error {
 		return "", nil
 	})
 	if stuck != "" {
-		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run --promote %s --force", s.stallTimeout, stuck, name)
+		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run %s", s.stallTimeout, stuck,
+			safetext.NewCommand("qdreplicate").Option("--promote", name).Words("--force"))
 	}
 	if err != nil {
 		return fmt.Errorf("%s is not resynced: %w", name, err)

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/security"
 )
 
@@ -21,7 +22,8 @@ func checkServiceAccess(path string, created bool, service *user.User, notes io.
 	}
 	if service == nil {
 		if created {
-			fmt.Fprintf(notes, "warning: only root can read %s; if the router runs as another user, run: chown THAT-USER %[1]s\n", path)
+			fmt.Fprintf(notes, "warning: only root can read %s; if the router runs as another user, run: %s\n", path,
+				safetext.NewCommand("chown", "--", "THAT-USER", path))
 		}
 		return
 	}

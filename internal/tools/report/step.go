@@ -1,0 +1,63 @@
+package report
+
+import "qdrouter/internal/safetext"
+
+// A step is what a diagnosis suggests next: a command, advice, or both. The zero value suggests nothing.
+type step struct {
+	command safetext.Command
+	advice  string // fixed text without names, because it is pasted with the command
+}
+
+// advising returns the step with advice.
+func (s step) advising(advice string) step { return step{s.command, advice} }
+
+// stepText returns a step as one line. Advice follows a command as a comment, so the whole line can be pasted into a shell. The command
+// gets the user's -b option. Without it, it could reach another network that has a router and a connection of the same name.
+func (o Options) stepText(s step) string {
+	if s.command == (safetext.Command{}) {
+		return s.advice
+	}
+	if o.Bus != "" {
+		s.command = s.command.FirstOption("-b", o.Bus)
+	}
+	if s.advice == "" {
+		return s.command.String()
+	}
+	return s.command.String() + "   # " + s.advice
+}
+
+// A routerOption is the -r or -d option that selects a router. The zero value leaves the connected router selected.
+type routerOption struct{ name, router string }
+
+func (o routerOption) command(program string, words ...string) safetext.Command {
+	c := safetext.NewCommand(program, words...)
+	if o.name == "" {
+		return c
+	}
+	return c.FirstOption(o.name, o.router)
+}
+
+func (o routerOption) qdstat(words ...string) step {
+	return step{command: o.command("qdstat", words...)}
+}
+func (o routerOption) qdmanage(words ...string) step {
+	return step{command: o.command("qdmanage", words...)}
+}
+
+// connectedRouter suggests commands that need no -r or -d.
+var connectedRouter routerOption
+
+// targetOption returns the option that selects the router in a suggested command.
+func (p *routerView) targetOption() routerOption {
+	if p.edge {
+		return routerOption{"-d", p.router}
+	}
+	return routerOption{"-r", p.router}
+}
+
+func whyStep(address string) step {
+	return step{command: safetext.NewCommand("qdstat").Option("--why", address)}
+}
+
+// WhyCommand returns the shell command that runs Why for an address. bus is the value of -b, or "".
+func WhyCommand(bus, address string) string { return Options{Bus: bus}.stepText(whyStep(address)) }
