@@ -21,7 +21,13 @@ func expandSection(s *section, lookup func(string) (string, bool)) (errs []*synt
 	kept := s.attrs[:0]
 	for _, a := range s.attrs {
 		var err error
-		a.value, err = mapStrings(a.value, func(text string) (string, error) { return expand(text, s.name == "vhost", lookup) })
+		a.value, err = mapStrings(a.value, func(text string) (string, error) {
+			result, written, err := expand(text, s.name == "vhost", lookup)
+			if IsSecret(a.name) && written != wholeText {
+				a.fromEnvironment, result = true, literalPassword(result, result[:written])
+			}
+			return result, err
+		})
 		if err != nil {
 			errs = append(errs, &syntaxError{line: a.line, section: s.name, attr: a.name, text: err.Error()})
 			s.addBroken(a.name)
@@ -54,14 +60,32 @@ func mapStrings(value any, f func(string) (string, error)) (result any, err erro
 	return value, nil
 }
 
+// literalPassword returns the setting for a password that contains a variable's value. Only a prefix such as file: that is within
+// written, the part before that value, keeps its meaning.
+func literalPassword(password, written string) string {
+	prefixes := []string{"env:", "file:", "pass:", "literal:"}
+	hasPrefix := func(text string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+	}
+	if password == Mask || (hasPrefix(password) && !hasPrefix(written)) {
+		return "pass:" + password
+	}
+	return password
+}
+
+// wholeText says that no part of a text comes from a variable.
+const wholeText = -1
+
 // expand substitutes the variables in text, but not in their values. In a vhost, ${user} belongs to the policy. Errors quote only
-// the name of a variable, because the text may be a password.
-func expand(text string, inVhost bool, lookup func(string) (string, bool)) (string, error) {
+// the name of a variable, because the text may be a password. written is the offset in result of the first value of a variable, or
+// wholeText; a default is written in the file.
+func expand(text string, inVhost bool, lookup func(string) (string, bool)) (result string, written int, err error) {
 	var b strings.Builder
+	written = wholeText
 	for {
 		i := strings.Index(text, "${")
 		if i < 0 {
-			return b.String() + text, nil
+			return b.String() + text, written, nil
 		}
 		if before, escaped := strings.CutSuffix(text[:i], "$"); escaped {
 			b.WriteString(before + "${")
@@ -70,7 +94,7 @@ func expand(text string, inVhost bool, lookup func(string) (string, bool)) (stri
 		}
 		m := variableReference.FindStringSubmatch(text[i:])
 		if m == nil {
-			return "", errors.New(`"${" starts neither ${NAME} nor ${NAME:-default}; write "$${" for the characters themselves`)
+			return "", wholeText, errors.New(`"${" starts neither ${NAME} nor ${NAME:-default}; write "$${" for the characters themselves`)
 		}
 		value, set := lookup(m[1])
 		switch fallback, hasFallback := strings.CutPrefix(m[2], ":-"); {
@@ -79,9 +103,11 @@ func expand(text string, inVhost bool, lookup func(string) (string, bool)) (stri
 		case value == "" && hasFallback:
 			value = fallback
 		case !set:
-			return "", fmt.Errorf("the environment variable %s is not set; set it, or write ${%[1]s:-default}", m[1])
+			return "", wholeText, fmt.Errorf("the environment variable %s is not set; set it, or write ${%[1]s:-default}", m[1])
 		case !utf8.ValidString(value):
-			return "", fmt.Errorf("the environment variable %s is not valid UTF-8", m[1])
+			return "", wholeText, fmt.Errorf("the environment variable %s is not valid UTF-8", m[1])
+		case written == wholeText:
+			written = b.Len() + i
 		}
 		b.WriteString(text[:i] + value)
 		text = text[i+len(m[0]):]

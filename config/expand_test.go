@@ -38,3 +38,48 @@ func TestExpandEnvironment(t *testing.T) {
 		}
 	}
 }
+
+// Only a prefix that is written in the file says where a password is, and only a password in the file gets the warning.
+func TestExpandedPasswordIsText(t *testing.T) {
+	dir := t.TempDir()
+	secret := filepath.Join(dir, "secret")
+	if err := os.WriteFile(secret, []byte("from the file\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("OTHER", "from the other variable")
+	for _, tt := range []struct {
+		written, value, want string
+		warns                bool
+	}{
+		{"${V}", "plain", "plain", false},
+		{"${V}", "", "", false},
+		{"${V}", "pass:word", "pass:word", false},
+		{"${V}", "literal:word", "literal:word", false},
+		{"${V}", "env:OTHER", "env:OTHER", false},
+		{"${V}", "file:" + secret, "file:" + secret, false},
+		{"${V}", Mask, Mask, false},
+		{"pa${V}", "ss:word", "pass:word", false},
+		{"${V}:OTHER", "env", "env:OTHER", false},
+		{"pass:${V}", "pass:word", "pass:word", false},
+		{"file:${V}", secret, "from the file", false},
+		{"env:${V}", "OTHER", "from the other variable", false},
+		{"${V:-env:OTHER}", "", "from the other variable", false},
+		{"${V:-word}", "", "word", true},
+		{"pass:word", "", "word", true},
+	} {
+		path := filepath.Join(dir, "c.conf")
+		text := "sslProfile {\n name: p\n password: " + tt.written + "\n}\nconnector {\n saslPassword: " + tt.written + "\n}\n"
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, err := LoadWith(path, Options{LookupEnv: func(string) (string, bool) { return tt.value, true }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, e := range []*Entity{c.Of("sslProfile")[0], c.Of("connector")[0]} {
+			if got, warnings, err := e.Password(); got != tt.want || (len(warnings) > 0) != tt.warns || err != nil || e.PasswordFile() != "" && tt.written != "file:${V}" {
+				t.Errorf("%s with %s and V=%s: %q, %v, %v, want %q", e.Type.Name, tt.written, tt.value, got, warnings, err, tt.want)
+			}
+		}
+	}
+}

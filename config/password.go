@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"qdrouter/internal/safefile"
@@ -43,8 +44,10 @@ func ResolvePassword(kind PasswordKind, value string) (password string, warnings
 	} else {
 		value = strings.TrimPrefix(value, "pass:")
 	}
-	return value, []Warning{{Module: "CONN_MGR", Level: "warning", Text: "It is unsafe to provide plain text passwords in the config file"}}, nil
+	return value, []Warning{plainPasswordWarning}, nil
 }
+
+var plainPasswordWarning = Warning{Module: "CONN_MGR", Level: "warning", Text: "It is unsafe to provide plain text passwords in the config file"}
 
 // A passwordError keeps 1.19's wording and capitalization.
 type passwordError struct{ text string }
@@ -86,11 +89,15 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 // created, removed or changed while the router runs; an environment variable cannot. The caller that uses the password should log
 // the warnings.
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
+	resolve := func(kind PasswordKind, value string) (string, []Warning, error) {
+		password, warnings, err := ResolvePassword(kind, value)
+		return password, slices.DeleteFunc(warnings, func(w Warning) bool { return e.passwordFromEnvironment && w == plainPasswordWarning }), err
+	}
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):
-		return ResolvePassword(ConnectorPassword, e.Str("saslPassword"))
+		return resolve(ConnectorPassword, e.Str("saslPassword"))
 	case e.Type.Name == "sslProfile" && e.Has("password"):
-		return ResolvePassword(SSLProfilePassword, e.Str("password"))
+		return resolve(SSLProfilePassword, e.Str("password"))
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
 		warning := Warning{Module: "CONN_MGR", Level: "warning", Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}

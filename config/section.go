@@ -23,6 +23,8 @@ type attr struct {
 
 	merged bool // from a YAML merge key, so it is meant to be overridden
 	empty  bool // nothing follows the colon in YAML, not even null
+
+	fromEnvironment bool // a password that contains the value of a variable
 }
 
 func (s *section) add(name string, value any, line int) {
