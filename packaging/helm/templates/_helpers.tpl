@@ -2,6 +2,15 @@
 {app.kubernetes.io/name: qdrouter, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
 {{- end }}
 
+{{- /* Any value as YAML on one line. JSON leaves some control characters unescaped, which YAML refuses or takes for a line break. */}}
+{{- define "qdrouter.value" -}}
+{{- $json := toJson . }}
+{{- range regexFindAll "[\\x{7f}-\\x{9f}\\x{fffe}\\x{ffff}]" $json -1 | uniq }}
+{{- $json = replace . (quote . | trimAll "\"") $json }}
+{{- end }}
+{{- $json }}
+{{- end }}
+
 {{- /* Not empty if the routers form a network. */}}
 {{- define "qdrouter.networked" -}}
 {{- if and (gt (int .Values.replicas) 1) (not .Values.config) }}yes{{ end }}

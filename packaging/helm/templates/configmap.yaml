@@ -2,10 +2,9 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote .Release.Name }}
   labels: {{ include "qdrouter.labels" . }}
 data:
   {{- range until (int .Values.replicas) }}
-  {{ $.Release.Name }}-{{ . }}.conf: |
-    {{- include "qdrouter.config" (list $ .) | trim | nindent 4 }}
+  {{ printf "%s-%d.conf" $.Release.Name . | quote }}: {{ printf "%s\n" (include "qdrouter.config" (list $ .) | trim) | quote }}
   {{- end }}

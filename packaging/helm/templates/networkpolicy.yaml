@@ -2,19 +2,19 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote .Release.Name }}
   labels: {{ include "qdrouter.labels" . }}
 spec:
   podSelector:
     matchLabels: {{ include "qdrouter.labels" . }}
   policyTypes: [Ingress]
   ingress:
-    - from: {{ toJson .Values.networkPolicy.clients }}
+    - from: {{ include "qdrouter.value" .Values.networkPolicy.clients }}
       ports:
         {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
         - port: {{ int .port }}
         {{- end }}
-    - from: {{ toJson .Values.networkPolicy.monitoring }}
+    - from: {{ include "qdrouter.value" .Values.networkPolicy.monitoring }}
       ports: [{port: 8080}]
     - from:
         - podSelector:

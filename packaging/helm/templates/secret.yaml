@@ -4,7 +4,7 @@ apiVersion: v1
 kind: Secret
 type: kubernetes.io/tls
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{ include "qdrouter.labels" . }}
 data:
   {{- /* An upgrade keeps the certificate, because routers with different CAs cannot connect. */}}

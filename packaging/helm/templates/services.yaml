@@ -1,9 +1,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote .Release.Name }}
   labels: {{ include "qdrouter.labels" . }}
-  annotations: {{ toJson .Values.service.annotations }}
+  annotations: {{ include "qdrouter.value" .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{ include "qdrouter.labels" . }}
@@ -16,7 +16,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-peers
+  name: {{ printf "%s-peers" .Release.Name | quote }}
   labels: {{ include "qdrouter.labels" . }}
 spec:
   clusterIP: None

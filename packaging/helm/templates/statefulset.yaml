@@ -2,11 +2,11 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote .Release.Name }}
   labels: {{ include "qdrouter.labels" . }}
 spec:
   replicas: {{ int .Values.replicas }}
-  serviceName: {{ .Release.Name }}-peers
+  serviceName: {{ printf "%s-peers" .Release.Name | quote }}
   podManagementPolicy: Parallel  # no cluster member is ready before the others have started
   minReadySeconds: 10  # for the other routers to reconnect, before an update stops the next
   selector:
@@ -15,17 +15,19 @@ spec:
     metadata:
       labels: {{ include "qdrouter.labels" . }}
       annotations:
-        checksum/config: {{ include "qdrouter.config" (list . 0) | sha256sum }}
-        {{- toYaml (merge (deepCopy .Values.podAnnotations) (dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080")) | nindent 8 }}
+        checksum/config: {{ include "qdrouter.config" (list . 0) | sha256sum | quote }}
+        {{- range $key, $value := merge (deepCopy .Values.podAnnotations) (dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080") }}
+        {{ quote $key }}: {{ include "qdrouter.value" $value }}
+        {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.drainTimeoutSeconds 15 }}
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+      imagePullSecrets: {{ include "qdrouter.value" .Values.imagePullSecrets }}
+      nodeSelector: {{ include "qdrouter.value" .Values.nodeSelector }}
+      tolerations: {{ include "qdrouter.value" .Values.tolerations }}
       {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
+      affinity: {{ include "qdrouter.value" . }}
       {{- else }}
       affinity:
         podAntiAffinity:
@@ -51,7 +53,7 @@ spec:
             - name: STATE_DIRECTORY  # for a router without a dataDir
               value: {{ if .Values.queues.persistent }}/var/lib/qdrouterd{{ else }}/var/lib/qdrouter-state{{ end }}
             {{- range .Values.env }}
-            - {{ toJson . }}
+            - {{ include "qdrouter.value" . }}
             {{- end }}
           ports:
             {{- range include "qdrouter.clientPorts" . | fromYamlArray }}
@@ -75,7 +77,7 @@ spec:
             preStop:  # the Service stops sending new clients before the listeners close
               sleep: {seconds: 3}
           {{- end }}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "qdrouter.value" .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -97,7 +99,7 @@ spec:
             - {name: router-state, mountPath: /var/lib/qdrouter-state}
             {{- end }}
             {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
+            - {{ include "qdrouter.value" . }}
             {{- end }}
       volumes:  # mode 288 is 0440
         - name: config
@@ -119,7 +121,7 @@ spec:
           secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
         {{- range .Values.extraVolumes }}
-        - {{ toJson . }}
+        - {{ include "qdrouter.value" . }}
         {{- end }}
   {{- if .Values.queues.persistent }}
   volumeClaimTemplates:
