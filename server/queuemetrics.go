@@ -2,8 +2,10 @@ package server
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
@@ -12,6 +14,10 @@ import (
 
 // maxQueuesWithMetrics is how many queues get their own metrics. The first ones by broker name and queue name are chosen.
 const maxQueuesWithMetrics = 200
+
+// temporaryName matches the generated names of temporary queues and topics, from a router or from a listener of role broker. Such a
+// name lets a client send to the node, and /metrics needs no login, so these nodes appear only in totals.
+var temporaryName = regexp.MustCompile(regexp.QuoteMeta(address.Temporary) + `|dynamic/[0-9a-f]{10,}-[0-9]`)
 
 // queueMetrics are the metrics of each queue.
 var queueMetrics = []struct {
@@ -86,11 +92,20 @@ func (s *Server) brokerSamples() (samples []web.Sample) {
 			Labels: [][2]string{{"broker", name}}, Value: failed})
 		samples = append(samples, usageSamples(name, brokers[name].Usage())...)
 		samples = append(samples, bridgeSamples(name, brokers[name])...)
+		var temporary, messages float64
 		for _, q := range brokers[name].Queues() {
-			if len(queues) < maxQueuesWithMetrics && !q.Definition.Topic.Enabled {
-				queues = append(queues, measured{[][2]string{{"broker", name}, {"queue", q.Definition.Name}}, q})
+			switch d := &q.Definition; {
+			case d.Topic.Enabled:
+			case temporaryName.MatchString(d.Name): // a subscription's name starts with that of its topic
+				temporary, messages = temporary+1, messages+float64(q.Count)
+			case len(queues) < maxQueuesWithMetrics:
+				queues = append(queues, measured{[][2]string{{"broker", name}, {"queue", d.Name}}, q})
 			}
 		}
+		labels := [][2]string{{"broker", name}}
+		samples = append(samples,
+			web.Sample{Name: "qdr_broker_temporary_queues", Help: "temporary queues and subscriptions to temporary topics", Labels: labels, Value: temporary},
+			web.Sample{Name: "qdr_broker_temporary_messages", Help: "messages in temporary queues and in subscriptions to temporary topics", Labels: labels, Value: messages})
 	}
 	for _, m := range queueMetrics {
 		for i := range queues {
