@@ -103,7 +103,14 @@ func (d *diagnosis) explainLimit(q *queueState) {
 	if d.lacksConsumer(q) {
 		state += "; it has no consumer"
 	}
-	d.add(q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), sizeText(size), state))
+	r := q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), sizeText(size), state)
+	if delayed := q.number("scheduledCount"); delayed > 0 {
+		r.text += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(delayed))
+		if delayed > depth/2 {
+			r.next = r.option.qdstat("--queues").advising("consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit")
+		}
+	}
+	d.add(r)
 }
 
 // sizeText formats a number of bytes with its unit.

@@ -117,3 +117,26 @@ func TestRoutersMayDisagreeAboutTheirOwnServices(t *testing.T) {
 		t.Errorf("healthy: %v, %v\n%s", healthy, err, got)
 	}
 }
+
+// More consumers do not help a queue that is full of delayed messages.
+func TestWhyNamesDelayedMessages(t *testing.T) {
+	for _, tt := range []struct {
+		maxCount, delayed int
+		cause, advice     string
+	}{
+		{100, 100, "the delivery of 100 messages is scheduled for later", "consumers cannot take delayed messages"},
+		{100, 1, "the delivery of 1 message is scheduled for later", "add consumers"},
+		{0, 100, "the delivery of 100 messages is scheduled for later", ""},
+	} {
+		f := fakeOf(t, fmt.Sprintf(`{
+			"operations": {"GET-MGMT-NODES": []},
+			"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "standalone", []]]},
+			"queue": {"attributeNames": ["name", "identity", "site", "msgDepth", "maxCount", "scheduledCount"], "results": [["q", "b/q", "live", 100, %d, %d]]}}`,
+			tt.maxCount, tt.delayed))
+		var out strings.Builder
+		err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out)
+		if first, rest, _ := strings.Cut(out.String(), "\n"); err != nil || !strings.Contains(first, tt.cause) || !strings.Contains(rest, tt.advice) {
+			t.Errorf("%+v: %v\n%s", tt, err, &out)
+		}
+	}
+}
