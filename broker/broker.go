@@ -110,17 +110,18 @@ func (b *Broker) Where() error {
 	return why
 }
 
-// closedError returns the error for a peer that connects to a closed broker or a placeholder.
-func (b *Broker) closedError() *amqp.Error {
-	if b.elsewhere == nil {
-		return errStopped
-	}
+// redirectError returns the error for a peer that connects to a placeholder. It repeats the hostname of the peer's open, which selects
+// its vhost and tenant: without it, a client would send the leader's name (AMQP 1.0 part 2 §2.8.16).
+func (b *Broker) redirectError(hostname string) *amqp.Error {
 	host, port, why := b.elsewhere()
 	if host == "" {
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: why.Error()}
 	}
-	return &amqp.Error{Condition: amqp.ErrCondConnectionRedirect, Description: why.Error(), Info: amqp.AppendValue(nil, amqp.Map{
-		{Key: amqp.Symbol("hostname"), Value: host}, {Key: amqp.Symbol("network-host"), Value: host}, {Key: amqp.Symbol("port"), Value: port}})}
+	info := amqp.Map{{Key: amqp.Symbol("network-host"), Value: host}, {Key: amqp.Symbol("port"), Value: port}}
+	if hostname != "" {
+		info = append(info, amqp.MapEntry{Key: amqp.Symbol("hostname"), Value: hostname})
+	}
+	return &amqp.Error{Condition: amqp.ErrCondConnectionRedirect, Description: why.Error(), Info: amqp.AppendValue(nil, info)}
 }
 
 // recoverFrom loads the queues of a store and starts to use it. It closes the store if loading fails.

@@ -24,6 +24,10 @@ func (e frameHandler) core() *core { return &e.b.core }
 // RemoteOpen clears the handshake deadline and answers the peer's open. It returns the guard's refusal, or nil. An admitted
 // connection is registered with its supervisor. The router's connection becomes the broker's uplink, and the bridges are polled.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
+	if e.b.elsewhere != nil {
+		e.core().closeConn(e.conn, e.b.redirectError(o.Hostname.V))
+		return nil
+	}
 	e.e.Remote = o.Clone()
 	e.peerIdleTimeout = int64(o.IdleTimeout.V)
 	e.wire.nc.SetDeadline(time.Time{})

@@ -66,8 +66,8 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 	k = b.lock()
 	k.conns[c] = struct{}{}
 	c.lastReadTick = k.ticks
-	if k.closed {
-		k.closeConn(c, b.closedError())
+	if k.closed && b.elsewhere == nil { // a placeholder answers the peer's open with a redirect
+		k.closeConn(c, errStopped)
 	}
 	k.unlock()
 	defer context.AfterFunc(ctx, func() {

@@ -55,6 +55,7 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 		}
 	}
+	keepVhostAtFailover(ours, &v.o, v.admission.Vhost, o.Hostname.V)
 	properties, _ := o.Properties.Clone().Value()
 	v.properties, _ = properties.(amqp.Map)
 	v.o.Opened(o, func() string { return "" })

@@ -173,7 +173,7 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 		failover = append(o.MoreFailover(), failover...)
 	}
 	if len(failover) > 0 {
-		m = append(m, amqp.MapEntry{Key: amqp.Symbol("failover-server-list"), Value: failover})
+		m = append(m, amqp.MapEntry{Key: propFailoverList, Value: failover})
 	}
 	return amqp.AppendValue(nil, append(m, o.OpenProperties...))
 }
@@ -302,6 +302,9 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	if !c.out.eng.OpenSent() {
 		peer.expectsDelays = c.out.offerBrokerCapabilities(o)
+		ours := c.out.eng.Config()
+		keepVhostAtFailover(&ours, &c.o, peer.policyVhost, o.Hostname.V)
+		c.out.eng.SetConfig(ours)
 		c.out.ensureOutputBuffer()
 		c.out.eng.Open()
 	}

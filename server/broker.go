@@ -114,7 +114,7 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		logf:        s.logf,
 		quit:        s.quit,
 		done:        make(chan struct{}),
-		failover:    newFailover(target{defaultScheme, "in-process", name}),
+		failover:    newFailover(target{scheme: defaultScheme, host: "in-process", port: name}),
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
 			if !s.awaitReplicas(ctx, name, b) {

@@ -54,7 +54,7 @@ func TestClusterOverTLS(t *testing.T) {
 		}
 		eventually(t, "autolinks that are not reported as an outage, at "+id, func() bool { return len(r.autoLinks.List()) > 0 && len(r.outages()) == 0 })
 		eventually(t, "where the queues are, at "+id, func() bool { // members tell each other once a second
-			c, err := amqp.Dial(t.Context(), fmt.Sprintf("amqp://127.0.0.1:%d", queues[id]), nil)
+			c, err := amqp.Dial(t.Context(), fmt.Sprintf("amqp://127.0.0.1:%d", queues[id]), &amqp.ConnOptions{HostName: "acme"})
 			if err == nil {
 				<-c.Done()
 				err = c.Err()
@@ -64,7 +64,7 @@ func TestClusterOverTLS(t *testing.T) {
 				return false
 			}
 			moved := end.RemoteErr
-			return moved.Condition == "amqp:connection:redirect" && moved.Info["network-host"] == "localhost" &&
+			return moved.Condition == "amqp:connection:redirect" && moved.Info["network-host"] == "localhost" && moved.Info["hostname"] == "acme" &&
 				moved.Info["port"] == uint16(queues[leader]) && strings.Contains(moved.Description, "are at member "+leader)
 		})
 	}

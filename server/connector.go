@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -289,7 +290,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 				User:       settings.Username,
 				Limit:      defaultHandshakeTimeout,
 			}
-			err = out.Serve(ctx, nc, id, t.host, opened)
+			err = out.Serve(ctx, nc, id, cmp.Or(t.vhost, t.host), opened)
 			if refusal, ok := errors.AsType[*amqp.Error](err); ok && missing != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess {
 				err = &amqp.Error{Condition: refusal.Condition, Description: refusal.Description + ": " + missing.Error()}
 			}

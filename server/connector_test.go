@@ -41,7 +41,7 @@ func scriptedConnector(t *testing.T, log *[]string, script ...attempt) *connecto
 	}
 	return &connector{
 		hostPort:    "c:1",
-		failover:    newFailover(target{defaultScheme, "c", "1"}),
+		failover:    newFailover(target{scheme: defaultScheme, host: "c", port: "1"}),
 		status:      statusInitializing,
 		noteFailure: func(router.Failure) {},
 		done:        make(chan struct{}),

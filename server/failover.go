@@ -31,6 +31,7 @@ type target struct {
 	scheme string // for display only: the connector's sslProfile decides whether TLS is used (CFG L15)
 	host   string
 	port   string
+	vhost  string // the hostname for our open, if a failover list gives one
 }
 
 func (t target) hostPort() string { return t.host + ":" + t.port }
@@ -43,11 +44,11 @@ func configuredTargets(e *config.Entity) []target {
 	if e.Str("sslProfile") != "" {
 		scheme = "amqps"
 	}
-	list := []target{{scheme, e.Str("host"), e.Str("port")}}
+	list := []target{{scheme: scheme, host: e.Str("host"), port: e.Str("port")}}
 	if urls := e.Str("alternateUrls"); urls != "" {
 		others, _ := config.ParseFailoverURLs(urls) // validated with the configuration
 		for _, u := range others {
-			list = append(list, target{scheme, u.Host, u.Port})
+			list = append(list, target{scheme: scheme, host: u.Host, port: u.Port})
 		}
 	}
 	return list
@@ -189,7 +190,7 @@ func readFailoverList(properties amqp.Raw) (list []target, sent bool) {
 	}
 	for _, item := range items {
 		m, _ := item.(amqp.Map)
-		t := target{scheme: mapText(m, keyScheme), host: mapText(m, keyNetworkHost), port: mapText(m, keyPort)}
+		t := target{scheme: mapText(m, keyScheme), host: mapText(m, keyNetworkHost), port: mapText(m, keyPort), vhost: mapText(m, keyHostname)}
 		if t.host == "" {
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	goamqp "github.com/Azure/go-amqp"
+
 	"qdrouter/amqp"
 )
 
@@ -12,7 +14,7 @@ func targetsOf(list string) []target {
 	var ts []target
 	for _, hp := range strings.Fields(list) {
 		host, port, _ := strings.Cut(hp, ":")
-		ts = append(ts, target{defaultScheme, host, port})
+		ts = append(ts, target{scheme: defaultScheme, host: host, port: port})
 	}
 	return ts
 }
@@ -49,7 +51,7 @@ func TestFailover(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			f := newFailover(target{defaultScheme, "c", "1"})
+			f := newFailover(target{scheme: defaultScheme, host: "c", port: "1"})
 			f.startAttempt()
 			got := []string{f.urls()}
 			var delays []string
@@ -163,7 +165,7 @@ func TestFailoverList(t *testing.T) {
 
 // CFG L14a.
 func TestEdgeBackoff(t *testing.T) {
-	f := newFailover(target{defaultScheme, "c", "1"})
+	f := newFailover(target{scheme: defaultScheme, host: "c", port: "1"})
 	attempt := func(opens, brief bool, chance float64) time.Duration {
 		f.jitter = func() float64 { return chance }
 		f.startAttempt()
@@ -207,8 +209,32 @@ func TestConfiguredTargetsStay(t *testing.T) {
 		f.endAttempt(true)
 	}
 	f.startAttempt()
-	f.handleOpen([]target{{"amqp", "d", "4"}, {"amqp", "a", "1"}}, true)
+	f.handleOpen([]target{{scheme: "amqp", host: "d", port: "4"}, {scheme: "amqp", host: "a", port: "1"}}, true)
 	if got, want := f.urls(), "amqp://b:2, amqp://c:5672, amqp://d:4, amqp://a:1"; got != want {
 		t.Errorf("targets %s, want %s", got, want)
+	}
+}
+
+// A client whose hostname selects its vhost or tenant must send the same hostname to the next server (CFG L16a).
+func TestFailoverListKeepsTheVhost(t *testing.T) {
+	policy := section("policy", "enableVhostPolicy: yes") +
+		section("vhost", "hostname: acme", "allowUnknownUser: yes", `groups: {"$default": {"remoteHosts": "*"}}`)
+	for _, tt := range []struct{ name, attribute, sections, want string }{
+		{"tenant", "multiTenant: yes", "", "acme"},
+		{"vhost policy", "", policy, "acme"},
+		{"the listener selects the vhost", "policyVhost: acme", policy, ""},
+		{"no vhosts", "", "", ""},
+	} {
+		for _, role := range []string{"normal", "broker"} {
+			r := start(t, tt.sections+section("queue", "name: q")+
+				section("listener", "name: l", "host: 127.0.0.1", "port: 0", "role: "+role, "failoverUrls: other:1", tt.attribute))
+			servers, _ := must(r.client("l", &goamqp.ConnOptions{HostName: "acme"}))(t).Properties()[keyFailoverList].([]any)
+			if len(servers) != 1 {
+				t.Fatalf("%s, role %s: the list is %v", tt.name, role, servers)
+			}
+			if got, _ := servers[0].(map[string]any)[keyHostname].(string); got != tt.want {
+				t.Errorf("%s, role %s: the hostname is %q, want %q", tt.name, role, got, tt.want)
+			}
+		}
 	}
 }

@@ -628,6 +628,7 @@ func TestConnectorFollowsFailoverList(t *testing.T) {
 	list := amqp.List{amqp.Map{
 		{Key: amqp.Symbol(keyNetworkHost), Value: b.Addr().String()},
 		{Key: amqp.Symbol(keyPort), Value: fmt.Sprint(b.Port())},
+		{Key: amqp.Symbol(keyHostname), Value: "acme"},
 	}}
 	nc, _ := first.accept(openWith(list))
 	identity, _ := config.Identity(e, nil)
@@ -636,7 +637,9 @@ func TestConnectorFollowsFailoverList(t *testing.T) {
 	})
 	first.ln.Close()
 	nc.Close()
-	second.accept(&amqp.Open{ContainerID: "second"})
+	if _, theirs := second.accept(&amqp.Open{ContainerID: "second"}); theirs.Hostname.V != "acme" {
+		t.Errorf("the connector opens with the hostname %q, want that of the list", theirs.Hostname.V)
+	}
 	eventually(t, "connected to the second", func() bool {
 		st := r.ConnectorStatus(identity)
 		return st.Status == statusSuccess && strings.Contains(st.Message, "container_id=second") &&
