@@ -84,6 +84,7 @@ type Module struct {
 	enabled atomic.Uint32 // the mask in effect
 	counts  [levels]atomic.Uint64
 	lost    atomic.Uint64 // lines that were dropped
+	limit   limiter
 
 	// Guarded by Registry.configMu.
 	settings       Settings
@@ -108,7 +109,7 @@ func newRegistry(open opener) *Registry {
 	}
 	r.ring.entries = make([]Entry, 0, ringSize)
 	for _, name := range moduleNames {
-		m := &Module{r: r, name: name, followsDefault: true}
+		m := &Module{r: r, name: name, followsDefault: true, limit: limiter{budgets: map[lineKind]*lineBudget{}}}
 		m.logger = newLogger(m)
 		r.modules[name] = m
 	}
@@ -293,8 +294,16 @@ func (m *Module) Force(skip int, l Level, text string) {
 }
 
 // Output logs an event with preformatted text, escaped so that it stays on one line. Its source is skip calls above the caller, for
-// use by logging helpers.
+// use by logging helpers. Peers can cause such events, so the lines of each source are rate-limited (CFG G7a).
 func (m *Module) Output(skip int, l Level, text string) {
+	m.counts[l].Add(1)
+	if m.Enabled(l) && m.admit(skip+1, l, text) {
+		m.emit(skip+1, l, safetext.Escape(text))
+	}
+}
+
+// Audit is Output without the rate limit, for the record of a change.
+func (m *Module) Audit(skip int, l Level, text string) {
 	m.counts[l].Add(1)
 	if m.Enabled(l) {
 		m.emit(skip+1, l, safetext.Escape(text))
@@ -374,6 +383,9 @@ func (r *Registry) Flush(most time.Duration) {
 
 // Close flushes the queued lines, for at most a second, and closes all output files. Later events go to stderr.
 func (r *Registry) Close() error {
+	for _, m := range r.modules {
+		m.endLimit()
+	}
 	r.configMu.Lock()
 	defer r.configMu.Unlock()
 	return r.closeSinks(slices.Collect(maps.Values(r.sinks)))

@@ -38,6 +38,11 @@ func (l agentLog) Log(module string, level router.Level, text string) {
 	l.r.Module(module).Output(3, logging.Level(level), text)
 }
 
+// Audit logs the record of a change, which the rate limit never suppresses.
+func (l agentLog) Audit(module string, level router.Level, text string) {
+	l.r.Module(module).Audit(2, logging.Level(level), text)
+}
+
 // Configure changes a module's settings. Frame tracing follows the trace level of the PROTOCOL module (CFG G6).
 func (l agentLog) Configure(module string, s management.LogSettings) error {
 	if err := l.r.Configure(module, logging.Settings(s)); err != nil {
