@@ -24,7 +24,7 @@ func successResponse(status int, body any) Response {
 }
 
 // Handle authorizes and executes one request, and returns its reply, whether or not the request has a reply-to. A successful
-// request is passed to the audit log. Requests are handled one at a time, in call order.
+// or partly successful request is passed to the audit log. Requests are handled one at a time, in call order.
 func (a *Agent) Handle(req Request) Response {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,7 +48,7 @@ func (a *Agent) Handle(req Request) Response {
 		resp = a.handleStored(op, &req)
 	}
 	if resp.Status < 300 {
-		a.audit(op, &req)
+		a.audit(op, &req, "")
 	} else if !hadBroker {
 		a.removeDefaultBroker()
 	}
@@ -100,7 +100,7 @@ func (a *Agent) handleCore(k *entityKind, op string, req *Request) Response {
 		if e.Status != StatusNotFound { // MG 10: plain 404s are not logged
 			a.errorf("Error performing %s of %s: %s", op, k.LongName, e.Description)
 		}
-		return coreFailure(op, e)
+		return a.notePartialChange(op, req, err, coreFailure(op, e))
 	}
 	switch op {
 	case opCreate:
@@ -136,7 +136,7 @@ func (a *Agent) handleStored(op string, req *Request) Response {
 	if err != nil {
 		e := asError(err)
 		a.errorf("Error performing %s: %s", req.text("operation"), e.Description)
-		return Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}}
+		return a.notePartialChange(op, req, err, Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}})
 	}
 	return successResponse(status, body)
 }

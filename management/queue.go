@@ -410,7 +410,7 @@ func (a *Agent) countConsumers(q *queueRow) int {
 func purgeQueue(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	n, err := b.Purge(q.Definition.Name, countArgument(args))
 	if err != nil {
-		return nil, internalError("%s", oneLine(err))
+		return nil, stoppedAfter("purged", n, internalError("%s", oneLine(err)))
 	}
 	return amqp.Map{{Key: "purged", Value: int64(n)}}, nil
 }
@@ -422,7 +422,7 @@ func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 	}
 	n, err := b.Move(q.Definition.Name, to, countArgument(args))
 	if err != nil {
-		return nil, badRequest("%s", oneLine(err))
+		return nil, stoppedAfter("moved", n, badRequest("%s", oneLine(err)))
 	}
 	return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
 }
@@ -436,7 +436,7 @@ func replayDeadLetters(a *Agent, k *entityKind, req *Request) (any, error) {
 				return !req.requester.Confined() || checkOwnAddress(req, "queue", origin) == nil
 			}})
 		if err != nil {
-			return nil, badRequest("%s", oneLine(err))
+			return nil, stoppedAfter("replayed", r.Count, badRequest("%s", oneLine(err)))
 		}
 		if r.Count == 0 && r.Skipped > 0 {
 			return nil, badRequest("No message of the queue '%s' was replayed (%d skipped): %s", q.Definition.Name, r.Skipped, r.Reason)

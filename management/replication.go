@@ -327,12 +327,15 @@ func promoteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 // the replicas already, and otherwise "begun".
 func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]any) (any, error) {
 	force := args["force"] == true
-	if i, _ := bridgeInfo(b, bridge); !force && (i.State == broker.BridgeGap || i.State == broker.BridgeWaiting) {
+	i, _ := bridgeInfo(b, bridge)
+	if !force && (i.State == broker.BridgeGap || i.State == broker.BridgeWaiting) {
 		return nil, badRequest("The bridge '%s' is %s, so its replicas lack changes. Let it catch up, or promote them as they are with --force", bridge, bridgeStatus(&i))
 	}
 	begun, err := b.Promote(name, force)
 	if err != nil && name == bridge {
-		return nil, badRequest("%s. Any other replicas of the bridge are promoted, or wait for the handover", oneLine(err))
+		after, _ := bridgeInfo(b, bridge)
+		return nil, stoppedAfter("promoted", i.Copies-after.Copies+begun,
+			badRequest("%s. Any other replicas of the bridge are promoted, or wait for the handover", oneLine(err)))
 	}
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))

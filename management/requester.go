@@ -53,13 +53,14 @@ func (a *Agent) refuse(op string, req *Request, e *Error) Response {
 	return Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}}
 }
 
-// audit logs a request that changed something or read messages, and records a change as an event.
-func (a *Agent) audit(op string, req *Request) {
+// audit logs a request that changed something or read messages, and records a change as an event. extent follows the
+// description of a request that was not completed.
+func (a *Agent) audit(op string, req *Request, extent string) {
 	if config.Looks(op) || op == "CALLME" || op == opBackupRead || op == opBackupCancel { // a backup is logged at its start
 		return
 	}
-	what := describeRequest(op, req)
-	a.infof("Performed %s for %s", what, describeRequester(req))
+	what := describeRequest(op, req) + extent
+	a.auditf("Performed %s for %s", what, describeRequester(req))
 	if !changesState(op) {
 		return
 	}
