@@ -73,7 +73,7 @@ func TestQueueMetrics(t *testing.T) {
 		t.Errorf("without a broker there are %v", got)
 	}
 	got := start(t, listener+section("queue", "name: a")+section("queue", "name: b")).brokerSamples()
-	if want := 5 + 2*len(queueMetrics); len(got) != want || got[5].Name != "qdr_queue_messages" || got[6].Labels[1] != [2]string{"queue", "b"} {
+	if want := 7 + 2*len(queueMetrics); len(got) != want || got[7].Name != "qdr_queue_messages" || got[8].Labels[1] != [2]string{"queue", "b"} {
 		t.Errorf("%d samples, want %d: %v", len(got), want, got)
 	}
 }
