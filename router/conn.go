@@ -302,9 +302,9 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	if !c.out.eng.OpenSent() {
 		peer.expectsDelays = c.out.offerBrokerCapabilities(o)
-		ours := c.out.eng.Config()
-		keepVhostAtFailover(&ours, &c.o, peer.policyVhost, o.Hostname.V)
-		c.out.eng.SetConfig(ours)
+		if ours := c.out.eng.Config(); keepVhostAtFailover(&ours, &c.o, peer.policyVhost, o.Hostname.V) {
+			c.out.eng.SetConfig(ours)
+		}
 		c.out.ensureOutputBuffer()
 		c.out.eng.Open()
 	}

@@ -7,17 +7,17 @@ const propFailoverList amqp.Symbol = "failover-server-list"
 
 // keepVhostAtFailover adds the hostname of a client's open to each entry of the failover list in ours, if that hostname selects its
 // vhost or tenant. A client otherwise opens its next connection with the other server's name, and so enters another vhost.
-// policyVhost is the vhost whose policy applies to the client, or "".
-func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hostname string) {
+// policyVhost is the vhost whose policy applies to the client, or "". It reports whether it changed ours.
+func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hostname string) bool {
 	if hostname == "" || o.PolicyVhost != "" || (!o.MultiTenant && policyVhost == "") {
-		return
+		return false
 	}
 	decoded, _ := ours.Properties.Value()
 	properties, _ := decoded.(amqp.Map)
 	value, _ := properties.Get(propFailoverList)
 	list, _ := value.(amqp.List)
 	if len(list) == 0 {
-		return
+		return false
 	}
 	for i, item := range list {
 		if server, ok := item.(amqp.Map); ok {
@@ -27,4 +27,5 @@ func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hos
 		}
 	}
 	ours.Properties = amqp.AppendValue(nil, properties)
+	return true
 }
