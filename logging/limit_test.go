@@ -27,11 +27,12 @@ func TestLinesAreRateLimited(t *testing.T) {
 		expect := func(when, text string, want int) {
 			t.Helper()
 			synctest.Wait()
+			defer r.Flush(time.Second) // orders this read before the write of a later summary
 			if got := strings.Count(s.stderr.String(), "POLICY (info) "+text); got != want {
 				t.Errorf("%s: %d lines %q, want %d", when, got, text, want)
 			}
 		}
-		flood(m, lineBurst + 500)
+		flood(m, lineBurst+500)
 		forward(m, "another kind")
 		for range lineBurst + 1 {
 			m.Audit(0, Info, "changed")
@@ -46,7 +47,7 @@ func TestLinesAreRateLimited(t *testing.T) {
 		time.Sleep(summaryDelay)
 		expect("after the delay", `500 similar lines were suppressed by the rate limit; the last was: refused\x0a2499`+"\n", 1)
 		const earned = linesPerSecond * int(summaryDelay/time.Second)
-		flood(m, earned + 7)
+		flood(m, earned+7)
 		expect("after the delay", "refused", lineBurst+earned)
 
 		configure(t, r, Policy, Settings{Enable: ptr("debug+")})
