@@ -80,6 +80,7 @@ type Conn struct {
 	state              atomic.Uint32 // bit set of openSent to closeReceived; written under the lock
 	remoteMaxFrameSize uint32        // octets the peer accepts in one frame
 	maxChan            uint16        // highest channel we may use
+	remoteMaxChan      uint16        // the peer's channel-max
 	maxHandle          uint32        // handle-max assumed for a session until the peer's begin arrives
 	freeChan           uint32        // all local channels below this are in use
 	byRemote           idTable[*Session]
@@ -129,6 +130,9 @@ func (c *Conn) SetConfig(cfg ConnConfig) {
 	cfg.SessionFrames = min(cfg.SessionFrames, UnlimitedWindow) // serial numbers cannot be compared beyond this
 	c.cfg = cfg
 	c.maxChan = cfg.ChannelMax
+	if c.OpenReceived() {
+		c.maxChan = min(c.maxChan, c.remoteMaxChan)
+	}
 }
 
 // OpenSent reports whether our open has been sent. It may be called without the lock, as may OpenReceived, CloseSent and
@@ -355,7 +359,8 @@ func (c *Conn) handleOpen(o *Open) *Error {
 	c.state.Or(openReceived)
 	c.Remote = o
 	c.remoteMaxFrameSize = max(o.MaxFrameSize.Or(4294967295), minMaxFrameSize) // CFG R27
-	c.maxChan = min(c.cfg.ChannelMax, o.ChannelMax.Or(65535))
+	c.remoteMaxChan = o.ChannelMax.Or(65535)
+	c.maxChan = min(c.cfg.ChannelMax, c.remoteMaxChan)
 	if c.CloseSent() {
 		return nil
 	}

@@ -896,6 +896,7 @@ func TestOurMaxFrameSize(t *testing.T) {
 func TestChannels(t *testing.T) {
 	v := newTalk(t, ConnConfig{ContainerID: "us", MaxFrameSize: 16384, ChannelMax: 3})
 	v.open(&Open{ChannelMax: Some[uint16](2)})
+	v.c.SetConfig(v.c.Config()) // as policy does after the peer's open
 	v.begin(3, &Begin{})
 	first := v.session
 	ours, e := v.c.Begin()
