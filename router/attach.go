@@ -64,8 +64,7 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
 	case capability != "":
 		r.attachRouter(l, a, capability)
 	case isBrokerLink:
-		toBroker.Queue = p.name.String()
-		r.relayToBroker(l, a, toBroker)
+		r.relayToBroker(l, a, p, toBroker)
 	case !p.searched && l.conn.resumesSubscription(a):
 		r.resumeSubscription(l, a, p)
 	case !r.routeLink(l, a, p, SaidNothing): // RT F4

@@ -220,8 +220,8 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	if in.beyond != nil && key.Class() == address.Mobile && c.remote.Load().tenant != "" {
 		m.notes.To = []byte(name.String()) // EDGE 2.7
 	}
-	if in.toQueues && phase == 0 {
-		m.route = c.findRoute(in, to, key)
+	if in.toQueues && phase == 0 && key.Class() == address.Mobile {
+		m.route = c.findRoute(in, to, name)
 		if m.route != nil {
 			m.to = m.route.target
 			return

@@ -60,13 +60,13 @@ func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 
 // findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links. It may wait for
 // the core, so no connection may be locked. It caches the route under to, the address as the client wrote it.
-func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *anonymousRoute) {
-	if d := &c.r.core.queues; !d.inUse.Load() || key.Class() != address.Mobile || !d.mayServe(key.Text()) {
+func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route *anonymousRoute) {
+	if d := &c.r.core.queues; !d.inUse.Load() || !d.mayServe(name.String()) {
 		return nil
 	}
-	turn := c.takeTurn(attachOverhead+len(key), 1)
+	turn := c.takeTurn(attachOverhead+len(to), 1)
 	c.r.callCore(func(r *core) {
-		if route = r.bindAnonymous(&in.link, key.Text(), c.round); route != nil && route.turn == nil && route.isAttaching() {
+		if route = r.bindAnonymous(&in.link, name, c.round); route != nil && route.turn == nil && route.isAttaching() {
 			route.turn = turn
 		} else {
 			r.endTurn(&turn)
@@ -84,12 +84,12 @@ func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *a
 // bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if necessary. round is the current round
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
-func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute {
-	if q := r.queues.lookup(name); q == nil || r.queues.isShared(q) || l.removed {
+func (r *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
+	if q := r.queues.lookup(name.String()); q == nil || r.queues.isShared(q) || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous
-	b := s.byLink[l][name]
+	b := s.byLink[l][name.String()]
 	if b == nil {
 		if s.count > 0 && s.count%maxAnonymous == 0 {
 			s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load() != round })
@@ -99,7 +99,7 @@ func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute
 		if s.byLink == nil {
 			s.byLink = map[*link]map[string]*queueBinding{}
 		}
-		addToSet(s.byLink, l, name, b)
+		addToSet(s.byLink, l, b.name, b)
 		s.count++
 		b.reconcile()
 		b.anonymous.target = b.entry

@@ -22,7 +22,7 @@ type queueBinding struct {
 	bindstate.Machine
 	r      *core
 	client *link         // the client's link; for a relay, the link from the previous router
-	name   string        // of the queue
+	name   string        // of the queue: the text of an address.Name
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
 	pendingAttach *amqp.Attach // nil once it has been answered
@@ -76,13 +76,13 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 }
 
 // newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
-func (r *core) newBinding(kind bindstate.Kind, near *link, name string) *queueBinding {
-	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name}
+func (r *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
+	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
 		b.kept = near.conn.lock().newSendBuffer(b)
 		near.conn.unlock()
 	}
-	addToSet(r.queues.bindings, name, b, struct{}{})
+	addToSet(r.queues.bindings, b.name, b, struct{}{})
 	return b
 }
 
@@ -97,7 +97,7 @@ func (l *link) plainKind() bindstate.Kind {
 // newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
 // link; reconcile does.
 func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p permit) *queueBinding {
-	b := r.newBinding(kind, l, p.name.String())
+	b := r.newBinding(kind, l, p.name)
 	l.binding, b.pendingAttach = b, a.Clone()
 	l.conn.lock()
 	l.l.KeepCopies(routedCopies) // for the broker link and the attach
@@ -139,7 +139,7 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 			continue
 		}
 		count++
-		b := d.r.newBinding(l.plainKind(), l, name)
+		b := d.r.newBinding(l.plainKind(), l, address.NameOf(name))
 		l.binding = b
 		if l.out != nil && l.out.requestedSource != nil {
 			b.requested = l.out.requestedSource

@@ -11,8 +11,9 @@ import (
 )
 
 // relayToBroker extends a broker link that another router has attached by one hop towards its broker.
-func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
-	b := r.newBinding(bindstate.Relay, l, to.Queue)
+func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Address) {
+	b := r.newBinding(bindstate.Relay, l, p.name)
+	to.Queue = b.name
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
 	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
 		b.fail(errNoRoute)
