@@ -117,13 +117,20 @@ const recordOctets = 1 << 10
 
 // attachOctets estimates the memory of a link that a peer has attached. The owner may keep the whole attach frame until it can
 // answer.
-func attachOctets(a *Attach) int {
-	n := recordOctets + len(a.Name) + len(a.Unsettled) + len(a.Properties)
+func attachOctets(a *Attach) int { return recordOctets + a.VariableSize() }
+
+// VariableSize returns the octets of all fields whose length the peer chooses.
+func (a *Attach) VariableSize() int {
+	n := len(a.Name) + len(a.Unsettled) + len(a.OfferedCapabilities) + len(a.DesiredCapabilities) + len(a.Properties)
 	if s := a.Source; s != nil {
-		n += len(s.Address.V) + len(s.DynamicNodeProperties) + len(s.Filter)
+		n += len(s.Address.V) + len(s.ExpiryPolicy) + len(s.DynamicNodeProperties) + len(s.DistributionMode) + len(s.Filter) +
+			len(s.DefaultOutcome) + len(s.Outcomes) + len(s.Capabilities)
 	}
 	if t := a.Target; t != nil {
-		n += len(t.Address.V) + len(t.DynamicNodeProperties)
+		n += len(t.Address.V) + len(t.ExpiryPolicy) + len(t.DynamicNodeProperties) + len(t.Capabilities)
+	}
+	if c := a.Coordinator; c != nil {
+		n += len(c.Capabilities)
 	}
 	return n
 }

@@ -65,7 +65,7 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
 		r.attachRouter(l, a, capability)
 	case isBrokerLink:
 		r.relayToBroker(l, a, p, toBroker)
-	case !p.searched && l.conn.resumesSubscription(a):
+	case p.notFound == nil && l.conn.resumesSubscription(a):
 		r.resumeSubscription(l, a, p)
 	case !r.routeLink(l, a, p, SaidNothing): // RT F4
 		r.attachEndpoint(l, a, p)
@@ -112,8 +112,8 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p permit) {
 		r.attachCoordinator(l, a)
 		return
 	}
-	if p.searched {
-		r.refuseAttach(l, a, errNoSubscription, "")
+	if p.notFound != nil {
+		r.refuseAttach(l, a, p.notFound, "")
 		return
 	}
 	if r.createTemporary(l, a, p) {

@@ -32,7 +32,7 @@ type batch struct {
 	arena             []byte // rewritten annotations; valid until the read or the batch is done
 	scratch           connWork
 	retained          []retainedBuffer
-	congested         *Conn   // to which the batch has added output; see awaitCongested
+	congestion        congestion
 	probe             message // the start of a message that may become a stream
 
 	// detachPending reports that a link has detached in a session with routed links and the core has not yet handled it. The detach
@@ -186,7 +186,7 @@ func (b *batch) release() {
 		b.work[i].c = nil
 	}
 	b.used = 0
-	b.detachPending, b.congested = false, nil
+	b.detachPending, b.congestion = false, congestion{}
 	clear(b.workIndex)
 	b.arena = b.arena[:0]
 	batchPool.Put(b)

@@ -101,6 +101,9 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 	return d.err
 }
 
+// Restricted reports whether the peer is under policy or of a tenant.
+func (v *Visitor) Restricted() bool { return v.admission.Rights != nil || v.tenant != "" }
+
 func (v *Visitor) principal() principal {
 	return principal{rights: v.admission.Rights, tenant: v.tenant, user: v.o.User, container: v.container}
 }

@@ -28,7 +28,9 @@ type connReader struct {
 	coalesce     bool                  // the shard was busy at BorrowBuffer
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
-	lastTurn     *attachTurn
+
+	lastTurn       *attachTurn
+	congestedBytes int // added to congested connections since the last wait
 
 	tracing     *Tracing    // snapshot for the current read; nil = tracing is off
 	disallowed  *Disallowed // policy has ended the connection

@@ -22,6 +22,7 @@ type lockedConn struct {
 	writing           bool      // a goroutine is writing a buffer taken from eng.Out
 	flushDue          bool      // the connection is in its flusher's list
 	writingBytes      int       // size of the buffer being written
+	pendingSeen       int       // see noteCongestion
 	outputCharged     int       // bytes of output charged to the account
 	dead              bool      // the socket accepts no more output
 	cutAfterFlush     bool      // cut the socket once all output is written
@@ -66,9 +67,7 @@ func (c *Conn) unlock() { c.mu.Unlock() }
 func (c *lockedConn) flushAndUnlock(b *batch) {
 	if c.writing || c.dead {
 		cut := c.writing && !c.checkOutputLimit()
-		if c.isCongested() {
-			b.congested = c.Conn
-		}
+		c.noteCongestion(b)
 		c.unlock()
 		if cut {
 			c.wire.Cut()
@@ -219,8 +218,8 @@ const maxOutputBytes = 32 << 20
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
 // the charge.
 func (c *lockedConn) chargeOutput() (more int) {
-	kept := c.writingBytes + len(c.eng.Out)
-	if kept <= 4*outputHighWater {
+	kept := c.writingBytes + c.eng.Pending()
+	if kept <= 4*outputHighWater || c.dead {
 		kept = 0
 	}
 	more = kept - c.outputCharged
@@ -232,11 +231,11 @@ func (c *lockedConn) chargeOutput() (more int) {
 // checkOutputLimit charges the unread output to the peer's account, and reports whether it is within its limits. If not, it records
 // the error and the caller must cut the connection.
 func (c *lockedConn) checkOutputLimit() bool {
-	if len(c.eng.Out) <= outputHighWater && c.outputCharged == 0 {
+	if c.eng.Pending() <= outputHighWater && c.outputCharged == 0 {
 		return true
 	}
 	more := c.chargeOutput()
-	if c.o.Broker != "" || (len(c.eng.Out) <= maxOutputBytes && (more <= 0 || c.account.Fits(0) || c.o.Role == RoleInterRouter)) {
+	if c.o.Broker != "" || (c.eng.Pending() <= maxOutputBytes && (more <= 0 || c.account.Fits(0) || c.isTrusted())) {
 		return true
 	}
 	c.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
@@ -254,7 +253,7 @@ func (c *lockedConn) endOfWrite() <-chan struct{} {
 
 // endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines that wait for it.
 func (c *lockedConn) endWrite() {
-	c.writing, c.writingBytes = false, 0
+	c.writing, c.writingBytes, c.pendingSeen = false, 0, 0
 	if c.outputCharged != 0 {
 		c.chargeOutput()
 	}

@@ -195,6 +195,9 @@ func (r *core) handleEvent(ev *event) {
 	switch ev.kind {
 	case eventAttach:
 		r.handleAttach(ev.link, ev.attach, ev.permit)
+		if l := ev.link; l.binding == nil && l.own == nil { // nothing has gone to a broker or another router
+			r.endTurn(&l.turn)
+		}
 		r.scheduleFlush(ev.link.conn)
 	case eventDetach:
 		c := ev.link.conn

@@ -17,7 +17,8 @@ import (
 
 // A permit is the gate's decision about an attach.
 type permit struct {
-	denied *denial // nil if the attach is allowed
+	denied         *denial // nil if the attach is allowed
+	deniedIfRouted *denial // applies if a link route takes the link
 
 	// name is the network-wide form of the address that was checked; see requestedAddress.
 	name address.Name
@@ -25,7 +26,7 @@ type permit struct {
 	// routable is false if no link route may take the link. A receiver without a source may then look only at embedded brokers, where
 	// permitTopic checks the topic that it finds.
 	routable bool
-	searched bool // no embedded broker has the subscription for such a receiver
+	notFound *amqp.Error // set once that search has found nothing: the refusal, unless a link route takes the link
 }
 
 // A principal is the peer on whose behalf the gate decides.
@@ -143,11 +144,15 @@ func (who *principal) permitAttach(a *amqp.Attach, links int) permit {
 	if err != nil {
 		return permit{denied: &denial{err: errNotUTF8}}
 	}
+	if name.IsZero() && written != "" { // a link route would make it an anonymous link
+		return permit{denied: &denial{err: errNoRoute}}
+	}
 	t := terminusOf(a)
 	_, isBrokerLink := queuelink.ParseAddress(t.address)
 	p := permit{name: who.tenant.Qualify(name), routable: true}
 	if who.rights != nil {
-		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a), who.checkTerminus(a, written, name))
+		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), who.checkTerminus(a, written, name))
+		p.deniedIfRouted = who.checkClientID(a, true)
 	}
 	reserved := slices.ContainsFunc([]string{t.address, name.String(), p.name.String()}, isDirectoryAddress)
 	if p.denied == nil && reserved && (!isBrokerLink || !who.isRouter || t.dynamic) {

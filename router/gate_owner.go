@@ -35,8 +35,9 @@ func (c *Conn) checkOwnership(a *amqp.Attach, name address.Name) *denial {
 	return nil
 }
 
-// checkClientID refuses a receiver that names a durable or shared subscription which policy does not give to the principal.
-func (who *principal) checkClientID(a *amqp.Attach) *denial {
+// checkClientID refuses a receiver that names a durable or shared subscription which policy does not give to the principal. routed says
+// that a link route takes the link. That appends the container id to the link's name, where a shared subscription's broker does not read it.
+func (who *principal) checkClientID(a *amqp.Attach, routed bool) *denial {
 	if who.rights.ClientIDs == nil || a.Role != amqp.RoleReceiver {
 		return nil
 	}
@@ -51,7 +52,7 @@ func (who *principal) checkClientID(a *amqp.Attach) *denial {
 		}
 	}
 	what, id := "client id", client.Container
-	if queuelink.IsGlobal(source) {
+	if queuelink.IsGlobal(source) || (routed && queuelink.IsShared(source)) {
 		what, id = "subscription name", client.Name
 	}
 	if (!queuelink.IsDurable(source) && !queuelink.IsShared(source)) || who.rights.ClientIDs.HasText(id, who.user) {

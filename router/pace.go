@@ -3,12 +3,10 @@ package router
 import (
 	"sync"
 	"time"
-
-	"qdrouter/amqp"
 )
 
-// All clients share the connections to brokers and to other routers. Transfers on them are bounded by credit, but attaches and other
-// frames are not. So the router slows the reader of a client that sends them faster than the far end takes them (QUEUE 3.9).
+// All clients share the connections to brokers and to other routers. Transfers on them are bounded by credit, but attaches
+// are not. So the router slows the reader of a client that sends them faster than the far end takes them (QUEUE 3.9).
 
 const (
 	// attachWindow is the cost, in bytes, of a user's unanswered attaches at which its next attaches wait. It keeps the work that the
@@ -53,27 +51,23 @@ func (t *attachTurn) counts(now int64) bool {
 	return t != nil && t.left > 0 && now/int64(attachPeriod)-t.period < 2
 }
 
-// attachCost returns the part of the window that an attach takes.
-func attachCost(a *amqp.Attach) int {
-	cost := attachOverhead + len(a.Name) + len(a.Properties)
-	if s := a.Source; s != nil {
-		cost += len(s.Address.V) + len(s.Filter) + len(s.DefaultOutcome) + len(s.DynamicNodeProperties) + len(s.Capabilities)
-	}
-	if t := a.Target; t != nil {
-		cost += len(t.Address.V) + len(t.DynamicNodeProperties) + len(t.Capabilities)
-	}
-	return cost
+// isPaced reports whether the peer is a client or a restricted edge router. Other routers slow their own clients.
+func (c *Conn) isPaced() bool { return c.servesClients() || c.sponsor() != "" }
+
+// isEnding reports whether the router has begun to close the connection, so that its reader must not wait.
+func (c *Conn) isEnding() bool {
+	return c.r.stopping.Load() || c.killed.Load() || c.out.eng.CloseSent()
 }
 
 // paceAttaches waits until the client may attach the links among the batch's events, and charges them to its user.
 func (c *connReader) paceAttaches() {
-	if !c.servesClients() {
+	if !c.isPaced() {
 		return
 	}
 	cost, count := 0, 0
 	for i := range c.b.events {
 		if ev := &c.b.events[i]; ev.kind == eventAttach {
-			cost, count = cost+attachCost(ev.attach), count+1
+			cost, count = cost+attachOverhead+ev.attach.VariableSize(), count+1
 		}
 	}
 	if count == 0 {
@@ -108,12 +102,12 @@ func (c *connReader) takeTurn(each, count int) *attachTurn {
 	return c.lastTurn
 }
 
-// awaitSpace returns when the reader is first in line and the window has space, or the router is closing. It returns with the windows
+// awaitSpace returns when the reader is first in line and the window has space, or its connection is ending. It returns with the windows
 // locked and with the queue's token.
 func (c *connReader) awaitSpace(w *userWindow) {
 	all := &c.r.attachWindows
 	w.queue <- struct{}{}
-	for all.mu.Lock(); w.isFull(c.r.now()) && !c.r.stopping.Load(); all.mu.Lock() {
+	for all.mu.Lock(); w.isFull(c.r.now()) && !c.isEnding(); all.mu.Lock() {
 		all.mu.Unlock()
 		expiry := time.NewTimer(attachPeriod - time.Duration(c.r.now())%attachPeriod)
 		select {
@@ -185,41 +179,4 @@ func (r *Router) endTurn(turn **attachTurn) {
 	case t.window.freed <- struct{}{}:
 	default:
 	}
-}
-
-const (
-	// congestedOutput is the unwritten output of a shared connection at which the readers that add to it wait. Transfers stop well
-	// before that, at outputHighWater.
-	congestedOutput = 4 << 20
-	// congestionPause bounds that wait for one read, because the same reader also receives heartbeats, credit and outcomes.
-	congestionPause = 100 * time.Millisecond
-)
-
-// isCongested reports whether the connection is shared by all clients and its peer is far behind.
-func (c *lockedConn) isCongested() bool {
-	return c.eng.Pending() > congestedOutput && !c.dead && c.o.Role != RoleNormal
-}
-
-// awaitCongested waits, for at most congestionPause, until the congested connection to which the read has added output has made progress.
-// The reader of an embedded broker never waits, since that broker's output would grow instead.
-func (c *connReader) awaitCongested() {
-	to := c.b.congested
-	if c.b.congested = nil; to == nil || to == c.Conn || c.o.Broker != "" {
-		return
-	}
-	s := to.lock()
-	if !s.writing || !s.isCongested() {
-		s.unlock()
-		return
-	}
-	written := s.endOfWrite()
-	s.unlock()
-	c.pause(func() {
-		limit := time.NewTimer(congestionPause)
-		defer limit.Stop()
-		select {
-		case <-written:
-		case <-limit.C:
-		}
-	})
 }

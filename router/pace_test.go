@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -42,6 +43,11 @@ func TestUnansweredAttachesSlowOnlyTheirUser(t *testing.T) {
 		"attach and detach": func(p *peer, i uint32) {
 			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: 100, Role: amqp.RoleReceiver,
 				Source: &amqp.Source{Address: amqp.Some(p.ownQueue(long))}})
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
+		},
+		"a long default outcome": func(p *peer, i uint32) {
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: 100, Role: amqp.RoleReceiver,
+				Source: &amqp.Source{Address: amqp.Some(p.ownQueue("q")), DefaultOutcome: amqp.AppendRejected(nil, &amqp.Error{Condition: "x", Description: long})}})
 			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		},
 		"anonymous messages to new queues": func(p *peer, i uint32) {
@@ -97,6 +103,7 @@ func TestAnsweredAttachesDoNotWait(t *testing.T) {
 			p.receiver(long, 1)
 			p.receiver(p.ownQueue(long), 1)
 			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("_topo/0/B/" + long)}}) // refused
+			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some(long)}}).l.Detach(true, nil)
 			anonymous.sendSettled(string(addressed(p.ownQueue(long), "")))
 			g.run()
 		}
@@ -106,32 +113,30 @@ func TestAnsweredAttachesDoNotWait(t *testing.T) {
 	})
 }
 
-// QUEUE 3.9: any other frames that pile up for an embedded broker slow their sender, and never end the broker's connection.
-func TestFloodNeverEndsTheBrokersConnection(t *testing.T) {
+// QUEUE 3.9
+func TestRestrictedEdgeRouterIsPaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(o *Options) { o.Log = silent{} })
-		broker, p := embeddedBroker(g), g.peer(nil)
-		const count = 2400
-		in := p.receiver(p.ownQueue("q"), count)
-		for range count {
-			broker.routerLinks[0].send("m")
-			g.run()
-		}
-		broker.w.fullAfter(0)
-		var slowedAt int
-		start := time.Now()
-		for i, d := range in.got {
-			state := amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-note"), Value: fmt.Sprint(i, strings.Repeat("x", 15000))}}))
-			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(d.id), Settled: true, State: state})
-			if p.pump(); time.Since(start) == 0 {
-				slowedAt = broker.unwritten()
+		g := newRig(t, func(o *Options) {
+			o.Mode, o.Log = Interior, silent{}
+			o.Admit = func(o *Opening) Admission {
+				if o.Role != RoleEdge {
+					return Admission{}
+				}
+				return Admission{Rights: &Rights{Group: "sites", Sources: address.NewList([]string{"work*"})}, Denials: &Denials{}}
 			}
+		})
+		broker, p := embeddedBroker(g), g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = RoleEdge })
+		p.w.sink = func([]byte) {}
+		broker.w.fullAfter(0)
+		to := queuelink.Address{Host: queuelink.NewHost("R", "store"), Queue: "work" + strings.Repeat("x", 15000)}.String()
+		for i, start := 0, time.Now(); i < 200 && time.Since(start) < time.Second; i++ {
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: 100, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(to)}})
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
+			p.pump()
+			g.awaitCore()
 		}
-		if _, cut := broker.w.take(); cut || broker.unwritten() <= maxOutputBytes {
-			t.Errorf("the broker's connection has %d bytes waiting, and is cut: %v", broker.unwritten(), cut)
-		}
-		if slowedAt > 2*congestedOutput {
-			t.Errorf("the client was not slowed until %d bytes were waiting", slowedAt)
+		if n := broker.unwritten(); n < attachWindow/2 || n > 5*attachWindow {
+			t.Errorf("%d bytes wait for the broker, want a few windows of %d", n, attachWindow)
 		}
 	})
 }

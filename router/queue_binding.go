@@ -202,7 +202,7 @@ func (b *queueBinding) fail(err *amqp.Error) {
 			l.l.Detach(true, err)
 		}
 	})
-	if a != nil && b.Kind != bindstate.Relay {
+	if r.endTurn(&l.turn); a != nil && b.Kind != bindstate.Relay {
 		r.noteRefused(l, a, err, "")
 	}
 	r.unbindLink(l, "Link detached", nil)

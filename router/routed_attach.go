@@ -56,6 +56,11 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done boo
 	case d.Ask != "":
 		r.edge.startLookup(l, near, p, d.Ask)
 		return true
+	case p.deniedIfRouted != nil:
+		peer := c.remote.Load()
+		r.logDeniedLink(&c.o, peer.vhost, peer.denials, a.Role, p.deniedIfRouted)
+		r.refuseAttach(l, a, p.deniedIfRouted.err, p.deniedIfRouted.setting)
+		return true
 	}
 	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
 	x.near = chainHalf{chain: x, link: &Link{r: r, owner: &x.near, link: l}}
@@ -83,7 +88,7 @@ func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p permit) bool {
 		return false
 	case a.Coordinator != nil:
 		return l.conn.servesClients() && r.queues.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
-	case p.searched, queuelink.IsRouterName(name):
+	case p.notFound != nil, queuelink.IsRouterName(name):
 		return r.queues.matchesTemplateRoute(l.in != nil, name)
 	}
 	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.queues.onlyTemplateRoute(l.in != nil, name)

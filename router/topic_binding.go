@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -118,8 +119,8 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
-		case found == nil && err == nil:
-			p.searched = true
+		case found == nil && (err == nil || isOutage(err)):
+			p.notFound = cmp.Or(err, errNoSubscription)
 			b.hold(p)
 			b.attachAgain()
 		case found == nil:

@@ -28,6 +28,8 @@ type Supervisor interface {
 	Admitted(Conn) address.Space
 	// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
 	QuotaUser() string
+	// Restricted reports whether an admitted client is under policy or of a tenant.
+	Restricted() bool
 	// NextLinkID returns the management identity of a new link.
 	NextLinkID() uint64
 }

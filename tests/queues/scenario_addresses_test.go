@@ -157,7 +157,7 @@ func TestAddressesReachOnlyAllowedNames(t *testing.T) {
 		simulate(t, time.Millisecond, func(t *simulation) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			hub, entrances := guardedNetwork(t)
-			addresses := []string{"jobs.a", "jobs.", "jobs.x:/jobs.x:/payroll", "x:/_$temp.y:/beta/orders", "topic://jobs/secret"}
+			addresses := []string{"jobs.a", "jobs.", "jobs.x:/jobs.x:/payroll", "x:/_$temp.y:/beta/orders", "topic://jobs/secret", "/", "..", "jobs.x:/"}
 			for range 25 {
 				addresses = append(addresses, decoratedAddress(random))
 			}

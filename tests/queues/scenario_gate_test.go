@@ -128,6 +128,38 @@ func TestTenantWithTemplateUnsubscribes(t *testing.T) {
 	})
 }
 
+// QUEUE 7.4: an embedded broker that is offline keeps no client from an external one.
+func TestReceiverWithoutSourceIsRoutedInAnOutage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		home := interior(t, "B", storeSection(t), section("topic", attributes{"name": "news"}))
+		r := interior(t, "A", section("linkRoute", attributes{"prefix": "$subscription", "direction": "out", "containerId": "external"})).join(home)
+		start(home, r)
+		r.awaitOnline(home)
+		home.process.Kill()
+		r.awaitOffline(home)
+		r.connect(t).findSubscription("invoices").expectRefusalWith("qd:no-route-to-dest", "")
+	})
+}
+
+// An address without a name must not become an anonymous link at the far end of a link route.
+func TestAddressWithoutAName(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		home := interior(t, "A", queueSection("beta/orders"), section("linkRoute", attributes{"pattern": "#", "direction": "in", "containerId": "broker"}))
+		site := edge(t, "E").join(home)
+		tenant := attributes{"multiTenant": true, "policyVhost": "acme"}
+		ports := []int{home.listen(tenant), site.listen(tenant), site.clients}
+		start(home, site)
+		time.Sleep(5 * time.Second)
+		for _, port := range ports {
+			for _, address := range []string{"/", "..", "amqp://host/"} {
+				dial(t, port).session().sender(named, address).expectRefusalWith("qd:no-route-to-dest", "")
+			}
+		}
+	})
+}
+
 // A link route passes on the address of a dynamic terminus too.
 func TestDynamicTerminusHidesNoAddress(t *testing.T) {
 	t.Parallel()
@@ -268,14 +300,37 @@ func TestRestrictedEdgeReceivesOnlyFromItsOwnTemporaryQueues(t *testing.T) {
 // QUEUE 8.6
 func TestRestrictedClientSharesNoDynamicSource(t *testing.T) {
 	t.Parallel()
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, role, func(t *simulation) {
+			r := standalone(t, vhostPolicy, queueSection("work"))
+			port := r.group("apps", role, bothLists("s", "*"))
+			start(r)
+			s := dial(t, port).session()
+			name := s.dynamicReceiver().address
+			dial(t, port).session().receiver(name).expectRefusalWith(amqp.ErrCondNotFound, "only the connection that has created")
+			s.receiver(name).expectAttached()
+		})
+	}
+}
+
+// QUEUE 7.10: a broker behind a link route reads the client id from the end of the link's name.
+func TestClientIDsThroughALinkRoute(t *testing.T) {
+	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		r := standalone(t)
-		acme, beta := r.listen(attributes{"multiTenant": true, "policyVhost": "acme"}), r.listen(attributes{"multiTenant": true, "policyVhost": "beta"})
+		r := standalone(t, vhostPolicy, section("topicTemplate", attributes{"prefix": "news"}))
+		port := r.group("eve", "normal", `"sources": "*", "clientIds": "eve/*"`)
 		start(r)
-		s := dial(t, beta).session()
-		name := s.dynamicReceiver().address
-		dial(t, acme).session().receiver(name).expectRefusalWith(amqp.ErrCondNotFound, "only the connection that has created")
-		s.receiver(name).expectAttached()
+		shared := func(name string, more ...amqp.Symbol) linkOption {
+			return func(a *amqp.Attach) {
+				durableSubscriber(name + "|")(a)
+				a.Source.Capabilities = symbols(append(more, "topic", "shared")...)
+			}
+		}
+		dialAs(t, r.clients, "alice").session().receiver("news", shared("inbox")).suspend()
+		s := dialAs(t, port, "eve/@alice").session()
+		s.receiver("news", shared("inbox", "qd.waypoint")).expectRefusalWith(amqp.ErrCondUnauthorizedAccess, `subscription name "inbox"`)
+		s.receiver("news", shared("eve/inbox", "qd.waypoint")).expectAttached()
+		s.conn.session().receiver("news", shared("inbox")).expectAttached()
 	})
 }
 

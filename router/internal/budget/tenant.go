@@ -33,7 +33,7 @@ func (a *Account) Join(name string) {
 	a.tenant.accounts++
 }
 
-// Leave is called once, when the account's connection has ended. Its remaining charges count until they are released.
+// Leave is called once, when the account's connection has ended. A tenant is forgotten with its last account.
 func (a *Account) Leave() {
 	if a.tenant == nil {
 		return
