@@ -63,6 +63,8 @@ func (c *committer) run() {
 			for _, b := range batches {
 				if b.checkpoint {
 					c.checkpoint(b.done)
+				} else if b.awaitsFlush && c.backgroundRunning {
+					c.checkpoints = append(c.checkpoints, b.done)
 				} else {
 					b.done(c.failed)
 				}

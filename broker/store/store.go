@@ -127,6 +127,7 @@ type batch struct {
 	damaged         []messageRef
 	lazy            bool // see ApplyLazily
 	checkpoint      bool // done is called when this and all earlier batches are flushed to the file
+	awaitsFlush     bool // done is called when no flush is running; see AfterFlush
 	done            func(error)
 }
 
@@ -214,6 +215,12 @@ func (s *Store) Apply(ops []queue.Op, done func(error)) {
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
+}
+
+// AfterFlush calls done when the earlier operations are committed, and the flush or compaction that then runs has ended. Commits stall
+// while the journal is full and a flush is running, so a caller that fills the journal quickly should wait for this.
+func (s *Store) AfterFlush(done func(error)) {
+	s.enqueue(batch{awaitsFlush: true, lazy: true, done: done})
 }
 
 const lazySyncDelay = 10 * time.Millisecond

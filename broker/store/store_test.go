@@ -211,3 +211,28 @@ func TestManyChangesAtOnce(t *testing.T) {
 		t.Fatal("the flush has not finished after a minute")
 	}
 }
+
+func TestAfterFlushWaitsWithoutDelayingCommits(t *testing.T) {
+	flushing, resume := make(chan struct{}, 1), make(chan struct{})
+	s := open(t, t.TempDir(), Options{Fault: func(step Step) error {
+		if step == StepCarry {
+			select {
+			case flushing <- struct{}{}:
+			default:
+			}
+			<-resume
+		}
+		return nil
+	}})
+	defer s.Close()
+	apply(t, s, declare(1, "q", true))
+	<-flushing
+	done := make(chan error, 1)
+	s.AfterFlush(func(err error) { done <- err })
+	apply(t, s, enqueue(1, 1, durable("m")))
+	early := len(done) > 0
+	close(resume)
+	if err := <-done; early || err != nil {
+		t.Errorf("the callback has the error %v; it came during the flush: %v", err, early)
+	}
+}
