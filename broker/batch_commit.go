@@ -164,6 +164,7 @@ func (b *Broker) applyCommitted() {
 				continue
 			}
 			k.applyBatch(y, c.b)
+			k.deferSubscriptions()
 			y.yieldIfDue()
 		}
 		k.checkDiskSpace(y)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -19,6 +20,9 @@ type Broker struct {
 
 	mu   sync.Mutex
 	core core // access it through lock
+
+	turn      chan struct{} // has an element while a goroutine has the turn; see lockInTurn
+	contended atomic.Bool   // a goroutine has waited for mu since the turn began
 
 	commits      commitQueue
 	progress     progress
@@ -55,7 +59,7 @@ func New(o Options) (*Broker, error) {
 	if o.Moved == nil {
 		o.Moved = func(string) {}
 	}
-	b := &Broker{opts: o, stop: make(chan struct{}), wakeDeferred: make(chan struct{}, 1)}
+	b := &Broker{opts: o, stop: make(chan struct{}), wakeDeferred: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
 	k := &b.core
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
@@ -172,6 +176,7 @@ func (b *Broker) Close() (err error) {
 		}
 		k.unlock()
 		b.serving.Wait()
+		b.stopJobs()
 		if b.core.store != nil {
 			b.storeForRestart()
 			err = b.core.store.Close()

@@ -36,6 +36,7 @@ type core struct {
 	conns           map[*conn]struct{}
 	quotas          quotas
 	topics          topicIndex
+	turns           turns
 
 	templateSet
 	resumption
@@ -50,7 +51,7 @@ type core struct {
 	interrupted    int     // operations that have released the lock through a yielder, and are not complete
 	memoryBatch    *batch  // collects operations that are applied without waiting for the store
 	storeBatch     *batch  // collects operations that are applied once the store has committed them
-	committingTxns int     // transactions that are still being added to storeBatch, which is not submitted meanwhile
+	committingTxns int     // transactions and publishes that are still being added to storeBatch, which is not submitted meanwhile
 	scheduledNodes []*node // nodes to service before the lock is released
 	timedNodes     []*node // nodes that the ticker checks; see node.needsTicks
 	// deferredNodes have work left over from an earlier turn; see runDeferred.
@@ -63,9 +64,12 @@ type core struct {
 
 // lock takes the broker's lock, reads the clock, resets the work counters, and returns the guarded state.
 func (b *Broker) lock() *core {
-	b.mu.Lock()
+	if !b.mu.TryLock() {
+		b.contended.Store(true)
+		b.mu.Lock()
+	}
 	b.core.readClock()
-	b.core.work = 0
+	b.core.work, b.core.turns.active = 0, false
 	b.core.state.Refresh()
 	return &b.core
 }
@@ -91,16 +95,19 @@ func (b *Broker) runDeferred() {
 			return
 		case <-b.wakeDeferred:
 		}
-		k := b.lock()
-		for range len(k.deferredNodes) { // each node gets a whole work quantum, so a busy one cannot starve the rest
+		k, y := b.lockInTurn()
+		for left := len(k.deferredNodes); left > 0; left-- { // a node that uses up the turn goes behind the others
 			n := k.deferredNodes[0]
 			k.deferredNodes[0], k.deferredNodes = nil, k.deferredNodes[1:]
 			n.deferred = false
 			n.schedule(k)
-			k.unlock()
-			b.lock()
+			k.serviceScheduled()
+			if k.work++; k.state.Tired() {
+				k.work += k.workQuantum
+			}
+			y.yieldIfDue()
 		}
-		k.unlock()
+		k.unlockInTurn()
 	}
 }
 
@@ -120,6 +127,21 @@ func (k *core) unlock() {
 
 // unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending writes to outputs.
 func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
+	k.serviceScheduled()
+	for i, c := range k.dirty {
+		c.dirty = false
+		if out, ok := c.takeOutput(); ok {
+			outputs = append(outputs, pendingWrite{c, out})
+		}
+		k.dirty[i] = nil
+	}
+	k.dirty = k.dirty[:0]
+	k.mu.Unlock()
+	return outputs
+}
+
+// serviceScheduled submits the collected batches and services the scheduled nodes, until neither is left.
+func (k *core) serviceScheduled() {
 	for k.submitBatches() || len(k.scheduledNodes) > 0 {
 		busy := k.scheduledNodes
 		k.scheduledNodes = nil
@@ -131,16 +153,6 @@ func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
 			k.scheduledNodes = busy[:0]
 		}
 	}
-	for i, c := range k.dirty {
-		c.dirty = false
-		if out, ok := c.takeOutput(); ok {
-			outputs = append(outputs, pendingWrite{c, out})
-		}
-		k.dirty[i] = nil
-	}
-	k.dirty = k.dirty[:0]
-	k.mu.Unlock()
-	return outputs
 }
 
 // A pendingWrite is output that was taken from a connection. Its holder is the connection's only writer and must write it.

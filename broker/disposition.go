@@ -48,6 +48,15 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		if !ok {
 			return
 		}
+		if s.leaveToCommit(id, sent, d.Settled) {
+			if id == last {
+				return
+			}
+			k.work++
+			y.yieldIfDue()
+			first = id + 1
+			continue
+		}
 		s.unsettled.Take(id)
 		outcome := state
 		if !terminal {

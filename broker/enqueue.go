@@ -12,20 +12,29 @@ import (
 // full or has parked messages, it is parked instead: held in memory until unpark finds space. own means that the broker may keep
 // payload without copying it.
 func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	a := incomingMessage{l: l, id: id, settled: settled, number: l.number, resent: l.resent}
+	a := incomingMessage{l: l, id: id, settled: settled, number: l.number, resent: l.resent, mayWait: l.mayWait(n)}
 	if err := parseMessage(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
 	a.m.Format = l.format
 	n.unpark(k)
-	if l.mayWait(n) && (n.mustPark() || n.awaitsSubscriber(k, &a.m)) {
-		return n.park(k, &a)
+	switch {
+	case a.mayWait && (n.mustPark() || n.awaitsSubscriber(k, &a.m)):
+	case n.hasEarlierMessages():
+		if !a.mayWait && n.room() == 0 {
+			return errFull(n, queue.FullCount)
+		}
+	default:
+		if e := n.enqueue(k, &a); !isWait(e) {
+			return e
+		}
 	}
-	return n.enqueue(k, &a)
+	return n.park(k, &a)
 }
 
 // enqueue proposes a message to the queue, or publishes it to the topic, or returns why it is refused. Unless the delivery was
 // pre-settled, the sender gets the outcome accepted when the batch is applied. A duplicate is accepted too, but not enqueued.
+// For a topic, the result may instead say that the message must wait; see isWait.
 func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	if e := n.prepareMessage(k, &in.m); e != nil {
 		return e

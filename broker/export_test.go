@@ -1,5 +1,7 @@
 package broker
 
+import "sync"
+
 // AtRest reports whether no queue has deferred work.
 func (b *Broker) AtRest() bool {
 	k := b.lock()
@@ -31,4 +33,17 @@ func (b *Broker) ExpireTxnClients() {
 	for c := range k.clients.waiting {
 		c.expires = 0
 	}
+}
+
+// HoldTurns keeps costly work waiting until release is called, which may be repeated.
+func (b *Broker) HoldTurns() (release func()) {
+	b.turn <- struct{}{}
+	return sync.OnceFunc(func() { <-b.turn })
+}
+
+// IsClosed reports whether Close has ended all connections.
+func (b *Broker) IsClosed() bool {
+	k := b.lock()
+	defer k.unlock()
+	return k.closed && len(k.conns) == 0
 }

@@ -15,6 +15,7 @@ type filter struct {
 	selector *selector.Selector
 	state    *queue.State
 	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
+	costly   bool        // a message has taken it more than a work quantum, so it runs only in turns
 }
 
 // stepsPerMessage is how many selector steps take about as long as skipping one message.
@@ -43,9 +44,14 @@ func (f *filter) match(m *queue.Message) bool {
 	matches := f.selector.MatchQueued(m.Payload, shownDeliveryCount(m), m.Expires)
 	steps, budget := f.selector.Cost()
 	f.state.Spend(steps / stepsPerMessage)
+	f.costly = f.costly || steps/stepsPerMessage >= f.state.Patience
 	if steps > budget {
-		f.failure = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
-			"the selector exceeded its limit of %d steps on a message of %d bytes: simplify its LIKE patterns, or compare long properties less often", budget, m.Size)}
+		f.failure = errSelectorSteps(budget, m)
 	}
 	return matches
+}
+
+func errSelectorSteps(budget int, m *queue.Message) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+		"the selector exceeded its limit of %d steps on a message of %d bytes: simplify its LIKE patterns, or compare long properties less often", budget, m.Size)}
 }

@@ -173,6 +173,7 @@ func (a *audit) checkTxn(t *txn) {
 	}
 	if t.discharging {
 		a.require(a.k.interrupted > 0, "the transaction %q is discharged but still registered", t.id)
+		a.require(!t.inTurns || len(a.k.turns.jobs) > 0, "the transaction %q waits for a job, and none runs", t.id)
 		return
 	}
 	a.openTxns++
@@ -250,6 +251,16 @@ func (a *audit) checkTopic(name string, t *topic) {
 		a.require(a.k.nodes[d.Name] == n && n.subscription.index == i, "the topic %q has the deleted or misplaced subscription %q", name, d.Name)
 		if n.subscription.stopped {
 			stopped++
+		}
+		a.require(!n.subscription.short || n.timed, "the subscription %q is short of memory, and is not polled", d.Name)
+	}
+	a.require(!t.hasJob || len(a.k.turns.jobs) > 0, "the topic %q waits for a job, and none runs", name)
+	a.require(!t.proposing || a.k.interrupted > 0, "the topic %q is left with a part of a publish", name)
+	if n := t.node; n != nil {
+		a.require(n.awaitedSubscription() == nil || n.timed, "the topic %q waits for memory, and is not polled", name)
+		for i := 1; i < len(n.parked.messages); i++ {
+			p := &n.parked.messages[i]
+			a.require(p.match == nil && p.awaits == nil, "the topic %q has started to publish a message before an older one", name)
 		}
 	}
 	a.require(t.stopped == stopped, "the topic %q counts %d stopped subscriptions and has %d", name, t.stopped, stopped)

@@ -91,7 +91,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.e.Credit() == 0 || l.s.c.quiesced {
 		return deliverBlocked
 	}
-	if k.work >= k.maxDispatchWork() {
+	if k.work >= k.maxDispatchWork() || (l.filter != nil && l.filter.costly && !k.turns.active) {
 		return deliverDeferred
 	}
 	if l.expectsClaims {

@@ -298,6 +298,9 @@ func (b *Broker) RetireTopic(name string) error {
 // stop threshold stops them again.
 func (b *Broker) ResumeFlow(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
+		if n.pausesForMemory() {
+			return fmt.Errorf("the subscription %q is near a memory limit: consume from it, or raise maxMemoryPerUser or maxMemory", name)
+		}
 		if !n.q.Stopped() {
 			return nil
 		}

@@ -93,6 +93,8 @@ func (n *node) info(k *core) QueueInfo {
 	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped {
 		i.StoppedSince = n.flowChangedAt
+	} else if n.pausesForMemory() {
+		i.FlowStopped, i.StoppedSince = true, n.subscription.topic.node.flowChangedAt
 	}
 	return i
 }

@@ -106,6 +106,9 @@ func (n *node) service(k *core) {
 	if n.log != nil {
 		n.continueSync(k)
 	}
+	if n.subscription != nil {
+		n.reportMiss(k)
+	}
 	n.expire(k)
 	n.balanceCredit(k)
 	if n.log != nil {
@@ -126,9 +129,17 @@ func (n *node) service(k *core) {
 	}
 }
 
-// needsTicks reports whether the node has timed work: message expiry, a handover deadline, or credit to rebalance.
+// needsTicks reports whether the node has timed work: message expiry, or see needsPolling.
 func (n *node) needsTicks() bool {
-	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.handoverDeadline != 0 || n.budget.Waits())
+	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.needsPolling())
+}
+
+// needsPolling reports whether the node is serviced at every tick: for a handover deadline, for credit to rebalance, for memory that
+// other queues may release, or to report a missed message.
+func (n *node) needsPolling() bool {
+	s := n.subscription
+	return n.handoverDeadline != 0 || n.budget.Waits() || n.awaitedSubscription() != nil ||
+		(s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 
 // removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds the operation. durable says

@@ -5,7 +5,8 @@ import "slices"
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, a replication log is backlogged, or
 // a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0 || (n.topic != nil && n.topic.stopped > 0)
+	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0 ||
+		(n.topic != nil && (n.topic.stopped > 0 || n.awaitedSubscription() != nil))
 }
 
 // balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it reaches or leaves a hard limit.
@@ -14,7 +15,11 @@ func (n *node) balanceCredit(k *core) {
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
 	room := n.room() - int64(len(n.parked.messages))
-	k.creditChanges = n.budget.Balance(k.creditChanges[:0], room, stopped, k.elapsed)
+	credit := room
+	if n.topic != nil && len(n.parked.messages) > 0 {
+		credit = min(room, n.roomToWait(k))
+	}
+	k.creditChanges = n.budget.Balance(k.creditChanges[:0], credit, stopped, k.elapsed)
 	n.setAtHardLimit(k, n.budget.HardLimit && room <= 0)
 	for _, s := range k.creditChanges {
 		l := n.senders[s]

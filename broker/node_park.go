@@ -12,16 +12,19 @@ import (
 // message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
 // an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
 // queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks the messages of an anonymous sender
-// only while another shard has space.
+// only while another shard has space. A topic has further reasons to park a message; see topic_wait.go.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
 	l       *inLink
 	id      amqp.Serial
 	settled bool
+	mayWait bool   // see inLink.mayWait
 	resent  bool   // an earlier process or leader may have delivered it from memory
 	number  uint64 // given by the client's router; 0 = none
 	m       queue.Message
+	awaits  *node  // the subscription that has last had no memory for it; nil = none
+	match   *match // nil unless a job has started to publish it
 }
 
 // parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
@@ -139,30 +142,47 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 // unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full disk or a replication backlog
 // also stops it. It refuses all of them when the queue no longer takes messages.
 func (n *node) unpark(k *core) {
-	p := &n.parked
-	for len(p.messages) > 0 {
-		refusal := n.closedToSenders(k)
-		if refusal == nil && (n.room() == 0 || (k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
+	for done := true; done && len(n.parked.messages) > 0; {
+		if n.topic != nil && n.isPaused(k) && n.closedToSenders(k) == nil {
 			return
 		}
-		if refusal == nil && n.awaitsSubscriber(k, &p.messages[0].m) {
-			return
-		}
-		a := p.messages[0]
-		p.messages[0] = incomingMessage{}
-		p.messages = p.messages[1:]
-		if len(p.messages) == 0 {
-			p.messages = nil
-		}
-		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
-		k.work++
-		if refusal == nil && !a.isWithdrawn() {
-			refusal = n.enqueue(k, &a)
-		}
-		if refusal != nil && !a.l.detached {
-			a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
+		var wait *amqp.Error
+		if done, wait = n.unparkOldest(k); wait == errAwaitsTurn {
+			n.awaitTurn(k)
 		}
 	}
+}
+
+// unparkOldest enqueues, refuses or drops the oldest parked message. If that must wait, done is false, and wait is the result of
+// node.publish, if any.
+func (n *node) unparkOldest(k *core) (done bool, wait *amqp.Error) {
+	p := &n.parked
+	a := &p.messages[0]
+	refusal := n.closedToSenders(k)
+	enqueues := refusal == nil && !a.isWithdrawn()
+	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
+		return false, nil
+	}
+	if enqueues && a.mayWait && (n.room() == 0 || n.awaitsSubscriber(k, &a.m)) {
+		return false, nil
+	}
+	size := int64(a.m.Size) + parkOverhead
+	p.charge(k, a, -size)
+	k.work++
+	if enqueues {
+		if refusal = n.enqueue(k, a); isWait(refusal) {
+			p.charge(k, a, size)
+			return false, refusal
+		}
+	}
+	if refusal != nil && !a.l.detached {
+		a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
+	}
+	*a = incomingMessage{}
+	if p.messages = p.messages[1:]; len(p.messages) == 0 {
+		p.messages = nil
+	}
+	return true, nil
 }
 
 // closedToSenders returns why the queue takes no messages however much space it has, or nil.

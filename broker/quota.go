@@ -156,22 +156,42 @@ func (k *core) checkMemory(a *account, n int64) *amqp.Error {
 // the user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
 func (k *core) checkMemoryWith(h headroom, a *account, n int64) *amqp.Error {
 	q := &k.quotas
+	switch limit := q.usage.MemoryLimit; q.exceeded(h, a, n, 0) {
+	case userQuota:
+		return k.refuseAtLimit(a.user, "the user's quota of broker memory is used up (maxMemoryPerUser: %d bytes); "+
+			"end transactions, close links, consume from dynamic and template queues, or send smaller messages", cmp.Or(q.UserMemory, limit/2))
+	case brokerLimit:
+		return k.refuseAtLimit(a.user, "the broker has no memory left for this request (maxMemory: %d bytes); try again later", limit)
+	}
+	return nil
+}
+
+// A memoryLimit names the limit that a request exceeds.
+type memoryLimit uint8
+
+const (
+	withinLimits memoryLimit = iota
+	userQuota
+	brokerLimit
+)
+
+// exceeded decides checkMemoryWith, with both limits lowered by reserve bytes. It counts no refusal.
+func (q *quotas) exceeded(h headroom, a *account, n, reserve int64) memoryLimit {
 	limit, used := q.usage.MemoryLimit, max(q.usageOf(a.user).memory, a.charged)+n
 	if a.charged+n > limit/32 {
 		h = noHeadroom
 	}
-	if quota := cmp.Or(q.UserMemory, limit/2); a.user != "" && used-quota/8*int64(h) > quota {
-		return k.refuseAtLimit(a.user, "the user's quota of broker memory is used up (maxMemoryPerUser: %d bytes); "+
-			"end transactions, close links, consume from dynamic and template queues, or send smaller messages", quota)
+	if quota := cmp.Or(q.UserMemory, limit/2); a.user != "" && used+reserve-quota/8*int64(h) > quota {
+		return userQuota
 	}
 	sixteenths := 12 + int64(h)
 	if used <= limit/32 {
 		sixteenths += 2
 	}
-	if q.usage.Memory+n > limit/16*sixteenths {
-		return k.refuseAtLimit(a.user, "the broker has no memory left for this request (maxMemory: %d bytes); try again later", limit)
+	if q.usage.Memory+n+reserve > limit/16*sixteenths {
+		return brokerLimit
 	}
-	return nil
+	return withinLimits
 }
 
 // refuseAtLimit counts a refusal and returns its error. The log gets one refusal a minute.

@@ -21,6 +21,7 @@ const handoverName = queuelink.InternalPrefix + "handover"
 // An error means that there are such nodes, and that their messages may not be stored.
 func (b *Broker) StoreVolatile() error {
 	began := time.Now()
+	b.awaitJobs()
 	complete := b.awaitPendingBatches()
 	err := b.commitHandover(began)
 	if err == nil && !complete { // those batches are applied now

@@ -38,12 +38,12 @@ func (b *Broker) runTicker() {
 	}
 }
 
-// checkTimedNodes schedules the nodes that have an expired message, a handover in progress or credit to rebalance. It drops the
+// checkTimedNodes schedules the nodes that have an expired message or need polling. It drops the
 // nodes that no longer need ticks from the list.
 func (k *core) checkTimedNodes(y yielder) {
 	for i := 0; i < len(k.timedNodes); {
 		n := k.timedNodes[i]
-		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.handoverDeadline != 0 || n.budget.Waits() {
+		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.needsPolling() {
 			n.schedule(k)
 		}
 		n.timed = n.needsTicks()

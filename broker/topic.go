@@ -21,6 +21,11 @@ type topic struct {
 	stopped       int    // subscriptions whose flow control has stopped publishers
 	published     uint64 // messages
 	subscribed    bool   // it has had a subscription since the broker was opened
+	hasJob        bool   // a job publishes the oldest parked message
+	proposing     bool   // a message is neither parked nor in all its subscriptions yet; see proposeCopies
+	retryAt       int64  // in ticks; before then, a message that waits for memory is not tried again
+
+	nextMissLog, nextShortageLog int64 // core.elapsed from which these are logged again
 }
 
 // A subscription is the extra state of a node whose queue is a subscription.
@@ -36,6 +41,11 @@ type subscription struct {
 	resumedBy *amqp.Link         // the latest direct link that attached without a source, until the subscription is idle
 	createdBy string             // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry    *time.Timer        // nil unless it is idle and can expire
+
+	short          bool        // see isShortOfMemory
+	payer          string      // the user whose budget its selector uses
+	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
+	nextMissReport int64       // core.elapsed from which a consumer is notified again
 }
 
 // A subscriptionKey identifies a durable or shared subscription, whatever its topic.
@@ -54,7 +64,7 @@ type topicIndex struct {
 	named      map[subscriptionKey]*node
 	ending     map[subscriptionKey]*node // the durable subscriptions whose deletion is not stored yet
 	lastShared uint64                    // the last queue.Message.Shared
-	matched    []*node                   // reusable buffer for the result of node.match
+	matched    []*node                   // reusable buffer for the result of node.matchQuickly
 }
 
 // ensure returns the topic of that name, and adds one without a node if there is none.
@@ -83,6 +93,7 @@ func (x *topicIndex) add(n *node) {
 		t.subscriptions, t.subscribed = append(t.subscriptions, n), true
 		if s.Selector != "" {
 			n.subscription.selector, _ = selector.Parse(s.Selector) // it was checked when the client subscribed
+			n.subscription.payer = unknownPayer(s)
 		}
 		if s.Name != "" {
 			x.named[keyOf(s)] = n
@@ -109,6 +120,7 @@ func (x *topicIndex) remove(k *core, n *node) {
 			delete(x.named, key)
 		}
 		if t.node != nil {
+			t.retryAt = 0
 			t.node.schedule(k)
 		}
 	}
@@ -146,7 +158,13 @@ func (n *node) serviceSubscription(k *core) {
 		return
 	}
 	t := s.topic.node
-	stopped := n.q.Stopped() && n.role == queue.Live && !n.isAbandoned()
+	if s.short = n.isShortOfMemory(k, 0); s.short {
+		n.logShortage(k)
+	}
+	if t != nil && t.awaitedSubscription() == n {
+		s.topic.retryAt = 0
+	}
+	stopped := (n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()
 	if t != nil && (stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"math"
 	"slices"
 
 	"qdrouter/amqp"
@@ -12,15 +11,23 @@ import (
 )
 
 // publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
-// refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped.
+// refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped. If the message is costly, or a
+// subscription is short of memory, it changes nothing and returns a result for which isWait is true. For a message with a
+// match, it leaves the copies to proposeCopies.
 func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
-	matched, e := n.match(k, &in.m, in.l.container)
-	if e != nil {
-		return e
+	matched, ok := n.takersOf(k, in)
+	if !ok {
+		return errAwaitsTurn
 	}
 	defer clear(matched)
-	takers := matched[:0]
+	takers, mayWait := matched[:0], in.mayWait
 	for _, s := range matched {
+		if mayWait && s.lacksMemory(k, in) {
+			if mayWait = s.mayGetMemory(k, in, matched); mayWait {
+				k.updateCharges(takers)
+				return n.awaitMemory(k, in, s)
+			}
+		}
 		e := s.errNoSpace(k, &in.m, 1, int64(in.m.Size))
 		if e == nil {
 			takers = append(takers, s)
@@ -43,17 +50,69 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	if in.resent && !stored {
 		in.m.Suspect = 1
 	}
-	for _, s := range takers {
-		m := b.newMessage()
-		*m = in.m
-		b.ops, _ = s.q.Propose(b.ops, m) // errNoSpace leaves only OK and Duplicate
-		s.schedule(k)
-	}
 	n.topic.published++
-	n.schedule(k)
 	in.noteEnqueued(k, b == k.storeBatch && stored)
+	if x := in.match; x != nil {
+		x.m, x.matched, x.admitted = in.m, slices.Clone(takers), true
+		return nil
+	}
+	for _, s := range takers {
+		s.proposeCopy(k, b, &in.m)
+	}
+	n.schedule(k)
 	b.addAccept(in.accept(n))
 	return nil
+}
+
+// takersOf returns the subscriptions that want a message, or false if it must wait for a turn. The result is valid until the next call.
+func (n *node) takersOf(k *core, in *incomingMessage) (_ []*node, ok bool) {
+	x := in.match
+	if x == nil {
+		return n.matchQuickly(k, &in.m, in.l.container)
+	}
+	if !x.inJob {
+		return nil, false
+	}
+	x.matched = slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered(x.publisher) })
+	k.work += len(x.matched)
+	k.topics.matched = append(k.topics.matched[:0], x.matched...)
+	return k.topics.matched, true
+}
+
+// proposeCopy proposes a copy of a message that the subscription n has admitted.
+func (n *node) proposeCopy(k *core, b *batch, original *queue.Message) {
+	m := b.newMessage()
+	*m = *original
+	var v queue.Verdict
+	if b.ops, v = n.q.Propose(b.ops, m); v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
+		b.ops = n.q.Place(b.ops, n.q.Next(), m)
+	}
+	n.schedule(k)
+}
+
+// proposeCopies completes the publish of a message that a job has had admitted. It yields as commitLarge does: the store batch is not
+// submitted until it has all the copies.
+func (n *node) proposeCopies(k *core, y yielder, x *match, accept pendingAccept) {
+	n.topic.proposing = true
+	defer func() { n.topic.proposing = false }()
+	if len(k.replicationLogs) > 0 { // see discharge
+		y = neverYield
+	}
+	if k.batchForAll(x.matched, x.m.Durable) == k.storeBatch {
+		k.turns.stored += len(x.matched)
+		k.committingTxns++
+		defer func() { k.committingTxns-- }()
+	}
+	for _, s := range x.matched {
+		k.work++
+		y.yieldIfDue()
+		if !s.q.Gone() {
+			s.proposeCopy(k, k.batchFor(s, x.m.Durable), &x.m)
+		}
+	}
+	k.recordMisses(x.missed)
+	n.schedule(k)
+	k.batchForAll(x.matched, x.m.Durable).addAccept(accept)
 }
 
 // errFanOut returns why the disk cannot take the copies of a message for the given subscriptions, or why there is no memory for
@@ -95,56 +154,6 @@ func (k *core) updateCharges(subscriptions []*node) {
 	for _, s := range subscriptions {
 		s.updateCharge(k)
 	}
-}
-
-// The selectors of a topic's subscriptions all run without a yield, so they share a budget for each message. Once it is spent, a
-// topic with Topic.Drop gives each remaining selector only enough steps for a simple one.
-const (
-	topicSelectorSteps  = 1 << 25
-	simpleSelectorSteps = 1 << 8
-)
-
-// match returns the subscriptions that want a message from the given container. The result is valid until the next call. It refuses
-// the message if the selectors exceed topicSelectorSteps and the topic may not drop messages.
-func (n *node) match(k *core, m *queue.Message, publisher string) ([]*node, *amqp.Error) {
-	matched, left := k.topics.matched[:0], topicSelectorSteps
-	for _, s := range n.topic.subscriptions {
-		k.work++
-		if d := &s.q.Definition.Subscription; s.role != queue.Live || (d.NoLocal && d.Client == publisher) {
-			continue
-		}
-		if s.subscription.selector != nil {
-			if left <= 0 && !n.q.Definition.Topic.Drop {
-				clear(matched)
-				return nil, errLimit(n, "selectors", fmt.Sprintf("the selectors of the topic %q need more than %d steps for this message; "+
-					"simplify them, delete subscriptions, or send fewer and shorter properties", n.q.Definition.Name, topicSelectorSteps))
-			}
-			if !s.selects(k, m, &left) {
-				continue
-			}
-		}
-		matched = append(matched, s)
-	}
-	k.topics.matched = matched
-	return matched, nil
-}
-
-// selects applies a subscription's selector, and subtracts its steps from left. A message on which the selector exceeds its step
-// budget counts as refused.
-func (n *node) selects(k *core, m *queue.Message, left *int) bool {
-	s, limit := n.subscription.selector, math.MaxInt
-	if *left <= 0 {
-		limit = simpleSelectorSteps
-	}
-	matches := s.MatchQueuedWithin(m.Payload, m.DeliveryCount, m.Expires, limit)
-	steps, budget := s.Cost()
-	k.work += steps / stepsPerMessage
-	*left -= steps
-	if steps > budget {
-		n.q.CountRefusal()
-		return false
-	}
-	return matches
 }
 
 // errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
@@ -196,7 +205,8 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	}
 	sent, charged := t.messages, int64(0)
 	t.messages = make([]*txnMessage, 0, len(sent))
-	precharged := map[string]int64{} // bytes by user; a yield would undo precharge
+	precharged := map[string]int64{}     // bytes by user; a yield would undo precharge
+	subscriptions := map[*node][]*node{} // by topic; one that is created during a yield must not get a part of the messages
 	defer func() {
 		t.payer.charge(k, -charged)
 		for user, size := range precharged {
@@ -209,8 +219,16 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 			continue
 		}
 		y.yieldIfDue()
+		if _, known := subscriptions[p.n]; !known {
+			subscriptions[p.n] = slices.Clone(p.n.topic.subscriptions)
+		}
+		x := match{m: p.m, publisher: p.from.container, untested: subscriptions[p.n]}
+		if !x.run(k, y) {
+			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
+		}
+		t.missed = append(t.missed, x.missed...)
 		before := len(t.messages)
-		e := t.addCopies(k, p, precharged)
+		e := t.addCopies(k, y, p, x.matched, precharged)
 		var size int64
 		for _, added := range t.messages[before:] {
 			size += copyOverhead
@@ -234,17 +252,17 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 // addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
 // deleted, or if a subscription has no space and Topic.Drop is not set. It charges each copy to the subscription's user, and adds
 // that amount to precharged.
-func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *amqp.Error {
+func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, precharged map[string]int64) *amqp.Error {
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
-	matched, e := p.n.match(k, &p.m, p.publisher)
-	if e != nil {
-		return e
-	}
-	defer clear(matched)
 	k.markShared(&p.m, len(matched))
 	for _, n := range matched {
+		k.work++
+		y.yieldIfDue()
+		if n.q.Gone() {
+			continue
+		}
 		count, size := int64(1), int64(p.m.Size)
 		if s := t.queues[n]; s != nil {
 			count, size = count+s.count, size+s.size
@@ -268,8 +286,29 @@ func (t *txn) addCopies(k *core, p *txnMessage, precharged map[string]int64) *am
 	return nil
 }
 
-// countPublished counts the messages of a committed transaction in their topics.
-func (t *txn) countPublished() {
+// dropLostCopies removes the copies for the subscriptions that were deleted during a yield, or have filled up and may miss messages.
+// They must not fail the commit.
+func (t *txn) dropLostCopies(k *core) {
+	lost := map[*node]bool{}
+	for n, s := range t.queues {
+		if n.subscription == nil || s.count == 0 || n.q.Fits(s.count, s.size, s.longest) == queue.OK {
+			continue
+		}
+		if topic := n.subscription.topic.node; topic != nil && (n.q.Gone() || n.mayMiss(k, topic)) {
+			for range s.count {
+				n.q.CountRefusal()
+			}
+			lost[n], s.count, s.size = true, 0, 0
+		}
+	}
+	if len(lost) > 0 {
+		t.messages = slices.DeleteFunc(t.messages, func(p *txnMessage) bool { return lost[p.n] })
+	}
+}
+
+// countPublished counts the messages of a committed transaction in their topics, and in the subscriptions that have missed them.
+func (t *txn) countPublished(k *core) {
+	k.recordMisses(t.missed)
 	for _, p := range t.published {
 		if p.n.topic != nil {
 			p.n.topic.published++

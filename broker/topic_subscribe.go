@@ -128,7 +128,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	if first {
 		n.reportFirstSubscription(k)
 	}
-	made.subscription.createdBy = client.Attempt
+	made.subscription.createdBy, made.subscription.payer = client.Attempt, creator.user
 	if d.Durable && k.store != nil {
 		made.subscription.storing = true
 		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { made.subscription.storing = false })

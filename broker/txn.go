@@ -20,9 +20,11 @@ type txn struct {
 	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
 	pendingCommit *commitRequest
 	discharging   bool
+	inTurns       bool // a job commits it
 
 	messages  []*txnMessage
 	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
+	missed    []miss        // found by fanOut
 	queues    map[*node]*txnQueue
 	acks      map[deliveryKey]txnAck // nil once discharge has taken them
 	size      int64                  // bytes charged to payer
@@ -51,9 +53,9 @@ func (t *txn) useQueue(n *node, durable bool) *txnQueue {
 
 // A txnMessage is a message that is enqueued in n when the transaction commits.
 type txnMessage struct {
-	n         *node
-	m         queue.Message
-	publisher string // the sender's container id
+	n    *node
+	m    queue.Message
+	from *inLink // nil for a subscription's copy
 }
 
 // A deliveryKey identifies a delivery to a consumer.
@@ -171,6 +173,9 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	if !fail {
 		room = t.prepareCommit(k, y, acks)
 	}
+	if !fail && t.published != nil {
+		t.dropLostCopies(k)
+	}
 	for n, s := range t.queues {
 		n.unpark(k) // parked messages arrived first
 		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
@@ -191,7 +196,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	case t.isLarge(k, len(acks)) && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
 		b = t.commitLarge(k, y, acks, room)
 		t.addJournalEntry(k, b)
-		t.countPublished()
+		t.countPublished(k)
 		return b, nil
 	default:
 		b = t.selectBatch(k)
@@ -200,7 +205,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 				t.finishAck(k, &acks[i], false)
 			}
 			t.addJournalEntry(k, b)
-			t.countPublished()
+			t.countPublished(k)
 			return b, nil
 		}
 	}
@@ -303,9 +308,10 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	switch {
 	case a.settled:
 	case s.unsettled.Get(id).txn != t:
-		if held { // the consumer has given it another outcome during a yield
+		if held && !t.inTurns { // the consumer has given it another outcome during a yield
 			return
 		}
+		held = false // see leaveToCommit
 	case fail && held: // the consumer will send another outcome
 		a.txn, a.rolledBack = nil, true
 		s.unsettled.Put(id, a.delivery)

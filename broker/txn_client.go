@@ -186,13 +186,14 @@ func (t *txn) tryCommit(k *core, y yielder) {
 		k.memoryBatch.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: amqp.StateAccepted})
 		return
 	}
-	b, err := t.discharge(k, y, false)
-	if err != nil {
-		k.clients.markAborted(t.id)
-		p.link.reject(k, p.id, false, err)
-		return
-	}
-	b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journal().position())})
+	t.commit(k, y, func(b *batch, err *amqp.Error) {
+		if err != nil {
+			k.clients.markAborted(t.id)
+			p.link.reject(k, p.id, false, err)
+			return
+		}
+		b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journal().position())})
+	})
 }
 
 // expireTransactions rolls back the transactions whose work or control link has not arrived in time. It does not yield, because

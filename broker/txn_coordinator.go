@@ -26,11 +26,17 @@ func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bo
 	case t == nil || t.l != l || t.discharging:
 		err = unknownTxn(request.ID)
 	default:
-		var b *batch
-		if b, err = t.discharge(k, y, request.Fail); err == nil {
-			b.addAccept(pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted})
-		} else if l.failByDetach(k, err) {
-			return
+		answer := func(b *batch, err *amqp.Error) {
+			if err == nil {
+				b.addAccept(pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted})
+			} else if l.detached || !l.failByDetach(k, err) {
+				l.reject(k, id, settled, err)
+			}
+		}
+		if request.Fail {
+			answer(t.discharge(k, y, true))
+		} else {
+			t.commit(k, y, answer)
 		}
 	}
 	if err != nil {

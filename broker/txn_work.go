@@ -115,7 +115,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own boo
 	}
 	n.addUncommitted(t.payer.user, int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
-	t.messages = append(t.messages, &txnMessage{n, m, from.container})
+	t.messages = append(t.messages, &txnMessage{n, m, from})
 	s := t.useQueue(n, m.Durable)
 	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	return nil
@@ -163,6 +163,9 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 		next, more = id+1, id != last
 		found++
+		if s.leaveToCommit(id, d, p.Settled) {
+			continue
+		}
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}

@@ -6,6 +6,7 @@ package broker
 type yielder struct {
 	k      *core
 	reader *conn // the connection whose frame is being handled; nil = none
+	inTurn bool  // the lock was taken by lockInTurn
 }
 
 // neverYield makes a function that takes a yielder keep the lock.
@@ -18,7 +19,7 @@ func (b *Broker) lockYielding() (*core, yielder) {
 }
 
 // yielder returns the permission of the connection's reader, which took the lock to call the handler.
-func (e frameHandler) yielder() yielder { return yielder{e.core(), e.conn} }
+func (e frameHandler) yielder() yielder { return yielder{k: e.core(), reader: e.conn} }
 
 // due reports whether the lock may be released and the work quantum is used up.
 func (y yielder) due() bool { return y.k != nil && y.k.work >= y.k.workQuantum }
@@ -38,9 +39,16 @@ func (y yielder) unlocked(f func()) {
 	}
 	answers := y.reader != nil && y.reader.dirty // the handler or the engine may write the answer after the yield
 	y.k.interrupted++
-	y.k.unlock()
-	f()
-	y.k.Broker.lock()
+	if y.inTurn && y.k.committingTxns == 0 { // otherwise the store's batch would wait for the turns of others
+		y.k.unlockInTurn()
+		f()
+		y.k.lockInTurn()
+	} else {
+		y.k.unlock()
+		f()
+		y.k.Broker.lock()
+		y.k.turns.active = y.inTurn
+	}
 	y.k.interrupted--
 	if answers {
 		y.reader.markDirty(y.k)

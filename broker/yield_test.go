@@ -272,6 +272,10 @@ func TestSmallWorkQuantum(t *testing.T) {
 		TestMessagesWithinCreditWaitForSpaceInOrder,
 		TestGroupWaitsForATransactionOfItsFormerConsumer,
 		TestReplicaFollowsItsQueue,
+		TestWaitingMessageOfALostLinkIsDropped,
+		TestCloseStoresTheMessagesThatWaitForTheirTurn,
+		TestSubscriptionsThatChangeDuringACommitGetAllOrNothing,
+		TestTransactionalPublisherIsPausedBeforeAMemoryLimit,
 	} {
 		t.Run(path.Ext(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name())[1:], test)
 	}

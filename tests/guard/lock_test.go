@@ -33,7 +33,7 @@ func TestBrokerLockIsReleasedOnlyThroughAYielder(t *testing.T) {
 				continue
 			}
 			ast.Inspect(f.Body, func(n ast.Node) bool {
-				if id, ok := n.(*ast.Ident); ok && slices.Contains([]string{"unlock", "unlockAndTakeOutput", "Unlock", "yielder"}, id.Name) {
+				if id, ok := n.(*ast.Ident); ok && slices.Contains([]string{"unlock", "unlockInTurn", "unlockAndTakeOutput", "Unlock", "yielder"}, id.Name) {
 					t.Errorf("%s: %s runs under the lock and uses %s", files.Position(id.Pos()), f.Name.Name, id.Name)
 				}
 				_, literal := n.(*ast.FuncLit)

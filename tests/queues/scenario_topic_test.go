@@ -97,7 +97,8 @@ func TestTenantsHaveTheirOwnSubscriptions(t *testing.T) {
 	}
 }
 
-// TestMemoryLimitAppliesToClientsOfTopics fills each kind of destination that a client can create until the broker refuses.
+// TestMemoryLimitAppliesToClientsOfTopics fills each kind of destination that a client can create until the broker refuses, or
+// for a subscription pauses the publisher.
 func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
 	t.Parallel()
 	const maxMemory, messageSize = 8 << 20, 64 << 10
@@ -116,18 +117,31 @@ func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
 			awaitTopic(t, r.clients, "news")
 			owner := r.connect(t)
 			producer := r.connect(t).sender(named, create(owner))
-			var last outcome
-			for range 2 * maxMemory / messageSize {
-				if last = producer.send(delayed(strings.Repeat("x", messageSize), hour)).outcome(); last.code != amqp.CodeAccepted {
-					break
+			manager, message := r.agent(t), delayed(strings.Repeat("x", messageSize), hour)
+			var inFlight []*delivery
+			if name == "temporary-queue" {
+				var last outcome
+				for range 2 * maxMemory / messageSize {
+					if last = producer.send(message).outcome(); last.code != amqp.CodeAccepted {
+						break
+					}
 				}
+				if !last.rejectedWith(amqp.ErrCondResourceLimitExceeded) || !strings.Contains(last.err.Description, "maxMemory") {
+					t.Fatalf("the last outcome is %v, want a rejection that names maxMemory", last)
+				}
+			} else {
+				for range maxMemory / 2 / messageSize * 9 / 10 { // nearly the user's quota
+					inFlight = append(inFlight, producer.send(message))
+				}
+				manager.await("topic", strings.TrimPrefix(producer.address, "amqp:/"), attributes{"flowStopped": true})
 			}
-			if !last.rejectedWith(amqp.ErrCondResourceLimitExceeded) || !strings.Contains(last.err.Description, "maxMemory") {
-				t.Fatalf("the last outcome is %v, want a rejection that names maxMemory", last)
-			}
-			manager := r.agent(t)
 			manager.await("broker", "broker", attributes{"memoryUsed": atMost(maxMemory)})
 			owner.conn.close()
+			if name != "temporary-topic" { // which ends with its owner
+				for _, d := range inFlight {
+					d.expectOutcome(amqp.CodeAccepted)
+				}
+			}
 			manager.await("broker", "broker", attributes{"memoryUsed": atMost(messageSize)})
 		})
 	}

@@ -1,0 +1,149 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// The selectors of one user's subscriptions to a topic share a budget for each message. Once it is spent, each of the user's remaining
+// selectors gets only enough steps for a simple one.
+const (
+	userSelectorSteps   = 1 << 25
+	simpleSelectorSteps = 1 << 8
+)
+
+// A match finds the subscriptions that want one message.
+type match struct {
+	m         queue.Message
+	publisher string         // the sender's container id
+	untested  []*node        // the subscriptions that are still to be tested
+	spent     map[string]int // steps, by subscription.payer
+	matched   []*node
+	missed    []miss
+
+	inJob    bool // it is complete, and the caller of node.publish will call proposeCopies
+	admitted bool // node.publish has taken the message for the subscriptions in matched
+}
+
+// A miss is a subscription whose selector has not had enough steps for a message.
+type miss struct {
+	n   *node
+	why *amqp.Error
+}
+
+// isOffered reports whether the subscription n may get a message from the given container, if its selector agrees.
+func (n *node) isOffered(publisher string) bool {
+	d := &n.q.Definition.Subscription
+	return n.role == queue.Live && !n.q.Gone() && !(d.NoLocal && d.Client == publisher)
+}
+
+// matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that
+// takes more than a work quantum, or if the lock's holder has done its share of work: the message must then wait for a turn.
+func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matched []*node, ok bool) {
+	if len(n.topic.subscriptions) > k.workQuantum || k.work >= k.maxDispatchWork() {
+		return nil, false
+	}
+	matched, left := k.topics.matched[:0], k.workQuantum*stepsPerMessage
+	for _, s := range n.topic.subscriptions {
+		k.work++
+		wanted := s.isOffered(publisher)
+		if selector := s.subscription.selector; wanted && selector != nil {
+			wanted = selector.MatchQueuedWithin(m.Payload, m.DeliveryCount, m.Expires, left)
+			steps, budget := selector.Cost()
+			k.work += steps / stepsPerMessage
+			if left -= steps; steps > budget {
+				clear(matched)
+				return nil, false
+			}
+		}
+		if wanted {
+			matched = append(matched, s)
+		}
+	}
+	k.topics.matched = matched
+	return matched, true
+}
+
+// run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several goroutines may run the same match.
+// A subscription that it has matched may be deleted during a yield.
+func (x *match) run(k *core, y yielder) (complete bool) {
+	for len(x.untested) > 0 && !k.turns.stopped {
+		s := x.untested[0]
+		x.untested = x.untested[1:]
+		k.work++
+		if s.isOffered(x.publisher) && (s.subscription.selector == nil || x.selects(k, s)) {
+			x.matched = append(x.matched, s)
+		}
+		y.yieldIfDue()
+	}
+	return len(x.untested) == 0
+}
+
+// selects applies the selector of the subscription n, and charges its steps.
+func (x *match) selects(k *core, n *node) bool {
+	s, limit := n.subscription, math.MaxInt
+	if x.spent[s.payer] >= userSelectorSteps {
+		limit = simpleSelectorSteps
+	}
+	matches := s.selector.MatchQueuedWithin(x.m.Payload, x.m.DeliveryCount, x.m.Expires, limit)
+	steps, budget := s.selector.Cost()
+	k.work += steps / stepsPerMessage
+	if x.spent == nil {
+		x.spent = map[string]int{}
+	}
+	x.spent[s.payer] += steps
+	switch {
+	case steps <= budget:
+		return matches
+	case limit == simpleSelectorSteps:
+		x.missed = append(x.missed, miss{n, errSelectorShare})
+	default:
+		x.missed = append(x.missed, miss{n, errSelectorSteps(budget, &x.m)})
+	}
+	return false
+}
+
+var errSelectorShare = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+	"the selectors of this user's subscriptions to the topic exceeded their limit of %d steps on one message: simplify them, or delete some",
+	userSelectorSteps)}
+
+// unknownPayer stands for the creator of a recovered or replicated subscription, which is not stored.
+func unknownPayer(s *queue.Subscription) string { return s.Tenant + "\x00" + cmp.Or(s.Client, s.Name) }
+
+// recordMisses counts a published message as refused by the subscriptions that have missed it, and has their consumers notified. The log
+// gets one miss a minute for each topic.
+func (k *core) recordMisses(misses []miss) {
+	for _, m := range misses {
+		s := m.n.subscription
+		m.n.q.CountRefusal()
+		s.missed = m.why
+		m.n.schedule(k)
+		if k.elapsed >= s.topic.nextMissLog {
+			s.topic.nextMissLog = k.elapsed + 60_000
+			k.opts.Logf("the subscription %q has missed a message: %s", m.n.q.Definition.Name, m.why.Description)
+		}
+	}
+}
+
+// missReportInterval is how long the consumers of a subscription can read its stored messages before they are detached for a miss again.
+const missReportInterval = 10_000 // milliseconds
+
+// reportMiss detaches the consumers of a subscription that has missed a message. A link without credit stays, because a client attaches
+// one to unsubscribe.
+func (n *node) reportMiss(k *core) {
+	s := n.subscription
+	if s.missed == nil || k.elapsed < s.nextMissReport {
+		return
+	}
+	why := s.missed
+	for l := range n.receivers {
+		if l.e.Credit() > 0 && !l.leaving {
+			s.missed, s.nextMissReport = nil, k.elapsed+missReportInterval
+			l.detachWithError(k, &amqp.Error{Condition: why.Condition, Description: "the subscription has missed a message, because " + why.Description})
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package broker
+
+import (
+	"cmp"
+
+	"qdrouter/broker/queue"
+)
+
+// A subscription stops the publishers of a topic that may not drop messages before it reaches a memory limit, as it does before it
+// reaches maxSize. The reserve is for the messages in flight, which are parked: their copies would take a multiple.
+const (
+	stopReserve   = 20 // percent of the memory that one user can have
+	resumeReserve = 30
+)
+
+// usable returns how many bytes one user can have.
+func (q *quotas) usable() int64 {
+	limit := q.usage.MemoryLimit
+	return min(cmp.Or(q.UserMemory, limit/2), limit/4*3)
+}
+
+// mayPauseForMemory reports whether a memory limit of the subscription n pauses its topic.
+func (n *node) mayPauseForMemory() bool {
+	t := n.subscription.topic.node
+	return n.onDemand != nil && t != nil && !t.q.Definition.Topic.Drop && n.role == queue.Live && !n.isAbandoned()
+}
+
+// pausesForMemory reports whether n is a subscription that has paused its topic for lack of memory.
+func (n *node) pausesForMemory() bool {
+	s := n.subscription
+	return s != nil && s.topic.node != nil && (s.short || s.topic.node.awaitedSubscription() == n)
+}
+
+// isShortOfMemory reports whether the subscription n would reach into the reserve with more bytes. An empty one never does, so consuming
+// always helps.
+func (n *node) isShortOfMemory(k *core, more int64) bool {
+	if !n.mayPauseForMemory() || n.q.Resident() == 0 {
+		return false
+	}
+	reserve := int64(stopReserve)
+	if n.subscription.short {
+		reserve = resumeReserve
+	}
+	return k.quotas.exceeded(queueHeadroom, &n.onDemand.account, more, k.quotas.usable()/100*reserve) != withinLimits && !n.isEmpty()
+}
+
+func (n *node) isEmpty() bool { return n.q.Stats().Count == 0 }
+
+// mayGetMemory reports whether a message should wait, although the subscription n has no memory to spare for it. takers are all the
+// subscriptions that want it. The message is refused instead if it could wait forever: because its copies alone exceed the limit, or
+// because parked messages may be what takes the memory.
+func (n *node) mayGetMemory(k *core, in *incomingMessage, takers []*node) bool {
+	user, copies, backlog := n.onDemand.user, int64(0), false
+	for _, s := range takers {
+		if s.onDemand != nil && s.onDemand.user == user {
+			copies += s.q.Footprint(&in.m)
+			backlog = backlog || !s.isEmpty()
+		}
+	}
+	usable := k.quotas.usable()
+	if backlog {
+		return copies <= usable
+	}
+	atQuota := k.quotas.exceeded(queueHeadroom, &n.onDemand.account, n.q.Footprint(&in.m), 0) == userQuota
+	return atQuota && user != in.l.ownAccount.user && copies <= usable/100*stopReserve
+}
+
+// lacksMemory reports whether a message must wait for the subscription n. It updates the subscription's charge.
+func (n *node) lacksMemory(k *core, in *incomingMessage) bool {
+	if !n.mayPauseForMemory() {
+		return false
+	}
+	n.updateCharge(k)
+	size := n.q.Footprint(&in.m)
+	return n.isShortOfMemory(k, size) || k.quotas.exceeded(queueHeadroom, &n.onDemand.account, size, 0) != withinLimits
+}
+
+// logShortage names a subscription that has paused its topic for lack of memory, once a minute for each topic.
+func (n *node) logShortage(k *core) {
+	if t := n.subscription.topic; k.elapsed >= t.nextShortageLog {
+		t.nextShortageLog = k.elapsed + 60_000
+		k.opts.Logf("the publishers of %q are paused: the subscription %q of %s is near a memory limit (maxMemoryPerUser or maxMemory); "+
+			"consume from it, delete it, or raise the limit", t.name, n.q.Definition.Name, cmp.Or(n.onDemand.user, "a client"))
+	}
+}

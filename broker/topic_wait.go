@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+)
+
+// A message to a topic is parked while it waits for a turn or for memory. It is published like any other parked message, oldest first.
+
+// The results of node.publish for a message that must wait. They are never sent.
+var (
+	errAwaitsTurn   = &amqp.Error{Description: "the message waits for its turn"}
+	errAwaitsMemory = &amqp.Error{Description: "the message waits for memory"}
+)
+
+// isWait reports whether the result of node.enqueue asks for the message to be parked.
+func isWait(e *amqp.Error) bool { return e == errAwaitsTurn || e == errAwaitsMemory }
+
+// isPaused reports whether unpark must leave the topic's messages alone: a job is at work, or there is no reason yet to expect memory.
+func (n *node) isPaused(k *core) bool {
+	return n.topic.hasJob || n.topic.proposing || (n.awaitedSubscription() != nil && k.ticks < n.topic.retryAt)
+}
+
+// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message waits, or nil.
+func (n *node) awaitedSubscription() *node {
+	if len(n.parked.messages) == 0 {
+		return nil
+	}
+	return n.parked.messages[0].awaits
+}
+
+// awaitMemory records that a message to the topic waits for the subscription s. It is tried again when s changes, and at each tick.
+func (n *node) awaitMemory(k *core, in *incomingMessage, s *node) *amqp.Error {
+	if in.awaits == nil {
+		n.schedule(k) // to stop the publishers
+	}
+	in.awaits, n.topic.retryAt = s, k.ticks+1
+	s.logShortage(k)
+	return errAwaitsMemory
+}
+
+// awaitTurn has the topic's oldest parked message published by a job of the user who sent it.
+func (n *node) awaitTurn(k *core) {
+	if n.topic.hasJob || k.turns.stopped {
+		return
+	}
+	n.topic.hasJob = true
+	k.addJob(n.parked.messages[0].l.ownAccount.user, func(k *core, y yielder) {
+		n.publishOldest(k, y)
+		n.topic.hasJob = false
+		n.unpark(k) // the next job starts before this one ends
+		n.schedule(k)
+	})
+}
+
+// publishOldest is unparkOldest for a topic, whatever the message costs. It reports whether the message has left the parked ones.
+func (n *node) publishOldest(k *core, y yielder) bool {
+	p := &n.parked
+	n.awaitProposal(y)
+	if len(p.messages) == 0 {
+		return false
+	}
+	if done, wait := n.unparkOldest(k); wait != errAwaitsTurn {
+		return done
+	}
+	a := &p.messages[0]
+	if a.match == nil {
+		a.match = &match{m: a.m, publisher: a.l.container, untested: slices.Clone(n.topic.subscriptions)}
+	}
+	x := a.match
+	if !x.run(k, y) {
+		return false
+	}
+	if len(p.messages) == 0 || p.messages[0].match != x { // it was withdrawn, refused or published during a yield
+		return true
+	}
+	accept := p.messages[0].accept(n)
+	x.inJob = true
+	done, _ := n.unparkOldest(k)
+	x.inJob = false
+	if x.admitted {
+		n.proposeCopies(k, y, x, accept)
+		k.awaitStore(y)
+	}
+	return done
+}
+
+// awaitProposal yields until no other job proposes the copies of a message to the topic.
+func (n *node) awaitProposal(y yielder) {
+	for n.topic.proposing {
+		y.unlocked(func() {})
+	}
+}
+
+// hasEarlierMessages reports whether n is a topic with messages that a new one must not overtake.
+func (n *node) hasEarlierMessages() bool {
+	return n.topic != nil && (len(n.parked.messages) > 0 || n.topic.proposing)
+}
+
+// roomToWait returns how many more messages of the present size may wait in the topic before its publishers get no credit. The waiting
+// messages then have a sixteenth of a user's quota.
+func (n *node) roomToWait(k *core) int64 {
+	p := &n.parked
+	count := int64(len(p.messages))
+	return k.quotas.usable()/16/(p.size/count) - count
+}

@@ -1,0 +1,158 @@
+package broker
+
+import (
+	"runtime"
+	"slices"
+	"time"
+
+	"qdrouter/broker/store"
+)
+
+// Costly work does not run on a connection's reader, which the clients of a router share. It runs in turns on goroutines of the
+// broker: one for each user with such work, and one for the deferred nodes. A turn lasts from taking the lock to the next yield.
+
+// A job is costly work of one user.
+type job func(*core, yielder)
+
+// turns holds the jobs that wait or run.
+type turns struct {
+	jobs    map[string][]job // by user, oldest first; a user is listed while its goroutine runs
+	idle    chan struct{}    // closed when jobs becomes empty
+	stopped bool             // the broker is closing, so a job does no more than it must
+	began   time.Time        // of the current turn
+	stored  int              // copies that jobs have proposed to the store since one has waited for it
+	active  bool             // the lock's holder has the turn
+}
+
+// A turn that has kept others from the lock for longTurn is followed by a pause of the same length, up to maxPause. The mutex alone
+// would give a reader only one chunk of its input for each turn.
+const (
+	longTurn = 2 * time.Millisecond
+	maxPause = 50 * time.Millisecond
+)
+
+// addJob has j run after the user's earlier jobs.
+func (k *core) addJob(user string, j job) {
+	t := &k.turns
+	if len(t.jobs) == 0 {
+		t.jobs, t.idle = map[string][]job{}, make(chan struct{})
+	}
+	if _, running := t.jobs[user]; !running {
+		k.running.Go(func() { k.runJobs(user) })
+	}
+	t.jobs[user] = append(t.jobs[user], j)
+}
+
+// runJobs runs a user's jobs until none is left.
+func (b *Broker) runJobs(user string) {
+	for more := true; more; {
+		k, y := b.lockInTurn()
+		t := &k.turns
+		j := t.jobs[user][0]
+		t.jobs[user][0], t.jobs[user] = nil, t.jobs[user][1:]
+		j(k, y)
+		if more = len(t.jobs[user]) > 0; !more {
+			if delete(t.jobs, user); len(t.jobs) == 0 {
+				close(t.idle)
+			}
+		}
+		k.unlockInTurn()
+	}
+}
+
+// lockInTurn is lockYielding after the other goroutines that wait for a turn have had theirs. unlockInTurn releases the lock.
+func (b *Broker) lockInTurn() (*core, yielder) {
+	b.turn <- struct{}{}
+	k := b.lock()
+	b.contended.Store(false)
+	k.turns.began, k.turns.active = time.Now(), true
+	return k, yielder{k: k, inTurn: true}
+}
+
+// unlockInTurn is unlock for the holder of the turn.
+func (k *core) unlockInTurn() {
+	began := k.turns.began
+	k.unlock()
+	if took := time.Since(began); took >= longTurn && k.contended.Load() {
+		time.Sleep(min(took, maxPause))
+	} else {
+		runtime.Gosched()
+	}
+	<-k.turn
+}
+
+// maxStoredCopies is how many copies of messages jobs may propose before one waits for the store. It is half of what fills a journal.
+const maxStoredCopies = 1 << 13
+
+// awaitStore lets the store catch up with the jobs, for at most diskTimeout. Its backlog would delay the commits of all users.
+func (k *core) awaitStore(y yielder) {
+	if k.turns.stored < maxStoredCopies || k.turns.stopped {
+		return
+	}
+	k.turns.stored = 0
+	caughtUp, s := make(chan struct{}), k.store
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {
+		if own, ok := s.(*store.Store); ok {
+			own.AfterFlush(func(error) { close(caughtUp) })
+		} else {
+			close(caughtUp)
+		}
+	})
+	y.unlocked(func() { awaitOrTimeOut(caughtUp) })
+}
+
+func awaitOrTimeOut(done <-chan struct{}) {
+	select {
+	case <-done:
+	case <-time.After(diskTimeout):
+	}
+}
+
+// deferSubscriptions has the scheduled subscriptions serviced in turns, if there are many.
+func (k *core) deferSubscriptions() {
+	if len(k.scheduledNodes) <= k.workQuantum {
+		return
+	}
+	k.scheduledNodes = slices.DeleteFunc(k.scheduledNodes, func(n *node) bool {
+		if n.subscription != nil {
+			n.scheduled = false
+			n.deferService(k)
+		}
+		return !n.scheduled
+	})
+}
+
+// awaitJobs waits until no job is left, for at most diskTimeout. Presettled messages may wait for their turn, and no client would send
+// them again.
+func (b *Broker) awaitJobs() {
+	k := b.lock()
+	idle := k.turns.idle
+	k.unlock()
+	if idle != nil {
+		awaitOrTimeOut(idle)
+	}
+}
+
+// stopJobs ends the jobs of a broker that has no connections left, and logs how many presettled messages are lost with it.
+func (b *Broker) stopJobs() {
+	b.awaitJobs()
+	k := b.lock()
+	k.turns.stopped = true
+	idle, lost := k.turns.idle, 0
+	k.unlock()
+	if idle != nil {
+		<-idle
+	}
+	b.lock()
+	defer k.unlock()
+	for _, n := range k.nodes {
+		for i := range n.parked.messages {
+			if n.parked.messages[i].settled {
+				lost++
+			}
+		}
+	}
+	if lost > 0 {
+		k.opts.Logf("broker %s stops, and drops the presettled messages that wait for space or for their turn (count: %d)", k.opts.Name, lost)
+	}
+}

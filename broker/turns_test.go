@@ -1,0 +1,328 @@
+package broker_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
+	"qdrouter/internal/queuelink"
+)
+
+// slowSelector matches every message, and takes about 500,000 steps on a costlyMessage.
+var slowSelector = "p LIKE '%" + strings.Repeat("_", 900) + "b' OR TRUE"
+
+func costlyMessage(body string) []byte {
+	properties := amqp.Map{{Key: "p", Value: strings.Repeat("a", 1500)}}
+	return (&amqp.Message{Header: &amqp.Header{Durable: true}, ApplicationProperties: properties, Body: body}).Append(nil)
+}
+
+// startWithTopic starts a broker with the topic "news" and the queue "q".
+func startWithTopic(t *testing.T, dir string, l broker.Limits, topic queue.Topic) (*broker.Broker, *routerPeer) {
+	t.Helper()
+	topic.Enabled = true
+	b, _ := start(t, broker.Options{Router: "R", Dir: dir})
+	if _, recovered := b.Queue("q"); !recovered {
+		mustSucceed(t, b.Declare(queue.Definition{Name: "news", Durable: dir != "", Waypoint: true, Topic: topic},
+			queue.Definition{Name: "q", Durable: dir != "", Waypoint: true}))
+	}
+	b.SetLimits(l)
+	return b, joinAsRouter(t, b)
+}
+
+// holdTurns is Broker.HoldTurns until the end of the test at the latest.
+func holdTurns(t *testing.T, b *broker.Broker) (release func()) {
+	release = b.HoldTurns()
+	t.Cleanup(release)
+	return release
+}
+
+// consume attaches a receiver without credit for the user, and returns its handle. At a topic, name is that of a durable subscription.
+func (r *routerPeer) consume(user, address, name, text string) uint32 {
+	r.t.Helper()
+	source := &amqp.Source{Address: brokerLinkTo(address)}
+	if name != "" {
+		source.Durable = amqp.Some[uint32](2)
+	}
+	if text != "" {
+		source.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("f"), Value: amqp.Described{Descriptor: selector.Filter, Value: text}}})
+	}
+	r.handles++
+	r.send(&amqp.Attach{Name: fmt.Sprint(r.handles), Handle: r.handles, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
+		Properties: queuelink.TopicClient{Container: user, Name: name}.Properties(user)})
+	if want[*amqp.Attach](r.peer).Source == nil {
+		r.t.Fatalf("the receiver of %s is refused: %v", user, want[*amqp.Detach](r.peer).Error)
+	}
+	return r.handles
+}
+
+// post sends a message without waiting for its outcome, and returns its delivery id.
+func (r *routerPeer) post(t amqp.Transfer, payload []byte) uint32 {
+	r.t.Helper()
+	t.DeliveryID = amqp.Some(r.deliveries)
+	if t.DeliveryTag == nil {
+		t.DeliveryTag = []byte{0}
+	}
+	r.transfer(&t, payload)
+	r.deliveries++
+	return r.deliveries - 1
+}
+
+// wantAccepted reads the next frame, which must accept exactly that delivery.
+func (r *routerPeer) wantAccepted(id uint32) {
+	r.t.Helper()
+	if d := want[*amqp.Disposition](r.peer); d.First != id || d.Last.Or(id) != id || string(d.State) != string(amqp.StateAccepted) {
+		r.t.Fatalf("got the outcome %x for the deliveries from %d, want accepted for %d", d.State, d.First, id)
+	}
+}
+
+// wantOthersServed checks that another user's message is accepted before any other frame.
+func (r *routerPeer) wantOthersServed() {
+	r.t.Helper()
+	r.wantAccepted(r.post(amqp.Transfer{Handle: r.link("other", "q")}, durableMessage("other")))
+}
+
+// wantStored waits until a queue has exactly these bodies.
+func wantStored(t *testing.T, b *broker.Broker, name string, bodies ...any) {
+	t.Helper()
+	var got []any
+	until(t, fmt.Sprintf("%d messages in %s", len(bodies), name), func() bool {
+		messages, _ := b.Browse(name, 0, 100)
+		got = nil
+		for _, m := range messages {
+			body, _ := text(t, m.Payload)
+			got = append(got, body)
+		}
+		return len(got) >= len(bodies)
+	})
+	if !slices.Equal(got, bodies) {
+		t.Errorf("%s has %v, want %v", name, got, bodies)
+	}
+}
+
+func published(b *broker.Broker) uint64 { return b.Topics()[0].Published }
+
+var presettled = amqp.Some(true)
+
+func TestCostlyPublishWaitsForItsTurn(t *testing.T) {
+	for name, subscribe := range map[string]func(*routerPeer){
+		"a slow selector": func(r *routerPeer) { r.consume("u", "news", "slow", slowSelector) },
+		"many subscriptions": func(r *routerPeer) {
+			for range 600 {
+				r.consume("u", "news", "", "")
+			}
+		},
+	} {
+		for store, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
+			t.Run(name+"/"+store, func(t *testing.T) {
+				b, r := startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+				subscribe(r)
+				r.consume("u", "news", "s", "")
+				l, release := r.link("publisher", "news"), holdTurns(t, b)
+				before := b.Usage().Memory
+				first := r.post(amqp.Transfer{Handle: l}, costlyMessage("first"))
+				brief := r.link("publisher", "news")
+				r.post(amqp.Transfer{Handle: brief, Settled: presettled}, costlyMessage("presettled"))
+				r.post(amqp.Transfer{Handle: brief, Settled: presettled}, durableMessage("cheap"))
+				r.send(&amqp.Detach{Handle: brief, Closed: true})
+				want[*amqp.Detach](r.peer)
+				r.wantOthersServed()
+				if count, charged := published(b), b.Usage().Memory-before; count != 0 || charged < 3000+1024 {
+					t.Errorf("%d messages are published and %d bytes charged, want all to wait and be charged", count, charged)
+				}
+				release()
+				r.wantAccepted(first)
+				wantStored(t, b, "news/$sub/u/s", "first", "presettled", "cheap")
+				until(t, "all subscriptions to have all messages", func() bool {
+					return !slices.ContainsFunc(b.Subscriptions(), func(s broker.SubscriptionInfo) bool { return s.Enqueued != 3 })
+				})
+			})
+		}
+	}
+}
+
+func TestCheapPublishNeedsNoTurn(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
+	for range 100 {
+		r.consume("u", "news", "", "p IS NOT NULL")
+	}
+	holdTurns(t, b)
+	r.wantAccepted(r.post(amqp.Transfer{Handle: r.link("publisher", "news")}, costlyMessage("m")))
+}
+
+func TestWaitingMessagesLimitTheCredit(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{Memory: 1 << 20}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	l, release := r.link("publisher", "news"), holdTurns(t, b)
+	for range 30 {
+		r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("m"))
+	}
+	r.wantOthersServed()
+	late := r.link("publisher", "news")
+	theirs := amqp.Some(late - 1) // the broker's handles start at 0
+	r.send(&amqp.Flow{IncomingWindow: 9, OutgoingWindow: 9, Handle: amqp.Some(late), Echo: true})
+	r.flow(func(f *amqp.Flow) bool {
+		if f.Handle == theirs && f.LinkCredit.V > 0 {
+			t.Fatalf("a new publisher has %d credits", f.LinkCredit.V)
+		}
+		return f.Handle == theirs
+	})
+	release()
+	r.flow(func(f *amqp.Flow) bool { return f.Handle == theirs && f.LinkCredit.V > 0 })
+}
+
+// The router sends a message again unless the inquiry finds it, so one that has waited must not be published afterwards.
+func TestWaitingMessageOfALostLinkIsDropped(t *testing.T) {
+	b, r := startWithTopic(t, t.TempDir(), broker.Limits{}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	attach := func(properties amqp.Raw) *amqp.Attach {
+		r.handles++
+		r.send(&amqp.Attach{Name: fmt.Sprint(r.handles), Handle: r.handles, Source: &amqp.Source{}, Target: &amqp.Target{Address: brokerLinkTo("news")},
+			InitialDeliveryCount: amqp.Some[uint32](0), Properties: properties, DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Resume})})
+		return want[*amqp.Attach](r.peer)
+	}
+	binding := queuelink.Binding{LinkID: queuelink.LinkID{Binding: "b", Serial: 1}, Router: "R"}
+	store := queuelink.ParseStore(attach(binding.AddTo(nil)).Properties)
+	l := r.handles
+	r.wantAccepted(r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, 1, false)}, costlyMessage("stored")))
+	release := holdTurns(t, b)
+	r.post(amqp.Transfer{Handle: l, DeliveryTag: queuelink.AppendNumber(nil, 2, false)}, costlyMessage("waiting"))
+	r.send(&amqp.Detach{Handle: l, Closed: true, Error: &amqp.Error{Condition: queuelink.PathLost}})
+	want[*amqp.Detach](r.peer)
+	numbers, _ := queuelink.ParseEnqueued(attach(queuelink.Inquiry{LinkID: binding.LinkID, Store: store.ID}.AddTo(nil)).Properties)
+	for number, want := range map[uint64]bool{1: true, 2: false} {
+		if has, known := numbers.Has(number); has != want || !known {
+			t.Errorf("message %d is reported as enqueued: %v (known: %v), want %v", number, has, known, want)
+		}
+	}
+	again := r.post(amqp.Transfer{Handle: r.link("publisher", "news")}, costlyMessage("again"))
+	release()
+	r.wantAccepted(again)
+	wantStored(t, b, "news/$sub/u/s", "stored", "again")
+}
+
+func TestCloseStoresTheMessagesThatWaitForTheirTurn(t *testing.T) {
+	dir := t.TempDir()
+	b, r := startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	l, release := r.link("publisher", "news"), holdTurns(t, b)
+	for _, body := range []string{"a", "b", "c"} {
+		r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage(body))
+	}
+	r.wantOthersServed()
+	r.nc.Close()
+	closed := make(chan error, 1)
+	go func() { closed <- b.Close() }()
+	until(t, "the connections to end", b.IsClosed)
+	release()
+	mustSucceed(t, <-closed)
+	b, _ = startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+	wantStored(t, b, "news/$sub/u/s", "a", "b", "c")
+}
+
+// A routerTxn is a transaction of a router's client.
+type routerTxn struct {
+	*routerPeer
+	id      string
+	control uint32
+}
+
+func (r *routerPeer) newTxn() routerTxn {
+	r.t.Helper()
+	client := queuelink.NewClient()
+	control, e := r.attach("publisher", &amqp.Target{Address: amqp.Some(queuelink.Address{Host: queuelink.NewHost("R", "b1"), Client: client}.String())})
+	wantNone(r.t, e)
+	return routerTxn{r, queuelink.NewID(client), control}
+}
+
+func (x routerTxn) publish(l uint32, payload []byte) {
+	x.post(amqp.Transfer{Handle: l, Settled: presettled, State: queuelink.State(x.id, nil)}, payload)
+}
+
+func (x routerTxn) commit(work uint64) {
+	x.post(amqp.Transfer{Handle: x.control}, (&queuelink.Command{Op: queuelink.Commit, ID: x.id, Work: work}).Message())
+}
+
+func (x routerTxn) wantCommitted() {
+	x.t.Helper()
+	state := want[*amqp.Disposition](x.peer).State
+	if code, _ := amqp.StateCode(state); code != amqp.CodeDeclared {
+		x.t.Fatalf("the commit has the outcome %q", state)
+	}
+}
+
+func TestCostlyCommitWaitsForItsTurn(t *testing.T) {
+	for store, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
+		t.Run(store, func(t *testing.T) {
+			b, r := startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+			r.consume("u", "news", "s", slowSelector)
+			r.wantOthersServed()
+			r.send(credit(r.consume("publisher", "q", "", ""), 0, 1))
+			taken := want[*amqp.Transfer](r.peer)
+			l, x, release := r.link("publisher", "news"), r.newTxn(), holdTurns(t, b)
+			r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("before"))
+			r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("just before"))
+			x.publish(l, costlyMessage("committed"))
+			ack := amqp.Disposition{Role: amqp.RoleReceiver, First: taken.DeliveryID.V, State: queuelink.State(x.id, amqp.StateAccepted)}
+			r.send(&ack)
+			x.commit(2)
+			ack.Settled = true
+			r.send(&ack) // it must not return the message
+			r.wantOthersServed()
+			release()
+			x.wantCommitted()
+			wantStored(t, b, "news/$sub/u/s", "before", "just before", "committed")
+			wantStored(t, b, "q", "other")
+		})
+	}
+}
+
+func TestSubscriptionsThatChangeDuringACommitGetAllOrNothing(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
+	r.consume("u", "news", "stays", slowSelector)
+	r.consume("u", "news", "leaves", "")
+	l, x, release := r.link("publisher", "news"), r.newTxn(), holdTurns(t, b)
+	const n = 20
+	for range n {
+		x.publish(l, costlyMessage("m"))
+	}
+	x.commit(n)
+	r.wantOthersServed()
+	held := b.Usage().Memory
+	until(t, "the commit to have made its first copies", func() bool {
+		release()
+		release = holdTurns(t, b)
+		used := b.Usage().Memory // the commit first releases the charge for the messages
+		defer func() { held = min(held, used) }()
+		return used > held || published(b) > 0
+	})
+	mustSucceed(t, b.Delete("news/$sub/u/leaves", false, false))
+	if published(b) > 0 {
+		t.Skip("the commit has had all its turns at once")
+	}
+	want[*amqp.Detach](r.peer)
+	r.consume("u", "news", "joins", "")
+	release()
+	x.wantCommitted()
+	if stays, joins := depth(b, "news/$sub/u/stays"), depth(b, "news/$sub/u/joins"); stays != n || joins != 0 {
+		t.Errorf("the old subscription has %d messages and the new one %d, want %d and 0", stays, joins, n)
+	}
+}
+
+func TestSlowSelectorOfAConsumerRunsInTurns(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
+	r.send(credit(r.consume("u", "q", "", slowSelector), 0, 10))
+	l := r.link("u", "q")
+	r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("shows the cost"))
+	want[*amqp.Transfer](r.peer)
+	release := holdTurns(t, b)
+	r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("waits"))
+	r.link("other", "news")
+	r.link("other", "news") // the first may be answered before the dispatch
+	release()
+	want[*amqp.Transfer](r.peer)
+}

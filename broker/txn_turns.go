@@ -1,0 +1,103 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// commit is discharge for a commit, and passes the results to answer. A costly one becomes a job, so answer may be called later.
+func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
+	if k.turns.stopped || !t.needsTurns(k) {
+		answer(t.discharge(k, y, false))
+		return
+	}
+	own := &account{user: t.payer.user} // the payer's connection may end first
+	t.payer.charge(k, -t.size)
+	own.charge(k, t.size)
+	t.payer, t.discharging, t.inTurns = own, true, true
+	k.openTxns--
+	k.interrupted++
+	k.addJob(own.user, func(k *core, y yielder) {
+		t.awaitEarlierMessages(k, y)
+		k.interrupted--
+		k.openTxns++
+		b, err := t.discharge(k, y, false)
+		answer(b, err)
+		k.deferSubscriptions()
+		if b == k.storeBatch {
+			k.turns.stored += len(t.messages)
+			k.awaitStore(y)
+		}
+	})
+}
+
+// needsTurns reports whether the commit's publishes are costly, or must follow parked messages or another commit of the same client.
+func (t *txn) needsTurns(k *core) bool {
+	if t.failure != nil {
+		return false
+	}
+	if len(k.turns.jobs) > 0 && t.followsJob() {
+		return true
+	}
+	for _, p := range t.messages {
+		if p.n.topic == nil {
+			continue
+		}
+		matched, ok := p.n.matchQuickly(k, &p.m, p.from.container)
+		clear(matched)
+		if k.work++; !ok || p.n.hasEarlierMessages() {
+			return true
+		}
+	}
+	return false
+}
+
+// followsJob reports whether another transaction of the same client is committed by a job.
+func (t *txn) followsJob() bool {
+	if t.client != nil {
+		return slices.ContainsFunc(slices.Collect(maps.Values(t.client.txns)), func(o *txn) bool { return o.inTurns })
+	}
+	return t.l.declared > 1 && slices.ContainsFunc(slices.Collect(maps.Values(t.l.s.c.txns)), func(o *txn) bool { return o.inTurns && o.l == t.l })
+}
+
+// awaitEarlierMessages publishes the messages that are parked in the transaction's topics. It makes the transaction fail if it would
+// overtake a message from one of its own links that waits for space.
+func (t *txn) awaitEarlierMessages(k *core, y yielder) {
+	links := map[*inLink]bool{}
+	for _, p := range t.messages {
+		links[p.from] = true
+	}
+	for n, s := range t.queues {
+		if n.topic == nil || s.count == 0 {
+			continue
+		}
+		earlier := len(n.parked.messages)
+		for ; earlier > 0 && n.publishOldest(k, y); earlier-- {
+			y.yieldIfDue()
+		}
+		n.awaitProposal(y)
+		left := n.parked.messages[:min(earlier, len(n.parked.messages))]
+		if t.failure == nil && slices.ContainsFunc(left, func(a incomingMessage) bool { return links[a.l] }) {
+			t.releaseSpace()
+			t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(
+				"an earlier message of the same link waits for space in a subscription of the topic %q", n.q.Definition.Name)}
+		}
+	}
+}
+
+// leaveToCommit handles a disposition for a delivery whose transaction is committed by a job, and reports whether it is one. The commit
+// came first, so it decides the outcome.
+func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool) bool {
+	if d.txn == nil || !d.txn.inTurns {
+		return false
+	}
+	if settled {
+		s.unsettled.Take(id)
+		d.l.unsettled--
+	}
+	return true
+}
