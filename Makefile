@@ -27,7 +27,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
-.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
+.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-queues bench-turns clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
 
@@ -253,6 +253,9 @@ bench: build ## benchmark the router; BENCH selects scenarios or adds other rout
 # Runs each benchmark at a typical size and at ten times that (docs/limits.md).
 bench-limits: ## show how time and memory grow below the limits
 	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker/selector
+
+bench-turns: ## measure how long a send waits beside another user's costly publishes and selectors
+	$(GO) test -run '^$$' -bench BesideCostlyClient -benchtime 1000x ./server
 
 # The part "compare" installs the other brokers in bin/peers, and skips any that it cannot install.
 bench-queues: build ## benchmark the queues against RabbitMQ, Artemis and NATS JetStream
