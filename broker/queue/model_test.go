@@ -588,7 +588,7 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 	for len(x.consumers) > 0 {
 		x.detach(x.consumers[0])
 	}
-	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
-		t.Errorf("an empty queue keeps %d bytes, %+v, %v", x.s.cached, i, x.q.annotations)
+	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || x.q.AnnotationSize() != 0 || x.q.Stored() != 0 {
+		t.Errorf("an empty queue keeps %d bytes, %+v, %v", x.s.cached, i, x.q.extras)
 	}
 }

@@ -27,7 +27,7 @@ func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	q.offers = append(q.offers, s)
 	e.state |= offering
 	count := min(e.deliveryCount, math.MaxUint32-1) + 1
-	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: e.suspect(), Annotations: q.annotations[s]})
+	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: e.suspect(), Annotations: q.annotationsOf(s)})
 }
 
 // pruneOffers forgets the offers that a consumer has acquired, or that were withdrawn.

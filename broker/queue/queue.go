@@ -22,6 +22,7 @@ type Queue struct {
 	size        int64
 	cached      int64 // bytes of stored payloads that are cached in memory
 	resident    int64 // see Resident
+	stored      int64 // see Stored
 	settling    int64 // messages that are both acquired and being dequeued
 	stats       counters
 
@@ -31,8 +32,7 @@ type Queue struct {
 	pendingFlowOps int32
 	pendingSetOps  int32
 
-	annotations map[Seq][]byte      // only for the few messages whose annotations an outcome has changed
-	formats     map[Seq]uint32      // only for the few messages whose message-format is not 0
+	extras      *extras             // nil until a message needs them
 	duplicates  *duplicateWindow    // nil without one
 	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
@@ -63,6 +63,8 @@ type Stats struct {
 	FlowStopped      bool
 	FlowStoppedCount uint64
 	Oldest           int64 // arrival time of the first message; 0 if the queue is empty
+
+	AnnotationsDropped uint64 // see [Queue.CountDroppedAnnotations]
 }
 
 // counters are the fields of [Stats] that a queue does not have elsewhere.
@@ -81,6 +83,9 @@ func (q *Queue) Stats() Stats {
 		Count: q.count, Size: q.size, Consumers: len(q.consumers), FlowStopped: q.flow.stopped, FlowStoppedCount: q.flow.count,
 		Acquired: c.Acquired, Scheduled: c.Scheduled, Groups: c.Groups, Enqueued: c.Enqueued, EnqueuedSize: c.EnqueuedSize,
 		Dequeued: c.Dequeued, DequeuedSize: c.DequeuedSize, Acquires: c.Acquires, Releases: c.Releases, Refused: c.Refused, Duplicates: c.Duplicates,
+	}
+	if q.extras != nil {
+		s.AnnotationsDropped = q.extras.annotationsDropped
 	}
 	if first, ok := q.index.next(anyState, 0); ok {
 		b, i := q.index.find(first)
@@ -263,7 +268,10 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 		return b, true
 	}
 	if annotations == nil {
-		annotations = q.annotations[s]
+		annotations = q.annotationsOf(s)
+	} else { // they count in AnnotationSize at once
+		_, added := SplitDelay(annotations)
+		q.setAnnotations(s, added)
 	}
 	if backoff := q.Definition.Backoff; failed && now != 0 && backoff.Delay > 0 {
 		annotations = Delay{now + backoff.after(count), q.groups.idOf(s)}.Annotate(annotations)
@@ -282,18 +290,6 @@ func (q *Queue) annotate(b *block, i int, s Seq, stored []byte) {
 	if d.Due != 0 {
 		q.startDelay(b, i, s, d)
 	}
-}
-
-func (q *Queue) setAnnotations(s Seq, annotations []byte) {
-	q.resident += int64(len(annotations) - len(q.annotations[s]))
-	if annotations == nil {
-		delete(q.annotations, s)
-		return
-	}
-	if q.annotations == nil {
-		q.annotations = map[Seq][]byte{}
-	}
-	q.annotations[s] = annotations
 }
 
 // Get returns a message in any state, or false if the queue does not have it. Its Payload is nil if only the store has it.
@@ -359,16 +355,14 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	})
 	q.count++
 	q.size += int64(m.Size)
-	q.resident += q.Footprint(m)
+	q.resident += q.footprint(m.Durable, m.Size)
+	q.stored += q.StoredFootprint(m)
 	q.setPayload(b, i, m.Payload)
 	if m.Annotations != nil {
 		q.annotate(b, i, s, m.Annotations)
 	}
 	if m.Format != 0 {
-		if q.formats == nil {
-			q.formats = map[Seq]uint32{}
-		}
-		q.formats[s] = m.Format
+		q.ensureExtras().formats[s] = m.Format
 	}
 	return b, i
 }
@@ -391,11 +385,10 @@ func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 	}
 	q.setPayload(b, i, nil)
 	q.resident -= q.footprint(b.entries[i].state&durable != 0, b.entries[i].size)
-	if q.annotations != nil {
+	q.stored -= q.storedFootprint(b.entries[i].state&durable != 0, b.entries[i].size)
+	if q.extras != nil {
 		q.setAnnotations(s, nil)
-	}
-	if q.formats != nil {
-		delete(q.formats, s)
+		delete(q.extras.formats, s)
 	}
 	q.index.delete(b, s)
 }
@@ -424,11 +417,11 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{
 		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: uint8(e.priority()), Durable: e.state&durable != 0,
-		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Suspect: e.suspect(), Format: q.formats[s],
+		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Suspect: e.suspect(),
 		Lacks: Fields(e.state>>lacksShift) & (ExpiryFields | GroupField),
 	}
-	if q.annotations != nil {
-		m.Annotations = q.annotations[s]
+	if x := q.extras; x != nil {
+		m.Annotations, m.Format = x.annotations[s], x.formats[s]
 	}
 	if e.state&delayed != 0 {
 		m.Annotations = Delay{b.due[b.dueIndex(s)], q.groups.blockedBy(s)}.Annotate(m.Annotations)
@@ -439,12 +432,12 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 // clear frees the memory of a deleted queue.
 func (q *Queue) clear() {
 	q.state.cached -= q.cached
-	q.index, q.count, q.size, q.cached, q.resident = index{pool: q.index.pool}, 0, 0, 0, 0
+	q.index, q.count, q.size, q.cached, q.resident, q.stored = index{pool: q.index.pool}, 0, 0, 0, 0, 0
 	q.groups, q.stats.Groups, q.stats.Scheduled = nil, 0, 0
 	for _, c := range q.consumers {
 		c.groups = nil
 	}
-	q.annotations, q.formats, q.duplicates, q.proposedIDs = nil, nil, nil, nil
+	q.extras, q.duplicates, q.proposedIDs = nil, nil, nil
 	if q.returnLog != nil {
 		*q.returnLog = returnLog{}
 	}

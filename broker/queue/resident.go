@@ -8,19 +8,24 @@ const (
 	delayOverhead   = 16  // for each delayed message
 	groupOverhead   = 192 // for each message group
 	memberOverhead  = 80  // for each message whose group is known
+
+	annotationOverhead = 64 // for each message with added annotations
 )
+
+// storedOverhead is the disk space that a stored message is counted with besides its payload, in bytes.
+const storedOverhead = 64
 
 // Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
 // bounds.
 func (q *Queue) Resident() int64 {
-	n := q.resident + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled
+	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled
 	if t := q.groups; t != nil {
 		n += groupOverhead*int64(len(t.byID)) + memberOverhead*int64(len(t.members))
 	}
 	return n
 }
 
-// Footprint returns how much a message would add to [Queue.Resident].
+// Footprint returns how much a message would add to [Queue.Resident], without its annotations.
 func (q *Queue) Footprint(m *Message) int64 { return q.footprint(m.Durable, m.Size) }
 
 func (q *Queue) footprint(durable bool, size uint32) int64 {
@@ -28,4 +33,17 @@ func (q *Queue) footprint(durable bool, size uint32) int64 {
 		return entryOverhead
 	}
 	return entryOverhead + payloadOverhead + int64(size)
+}
+
+// Stored returns roughly how many bytes of disk space the queue's messages take. A payload that queues share counts in each of them.
+func (q *Queue) Stored() int64 { return q.stored }
+
+// StoredFootprint returns how much a message would add to [Queue.Stored].
+func (q *Queue) StoredFootprint(m *Message) int64 { return q.storedFootprint(m.Durable, m.Size) }
+
+func (q *Queue) storedFootprint(durable bool, size uint32) int64 {
+	if durable && q.Definition.Durable {
+		return storedOverhead + int64(size)
+	}
+	return 0
 }

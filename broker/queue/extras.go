@@ -1,0 +1,60 @@
+package queue
+
+// extras has what only few messages have. A queue allocates it on first use, because an idle queue may take 2 KB in all.
+type extras struct {
+	annotations        map[Seq][]byte // of the messages whose annotations an outcome has changed
+	annotationSize     int64          // see Queue.AnnotationSize
+	annotationsDropped uint64
+	formats            map[Seq]uint32 // of the messages whose message-format is not 0
+}
+
+func (q *Queue) ensureExtras() *extras {
+	if q.extras == nil {
+		q.extras = &extras{annotations: map[Seq][]byte{}, formats: map[Seq]uint32{}}
+	}
+	return q.extras
+}
+
+// annotationsOf returns the annotations of a message without its delay, or nil.
+func (q *Queue) annotationsOf(s Seq) []byte {
+	if q.extras == nil {
+		return nil
+	}
+	return q.extras.annotations[s]
+}
+
+func (q *Queue) setAnnotations(s Seq, annotations []byte) {
+	if annotations == nil && q.extras == nil {
+		return
+	}
+	x := q.ensureExtras()
+	x.annotationSize += AnnotationFootprint(annotations) - AnnotationFootprint(x.annotations[s])
+	if annotations == nil {
+		delete(x.annotations, s)
+	} else {
+		x.annotations[s] = annotations
+	}
+}
+
+// AnnotationFootprint returns how much the annotations of one message add to [Queue.AnnotationSize].
+func AnnotationFootprint(annotations []byte) int64 {
+	if annotations == nil {
+		return 0
+	}
+	return annotationOverhead + int64(len(annotations))
+}
+
+// AnnotationSize returns how many bytes of memory the annotations that outcomes have added take, including proposed ones. They are
+// part of [Queue.Resident], but not of the queue's size.
+func (q *Queue) AnnotationSize() int64 {
+	if q.extras == nil {
+		return 0
+	}
+	return q.extras.annotationSize
+}
+
+// CountDroppedAnnotations counts a message that has not got or kept the annotations of an outcome, and returns the new count.
+func (q *Queue) CountDroppedAnnotations() uint64 {
+	q.ensureExtras().annotationsDropped++
+	return q.extras.annotationsDropped
+}
