@@ -18,14 +18,48 @@ func User(name, scope, host string) string {
 	if name == "" || name == "anonymous" {
 		user = "anonymous clients at " + host
 	}
+	return InTenant(user, scope)
+}
+
+// InTenant returns the name of a user or pseudo-user within a scope, which may be "". The scope of a tenant is its address.Space, and so
+// ends with a slash. It stays recognizable if the name has to be shortened.
+func InTenant(user, scope string) string {
 	if scope != "" {
 		user += fmt.Sprintf(" of %q", scope)
 	}
-	if len(user) <= maxUser {
-		return user
+	if tenant := TenantOf(user); tenant != "" && len(user) > maxUser {
+		return shorten(user, maxUser-len(" of ")-len(tenant)) + " of " + tenant
 	}
-	sum := sha256.Sum256([]byte(user))
-	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(user[:maxUser-35], ""), sum[:16])
+	return shorten(user, maxUser)
+}
+
+// maxTenant bounds the length of the result of TenantOf, in bytes.
+const maxTenant = 72
+
+// TenantOf returns the name under which brokers keep the quotas of a user's tenant: its quoted address space. It returns "" for a user
+// without a tenant, and for one whose name an earlier release has shortened. A client cannot forge it, because its own text is quoted.
+func TenantOf(user string) string {
+	if !strings.HasSuffix(user, `/"`) {
+		return ""
+	}
+	i := strings.LastIndex(user, ` of "`)
+	if i < 0 {
+		return ""
+	}
+	tenant := user[i+len(" of "):]
+	if len(tenant) > maxTenant {
+		return shorten(tenant, maxTenant-2) + `/"`
+	}
+	return tenant
+}
+
+// shorten replaces the end of a text that is longer than most bytes by a hash.
+func shorten(text string, most int) string {
+	if len(text) <= most {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(text[:most-35], ""), sum[:16])
 }
 
 // AnonymousSender is the source capability of a broker link for one address of an anonymous sender. A detach would not

@@ -1,0 +1,33 @@
+package queuelink
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTenantOf(t *testing.T) {
+	long := strings.Repeat("ü", 120)
+	names := []string{"", "alice", `a" of "beta/`, `a of `, "a/", long, long + "x"}
+	tenants, users := map[string]string{}, map[string]bool{}
+	for _, space := range []string{"acme/", `a of "b/`, long[:80] + "/", long + "/", long + "x/"} {
+		tenant := TenantOf(InTenant("the queues", space))
+		if other, taken := tenants[tenant]; taken || tenant == "" {
+			t.Errorf("the spaces %q and %q have the tenant %q", space, other, tenant)
+		}
+		tenants[tenant] = space
+		for _, name := range names {
+			user := User(name, space, "::1")
+			if got := TenantOf(user); got != tenant || len(user) > maxUser || users[user] {
+				t.Errorf("the user %q is too long, is repeated, or has the tenant %q instead of %q", user, got, tenant)
+			}
+			users[user] = true
+		}
+	}
+	for _, vhost := range []string{"", "vhost", `v" of "beta`} {
+		for _, name := range names {
+			if user := User(name, vhost, "::1"); TenantOf(user) != "" {
+				t.Errorf("the user %q has the tenant %q", user, TenantOf(user))
+			}
+		}
+	}
+}
