@@ -52,6 +52,24 @@ func causeOfRejection(outcome amqp.Raw) *cause {
 	return &c
 }
 
+// prepareDeadLetter turns a message of n into its dead letter for target. It leaves out the annotations that consumers have added if
+// they are beyond a limit.
+func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cause) {
+	plain := *m
+	n.markDeadLetter(k, m, c)
+	delay, added := queue.SplitDelay(plain.Annotations)
+	if added == nil {
+		return
+	}
+	letter := target.asMoved(k, m)
+	if limit := target.deadLetterLimit(k, &letter, len(added)); limit != "" {
+		n.countDroppedAnnotations(k, limit)
+		*m = plain
+		m.Annotations = delay.Annotate(nil)
+		n.markDeadLetter(k, m, c)
+	}
+}
+
 // markDeadLetter turns a message of n into its dead letter. The annotations go into the payload, where they count towards maxSize
 // and take no memory once the message is on disk.
 func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
@@ -134,7 +152,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 	target := k.lookupConfigured(origin)
 	if target == nil {
 		var e *amqp.Error
-		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: replayUser}); e != nil {
+		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: cmp.Or(n.tenantUserFor(origin), replayUser)}); e != nil {
 			return e
 		}
 	}
@@ -144,7 +162,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 	_, m.Annotations = queue.SplitDelay(m.Annotations)
 	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, 0
 	rewritePayload(m, nil)
-	if e := cmp.Or(k.errStorage(target, m), target.admitMessage(k, m)); e != nil {
+	if e := cmp.Or(k.errStorage(target, m), n.admitMove(k, target, m)); e != nil {
 		return e
 	}
 	return n.moveMessage(k, target, seq, m, queue.Moved)

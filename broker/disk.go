@@ -17,7 +17,7 @@ func (k *core) errDisk(n *node, size int64) *amqp.Error {
 	return errLimit(n, "disk", fmt.Sprintf("the disk of the broker lacks the space for %d more bytes: consume messages or free disk space", size))
 }
 
-// errDisk returns why the disk cannot take the messages of the transaction, or nil.
+// errDisk returns why the disk or a disk quota cannot take the messages of the transaction, or nil.
 func (t *txn) errDisk(k *core) *amqp.Error {
 	var size int64
 	var target *node
@@ -29,7 +29,10 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 	if target == nil {
 		return nil
 	}
-	return k.errDisk(target, size)
+	if e := k.errDisk(target, size); e != nil {
+		return e
+	}
+	return t.errDiskQuota(k)
 }
 
 // checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.

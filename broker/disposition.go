@@ -127,7 +127,7 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	case code == amqp.CodeAccepted:
 		b = n.removeMessage(k, d.seq, d.durable, queue.Taken)
 	case code == amqp.CodeReleased:
-		b = d.requeue(k, &amqp.Modified{})
+		b = d.requeue(k, &amqp.Modified{}, nil)
 	case code == amqp.CodeModified && d.l.resumes && bytes.Equal(outcome, queuelink.StateSuspect):
 		d.returnAsSuspect(k)
 	case code == amqp.CodeRejected:
@@ -137,7 +137,11 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 		if err != nil {
 			m = amqp.Modified{DeliveryFailed: true}
 		}
-		b = d.requeue(k, &m)
+		annotations, dropped := n.addAnnotations(k, d.seq, m.MessageAnnotations)
+		if dropped && answer != nil { // the settlement states what was applied
+			outcome = amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
+		}
+		b = d.requeue(k, &m, annotations)
 	}
 	if answer != nil {
 		answer.state = outcome

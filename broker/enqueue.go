@@ -16,6 +16,9 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	if err := parseMessage(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
+	if e := k.errDelay(&a.m); e != nil {
+		return e
+	}
 	a.m.Format = l.format
 	n.unpark(k)
 	switch {
@@ -94,6 +97,19 @@ func (n *node) prepareMessage(k *core, m *queue.Message) *amqp.Error {
 // persistAll, in a cluster, and for a queue that is replicated to another site.
 func (k *core) forcesDurable(n *node) bool {
 	return n.q.Definition.PersistAll || k.opts.Store != nil || (k.store != nil && k.replicates(n.q))
+}
+
+// errDelay returns why a sender may not delay a new message for so long, or nil. Sending it again cannot help, so the condition is not
+// one to which a limitPolicy applies.
+func (k *core) errDelay(m *queue.Message) *amqp.Error {
+	delay, most := m.Due()-k.now, k.quotas.DeliveryDelay
+	if most == 0 || delay <= most {
+		return nil
+	}
+	const day = 24 * 3600 * 1000
+	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: fmt.Sprintf(
+		"the message is delayed by %d ms (%d days), and the broker's maxDeliveryDelay is %d ms (%d days): %s is a number of milliseconds from now, and %s from 1970",
+		delay, delay/day, most, most/day, deliveryDelay, deliveryTime)}
 }
 
 // asRefusal returns err if it is an AMQP error, and otherwise wraps its text in amqp:decode-error.

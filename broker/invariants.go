@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
@@ -47,6 +48,7 @@ type audit struct {
 
 	users        map[string]userUsage
 	templates    map[string]int
+	ownerEntries int64
 	openTxns     int
 	transactions map[*node]int32
 	uncommitted  map[*node]map[string]int64
@@ -219,6 +221,12 @@ func (a *audit) checkNode(name string, n *node) {
 	a.require(n.parked.size == parked, "the queue %q counts %d parked bytes and has %d", name, n.parked.size, parked)
 	if d := n.onDemand; d != nil {
 		a.addUsage(d.user, d.charged, 1)
+		a.users[d.user] = a.users[d.user].plus(userUsage{disk: d.disk})
+		if d.entry != 0 {
+			a.ownerEntries++
+			_, stored := a.k.records[ownersName].q.Get(d.entry)
+			a.require(stored || a.k.storeErr != nil, "the owner of the queue %q is not in the record", name)
+		}
 		if d.template != nil {
 			a.templates[d.template.Prefix]++
 		}
@@ -233,6 +241,10 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(links == a.links[n], "the queue %q has %d links, of which %d are attached", name, links, a.links[n])
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
+	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && n.role == queue.Live {
+		a.require(d.disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.disk, n.q.Stored())
+	}
+	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
 	a.require(n.firstReturning == 0 || len(n.pendingReturns) > 0, "the queue %q holds messages back although none is being requeued", name)
 	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading
@@ -287,14 +299,19 @@ func (a *audit) checkTotals() {
 	q := &a.k.quotas
 	a.require(a.k.committingTxns == 0, "the store batch is held back without a commit in progress")
 	var total userUsage
+	tenants := map[string]*userUsage{}
 	for user, u := range a.users {
-		total.memory += u.memory
-		total.queues += u.queues
+		total = total.plus(u)
+		addTo(tenants, queuelink.TenantOf(user), u)
 		a.require(user == "" || q.usageOf(user) == u, "the user %q is charged %+v and has %+v", user, q.usageOf(user), u)
 	}
 	for user, u := range q.users {
 		_, found := a.users[user]
 		a.require(found, "the user %q is charged %+v and has nothing", user, *u)
+	}
+	a.require(maps.EqualFunc(q.tenants, tenants, func(x, y *userUsage) bool { return *x == *y }), "the tenants' usage is not the sum of their users'")
+	if n := a.k.records[ownersName]; n != nil && a.k.storeErr == nil {
+		a.require(n.q.Stats().Count == a.ownerEntries, "the record has %d owners for %d queues", n.q.Stats().Count, a.ownerEntries)
 	}
 	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
 	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)

@@ -74,14 +74,26 @@ func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 }
 
 // Create creates one queue. If the store fails or does not answer, the queue is deleted again, unless clients have already used it.
-func (b *Broker) Create(d queue.Definition) error {
+func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
+
+// CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the operator. A tenant's queue counts
+// against its quotas. At a limit, the error is an *amqp.Error with the condition amqp:resource-limit-exceeded.
+func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	var n *node
 	err := b.execute(func(k *core) error {
 		var e *amqp.Error
-		if n, e = k.declare(&d); e != nil {
-			return errors.New(e.Description)
+		if space == "" {
+			n, e = k.declare(&d)
+		} else {
+			n, e = k.createOnDemand(&d, nil, &account{user: tenantUser(space)})
 		}
-		return nil
+		switch {
+		case e == nil:
+			return nil
+		case e.Condition == amqp.ErrCondResourceLimitExceeded:
+			return e
+		}
+		return errors.New(e.Description)
 	})
 	if err == nil || n == nil {
 		return err
@@ -126,7 +138,11 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 // Update changes the definition of a queue, or of a topic and its subscriptions. The queue keeps its messages, except that a ring
 // queue drops the oldest to fit lower limits. Its durability cannot change. If the store fails or does not answer, the previous
 // definition is restored, unless messages were dropped.
-func (b *Broker) Update(d queue.Definition) error {
+func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
+
+// UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the operator. The operator's update takes
+// a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant.
+func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 	var revert func(*core) bool
 	dropped := false
 	err := b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
@@ -145,7 +161,11 @@ func (b *Broker) Update(d queue.Definition) error {
 		if revert == nil {
 			revert = n.definitionRestorer()
 		}
-		n.stopMetering(k)
+		if space == "" {
+			n.stopMetering(k)
+		} else {
+			n.keepInTenant(k, space)
+		}
 		before := n.depth()
 		done, err = n.redefine(k, d)
 		dropped = dropped || n.depth() < before
@@ -175,7 +195,8 @@ func (n *node) definitionRestorer() func(*core) bool {
 			done, err = n.redefine(k, was)
 		}
 		if metered != nil && !n.q.Gone() {
-			n.startMetering(k, metered.user, metered.template)
+			n.stopMetering(k)
+			n.meter(k, metered)
 		}
 		return err == nil
 	}

@@ -17,7 +17,8 @@ type QueueInfo struct {
 	Replica   ReplicaState
 	// Undeliverable is how many messages were lost because their dead-letter or expiry queue was full or did not exist.
 	Undeliverable uint64
-	StoppedSince  int64 // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
+	ChargedTo     string // the user whose quotas it counts against; "" = none
+	StoppedSince  int64  // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
 }
 
 // DeadLettered returns how many messages were rejected or reached the limit of delivery attempts.
@@ -89,6 +90,9 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.undeliverable}
 	i.Replica = k.replicaState(n.q)
+	if n.onDemand != nil {
+		i.ChargedTo = n.onDemand.user
+	}
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped {

@@ -75,7 +75,11 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		if m.Expires == 0 && m.Lacks&queue.ExpiryFields == 0 && target.q.Definition.SetsTTL() {
 			rewritePayload(m, nil) // an expiry time that no longer applies would be delivered with the new TTL
 		}
-		if e := n.moveMessage(k, target, seq, m, queue.Moved); e != nil {
+		e := n.admitMove(k, target, m)
+		if e == nil {
+			e = n.moveMessage(k, target, seq, m, queue.Moved)
+		}
+		if e != nil {
 			return false, errors.New(e.Description)
 		}
 		return true, nil

@@ -161,8 +161,11 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if err == nil {
-		n.markDeadLetter(k, m, c)
+		n.prepareDeadLetter(k, target, m, c)
 		k.work += int(m.Size >> 14) // for copying the payload
+		err = n.admitDeadLetter(k, target, m)
+	}
+	if err == nil {
 		err = n.moveMessage(k, target, seq, m, c.reason)
 	}
 	if err != nil {

@@ -6,14 +6,19 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
-// onDemand is the accounting of a queue that a client has created, as a dynamic node or through a template. The queue and
-// the messages that it keeps in memory are charged to the user who created it.
+// onDemand is the accounting of a queue that a client has created, as a dynamic node, as a subscription, through a template, or
+// as a tenant through management. The queue and its messages are charged to the user who created it.
 type onDemand struct {
 	account
 	template *Template // the template whose limit it counts against; nil for a dynamic queue, or if the template was deleted
-	dynamic  bool
+	dynamic  bool      // no template has created it
+
+	creatorUnknown bool      // it is charged to a pseudo-user for its template or topic; see adopt
+	disk           int64     // bytes charged
+	entry          queue.Seq // in the record of owners; 0 = none
 }
 
 // queueOverhead is the memory that an empty queue takes besides its name, in bytes.
@@ -27,27 +32,28 @@ func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name
 // messages would be lost.
 func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account) (*node, *amqp.Error) {
 	k.classifyQueues()
-	var user string
-	if creator == nil {
-		user = t.quotaUser()
-	} else {
-		user = creator.user
-		if e := k.admitQueue(d.Name, t, user); e != nil {
+	if creator != nil {
+		if e := k.admitQueue(d.Name, t, creator.user); e != nil {
 			return nil, e
 		}
 	}
 	n, e := k.declare(d)
-	if e == nil {
-		n.startMetering(k, user, t)
+	switch {
+	case e != nil:
+	case creator == nil:
+		n.meterForTemplate(k, t)
+	default:
+		n.startMetering(k, creator.user, t)
 	}
 	return n, e
 }
 
-// admitQueue returns the refusal if one more queue would exceed a limit of the user, the template or the broker, or the memory
-// limit; otherwise nil. Refusals are counted and logged. t may be nil.
+// admitQueue returns the refusal if one more queue would exceed a limit of the user, the tenant, the template or the broker, or the
+// memory limit; otherwise nil. Refusals are counted and logged. t may be nil.
 func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	q := &k.quotas
 	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
+	tenant, shared := q.tenantOf(user)
 	switch {
 	case q.UserQueues > 0 && q.usageOf(user).queues >= q.UserQueues:
 		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
@@ -59,20 +65,32 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, setting)
 	case q.Queues > 0 && q.usage.Queues >= q.Queues:
 		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
+	case tenant != "" && q.tenantQueues() > 0 && shared.queues >= q.tenantQueues():
+		return k.refuseAtLimit(user, refused, name, "the tenant", q.tenantQueues(), "maxQueuesPerTenant")
 	}
 	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))
 }
 
-// quotaUser returns the pseudo-user that is charged for the template's queues whose creator is unknown.
-func (t *Template) quotaUser() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
+// meterForTemplate is startMetering for a queue of t whose creator is unknown.
+func (n *node) meterForTemplate(k *core, t *Template) {
+	n.meter(k, &onDemand{account: account{user: fmt.Sprintf("the queues of template %q", t.Prefix)}, template: t, creatorUnknown: true})
+}
 
 // startMetering makes n an on-demand queue: it counts the queue against the user and the template, and charges its memory to the
-// user. t is nil for a dynamic queue or a subscription.
+// user. t is nil unless a template has created the queue.
 func (n *node) startMetering(k *core, user string, t *Template) {
-	n.onDemand = &onDemand{account: account{user: user}, template: t, dynamic: t == nil}
-	k.quotas.add(user, 0, 1)
-	if t != nil {
-		k.quotas.templates[t.Prefix]++
+	n.meter(k, &onDemand{account: account{user: user}, template: t, dynamic: t == nil})
+}
+
+// meter is startMetering for an accounting that has no charges. It stores the owner, unless d has an entry.
+func (n *node) meter(k *core, d *onDemand) {
+	n.onDemand = d
+	k.quotas.add(d.user, 0, 1)
+	if d.template != nil {
+		k.quotas.templates[d.template.Prefix]++
+	}
+	if d.entry == 0 {
+		n.storeOwner(k)
 	}
 	n.updateCharge(k)
 }
@@ -86,13 +104,15 @@ func (n *node) stopMetering(k *core) {
 	}
 	n.onDemand = nil
 	d.close(k)
-	k.quotas.add(d.user, 0, -1)
+	k.quotas.addUsage(d.user, userUsage{disk: -d.disk, queues: -1})
+	k.forgetOwner(d.entry)
+	d.disk, d.entry = 0, 0
 	if d.template != nil {
 		k.quotas.templates[d.template.Prefix]--
 	}
 }
 
-// updateCharge brings the memory charge of an on-demand queue up to date.
+// updateCharge brings the memory and disk charges of an on-demand queue up to date.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
 		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident()
@@ -100,11 +120,15 @@ func (n *node) updateCharge(k *core) {
 			size += int64(s.selector.Size())
 		}
 		d.charge(k, size-d.charged)
+		if stored := n.q.Stored(); stored != d.disk && k.store != nil {
+			k.quotas.addUsage(d.user, userUsage{disk: stored - d.disk})
+			d.disk = stored
+		}
 	}
 }
 
-// admitMessage updates the memory charge of an on-demand queue, and returns the refusal if there is no memory for m. It returns nil
-// if m fits, and for any other queue.
+// admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns
+// nil if m fits, and for any other queue.
 func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.onDemand == nil {
 		return nil
@@ -113,12 +137,22 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if e := k.checkMemoryWith(queueHeadroom, &n.onDemand.account, n.q.Footprint(m)); e != nil {
 		return errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
 	}
-	return nil
+	return n.errDiskQuota(k, n.q.StoredFootprint(m))
 }
 
-// classifyQueues counts the queues of each template again after the templates have changed. A store does not record who
-// created a queue, so a recovered or promoted queue that a template covers is charged to that template, unless it has a
-// waypoint or an operator has defined it since.
+// hasSpareMemory reports whether the queue is declared, or can have size more bytes within half of what its user can have.
+func (n *node) hasSpareMemory(k *core, size int64) bool {
+	d := n.onDemand
+	if d == nil {
+		return true
+	}
+	n.updateCharge(k)
+	return k.quotas.exceeded(noHeadroom, &d.account, size, k.quotas.usable(d.user)/2) == withinLimits
+}
+
+// classifyQueues counts the queues of each template again after the templates have changed. A recovered or promoted queue without
+// a stored owner is charged to the template that covers it, unless it has a waypoint or an operator has defined it since. Such a
+// subscription is charged to its topic, within its tenant's quotas.
 func (k *core) classifyQueues() {
 	q := &k.quotas
 	if !q.stale {
@@ -128,10 +162,11 @@ func (k *core) classifyQueues() {
 	clear(q.templates)
 	for name, n := range k.nodes {
 		d := n.onDemand
-		candidate := n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint && !n.isAnchor
+		candidate := d == nil && n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint && !n.isAnchor
 		if candidate && n.subscription != nil {
 			n.unclassified = false
-			n.startMetering(k, fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), nil)
+			user := queuelink.InTenant(fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), n.q.Definition.Subscription.Tenant)
+			n.meter(k, &onDemand{account: account{user: user}, dynamic: true, creatorUnknown: true})
 			continue
 		}
 		if !candidate && (d == nil || d.dynamic) {
@@ -144,7 +179,7 @@ func (k *core) classifyQueues() {
 				q.templates[t.Prefix]++
 			}
 		} else if covered {
-			n.startMetering(k, t.quotaUser(), t)
+			n.meterForTemplate(k, t)
 		}
 	}
 }

@@ -98,6 +98,9 @@ func (k *core) findOrCreate(wanted address.Name, creator *account) (*node, *amqp
 	case n.topic != nil && creator == nil:
 		return nil, errIsTopic(name)
 	default:
+		if creator != nil {
+			n.adopt(k, creator.user)
+		}
 		return n, nil
 	}
 	t, ok := k.templates.Match(name)

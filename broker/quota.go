@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // Limits bound the memory and queues that clients can use. Declared queues are bounded by their own definitions instead.
@@ -17,8 +18,15 @@ type Limits struct {
 	// UserMemory is how much of Memory one user may have; 0 = half.
 	UserMemory int64
 	// Queues and UserQueues bound the number of on-demand queues, for all users and for one; 0 = no limit. An on-demand
-	// queue is a dynamic one, or one that a template has created.
+	// queue is a dynamic one, a subscription, or one that a template or a tenant has created.
 	Queues, UserQueues int
+	// TenantMemory and TenantQueues are UserMemory and UserQueues for all the users of a tenant; 0 = a share of Memory or Queues.
+	TenantMemory int64
+	TenantQueues int
+	// UserDisk and TenantDisk bound, in bytes, the stored messages in the on-demand queues of a user and of a tenant; 0 = no limit.
+	UserDisk, TenantDisk int64
+	// DeliveryDelay is how long a sender may delay a message, in milliseconds; 0 = no limit.
+	DeliveryDelay int64
 	// Dynamic replaces [Options.Dynamic], except for its Name.
 	Dynamic queue.Definition
 }
@@ -56,14 +64,22 @@ type quotas struct {
 	Limits
 	usage     Usage                 // the sums over all accounts, parked messages and on-demand queues
 	users     map[string]*userUsage // the same sums by user; only users with some usage
+	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[string]int        // number of queues, by prefix
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
+
+	nextAnnotationLog int64 // the same for dropped annotations
+	severalTenants    bool  // two tenants have had some usage at the same time
 }
 
 type userUsage struct {
-	memory int64
-	queues int
+	memory, disk int64
+	queues       int
+}
+
+func (u userUsage) plus(v userUsage) userUsage {
+	return userUsage{u.memory + v.memory, u.disk + v.disk, u.queues + v.queues}
 }
 
 // updateMemoryLimit recomputes the limit from the setting or the default. A small limit also shrinks the cache of stored messages.
@@ -114,19 +130,29 @@ func (a *account) assignUser(k *core, user string) {
 }
 
 func (q *quotas) add(user string, memory int64, queues int) {
-	q.usage.Memory += memory
-	q.usage.Queues += queues
-	if user == "" {
+	q.addUsage(user, userUsage{memory: memory, queues: queues})
+}
+
+// addUsage adds to the usage of the broker, the user and its tenant.
+func (q *quotas) addUsage(user string, more userUsage) {
+	q.usage.Memory += more.memory
+	q.usage.Queues += more.queues
+	addTo(q.users, user, more)
+	addTo(q.tenants, queuelink.TenantOf(user), more)
+	q.severalTenants = q.severalTenants || len(q.tenants) > 1
+}
+
+func addTo(sums map[string]*userUsage, name string, more userUsage) {
+	if name == "" {
 		return
 	}
-	u := q.users[user]
+	u := sums[name]
 	if u == nil {
 		u = &userUsage{}
-		q.users[user] = u
+		sums[name] = u
 	}
-	u.memory, u.queues = u.memory+memory, u.queues+queues
-	if *u == (userUsage{}) {
-		delete(q.users, user)
+	if *u = u.plus(more); *u == (userUsage{}) {
+		delete(sums, name)
 	}
 }
 
@@ -153,13 +179,17 @@ func (k *core) checkMemory(a *account, n int64) *amqp.Error {
 }
 
 // checkMemoryWith is checkMemory for an account that has the given headroom while it is small. Each step of headroom adds 1/8 to
-// the user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
+// the quotas of the user and its tenant, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that
+// use little, unless their tenant uses much.
 func (k *core) checkMemoryWith(h headroom, a *account, n int64) *amqp.Error {
 	q := &k.quotas
 	switch limit := q.usage.MemoryLimit; q.exceeded(h, a, n, 0) {
 	case userQuota:
 		return k.refuseAtLimit(a.user, "the user's quota of broker memory is used up (maxMemoryPerUser: %d bytes); "+
 			"end transactions, close links, consume from dynamic and template queues, or send smaller messages", cmp.Or(q.UserMemory, limit/2))
+	case tenantQuota:
+		return k.refuseAtLimit(a.user, "the tenant's quota of broker memory is used up (maxMemoryPerTenant: %d bytes); "+
+			"end transactions, close links, consume from the tenant's queues, or send smaller messages", q.tenantMemory())
 	case brokerLimit:
 		return k.refuseAtLimit(a.user, "the broker has no memory left for this request (maxMemory: %d bytes); try again later", limit)
 	}
@@ -172,10 +202,11 @@ type memoryLimit uint8
 const (
 	withinLimits memoryLimit = iota
 	userQuota
+	tenantQuota
 	brokerLimit
 )
 
-// exceeded decides checkMemoryWith, with both limits lowered by reserve bytes. It counts no refusal.
+// exceeded decides checkMemoryWith, with the limits lowered by reserve bytes. It counts no refusal.
 func (q *quotas) exceeded(h headroom, a *account, n, reserve int64) memoryLimit {
 	limit, used := q.usage.MemoryLimit, max(q.usageOf(a.user).memory, a.charged)+n
 	if a.charged+n > limit/32 {
@@ -184,8 +215,12 @@ func (q *quotas) exceeded(h headroom, a *account, n, reserve int64) memoryLimit 
 	if quota := cmp.Or(q.UserMemory, limit/2); a.user != "" && used+reserve-quota/8*int64(h) > quota {
 		return userQuota
 	}
+	tenant, shared := q.tenantOf(a.user)
+	if quota := q.tenantMemory(); tenant != "" && max(shared.memory+n, used)+reserve-quota/8*int64(h) > quota {
+		return tenantQuota
+	}
 	sixteenths := 12 + int64(h)
-	if used <= limit/32 {
+	if used <= limit/32 && shared.memory+n <= limit/8 {
 		sixteenths += 2
 	}
 	if q.usage.Memory+n+reserve > limit/16*sixteenths {
@@ -210,11 +245,14 @@ func (k *core) refuseAtLimit(user, format string, args ...any) *amqp.Error {
 const linkOverhead = 1024
 
 // chargeLink charges the memory of a new link to record, or returns why the link is refused. For a direct client or a waypoint it
-// charges only the selector in f, which may be nil. chargeLinks covers the rest for a direct client.
+// charges only its default outcome and the selector in f, which may be nil. chargeLinks covers the rest for a direct client.
 func (c *conn) chargeLink(k *core, record *account, a *amqp.Attach, f *filter) *amqp.Error {
 	size := 0
 	if c.uplink && !c.isWaypoint(a) {
 		size = linkOverhead + len(a.Name)
+	}
+	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && len(s.DefaultOutcome) > linkOverhead/8 {
+		size += len(s.DefaultOutcome)
 	}
 	if f != nil {
 		size += f.selector.Size()

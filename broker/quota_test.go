@@ -294,3 +294,23 @@ func TestLongMessageIsHeldOnce(t *testing.T) {
 		t.Errorf("the messages have changed; error %v", err)
 	}
 }
+
+func TestEndedSenderWithManyGapsIsCharged(t *testing.T) {
+	name := queuelink.TemporaryName("x", false, queuelink.NewHost("R", "b1"))
+	for _, step := range []uint64{1, 2} {
+		b, r := startWithLimits(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: name})
+		binding := queuelink.Binding{LinkID: queuelink.LinkID{Binding: "b", Serial: 1}, Generation: 1, Router: "R", Process: 1}
+		r.send(&amqp.Attach{Name: "s", Source: &amqp.Source{}, Target: &amqp.Target{Address: brokerLinkTo(name)},
+			InitialDeliveryCount: amqp.Some[uint32](0), Properties: binding.AddTo(queuelink.UserProperties("u")),
+			DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Resume})})
+		want[*amqp.Attach](r.peer)
+		for i := range uint64(100) {
+			r.wantAccepted(r.post(amqp.Transfer{DeliveryTag: queuelink.AppendNumber(nil, 1+i*step, false)}, message("m")))
+		}
+		mustSucceed(t, b.Delete(name, false, false))
+		want[*amqp.Detach](r.peer)
+		if charged := b.Usage().Memory; (charged > 1600) != (step == 2) {
+			t.Errorf("with numbers %d apart, %d bytes are charged", step, charged)
+		}
+	}
+}

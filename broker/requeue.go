@@ -37,15 +37,9 @@ func (d *delivery) abandon(k *core) {
 }
 
 // requeue returns a message that was released or modified to its queue, with the changes in m. A message that has reached its
-// delivery limit is discarded instead. The result is the batch that does so.
-func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
+// delivery limit is discarded instead. The result is the batch that does so. annotations come from addAnnotations.
+func (d *delivery) requeue(k *core, m *amqp.Modified, annotations []byte) *batch {
 	n := d.l.n
-	var annotations []byte
-	if added := dropKeys(m.MessageAnnotations, isBrokerAnnotation); added != nil {
-		if old, ok := n.q.Get(d.seq); ok {
-			annotations = mergeAnnotations(old.Annotations, added) // merge with the payload's annotations later: it may be only on disk
-		}
-	}
 	b := k.memoryBatch // a message that has not changed does not wait for the store
 	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
 		b = k.batchFor(n, d.durable)

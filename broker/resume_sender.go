@@ -62,7 +62,7 @@ func (r *senderRecord) linkEnded(k *core) {
 		r.forget(k)
 		return
 	}
-	if n := l.n; n != nil && n.isVolatile() && l.end == endedHere {
+	if n := l.n; n != nil && n.isVolatile() && l.end == endedHere && r.enqueued.Size() <= senderRecordSize {
 		r.keepIn(k, &k.endedSenders)
 		if len(k.endedSenders) > maxEndedSenders {
 			k.endedSenders.forgetOldest(k)
@@ -74,7 +74,7 @@ func (r *senderRecord) linkEnded(k *core) {
 }
 
 // maxEndedSenders bounds the records of links that have ended with their temporary nodes. That happens for every reply, so no user is
-// charged for them.
+// charged for them, unless their numbers have many gaps.
 const maxEndedSenders = 4096
 
 // retain keeps the record of a lost link.

@@ -158,7 +158,7 @@ func (n *node) serviceSubscription(k *core) {
 		return
 	}
 	t := s.topic.node
-	if s.short = n.isShortOfMemory(k, 0); s.short {
+	if s.short = n.isShortOfMemory(k, 0, 0); s.short {
 		n.logShortage(k)
 	}
 	if t != nil && t.awaitedSubscription() == n {

@@ -111,7 +111,7 @@ var errSelectorShare = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	"the selectors of this user's subscriptions to the topic exceeded their limit of %d steps on one message: simplify them, or delete some",
 	userSelectorSteps)}
 
-// unknownPayer stands for the creator of a recovered or replicated subscription, which is not stored.
+// unknownPayer stands for the creator of a subscription that has no stored owner.
 func unknownPayer(s *queue.Subscription) string { return s.Tenant + "\x00" + cmp.Or(s.Client, s.Name) }
 
 // recordMisses counts a published message as refused by the subscriptions that have missed it, and has their consumers notified. The log

@@ -4,18 +4,22 @@ import (
 	"cmp"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
-// A subscription stops the publishers of a topic that may not drop messages before it reaches a memory limit, as it does before it
+// A subscription stops the publishers of a topic that may not drop messages before it reaches a memory limit or a disk quota, as it does before it
 // reaches maxSize. The reserve is for the messages in flight, which are parked: their copies would take a multiple.
 const (
 	stopReserve   = 20 // percent of the memory that one user can have
 	resumeReserve = 30
 )
 
-// usable returns how many bytes one user can have.
-func (q *quotas) usable() int64 {
+// usable returns how many bytes a user can have.
+func (q *quotas) usable(user string) int64 {
 	limit := q.usage.MemoryLimit
+	if queuelink.TenantOf(user) != "" {
+		return min(cmp.Or(q.UserMemory, limit/2), limit/4*3, q.tenantMemory())
+	}
 	return min(cmp.Or(q.UserMemory, limit/2), limit/4*3)
 }
 
@@ -31,9 +35,9 @@ func (n *node) pausesForMemory() bool {
 	return s != nil && s.topic.node != nil && (s.short || s.topic.node.awaitedSubscription() == n)
 }
 
-// isShortOfMemory reports whether the subscription n would reach into the reserve with more bytes. An empty one never does, so consuming
-// always helps.
-func (n *node) isShortOfMemory(k *core, more int64) bool {
+// isShortOfMemory reports whether the subscription n would reach into the reserve with more bytes in memory and moreStored on disk. An empty
+// one never does, so consuming always helps.
+func (n *node) isShortOfMemory(k *core, more, moreStored int64) bool {
 	if !n.mayPauseForMemory() || n.q.Resident() == 0 {
 		return false
 	}
@@ -41,7 +45,11 @@ func (n *node) isShortOfMemory(k *core, more int64) bool {
 	if n.subscription.short {
 		reserve = resumeReserve
 	}
-	return k.quotas.exceeded(queueHeadroom, &n.onDemand.account, more, k.quotas.usable()/100*reserve) != withinLimits && !n.isEmpty()
+	q, d := &k.quotas, n.onDemand
+	if _, short := q.exceededDisk(d.user, moreStored, reserve); short && d.disk > 0 {
+		return !n.isEmpty()
+	}
+	return q.exceeded(queueHeadroom, &d.account, more, q.usable(d.user)/100*reserve) != withinLimits && !n.isEmpty()
 }
 
 func (n *node) isEmpty() bool { return n.q.Stats().Count == 0 }
@@ -57,12 +65,28 @@ func (n *node) mayGetMemory(k *core, in *incomingMessage, takers []*node) bool {
 			backlog = backlog || !s.isEmpty()
 		}
 	}
-	usable := k.quotas.usable()
+	usable := k.quotas.usable(user)
+	if d, exceeded := n.lacksDisk(k, in); exceeded && !backlog { // parked messages take no disk space
+		return n.q.StoredFootprint(&in.m) <= d.limit/100*stopReserve
+	}
 	if backlog {
 		return copies <= usable
 	}
-	atQuota := k.quotas.exceeded(queueHeadroom, &n.onDemand.account, n.q.Footprint(&in.m), 0) == userQuota
-	return atQuota && user != in.l.ownAccount.user && copies <= usable/100*stopReserve
+	switch publisher := in.l.ownAccount.user; k.quotas.exceeded(queueHeadroom, &n.onDemand.account, n.q.Footprint(&in.m), 0) {
+	case userQuota:
+		return user != publisher && copies <= usable/100*stopReserve
+	case tenantQuota:
+		return queuelink.TenantOf(user) != queuelink.TenantOf(publisher) && copies <= usable/100*stopReserve
+	}
+	return false
+}
+
+// lacksDisk returns the disk quota that the copy of a message for the subscription n would exceed.
+func (n *node) lacksDisk(k *core, in *incomingMessage) (_ diskQuota, exceeded bool) {
+	if k.store == nil || !n.stores(&in.m) {
+		return diskQuota{}, false
+	}
+	return k.quotas.exceededDisk(n.onDemand.user, n.q.StoredFootprint(&in.m), 0)
 }
 
 // lacksMemory reports whether a message must wait for the subscription n. It updates the subscription's charge.
@@ -72,14 +96,20 @@ func (n *node) lacksMemory(k *core, in *incomingMessage) bool {
 	}
 	n.updateCharge(k)
 	size := n.q.Footprint(&in.m)
-	return n.isShortOfMemory(k, size) || k.quotas.exceeded(queueHeadroom, &n.onDemand.account, size, 0) != withinLimits
+	_, exceeded := n.lacksDisk(k, in)
+	return exceeded || n.isShortOfMemory(k, size, n.q.StoredFootprint(&in.m)) ||
+		k.quotas.exceeded(queueHeadroom, &n.onDemand.account, size, 0) != withinLimits
 }
 
-// logShortage names a subscription that has paused its topic for lack of memory, once a minute for each topic.
+// logShortage names a subscription that has paused its topic for lack of memory or disk quota, once a minute for each topic.
 func (n *node) logShortage(k *core) {
 	if t := n.subscription.topic; k.elapsed >= t.nextShortageLog {
 		t.nextShortageLog = k.elapsed + 60_000
-		k.opts.Logf("the publishers of %q are paused: the subscription %q of %s is near a memory limit (maxMemoryPerUser or maxMemory); "+
-			"consume from it, delete it, or raise the limit", t.name, n.q.Definition.Name, cmp.Or(n.onDemand.user, "a client"))
+		limit := "a memory limit (maxMemoryPerUser, maxMemoryPerTenant or maxMemory)"
+		if _, short := k.quotas.exceededDisk(n.onDemand.user, 0, 2*stopReserve); short {
+			limit = "a disk quota (maxDiskPerUser or maxDiskPerTenant) or " + limit
+		}
+		k.opts.Logf("the publishers of %q are paused: the subscription %q of %s is near %s; consume from it, delete it, or raise the limit",
+			t.name, n.q.Definition.Name, cmp.Or(n.onDemand.user, "a client"), limit)
 	}
 }

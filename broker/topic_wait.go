@@ -103,5 +103,5 @@ func (n *node) hasEarlierMessages() bool {
 func (n *node) roomToWait(k *core) int64 {
 	p := &n.parked
 	count := int64(len(p.messages))
-	return k.quotas.usable()/16/(p.size/count) - count
+	return k.quotas.usable(p.messages[0].l.ownAccount.user)/16/(p.size/count) - count
 }

@@ -94,6 +94,9 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own boo
 	if err := parseMessage(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
+	if e := k.errDelay(&m); e != nil {
+		return e
+	}
 	m.Format = from.format
 	if e := n.prepareMessage(k, &m); e != nil {
 		return e
@@ -152,7 +155,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	_, ofRouter := queuelink.ClientOf(name)
 	last := amqp.Serial(p.Last.Or(p.First))
 	state := p.State.Clone()
-	var t *txn
+	var t, paid *txn // paid is charged for state, which all the deliveries share
 	found := 0
 	for next, more := amqp.Serial(p.First), true; more; {
 		k.work++
@@ -171,7 +174,8 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 		expected := (ofRouter && s.c.uplink) || d.rolledBack || d.txn != nil // even if the transaction is unknown
 		switch {
-		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}):
+		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}, t == paid):
+			paid = t
 		case t == nil && !expected: // only a detach can tell the peer (part 4 §4.4.4.2)
 			d.l.detachWithError(k, unknownTxn(name))
 			return
@@ -196,18 +200,27 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 
 // addAck records the outcome of one delivery, in place of any earlier one, and counts the work. A nil outcome means the link's default.
 // A settled delivery is also removed from the session's unsettled deliveries. If there is no memory for the outcome, it fails the
-// transaction and reports false.
-func (t *txn) addAck(k *core, a txnAck) bool {
+// transaction and reports false. shared means that the transaction is already charged for a.state.
+func (t *txn) addAck(k *core, a txnAck, shared bool) bool {
 	if a.txn != t || queuelink.IsWork(t.acks[a.at].state, a.state) {
 		t.work++
 	}
+	var size int64
 	if a.txn != t {
+		size = txnOverhead
+	}
+	if !shared && len(a.state) > txnOverhead/4 {
+		size += int64(len(a.state))
+	}
+	if size > 0 {
 		t.payer.assignUser(k, a.l.linkAccount.user)
-		if e := k.checkMemory(t.payer, txnOverhead); e != nil {
+		if e := k.checkMemory(t.payer, size); e != nil {
 			t.fail(k, e)
 			return false
 		}
-		t.charge(k, txnOverhead)
+		t.charge(k, size)
+	}
+	if a.txn != t {
 		a.leaveTxn(a.at)
 	}
 	t.useQueue(a.l.n, a.durable)

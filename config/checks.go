@@ -41,6 +41,7 @@ var minimums = map[string]map[string]int64{
 	"broker": {
 		"defaultQueueLimit": 0, "defaultFlowStopThreshold": 0, "defaultFlowResumeThreshold": 0,
 		"maxMemory": 0, "maxMemoryPerUser": 0, "maxQueues": 0, "maxQueuesPerUser": 0,
+		"maxMemoryPerTenant": 0, "maxQueuesPerTenant": 0, "maxDiskPerUser": 0, "maxDiskPerTenant": 0, "maxDeliveryDelay": 0,
 	},
 	"brokerCluster":     {"size": 1, "electionTimeout": 50, "watchdogInterval": 1},
 	"queue":             queueMinimums,

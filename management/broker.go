@@ -59,7 +59,7 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 		return // the broker is still being created
 	}
 	i := b.Info()
-	addUsage(attrs, b.Usage())
+	addUsage(attrs, b)
 	attrs["state"], attrs["lastError"] = "running", nil
 	if away := b.Where(); away != nil {
 		attrs["state"], attrs["lastError"] = "following", away.Error()

@@ -33,12 +33,20 @@ func (a *Agent) setLimits(section *config.Entity) {
 	a.server.Broker(section.Str("name")).SetLimits(broker.Limits{
 		Memory: section.Int("maxMemory"), UserMemory: section.Int("maxMemoryPerUser"),
 		Queues: int(section.Int("maxQueues")), UserQueues: int(section.Int("maxQueuesPerUser")),
-		Dynamic: config.DynamicDefinition(section),
+		TenantMemory: section.Int("maxMemoryPerTenant"), TenantQueues: int(section.Int("maxQueuesPerTenant")),
+		UserDisk: section.Int("maxDiskPerUser"), TenantDisk: section.Int("maxDiskPerTenant"),
+		DeliveryDelay: section.Int("maxDeliveryDelay"), Dynamic: config.DynamicDefinition(section),
 	})
 }
 
 // addUsage adds a broker's use of its limits to its attributes.
-func addUsage(attrs map[string]any, u broker.Usage) {
+func addUsage(attrs map[string]any, b *broker.Broker) {
+	quotas := map[string]any{}
+	for _, q := range b.QuotaUsage() {
+		quotas[q.Name] = map[string]any{"memory": q.Memory, "disk": q.Disk, "queues": int64(q.Queues)}
+	}
+	attrs["quotaUsage"] = quotas
+	u := b.Usage()
 	attrs["memoryLimit"], attrs["memoryUsed"] = u.MemoryLimit, u.Memory
 	attrs["onDemandQueueCount"], attrs["limitRefusals"] = int64(u.Queues), int64(u.Refusals)
 }

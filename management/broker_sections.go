@@ -360,7 +360,7 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	}
 	info, ok := b.Queue(d.Name)
 	if !ok {
-		return "", a.declareQueue(e)
+		return "", a.declareQueue(e, "")
 	}
 	q := &queueRow{broker: name, QueueInfo: info}
 	if q.Definition.Topic.Enabled != d.Topic.Enabled {
@@ -372,7 +372,7 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 		e = withDurable(e, is)
 	}
 	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
-	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config)
+	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, "")
 }
 
 // withDurable returns a copy of a section with that value of durable.

@@ -2,6 +2,7 @@ package management
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"strings"
 	"time"
@@ -90,6 +91,8 @@ var queueColumns = columns[queueRow]{
 	"deadLettered":       func(q *queueRow) any { return q.Dequeued[queue.DeadLettered] },
 	"undeliverable":      func(q *queueRow) any { return q.Undeliverable },
 	"duplicates":         func(q *queueRow) any { return q.Duplicates },
+	"annotationsDropped": func(q *queueRow) any { return q.AnnotationsDropped },
+	"chargedTo":          func(q *queueRow) any { return orNull(q.ChargedTo) },
 }
 
 func sum(list []uint64) (n uint64) {
@@ -214,7 +217,7 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
-	if err := a.declareQueue(e); err != nil {
+	if err := a.declareQueue(e, tenantSpace(req)); err != nil {
 		return nil, err
 	}
 	if e.Bool("durable") && !a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
@@ -271,8 +274,8 @@ func (a *Agent) checkDiscardLoops(e *config.Entity) error {
 }
 
 // declareQueue creates the queue that an entity describes, with its waypoint, and the default broker if the router has none. If the
-// waypoint cannot be added, it deletes the queue again.
-func (a *Agent) declareQueue(e *config.Entity) error {
+// waypoint cannot be added, it deletes the queue again. space is that of the tenant who is charged for it, or "".
+func (a *Agent) declareQueue(e *config.Entity, space string) error {
 	owner, err := a.assignBroker(e)
 	if err != nil {
 		return err
@@ -288,7 +291,11 @@ func (a *Agent) declareQueue(e *config.Entity) error {
 	if err := b.CheckSettings(d); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	if err := b.Create(*d); err != nil {
+	if err := b.CreateFor(space, *d); err != nil {
+		var limit *amqp.Error
+		if errors.As(err, &limit) && limit.Condition == amqp.ErrCondResourceLimitExceeded {
+			return &Error{StatusForbidden, limit.Description}
+		}
 		a.followBroker(e.Str("broker"), d.Name)
 		return internalError("%s", oneLine(err))
 	}
@@ -335,15 +342,15 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
 		return nil, err
 	}
-	if err := a.changeQueue(b, q, e, owner); err != nil {
+	if err := a.changeQueue(b, q, e, owner, tenantSpace(req)); err != nil {
 		return nil, err
 	}
 	return readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
 }
 
 // changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the
-// broker's section. After an error, the waypoint is as before.
-func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity) error {
+// broker's section, and space is as for declareQueue. After an error, the waypoint is as before.
+func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity, space string) error {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
 		return badRequest("%s", oneLine(err))
@@ -358,7 +365,7 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 			return err
 		}
 	}
-	if err := b.Update(*d); err != nil {
+	if err := b.UpdateFor(space, *d); err != nil {
 		a.followBroker(q.broker, d.Name)
 		return badRequest("%s", oneLine(err))
 	}

@@ -111,6 +111,14 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	return a.handleCore(k, op, req)
 }
 
+// tenantSpace returns the address space of a requester that is confined to one, or "" for an operator.
+func tenantSpace(req *Request) string {
+	if req.requester == nil || !req.requester.Confined() {
+		return ""
+	}
+	return string(req.requester.Space)
+}
+
 // forbiddenToTenant returns the Forbidden error which says that what is outside the requester's address space.
 func forbiddenToTenant(req *Request, what string) *Error {
 	return &Error{StatusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}

@@ -154,7 +154,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.declareQueue(e); err != nil {
+	if err := a.declareQueue(e, tenantSpace(req)); err != nil {
 		return nil, err
 	}
 	return a.readTopic(k, e.Str("broker")+"/"+e.Str("name"))
@@ -193,7 +193,7 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.changeQueue(b, &t.queueRow, e, owner); err != nil {
+	if err := a.changeQueue(b, &t.queueRow, e, owner, tenantSpace(req)); err != nil {
 		return nil, err
 	}
 	return a.readTopic(k, t.identity())

@@ -132,3 +132,29 @@ func BenchmarkStartWithTemplates(b *testing.B) {
 		})
 	}
 }
+
+func TestMaxDeliveryDelayFollowsTheConfiguration(t *testing.T) {
+	conf := func(broker ...string) string {
+		return section("broker", broker...) + section("queue", "name: q") + brokerListener()
+	}
+	r := start(t, conf())
+	ctx, _, s := r.brokerSession(t, nil)
+	sender := must(s.NewSender(ctx, "q", nil))(t)
+	check := func(delay int64, allowed bool) {
+		t.Helper()
+		err := sender.Send(ctx, &goamqp.Message{Annotations: goamqp.Annotations{"x-opt-delivery-delay": delay}, Value: "m"}, nil)
+		if allowed != (err == nil) || (err != nil && !strings.Contains(err.Error(), "maxDeliveryDelay")) {
+			t.Errorf("a delay of %d ms is allowed: %v, and gets %v", delay, allowed, err)
+		}
+	}
+	const day, timestamp = 24 * 3600 * 1000, 1_700_000_000_000
+	check(10*365*day, true)
+	check(timestamp, false)
+	for setting, longest := range map[string]int64{"maxDeliveryDelay: 7d": 7 * day, "maxDeliveryDelay: 0": timestamp} {
+		if err := r.Reload(parse(t, conf(setting))); err != nil {
+			t.Fatal(err)
+		}
+		check(longest, true)
+		check(longest+1, longest == timestamp)
+	}
+}

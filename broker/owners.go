@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// The record of owners says who is charged for each durable on-demand queue. It has one message for each, which is stored in the batch that
+// declares the queue. An earlier release keeps the record but does not update it, so an entry names its queue by both id and name.
+
+const ownersName = queuelink.InternalPrefix + "owners"
+
+// The kinds of entry: its first byte. The queue's key and the user follow.
+const (
+	ownerOfTemplateQueue = 't'
+	ownerOfOtherQueue    = 'o'
+)
+
+// ownerKeySize is the length of the result of ownerKey.
+const ownerKeySize = 8
+
+func ownerKey(q *queue.Queue) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(q.ID)), crc32.ChecksumIEEE([]byte(q.Definition.Name)))
+}
+
+// storeOwner proposes the entry of an on-demand queue, if the queue is stored and its creator is known.
+func (n *node) storeOwner(k *core) {
+	d := n.onDemand
+	if !n.q.Definition.Durable || d.creatorUnknown || k.store == nil || k.storeErr != nil || k.nodes[ownersName] != nil {
+		return
+	}
+	entry := []byte{ownerOfTemplateQueue}
+	if d.dynamic {
+		entry[0] = ownerOfOtherQueue
+	}
+	d.entry = k.appendToRecord(ownersName, append(append(entry, ownerKey(n.q)...), d.user...))
+}
+
+// forgetOwner proposes to remove an entry; 0 = none.
+func (k *core) forgetOwner(entry queue.Seq) {
+	if entry != 0 && k.storeErr == nil {
+		k.records[ownersName].removeMessage(k, entry, true, queue.Taken)
+	}
+}
+
+// recoverOwners charges the queues that have just been loaded to their owners, and removes the entries that have no queue.
+func (k *core) recoverOwners() error {
+	var obsolete []queue.Seq
+	err := k.readRecord(ownersName, func(seq queue.Seq, entry []byte) {
+		n := k.ownedBy(entry)
+		if n == nil || n.onDemand != nil {
+			obsolete = append(obsolete, seq)
+			return
+		}
+		n.unclassified, k.quotas.stale = false, true
+		n.meter(k, &onDemand{account: account{user: string(entry[1+ownerKeySize:])}, dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})
+		if n.subscription != nil {
+			n.subscription.payer = n.onDemand.user
+		}
+	})
+	for _, seq := range obsolete {
+		k.forgetOwner(seq)
+	}
+	return err
+}
+
+// ownedBy returns the node that an entry describes, or nil.
+func (k *core) ownedBy(entry []byte) *node {
+	if len(entry) < 1+ownerKeySize {
+		return nil
+	}
+	key := entry[1:][:ownerKeySize]
+	if q := k.state.ByID(queue.ID(binary.BigEndian.Uint32(key))); q != nil && string(ownerKey(q)) == string(key) {
+		return k.nodes[q.Definition.Name]
+	}
+	return nil
+}

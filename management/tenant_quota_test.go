@@ -1,0 +1,41 @@
+package management
+
+import (
+	"strings"
+	"testing"
+
+	"qdrouter/internal/access"
+)
+
+func TestTenantsQueuesCountAgainstItsQuota(t *testing.T) {
+	b := newFixture(t, standaloneConf)
+	b.want(t, StatusCreated, "", attrs("maxQueues", 100), "operation=CREATE", "type=broker", "name=b")
+	t.Cleanup(func() { b.server.Broker("b").Close() })
+	b.want(t, StatusCreated, "", attrs("maxCount", 1, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/declared")
+	b.want(t, StatusOK, "", attrs("maxQueuesPerTenant", 2), "operation=UPDATE", "type=broker", "name=b")
+	tenant := &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}
+	for _, step := range []struct {
+		operation, kind, name, refusal string
+	}{
+		{"CREATE", "queue", "acme/q", ""}, {"CREATE", "topic", "acme/t", ""},
+		{"UPDATE", "queue", "acme/q", ""}, {"UPDATE", "topic", "acme/t", ""}, {"UPDATE", "queue", "acme/declared", ""},
+		{"CREATE", "queue", "acme/more", "maxQueuesPerTenant"}, {"CREATE", "topic", "acme/more", "maxQueuesPerTenant"},
+	} {
+		resp := b.Handle(Request{Properties: props("operation="+step.operation, "type="+step.kind, "name="+step.name), Body: attrs("maxCount", 7, "waypoint", false), requester: tenant})
+		if refused := step.refusal != ""; refused != (resp.Status >= 300) || refused != (resp.Status == StatusForbidden) || !strings.Contains(resp.Description, step.refusal) {
+			t.Fatalf("%+v: %d %s", step, resp.Status, resp.Description)
+		}
+	}
+	b.want(t, StatusCreated, "", attrs("maxCount", 7, "waypoint", false), "operation=CREATE", "type=queue", "name=acme/operator")
+	_, rows := b.rows(t, "queue")
+	for _, row := range rows {
+		if charged := row["chargedTo"] == `the queues of "acme/"`; charged != (row["name"] == "acme/q") {
+			t.Errorf("the queue %v is charged to %v", row["name"], row["chargedTo"])
+		}
+	}
+	_, rows = b.rows(t, "broker")
+	usage, _ := fromAMQP(rows[0]["quotaUsage"]).(map[string]any)
+	if tenant, _ := usage[`tenant "acme/"`].(map[string]any); tenant["queues"] != int64(2) {
+		t.Errorf("quotaUsage is %v, want 2 queues of the tenant", rows[0]["quotaUsage"])
+	}
+}
