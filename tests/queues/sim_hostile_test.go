@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -74,6 +75,7 @@ type hostile struct {
 var hostileMoves = []func(*hostile){
 	(*hostile).trespass, (*hostile).trespass, (*hostile).floodAttaches, (*hostile).fillQueues, (*hostile).annotate, (*hostile).publishCostly,
 	(*hostile).holdTransaction, (*hostile).createQueues, (*hostile).stallConnections, (*hostile).createTemporaries,
+	(*hostile).updateQueues, (*hostile).expireIntoMemory,
 }
 
 func (h *hostile) misbehave() {
@@ -184,14 +186,43 @@ func (h *hostile) holdTransaction() {
 	pour(h.s.sender(named, h.own("q")), hostileMessage(60<<10), 200, h.s.controller().declare().enlist)
 }
 
-func (h *hostile) createQueues() {
+// manage makes a request for a queue of the tenant, and reports whether it has succeeded.
+func (h *hostile) manage(operation, name string, settings attributes) bool {
 	manager := &agent{t: h.app, requests: h.s.conn.session().sender(named, "_local/$management"), replies: h.s.conn.session().dynamicReceiver()}
 	manager.replies.acceptAll()
-	name := h.own("made")
-	if h.at == h.brokers[0] && h.hosting != raftCluster { // elsewhere the request would start another broker
-		if _, err := manager.call("CREATE", "queue", hostileTenant+"/"+name, nil); err == nil {
-			pour(h.s.sender(named, name), hostileMessage(60<<10), 300)
-		}
+	if h.at != h.brokers[0] || h.hosting == raftCluster { // elsewhere the request would start another broker
+		return false
+	}
+	body := amqp.Map{}
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
+		body = append(body, amqp.MapEntry{Key: key, Value: settings[key]})
+	}
+	_, err := manager.request(amqp.Map{{Key: "operation", Value: operation}, {Key: "type", Value: "org.apache.qpid.dispatch.queue"},
+		{Key: "name", Value: hostileTenant + "/" + name}}, body)
+	return err == nil
+}
+
+func (h *hostile) createQueues() {
+	if name := h.own("made"); h.manage("CREATE", name, nil) {
+		pour(h.s.sender(named, name), hostileMessage(60<<10), 300)
+	}
+}
+
+// updateQueues tries to take a template's queue out of the quota.
+func (h *hostile) updateQueues() {
+	name := h.own("q.updated")
+	l := h.s.sender(named, name)
+	if h.manage("UPDATE", name, attributes{"maxDeliveryAttempts": int64(5)}) {
+		pour(l, hostileMessage(60<<10), 300)
+	}
+}
+
+// expireIntoMemory has stored messages move to a queue that keeps them in memory.
+func (h *hostile) expireIntoMemory() {
+	from, to := h.own("stored"), h.own("expired")
+	h.manage("CREATE", to, attributes{"durable": false})
+	if h.manage("CREATE", from, attributes{"persistAll": true, "maxTtl": int64(3000), "expiryAddress": hostileTenant + "/" + to}) {
+		pour(h.s.sender(named, from), hostileMessage(60<<10), 300)
 	}
 }
 
