@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // This file applies the quotas to a message that moves from one queue to another.
@@ -41,6 +42,9 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message) *amqp.Er
 			return nil
 		}
 		return target.refuseAtDiskQuota(k, d)
+	}
+	if n.onDemand != nil && !n.stores(m) && m.Size > 4*maxDescription && queuelink.TenantOf(n.onDemand.user) == tenant {
+		return nil // it frees almost as much as it takes, although that is not counted yet
 	}
 	most := q.usage.MemoryLimit / 8 * 7
 	if quota := q.tenantMemory(); quota < most {

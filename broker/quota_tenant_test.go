@@ -221,6 +221,20 @@ func TestMovesStayWithinATenantsQuotas(t *testing.T) {
 	}
 }
 
+// The copies of a run of dead letters are counted before their originals are freed.
+func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
+	const count = 18
+	b, r := startWithTenants(t, "", broker.Limits{TenantMemory: 200_000})
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/to"}))
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/to"}))
+	r.enqueue("sender", "acme/from", count, messageOfSize(10_000))
+	b.SetLimits(broker.Limits{TenantMemory: 120_000})
+	r.conclude("acme/from", count, amqp.AppendRejected(nil, nil))
+	if kept := depth(b, "acme/to"); kept != count {
+		t.Errorf("%d of %d dead letters are kept", kept, count)
+	}
+}
+
 func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
 	b, r := startWithTenants(t, "", broker.Limits{})
 	for target, owner := range map[string]string{"acme/dead": `the queues of "acme/"`, "beta/dead": `the queues of template "beta"`} {
