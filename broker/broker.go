@@ -181,6 +181,7 @@ func (b *Broker) Close() (err error) {
 		k.unlock()
 		b.serving.Wait()
 		b.stopJobs()
+		b.logParkedLosses()
 		if b.core.store != nil {
 			b.storeForRestart()
 			err = b.core.store.Close()

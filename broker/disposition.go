@@ -48,7 +48,7 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		if !ok {
 			return
 		}
-		if s.leaveToCommit(id, sent, d.Settled) {
+		if s.leaveToCommit(id, sent, d.Settled, state) {
 			if id == last {
 				return
 			}

@@ -20,6 +20,9 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 		return e
 	}
 	a.m.Format = l.format
+	if n.topic != nil {
+		n.topic.noteSize(a.m.Size)
+	}
 	n.unpark(k)
 	switch {
 	case a.mayWait && (n.mustPark() || n.awaitsSubscriber(k, &a.m)):

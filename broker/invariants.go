@@ -241,7 +241,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(links == a.links[n], "the queue %q has %d links, of which %d are attached", name, links, a.links[n])
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
-	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && n.role == queue.Live {
+	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && !n.deferred && n.role == queue.Live {
 		a.require(d.disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.disk, n.q.Stored())
 	}
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())

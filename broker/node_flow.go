@@ -16,7 +16,7 @@ func (n *node) balanceCredit(k *core) {
 	n.budget.HardLimit = n.hasHardLimit()
 	room := n.room() - int64(len(n.parked.messages))
 	credit := room
-	if n.topic != nil && len(n.parked.messages) > 0 {
+	if n.topic != nil {
 		credit = min(room, n.roomToWait(k))
 	}
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], credit, stopped, k.elapsed)

@@ -130,7 +130,11 @@ func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.room() =
 // error, and parks nothing, if a memory limit would be exceeded.
 func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
-	if e := k.checkMemoryWith(queueHeadroom, &account{user: a.l.ownAccount.user, charged: n.parked.size}, size); e != nil {
+	own := account{user: a.l.ownAccount.user, charged: n.parked.size}
+	if own.user != "" { // other users' messages are not its own
+		own.charged = min(own.charged, k.quotas.usageOf(own.user).memory)
+	}
+	if e := k.checkMemoryWith(queueHeadroom, &own, size); e != nil {
 		return e
 	}
 	n.parked.charge(k, a, size)

@@ -21,7 +21,7 @@ const handoverName = queuelink.InternalPrefix + "handover"
 // An error means that there are such nodes, and that their messages may not be stored.
 func (b *Broker) StoreVolatile() error {
 	began := time.Now()
-	b.awaitJobs()
+	b.stopJobs() // a later commit would add to nodes that have been stored
 	complete := b.awaitPendingBatches()
 	err := b.commitHandover(began)
 	if err == nil && !complete { // those batches are applied now
@@ -79,6 +79,7 @@ func (b *Broker) awaitPendingBatches() (complete bool) {
 // DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages that have been consumed since.
 func (b *Broker) DiscardVolatile() error {
 	return b.execute(func(k *core) error {
+		k.resumeJobs()
 		k.deleteRecord(handoverName)
 		return nil
 	})

@@ -21,6 +21,8 @@ type topic struct {
 	stopped       int    // subscriptions whose flow control has stopped publishers
 	published     uint64 // messages
 	subscribed    bool   // it has had a subscription since the broker was opened
+	selectors     int    // subscriptions that have one
+	recentSize    int64  // of the larger among the latest messages, in bytes; 0 = there was none
 	hasJob        bool   // a job publishes the oldest parked message
 	proposing     bool   // a message is neither parked nor in all its subscriptions yet; see proposeCopies
 	retryAt       int64  // in ticks; before then, a message that waits for memory is not tried again
@@ -94,6 +96,7 @@ func (x *topicIndex) add(n *node) {
 		if s.Selector != "" {
 			n.subscription.selector, _ = selector.Parse(s.Selector) // it was checked when the client subscribed
 			n.subscription.payer = unknownPayer(s)
+			t.selectors++
 		}
 		if s.Name != "" {
 			x.named[keyOf(s)] = n
@@ -114,6 +117,9 @@ func (x *topicIndex) remove(k *core, n *node) {
 		t.subscriptions[s.index] = t.subscriptions[last]
 		t.subscriptions[s.index].subscription.index = s.index
 		t.subscriptions[last], t.subscriptions, s.index = nil, t.subscriptions[:last], -1
+		if n.q.Definition.Subscription.Selector != "" {
+			t.selectors--
+		}
 		s.setStopped(false)
 		s.stopExpiry()
 		if key := keyOf(&n.q.Definition.Subscription); x.named[key] == n {
@@ -165,7 +171,11 @@ func (n *node) serviceSubscription(k *core) {
 		s.topic.retryAt = 0
 	}
 	stopped := (n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()
-	if t != nil && (stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0) {
+	switch {
+	case t == nil:
+	case stopped == s.stopped && t.hasCountLimit() && len(s.topic.subscriptions) > k.workQuantum:
+		t.deferService(k) // its space depends on all subscriptions, so it follows those that are deferred
+	case stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0:
 		t.schedule(k)
 	}
 	s.setStopped(stopped)

@@ -21,9 +21,9 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	}
 	defer clear(matched)
 	takers, mayWait := matched[:0], in.mayWait
-	for _, s := range matched {
+	for i, s := range matched {
 		if mayWait && s.lacksMemory(k, in) {
-			if mayWait = s.mayGetMemory(k, in, matched); mayWait {
+			if mayWait = s.mayGetMemory(k, in, slices.Concat(takers, matched[i:])); mayWait {
 				k.updateCharges(takers)
 				return n.awaitMemory(k, in, s)
 			}

@@ -128,6 +128,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, creator *account, kep
 	if first {
 		n.reportFirstSubscription(k)
 	}
+	n.schedule(k) // see roomToWait
 	made.subscription.createdBy, made.subscription.payer = client.Attempt, creator.user
 	if d.Durable && k.store != nil {
 		made.subscription.storing = true

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+	"math"
 	"slices"
 
 	"qdrouter/amqp"
@@ -98,10 +100,22 @@ func (n *node) hasEarlierMessages() bool {
 	return n.topic != nil && (len(n.parked.messages) > 0 || n.topic.proposing)
 }
 
-// roomToWait returns how many more messages of the present size may wait in the topic before its publishers get no credit. The waiting
-// messages then have a sixteenth of a user's quota.
+// assumedSize stands for the size of a topic's messages until one has arrived, in bytes.
+const assumedSize = 256 << 10
+
+// noteSize records the size of a message that has arrived for the topic.
+func (t *topic) noteSize(size uint32) {
+	t.recentSize = max(int64(size)+parkOverhead, t.recentSize-t.recentSize/16)
+}
+
+// roomToWait limits the credit of a topic's publishers, if their messages wait or may have to wait for a turn. The waiting messages then
+// have a sixteenth of a user's quota. A message within credit should not be refused for lack of memory to wait in.
 func (n *node) roomToWait(k *core) int64 {
-	p := &n.parked
-	count := int64(len(p.messages))
-	return k.quotas.usable(p.messages[0].l.ownAccount.user)/16/(p.size/count) - count
+	t, waiting, user := n.topic, int64(len(n.parked.messages)), ""
+	if waiting > 0 {
+		user = n.parked.messages[0].l.ownAccount.user
+	} else if t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
+		return math.MaxInt64
+	}
+	return max(k.quotas.usable(user)/16/cmp.Or(t.recentSize, assumedSize), 1) - waiting
 }

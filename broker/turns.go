@@ -18,7 +18,7 @@ type job func(*core, yielder)
 type turns struct {
 	jobs    map[string][]job // by user, oldest first; a user is listed while its goroutine runs
 	idle    chan struct{}    // closed when jobs becomes empty
-	stopped bool             // the broker is closing, so a job does no more than it must
+	stopped bool             // the broker is closing or hands over, so a job does no more than it must
 	began   time.Time        // of the current turn
 	stored  int              // copies that jobs have proposed to the store since one has waited for it
 	active  bool             // the lock's holder has the turn
@@ -133,17 +133,31 @@ func (b *Broker) awaitJobs() {
 	}
 }
 
-// stopJobs ends the jobs of a broker that has no connections left, and logs how many presettled messages are lost with it.
+// stopJobs ends the jobs, after awaitJobs. Commits that are left roll back, and publishes stay parked.
 func (b *Broker) stopJobs() {
 	b.awaitJobs()
 	k := b.lock()
 	k.turns.stopped = true
-	idle, lost := k.turns.idle, 0
+	idle := k.turns.idle
 	k.unlock()
 	if idle != nil {
 		<-idle
 	}
-	b.lock()
+}
+
+// resumeJobs undoes stopJobs.
+func (k *core) resumeJobs() {
+	k.turns.stopped = false
+	for _, t := range k.topics.byName {
+		if t.node != nil && len(t.node.parked.messages) > 0 {
+			t.node.schedule(k)
+		}
+	}
+}
+
+// logParkedLosses logs how many presettled messages are lost with a broker that has no connections and no jobs left.
+func (b *Broker) logParkedLosses() {
+	k, lost := b.lock(), 0
 	defer k.unlock()
 	for _, n := range k.nodes {
 		for i := range n.parked.messages {

@@ -326,3 +326,59 @@ func TestSlowSelectorOfAConsumerRunsInTurns(t *testing.T) {
 	release()
 	want[*amqp.Transfer](r.peer)
 }
+
+// sizedMessage is a costlyMessage with a body of size bytes.
+func sizedMessage(size int) []byte { return costlyMessage(strings.Repeat("x", size)) }
+
+// A publisher that stays within its credit has the memory to wait for another user's selectors.
+func TestCreditOfACostlyTopicFitsTheQuota(t *testing.T) {
+	b, r := startWithTopic(t, t.TempDir(), broker.Limits{Memory: 256 << 20, UserMemory: 4 << 20}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	l, release := r.link("publisher", "news"), holdTurns(t, b)
+	var granted uint32
+	r.flow(func(f *amqp.Flow) bool { granted = f.LinkCredit.V; return granted > 0 })
+	for range granted {
+		r.post(amqp.Transfer{Handle: l, Settled: presettled}, sizedMessage(55_000))
+	}
+	r.wantOthersServed()
+	release()
+	if refused := b.Usage().Refusals; refused > 0 {
+		t.Fatalf("%d of %d messages were refused", refused, granted)
+	}
+	until(t, "the publishes", func() bool { return b.Topics()[0].Published == uint64(granted) })
+}
+
+func TestParkedMessagesCountAgainstTheirOwnUser(t *testing.T) {
+	b, r := startWithTopic(t, t.TempDir(), broker.Limits{Memory: 64 << 20, UserMemory: 1 << 20}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	hog, other, release := r.link("hog", "news"), r.link("other", "news"), holdTurns(t, b)
+	for range 40 {
+		r.post(amqp.Transfer{Handle: hog, Settled: presettled}, sizedMessage(30_000))
+	}
+	id := r.post(amqp.Transfer{Handle: other}, sizedMessage(40_000))
+	r.wantOthersServed()
+	release()
+	r.wantAccepted(id)
+}
+
+func TestOutcomeDuringACostlyCommitAppliesIfItFails(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	r.wantOthersServed()
+	r.send(credit(r.consume("publisher", "q", "", ""), 0, 1))
+	taken := want[*amqp.Transfer](r.peer)
+	mustSucceed(t, b.Declare(queue.Definition{Name: "doomed", Waypoint: true}))
+	l, doomed, x, release := r.link("publisher", "news"), r.link("publisher", "doomed"), r.newTxn(), holdTurns(t, b)
+	x.publish(l, costlyMessage("m"))
+	x.publish(doomed, durableMessage("m"))
+	r.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: taken.DeliveryID.V, State: queuelink.State(x.id, amqp.StateAccepted)})
+	r.link("other", "q")
+	mustSucceed(t, b.Delete("doomed", false, false))
+	want[*amqp.Detach](r.peer)
+	x.commit(3)
+	r.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: taken.DeliveryID.V, State: amqp.StateReleased})
+	r.link("other", "q") // the disposition has been read
+	release()
+	until(t, "the release of the message", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 && q.Count == 1 })
+	r.nc.Close()
+}

@@ -20,7 +20,8 @@ type txn struct {
 	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
 	pendingCommit *commitRequest
 	discharging   bool
-	inTurns       bool // a job commits it
+	inTurns       bool                     // a job commits it
+	lateOutcomes  map[deliveryKey]amqp.Raw // see leaveToCommit
 
 	messages  []*txnMessage
 	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
@@ -312,7 +313,7 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 			return
 		}
 		held = false // see leaveToCommit
-	case fail && held: // the consumer will send another outcome
+	case fail && held && t.lateOutcomes[a.at] == nil: // the consumer will send another outcome
 		a.txn, a.rolledBack = nil, true
 		s.unsettled.Put(id, a.delivery)
 		return
@@ -321,6 +322,8 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 		a.l.unsettled--
 	}
 	switch {
+	case fail && held:
+		a.applyOutcome(k, t.lateOutcomes[a.at], &pendingSettle{s: s, id: id})
 	case fail:
 		a.applyOutcome(k, stateFailed, nil)
 	case held:

@@ -166,7 +166,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 		next, more = id+1, id != last
 		found++
-		if s.leaveToCommit(id, d, p.Settled) {
+		if s.leaveToCommit(id, d, p.Settled, nil) {
 			continue
 		}
 		if t == nil || t.discharging {
