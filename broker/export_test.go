@@ -41,6 +41,13 @@ func (b *Broker) HoldTurns() (release func()) {
 	return sync.OnceFunc(func() { <-b.turn })
 }
 
+// HasStoppedJobs reports whether costly work that still waits is abandoned.
+func (b *Broker) HasStoppedJobs() bool {
+	k := b.lock()
+	defer k.unlock()
+	return k.turns.stopped
+}
+
 // IsClosed reports whether Close has ended all connections.
 func (b *Broker) IsClosed() bool {
 	k := b.lock()

@@ -42,6 +42,16 @@ func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	k.quotas.add(a.l.ownAccount.user, size, 0)
 }
 
+// presettled returns the number of messages whose senders expect no outcome.
+func (p *parkedMessages) presettled() (count int) {
+	for i := range p.messages {
+		if p.messages[i].settled {
+			count++
+		}
+	}
+	return count
+}
+
 // hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by count.
 func (n *node) hasHardLimit() bool {
 	d := n.q.Definition
@@ -146,6 +156,13 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 // unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full disk or a replication backlog
 // also stops it. It refuses all of them when the queue no longer takes messages.
 func (n *node) unpark(k *core) {
+	if len(n.parked.messages) == 0 {
+		return
+	}
+	if e := n.closedToSenders(k); e != nil && n.parked.presettled() > 0 {
+		k.opts.Logf("%q drops the presettled messages that wait for space or for their turn (count: %d): %s",
+			n.q.Definition.Name, n.parked.presettled(), e.Description)
+	}
 	for done := true; done && len(n.parked.messages) > 0; {
 		if n.topic != nil && n.isPaused(k) && n.closedToSenders(k) == nil {
 			return

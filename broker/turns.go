@@ -160,11 +160,7 @@ func (b *Broker) logParkedLosses() {
 	k, lost := b.lock(), 0
 	defer k.unlock()
 	for _, n := range k.nodes {
-		for i := range n.parked.messages {
-			if n.parked.messages[i].settled {
-				lost++
-			}
-		}
+		lost += n.parked.presettled()
 	}
 	if lost > 0 {
 		k.opts.Logf("broker %s stops, and drops the presettled messages that wait for space or for their turn (count: %d)", k.opts.Name, lost)

@@ -382,3 +382,43 @@ func TestOutcomeDuringACostlyCommitAppliesIfItFails(t *testing.T) {
 	until(t, "the release of the message", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 && q.Count == 1 })
 	r.nc.Close()
 }
+
+// A commit that ran after the handover was stored would miss the non-durable subscriptions at the next leader.
+func TestHandoverRollsBackTheCommitsThatStillWait(t *testing.T) {
+	t.Parallel()
+	b, r := startWithTopic(t, t.TempDir(), broker.Limits{}, queue.Topic{})
+	r.consume("u", "news", "s", slowSelector)
+	l, x, release := r.link("publisher", "news"), r.newTxn(), holdTurns(t, b)
+	x.publish(l, costlyMessage("late"))
+	x.commit(1)
+	r.wantOthersServed()
+	stored := make(chan error, 1)
+	go func() { stored <- b.StoreVolatile() }()
+	until(t, "the end of the wait", b.HasStoppedJobs)
+	release()
+	mustSucceed(t, <-stored)
+	if code, _ := amqp.StateCode(want[*amqp.Disposition](r.peer).State); code != amqp.CodeRejected {
+		t.Errorf("the commit has the outcome %#x", code)
+	}
+	id := r.post(amqp.Transfer{Handle: l}, costlyMessage("after"))
+	r.wantOthersServed()
+	mustSucceed(t, b.DiscardVolatile())
+	r.wantAccepted(id)
+	wantStored(t, b, "news/$sub/u/s", "after")
+}
+
+func TestDroppedPresettledMessagesAreLogged(t *testing.T) {
+	lines := make(chan string, 100)
+	b, _ := start(t, broker.Options{Router: "R", Logf: func(format string, args ...any) { lines <- fmt.Sprintf(format, args...) }},
+		queue.Definition{Name: "news", Waypoint: true, Topic: queue.Topic{Enabled: true}}, queue.Definition{Name: "q", Waypoint: true})
+	r := joinAsRouter(t, b)
+	r.consume("u", "news", "s", slowSelector)
+	l := r.link("publisher", "news")
+	holdTurns(t, b)
+	for range 3 {
+		r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage("m"))
+	}
+	r.wantOthersServed()
+	mustSucceed(t, b.Delete("news", false, false))
+	until(t, "the log line", func() bool { return len(lines) > 0 && strings.Contains(<-lines, "their turn (count: 3)") })
+}
