@@ -96,6 +96,7 @@ type ReplayOptions struct {
 	Most    int                      // how many to replay; 0 = all that were in the queue at the start
 	Origin  string                   // only those from this queue; "" = all
 	Allowed func(origin string) bool // whether the requester may send to a queue; nil = to any
+	Space   string                   // of the tenant who asks, and is charged for the queues that a template creates again; "" = none
 }
 
 // Replayed is the result of [Broker.Replay].
@@ -129,7 +130,7 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 			r.Skipped++
 		default:
 			m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
-			e := n.replayMessage(k, origin, seq, m)
+			e := n.replayMessage(k, origin, seq, m, o.Space)
 			if e == nil {
 				return true, nil
 			}
@@ -147,12 +148,16 @@ func sameAddress(a, b string) bool { return address.Plain(a) == address.Plain(b)
 const replayUser = "the queues of replayed dead letters"
 
 // replayMessage moves the dead letter seq from n to the queue origin, without its delay, delivery count and expiry time. It creates
-// that queue again if a template allows it. After an error the message stays in n.
-func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message) *amqp.Error {
+// that queue again if a template allows it; space is that of ReplayOptions. After an error the message stays in n.
+func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message, space string) *amqp.Error {
 	target := k.lookupConfigured(origin)
 	if target == nil {
+		user := cmp.Or(n.tenantUserFor(origin), replayUser)
+		if space != "" {
+			user = tenantUser(space)
+		}
 		var e *amqp.Error
-		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: cmp.Or(n.tenantUserFor(origin), replayUser)}); e != nil {
+		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: user}); e != nil {
 			return e
 		}
 	}

@@ -242,7 +242,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
 	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && !n.deferred && n.role == queue.Live {
-		a.require(d.disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.disk, n.q.Stored())
+		a.require(d.disk == n.diskCharge(), "the queue %q is charged %d bytes of disk and needs %d", name, d.disk, n.diskCharge())
 	}
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)

@@ -115,16 +115,23 @@ func (n *node) stopMetering(k *core) {
 // updateCharge brings the memory and disk charges of an on-demand queue up to date.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
-		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident()
+		inMemory, _ := n.q.CountByPlace()
+		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident() + inMemory*n.deadLetterReserve()
 		if s := n.subscription; s != nil && s.selector != nil {
 			size += int64(s.selector.Size())
 		}
 		d.charge(k, size-d.charged)
-		if stored := n.q.Stored(); stored != d.disk && k.store != nil {
+		if stored := n.diskCharge(); stored != d.disk && k.store != nil {
 			k.quotas.addUsage(d.user, userUsage{disk: stored - d.disk})
 			d.disk = stored
 		}
 	}
+}
+
+// diskCharge returns how many bytes of disk space an on-demand queue is charged for.
+func (n *node) diskCharge() int64 {
+	_, stored := n.q.CountByPlace()
+	return n.q.Stored() + stored*n.deadLetterReserve()
 }
 
 // admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns

@@ -235,6 +235,39 @@ func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
 	}
 }
 
+// What a dead letter adds is charged in advance, so a tenant that fills its quota with short messages loses none of them, and can replay them.
+func TestShortDeadLettersStayWithinTheQuota(t *testing.T) {
+	for _, name := range []string{"acme/from", "acme/" + strings.Repeat("x", 3000)} {
+		const quota = 200_000
+		b, r := startWithTenants(t, "", broker.Limits{TenantMemory: quota})
+		b.SetTemplates([]broker.Template{{Prefix: "acme/dead"}, {Prefix: name, Definition: queue.Definition{DeadLetterAddress: "acme/dead"}}})
+		l, count := r.link(member("acme", 0), name), int64(0)
+		for r.deliver(l, nil, message("m")) == nil {
+			count++
+		}
+		r.conclude(name, uint32(count), amqp.AppendRejected(nil, nil))
+		if kept, used := depth(b, "acme/dead"), usageOf(b, acme).Memory; kept != count || used > quota*5/4 {
+			t.Errorf("%d of %d dead letters are kept, in %d bytes", kept, count, used)
+		}
+		b.SetLimits(broker.Limits{TenantMemory: quota / 2})
+		if replayed, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"}); int64(replayed.Count) != count || err != nil {
+			t.Errorf("the replay of %d messages has the result %+v, %v", count, replayed, err)
+		}
+	}
+}
+
+func TestReplayChargesTheTenantThatAsks(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	mustSucceed(t, b.Declare(queue.Definition{Name: "acme/dead"}))
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/dead"}))
+	r.enqueue("sender", "acme/from", 1, message("m"))
+	r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+	mustSucceed(t, b.Delete("acme/from", false, false))
+	_, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"})
+	mustSucceed(t, err)
+	wantChargedTo(t, b, "acme/from", `the queues of "acme/"`)
+}
+
 func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
 	b, r := startWithTenants(t, "", broker.Limits{})
 	for target, owner := range map[string]string{"acme/dead": `the queues of "acme/"`, "beta/dead": `the queues of template "beta"`} {

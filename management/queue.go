@@ -438,7 +438,7 @@ func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 func replayDeadLetters(a *Agent, k *entityKind, req *Request) (any, error) {
 	return queueOp("REPLAY", func(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 		origin, _ := args["origin"].(string)
-		r, err := b.Replay(q.Definition.Name, broker.ReplayOptions{Most: countArgument(args), Origin: origin,
+		r, err := b.Replay(q.Definition.Name, broker.ReplayOptions{Most: countArgument(args), Origin: origin, Space: tenantSpace(req),
 			Allowed: func(origin string) bool {
 				return !req.requester.Confined() || checkOwnAddress(req, "queue", origin) == nil
 			}})

@@ -72,6 +72,11 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	if rule.owned == nil || !(changeable || op == opQuery || op == opRead) {
 		return a.refuse(op, req, forbiddenToTenant(req, strings.TrimSpace(op+" "+shortTypeName(cmp.Or(req.text("type"), req.text("entityType"))))))
 	}
+	if op == opCreate || op == opUpdate {
+		if e := checkTenantTexts(req, op); e != nil {
+			return a.refuse(op, req, e)
+		}
+	}
 	if check != nil {
 		if e := check(k, req); e != nil {
 			return a.refuse(op, req, e)
@@ -201,6 +206,22 @@ func checkBody(req *Request, check func(name string, value any) *Error) *Error {
 		}
 	}
 	return nil
+}
+
+// maxTenantText bounds each text that a tenant has the router keep in an entity, in bytes.
+const maxTenantText = 4096
+
+func checkTenantTexts(req *Request, op string) *Error {
+	check := func(name string, value any) *Error {
+		if size := len(scalarText(value)); size > maxTenantText {
+			return badRequest("The %.100s has %d bytes, and a tenant's limit is %d", name, size, maxTenantText)
+		}
+		return nil
+	}
+	if op == opCreate {
+		return cmp.Or(check("name", req.text("name")), checkBody(req, check))
+	}
+	return checkBody(req, check)
 }
 
 // checkOwnAttributes returns a check that the given attributes of the body lie in the tenant's space.

@@ -39,3 +39,19 @@ func TestTenantsQueuesCountAgainstItsQuota(t *testing.T) {
 		t.Errorf("quotaUsage is %v, want 2 queues of the tenant", rows[0]["quotaUsage"])
 	}
 }
+
+func TestTenantsTextsAreLimited(t *testing.T) {
+	b := newFixture(t, standaloneConf)
+	tenant := &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}
+	long := "acme/" + strings.Repeat("x", maxTenantText)
+	for _, req := range []Request{
+		{Properties: props("operation=CREATE", "type=queue", "name="+long)},
+		{Properties: props("operation=UPDATE", "type=queue", "name=acme/q"), Body: attrs("deadLetterAddress", long)},
+		{Properties: props("operation=CREATE", "type=router.config.address", "name=a"), Body: attrs("prefix", long)},
+	} {
+		req.requester = tenant
+		if resp := b.Handle(req); resp.Status != StatusBadRequest || !strings.Contains(resp.Description, "limit is 4096") {
+			t.Errorf("%.100v: %d %.200s", req.Properties, resp.Status, resp.Description)
+		}
+	}
+}

@@ -1,6 +1,12 @@
 package router
 
-import "time"
+import (
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
 
 // Dispositions, flows and detaches need no credit, so a peer can pile them up on a connection that many clients share. The router then
 // reads that peer more slowly (QUEUE 3.9).
@@ -74,4 +80,26 @@ func (c *Conn) awaitWrite(limit time.Duration) bool {
 	case <-timer.C:
 	}
 	return true
+}
+
+// fitState returns the state for a disposition. One frame can give a long state to thousands of deliveries that each need a frame on this
+// connection, so a congested one gets it without annotations, and with only the start of an error.
+func (c *lockedConn) fitState(state amqp.Raw) amqp.Raw {
+	if len(state) <= maxShortOutcome || c.eng.Pending() <= congestedOutput || c.o.Role == RoleNormal {
+		return state
+	}
+	c.r.logf("ROUTER_CORE", Warning, "[C%d] The connection is congested, so a delivery state of %d bytes is shortened", c.o.ID, len(state))
+	switch code, _ := amqp.StateCode(state); {
+	case code == amqp.CodeRejected:
+		if e, _ := amqp.DecodeRejected(state); e != nil && len(e.Condition) <= maxShortOutcome/4 {
+			return rejection(e.Condition, strings.ToValidUTF8(e.Description[:min(len(e.Description), maxShortOutcome/2)], ""))
+		}
+	case code == amqp.CodeTransactionalState:
+		if id, outcome := queuelink.ParseState(state); len(outcome) == 0 || len(id) > maxShortOutcome/2 {
+			return queuelink.State(id[:min(len(id), maxShortOutcome/2)], nil)
+		}
+	case !isTerminal(code):
+		return nil
+	}
+	return shortened(state)
 }

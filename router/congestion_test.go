@@ -10,9 +10,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// returnWithNote settles a delivery with an outcome of 15 kB, and passes that to the router.
-func (p *peer) returnWithNote(d *got) {
-	note := amqp.Map{{Key: amqp.Symbol("x-opt-note"), Value: fmt.Sprint(d.id, strings.Repeat("x", 15000))}}
+// returnWithNote settles a delivery with an outcome of about size bytes, and passes that to the router.
+func (p *peer) returnWithNote(d *got, size int) {
+	note := amqp.Map{{Key: amqp.Symbol("x-opt-note"), Value: fmt.Sprint(d.id, strings.Repeat("x", size))}}
 	state := amqp.AppendModified(nil, true, false, amqp.AppendValue(nil, note))
 	p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(d.id), Settled: true, State: state})
 	p.pump()
@@ -36,8 +36,12 @@ func TestFloodNeverEndsTheBrokersConnection(t *testing.T) {
 			broker.w.unblock()
 		})
 		start := time.Now()
-		for _, d := range in.got {
-			p.returnWithNote(d)
+		for i, d := range in.got {
+			if i < count/2 {
+				p.returnWithNote(d, 15000)
+			} else {
+				p.returnWithNote(d, 400) // not shortened
+			}
 		}
 		if took := time.Since(start); took < stall || took > stall+time.Second || waiting > congestedOutput+2*congestionQuantum {
 			t.Errorf("the client took %v, and %d bytes waited for the broker", took, waiting)
@@ -54,7 +58,7 @@ func TestFloodNeverEndsTheBrokersConnection(t *testing.T) {
 	})
 }
 
-// A peer that stops reading on purpose delays no router's reader, and is cut when its outcomes pile up.
+// A peer that stops reading on purpose delays no router's reader, and its outcomes are shortened when they pile up.
 func TestUntrustedPeerStallsNoSharedReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count = 2400
@@ -69,10 +73,44 @@ func TestUntrustedPeerStallsNoSharedReader(t *testing.T) {
 		stalled.w.fullAfter(0)
 		start := time.Now()
 		for _, d := range in.got {
-			shared.returnWithNote(d)
+			shared.returnWithNote(d, 15000)
 		}
-		if _, cut := stalled.w.take(); !cut || time.Since(start) > 0 {
-			t.Errorf("the edge router waited for %v; the peer that does not read is cut: %v", time.Since(start), cut)
+		if n := stalled.unwritten(); n > congestedOutput+1<<20 || time.Since(start) > 0 {
+			t.Errorf("the edge router waited for %v, and %d bytes wait for the other peer", time.Since(start), n)
+		}
+	})
+}
+
+// One frame rejects deliveries that are not adjacent, so each needs a frame of its own.
+func TestRangeDispositionIsNotAmplified(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 2000
+		g := newRig(t, func(o *Options) { o.Log = silent{} })
+		broker, p := embeddedBroker(g), g.peer(nil)
+		in := p.receiver(p.ownQueue("q"), count)
+		var last *sent
+		for range count {
+			last = broker.routerLinks[0].send("m")
+			g.run()
+		}
+		dispose := func(first, last int, state amqp.Raw) {
+			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Disposition{
+				Role: amqp.RoleReceiver, First: uint32(in.got[first].id), Last: amqp.Some(uint32(in.got[last].id)), Settled: true, State: state})
+		}
+		for i := 0; i < count; i += 2 {
+			dispose(i, i, amqp.StateAccepted)
+		}
+		g.run()
+		broker.w.fullAfter(0)
+		dispose(0, count-1, rejection("example:bad", strings.Repeat("x", 15000)))
+		p.pump()
+		if n := broker.unwritten(); n > congestedOutput+1<<20 {
+			t.Errorf("%d bytes wait for the broker", n)
+		}
+		broker.w.unblock()
+		synctest.Wait()
+		if g.run(); len(last.dispositions) != 1 || !strings.Contains(last.dispositions[0], "example:bad") {
+			t.Errorf("the last delivery has the dispositions %.200q", last.dispositions)
 		}
 	})
 }

@@ -261,7 +261,7 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	if out.sess.out.Get(st.id) != st {
 		return
 	}
-	out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, e.settled, e.state)
+	out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, e.settled, c.fitState(e.state))
 	if !e.settled {
 		return
 	}
@@ -300,7 +300,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state
-				s.s.Dispose(amqp.RoleReceiver, id, id, false, r.state) // RT F57
+				s.s.Dispose(amqp.RoleReceiver, id, id, false, c.fitState(r.state)) // RT F57
 				report = false
 			} else {
 				k := d.in
@@ -322,7 +322,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			n++
 		}
 		if (!report || id == r.last) && n > 0 {
-			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, r.state)
+			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.fitState(r.state))
 			n = 0
 		}
 		if id == r.last {
