@@ -103,11 +103,21 @@ func (n *node) errMovedAnnotations(m *queue.Message) *amqp.Error {
 	return errLimit(n, "maxsize", n.allowanceUsedUp())
 }
 
-// countDroppedAnnotations counts a message that goes on without a consumer's annotations. The log gets one of them a minute.
+// countDroppedAnnotations counts a message that goes on without a consumer's annotations.
 func (n *node) countDroppedAnnotations(k *core, limit string) {
+	n.countDropped(k, "a message is kept without a consumer's annotations", limit)
+}
+
+// countUnannotated counts a dead letter that goes on without the annotations that describe it.
+func (n *node) countUnannotated(k *core, why *amqp.Error) {
+	n.countDropped(k, "a dead letter is kept without its origin and reason, so it can be moved but not replayed", why.Description)
+}
+
+// countDropped counts dropped annotations. The log gets one case a minute.
+func (n *node) countDropped(k *core, what, limit string) {
 	count := n.q.CountDroppedAnnotations()
 	if q := &k.quotas; k.elapsed >= q.nextAnnotationLog {
 		q.nextAnnotationLog = k.elapsed + 60_000
-		k.opts.Logf("queue %q: a message is kept without a consumer's annotations: %s (%d so far)", n.q.Definition.Name, limit, count)
+		k.opts.Logf("queue %q: %s: %s (%d so far)", n.q.Definition.Name, what, limit, count)
 	}
 }

@@ -72,7 +72,8 @@ func New(o Options) (*Broker, error) {
 	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
 	k.state.GroupOf = groupOf
 	k.readClock()
-	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[string]int{}}
+	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[string]int{},
+		exempt: map[*node]queue.Seq{}}
 	k.updateMemoryLimit()
 	k.startMillis, k.runID = k.now, rand.Uint32()
 	s := o.Store
@@ -157,6 +158,7 @@ func (b *Broker) recoverFrom(s Store) error {
 		n.flowStopped = q.Stopped()
 		k.proposeOps(n, q.Definition.Durable, q.Flow)
 	}
+	k.logShadowed()
 	if err := errors.Join(k.recoverOwners(), k.recoverLedger(suspects), k.recoverJournal()); err != nil {
 		b.mu.Unlock() // without submitting anything
 		return errors.Join(err, s.Close())

@@ -91,6 +91,14 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	m.Annotations, m.Expires = nil, 0
 }
 
+// unmarkDeadLetter is markDeadLetter for a message that must not grow. It removes the annotations of an earlier move, which are now wrong.
+func unmarkDeadLetter(m *queue.Message) {
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
+	m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
+	rewritePayload(m, nil)
+	m.Annotations, m.Expires = nil, 0
+}
+
 // ReplayOptions selects the dead letters for [Broker.Replay].
 type ReplayOptions struct {
 	Most    int                      // how many to replay; 0 = all that were in the queue at the start

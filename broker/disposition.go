@@ -43,6 +43,9 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if !d.Settled {
 		state = state.Clone() // the settlement repeats it after the frame is gone
 	}
+	if !terminal {
+		state = nil
+	}
 	for {
 		id, sent, ok := s.unsettled.Next(first, last)
 		if !ok {

@@ -109,10 +109,17 @@ func (k *core) errDelay(m *queue.Message) *amqp.Error {
 	if most == 0 || delay <= most {
 		return nil
 	}
-	const day = 24 * 3600 * 1000
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: fmt.Sprintf(
-		"the message is delayed by %d ms (%d days), and the broker's maxDeliveryDelay is %d ms (%d days): %s is a number of milliseconds from now, and %s from 1970",
-		delay, delay/day, most, most/day, deliveryDelay, deliveryTime)}
+		"the message is delayed by %s, and the broker's maxDeliveryDelay is %s: %s is a number of milliseconds from now, and %s from 1970",
+		delayText(delay), delayText(most), deliveryDelay, deliveryTime)}
+}
+
+// delayText formats a number of milliseconds, and adds the days if it has several.
+func delayText(ms int64) string {
+	if days := ms / (24 * 3600 * 1000); days > 1 {
+		return fmt.Sprintf("%d ms (%d days)", ms, days)
+	}
+	return fmt.Sprintf("%d ms", ms)
 }
 
 // asRefusal returns err if it is an AMQP error, and otherwise wraps its text in amqp:decode-error.

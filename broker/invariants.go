@@ -242,7 +242,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
 	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && !n.deferred && n.role == queue.Live {
-		a.require(d.disk == n.diskCharge(), "the queue %q is charged %d bytes of disk and needs %d", name, d.disk, n.diskCharge())
+		a.require(d.disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.disk, n.q.Stored())
 	}
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
@@ -311,7 +311,8 @@ func (a *audit) checkTotals() {
 	}
 	a.require(maps.EqualFunc(q.tenants, tenants, func(x, y *userUsage) bool { return *x == *y }), "the tenants' usage is not the sum of their users'")
 	if n := a.k.records[ownersName]; n != nil && a.k.storeErr == nil {
-		a.require(n.q.Stats().Count == a.ownerEntries, "the record has %d owners for %d queues", n.q.Stats().Count, a.ownerEntries)
+		owned := a.ownerEntries + int64(len(q.exempt))
+		a.require(n.q.Stats().Count == owned, "the record has %d owners for %d queues", n.q.Stats().Count, owned)
 	}
 	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
 	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)

@@ -162,7 +162,7 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 			revert = n.definitionRestorer()
 		}
 		if space == "" {
-			n.stopMetering(k)
+			n.passToOperator(k)
 		} else {
 			n.keepInTenant(k, space)
 		}
@@ -320,7 +320,7 @@ func (b *Broker) RetireTopic(name string) error {
 func (b *Broker) ResumeFlow(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.pausesForMemory() {
-			return fmt.Errorf("the subscription %q is near a memory limit: consume from it, or raise maxMemoryPerUser or maxMemory", name)
+			return fmt.Errorf("the subscription %q is near %s: consume from it, or raise the limit", name, n.nearestLimit(k))
 		}
 		if !n.q.Stopped() {
 			return nil

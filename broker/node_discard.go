@@ -161,10 +161,10 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if err == nil {
-		formerSize := m.Size
+		original := *m
 		n.prepareDeadLetter(k, target, m, c)
 		k.work += int(m.Size >> 14) // for copying the payload
-		err = n.admitDeadLetter(k, target, m, formerSize)
+		err = n.admitDeadLetter(k, target, m, original)
 	}
 	if err == nil {
 		err = n.moveMessage(k, target, seq, m, c.reason)

@@ -10,71 +10,84 @@ import (
 
 // This file applies the quotas to a message that moves from one queue to another.
 
-// deadLetterOverhead is about how much a message grows as a dead letter, besides its queue's name, in bytes.
-const deadLetterOverhead = 320
-
-// deadLetterReserve returns what each message of a tenant's on-demand queue is charged in advance for becoming a dead letter. The quota
-// then refuses a send, which the client sees, instead of the dead letter, which would be lost.
-func (n *node) deadLetterReserve() int64 {
-	d := n.q.Definition
-	if (d.DeadLetterAddress == "" && d.ExpiryAddress == "") || queuelink.TenantOf(n.onDemand.user) == "" {
-		return 0
-	}
-	return deadLetterOverhead + int64(len(d.Name))
-}
-
-// sharesQuotaWith reports whether a message m of n stays with its user or tenant, and in memory or on disk, as the message moved of target.
-func (n *node) sharesQuotaWith(target *node, m, moved *queue.Message) bool {
-	if n.onDemand == nil || target.onDemand == nil || n.stores(m) != target.stores(moved) {
+// sharesQuotaWith reports whether a message m of n stays with its user or tenant, and in memory or on disk, when it moves to target.
+func (n *node) sharesQuotaWith(k *core, target *node, m *queue.Message) bool {
+	if moved := target.asMoved(k, m); n.onDemand == nil || target.onDemand == nil || n.stores(m) != target.stores(&moved) {
 		return false
 	}
 	from, to := n.onDemand.user, target.onDemand.user
 	return from == to || (queuelink.TenantOf(from) != "" && queuelink.TenantOf(from) == queuelink.TenantOf(to))
 }
 
-// admitMove returns why MOVE or REPLAY cannot take a message from n to target, or nil. A move that adds nothing to the usage of the
-// queues' common owner is admitted at a quota too.
+// admitMove returns why MOVE or REPLAY cannot take a message from n to target, or nil. A move that adds nothing to the usage of a user or
+// tenant is admitted at that one's quota too.
 func (n *node) admitMove(k *core, target *node, m *queue.Message) *amqp.Error {
 	target.adoptFrom(k, n)
 	if e := target.errMovedAnnotations(m); e != nil {
 		return e
 	}
 	moved := target.asMoved(k, m)
-	if n.sharesQuotaWith(target, m, &moved) {
+	if n.sharesQuotaWith(k, target, m) && (n.onDemand.user == target.onDemand.user || target.fitsUser(k, &moved)) {
 		return nil
 	}
 	return target.admitMessage(k, &moved)
 }
 
-// admitDeadLetter returns why target cannot take the dead letter m, which had formerSize bytes in n, or nil. The message is then lost, so
-// only a tenant that is half as much again beyond a quota is refused. It could otherwise have any amount of messages expire from disk into
-// memory, or the reverse.
-func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, formerSize uint32) *amqp.Error {
-	if target.adoptFrom(k, n); target.onDemand == nil {
+// fitsUser reports whether a message for the on-demand queue n is within the quotas of its user, whatever its tenant has.
+func (n *node) fitsUser(k *core, m *queue.Message) bool {
+	n.updateCharge(k)
+	q, d := &k.quotas, n.onDemand
+	if disk, exceeded := q.exceededDisk(d.user, n.q.StoredFootprint(m), 0); exceeded && !disk.ofTenant && n.stores(m) {
+		return false
+	}
+	return q.exceeded(queueHeadroom, &d.account, n.q.Footprint(m), 0) != userQuota
+}
+
+// How far dead letters may take a tenant beyond a quota, in percent. It could otherwise have any amount of short messages grow by long
+// annotations, or of stored messages expire into memory.
+const (
+	annotatedExcess = 25
+	keptExcess      = 50
+)
+
+// admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
+// its tenant's usage is always admitted. Beyond annotatedExcess, m is replaced by the original message to keep it that way.
+func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
+	if target.adoptFrom(k, n); target.onDemand == nil || queuelink.TenantOf(target.onDemand.user) == "" {
 		return nil
 	}
 	n.updateCharge(k)
 	target.updateCharge(k)
-	q, user := &k.quotas, target.onDemand.user
-	tenant, used := q.tenantOf(user)
-	moved := target.asMoved(k, m)
-	if tenant == "" || (m.Size/2 <= formerSize && n.sharesQuotaWith(target, m, &moved)) { // the original is about to be freed
+	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
+		if e := target.errExcess(k, m, annotatedExcess); e != nil {
+			n.countUnannotated(k, e)
+			*m = original
+			unmarkDeadLetter(m)
+		}
+	}
+	if n.sharesQuotaWith(k, target, m) { // the original is about to be freed
 		return nil
 	}
-	if target.stores(&moved) {
-		if d, exceeded := q.exceededDisk(user, target.q.StoredFootprint(&moved), -50); exceeded && k.store != nil {
-			return target.refuseAtDiskQuota(k, d)
+	return target.errExcess(k, m, keptExcess)
+}
+
+// errExcess returns an error if a message for the on-demand queue n would exceed a quota of its tenant by more than the given percentage.
+func (n *node) errExcess(k *core, m *queue.Message, percent int64) *amqp.Error {
+	q, user, moved := &k.quotas, n.onDemand.user, n.asMoved(k, m)
+	if n.stores(&moved) {
+		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -percent); exceeded && k.store != nil {
+			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", percent, d.setting(), d.limit))
 		}
 		return nil
 	}
 	most := q.usage.MemoryLimit / 8 * 7
 	if quota := q.tenantMemory(); quota < most {
-		most = min(most, quota+quota/2)
+		most = min(most, quota+quota/100*percent)
 	}
-	if used.memory+target.q.Footprint(m) <= most {
+	if _, used := q.tenantOf(user); used.memory+n.q.Footprint(m) <= most {
 		return nil
 	}
-	return errLimit(target, "memory", fmt.Sprintf("with dead letters, the tenant may have %d bytes of broker memory (maxMemoryPerTenant or maxMemory)", most))
+	return errLimit(n, "memory", fmt.Sprintf("dead letters have taken the tenant to %d bytes of broker memory (maxMemoryPerTenant or maxMemory)", most))
 }
 
 // asMoved returns a message with the durability that it gets in the queue of n.

@@ -98,6 +98,8 @@ func (n *node) meter(k *core, d *onDemand) {
 // stopMetering releases the charges of a queue that is deleted, or that an operator has defined explicitly.
 func (n *node) stopMetering(k *core) {
 	n.unclassified = false
+	k.forgetOwner(k.quotas.exempt[n])
+	delete(k.quotas.exempt, n)
 	d := n.onDemand
 	if d == nil {
 		return
@@ -115,23 +117,16 @@ func (n *node) stopMetering(k *core) {
 // updateCharge brings the memory and disk charges of an on-demand queue up to date.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
-		inMemory, _ := n.q.CountByPlace()
-		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident() + inMemory*n.deadLetterReserve()
+		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident()
 		if s := n.subscription; s != nil && s.selector != nil {
 			size += int64(s.selector.Size())
 		}
 		d.charge(k, size-d.charged)
-		if stored := n.diskCharge(); stored != d.disk && k.store != nil {
+		if stored := n.q.Stored(); stored != d.disk && k.store != nil {
 			k.quotas.addUsage(d.user, userUsage{disk: stored - d.disk})
 			d.disk = stored
 		}
 	}
-}
-
-// diskCharge returns how many bytes of disk space an on-demand queue is charged for.
-func (n *node) diskCharge() int64 {
-	_, stored := n.q.CountByPlace()
-	return n.q.Stored() + stored*n.deadLetterReserve()
 }
 
 // admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns

@@ -74,6 +74,17 @@ func (k *core) lookup(name address.Name) *node {
 	return cmp.Or(k.nodes[name.String()], k.aliases[name.String()])
 }
 
+// logShadowed names the queues that no client can reach, because an earlier release has stored another spelling of the same address too.
+func (k *core) logShadowed() {
+	for _, q := range k.state.All() {
+		name := q.Definition.Name
+		if n, reached := k.nodes[name], k.lookup(address.NameOf(name)); n != nil && n.subscription == nil && reached != n {
+			k.opts.Logf("no client can reach %q, because its address leads to %q: move its messages or those of its subscriptions, and delete it",
+				name, reached.q.Definition.Name)
+		}
+	}
+}
+
 // lookupConfigured is lookup for the text of a definition or a management request. Stored queues can differ only in their spelling, so
 // the exact text comes first.
 func (k *core) lookupConfigured(text string) *node {

@@ -17,6 +17,7 @@ const ownersName = queuelink.InternalPrefix + "owners"
 const (
 	ownerOfTemplateQueue = 't'
 	ownerOfOtherQueue    = 'o'
+	ownerIsOperator      = 'x' // no user follows
 )
 
 // ownerKeySize is the length of the result of ownerKey.
@@ -29,14 +30,34 @@ func ownerKey(q *queue.Queue) []byte {
 // storeOwner proposes the entry of an on-demand queue, if the queue is stored and its creator is known.
 func (n *node) storeOwner(k *core) {
 	d := n.onDemand
-	if !n.q.Definition.Durable || d.creatorUnknown || k.store == nil || k.storeErr != nil || k.nodes[ownersName] != nil {
+	switch {
+	case d.creatorUnknown:
+	case d.dynamic:
+		d.entry = n.appendOwner(k, ownerOfOtherQueue, d.user)
+	default:
+		d.entry = n.appendOwner(k, ownerOfTemplateQueue, d.user)
+	}
+}
+
+// appendOwner proposes an entry for the queue, if the queue is stored. It returns its position, or 0.
+func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
+	if !n.q.Definition.Durable || k.store == nil || k.storeErr != nil || k.nodes[ownersName] != nil {
+		return 0
+	}
+	return k.appendToRecord(ownersName, append(append([]byte{kind}, ownerKey(n.q)...), user...))
+}
+
+// passToOperator takes a queue out of the quotas. Without an entry, a template that covers it would be charged after a restart.
+func (n *node) passToOperator(k *core) {
+	if n.onDemand == nil && !n.unclassified {
 		return
 	}
-	entry := []byte{ownerOfTemplateQueue}
-	if d.dynamic {
-		entry[0] = ownerOfOtherQueue
+	if n.stopMetering(k); n.role != queue.Live || n.q.Definition.Waypoint {
+		return
 	}
-	d.entry = k.appendToRecord(ownersName, append(append(entry, ownerKey(n.q)...), d.user...))
+	if entry := n.appendOwner(k, ownerIsOperator, ""); entry != 0 {
+		k.quotas.exempt[n] = entry
+	}
 }
 
 // forgetOwner proposes to remove an entry; 0 = none.
@@ -51,11 +72,14 @@ func (k *core) recoverOwners() error {
 	var obsolete []queue.Seq
 	err := k.readRecord(ownersName, func(seq queue.Seq, entry []byte) {
 		n := k.ownedBy(entry)
-		if n == nil || n.onDemand != nil {
+		if n == nil || n.onDemand != nil || k.quotas.exempt[n] != 0 {
 			obsolete = append(obsolete, seq)
 			return
 		}
-		n.unclassified, k.quotas.stale = false, true
+		if n.unclassified, k.quotas.stale = false, true; entry[0] == ownerIsOperator {
+			k.quotas.exempt[n] = seq
+			return
+		}
 		n.meter(k, &onDemand{account: account{user: string(entry[1+ownerKeySize:])}, dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})
 		if n.subscription != nil {
 			n.subscription.payer = n.onDemand.user

@@ -66,6 +66,7 @@ type quotas struct {
 	users     map[string]*userUsage // the same sums by user; only users with some usage
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[string]int        // number of queues, by prefix
+	exempt    map[*node]queue.Seq   // the entries of passToOperator
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
 

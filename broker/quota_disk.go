@@ -29,6 +29,13 @@ func (q *quotas) exceededDisk(user string, n, reserve int64) (_ diskQuota, excee
 	return d, tenant != "" && d.exceeded(n, reserve)
 }
 
+func (d diskQuota) setting() string {
+	if d.ofTenant {
+		return "maxDiskPerTenant"
+	}
+	return "maxDiskPerUser"
+}
+
 func (d diskQuota) exceeded(n, reserve int64) bool {
 	return d.limit > 0 && d.used+n > d.limit-d.limit/100*reserve
 }
@@ -39,16 +46,12 @@ func (n *node) errDiskQuota(k *core, size int64) *amqp.Error {
 	if !exceeded || size == 0 || k.store == nil {
 		return nil
 	}
-	return n.refuseAtDiskQuota(k, d)
-}
-
-func (n *node) refuseAtDiskQuota(k *core, d diskQuota) *amqp.Error {
-	holder, setting := "user", "maxDiskPerUser"
+	holder := "user"
 	if d.ofTenant {
-		holder, setting = "tenant", "maxDiskPerTenant"
+		holder = "tenant"
 	}
-	e := k.refuseAtLimit(n.onDemand.user, "the %s's quota of disk space is used up (%s: %d bytes); consume or purge stored messages", holder, setting, d.limit)
-	return errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s who created it: %s", n.q.Definition.Name, holder, e.Description))
+	e := k.refuseAtLimit(n.onDemand.user, "the %s's quota of disk space is used up (%s: %d bytes); consume or purge stored messages", holder, d.setting(), d.limit)
+	return errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s that created it: %s", n.q.Definition.Name, holder, e.Description))
 }
 
 // hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of its disk quotas.

@@ -189,94 +189,22 @@ func TestTenantAdoptsQueuesWithoutAnOwner(t *testing.T) {
 	wantChargedTo(t, b, "acme/updated", `the queues of "acme/"`)
 }
 
-func TestMovesStayWithinATenantsQuotas(t *testing.T) {
-	const count = 60
-	for name, tt := range map[string]struct {
-		from, to queue.Definition
-		refusal  string
-	}{
-		"into memory": {queue.Definition{Durable: true}, queue.Definition{}, "maxMemoryPerTenant"},
-		"onto disk":   {queue.Definition{}, queue.Definition{Durable: true}, "maxDiskPerTenant"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b, r := startWithTenants(t, t.TempDir(), broker.Limits{})
-			tt.from.Name, tt.from.DeadLetterAddress, tt.to.Name = "acme/from", "acme/to", "acme/to"
-			mustSucceed(t, b.CreateFor("acme/", tt.from))
-			mustSucceed(t, b.CreateFor("acme/", tt.to))
-			r.enqueue("sender", "acme/from", count, durableMessage(make([]byte, 10_000)))
-			limits := broker.Limits{TenantMemory: 200_000}
-			if tt.to.Durable {
-				limits = broker.Limits{TenantDisk: 200_000}
-			}
-			b.SetLimits(limits)
-			moved, err := b.Move("acme/from", "acme/to", 0)
-			if moved < 15 || moved > 23 || err == nil || !strings.Contains(err.Error(), tt.refusal) {
-				t.Fatalf("%d messages are moved, with the error %v", moved, err)
-			}
-			r.conclude("acme/from", uint32(count-moved), amqp.AppendRejected(nil, nil))
-			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= 25 || depth(b, "acme/to") > 30 || int64(from.Undeliverable)+depth(b, "acme/to") != count {
-				t.Errorf("%d messages are kept and %d counted as lost, want one and a half quotas kept", depth(b, "acme/to"), from.Undeliverable)
-			}
-		})
+func TestOperatorsUpdateExemptsAQueueAfterARestartToo(t *testing.T) {
+	dir := t.TempDir()
+	b, r := startWithTenants(t, dir, broker.Limits{})
+	r.link(member("acme", 0), "acme/q")
+	for range 3 {
+		mustSucceed(t, b.Update(queue.Definition{Name: "acme/q", Durable: true, MaxCount: 5}))
+		b, r = restart(t, b, dir, broker.Limits{})
+		r.link(member("acme", 0), "acme/q")
+		wantChargedTo(t, b, "acme/q", "")
 	}
-}
-
-// The copies of a run of dead letters are counted before their originals are freed.
-func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
-	const count = 18
-	b, r := startWithTenants(t, "", broker.Limits{TenantMemory: 200_000})
-	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/to"}))
-	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/to"}))
-	r.enqueue("sender", "acme/from", count, messageOfSize(10_000))
-	b.SetLimits(broker.Limits{TenantMemory: 120_000})
-	r.conclude("acme/from", count, amqp.AppendRejected(nil, nil))
-	if kept := depth(b, "acme/to"); kept != count {
-		t.Errorf("%d of %d dead letters are kept", kept, count)
-	}
-}
-
-// What a dead letter adds is charged in advance, so a tenant that fills its quota with short messages loses none of them, and can replay them.
-func TestShortDeadLettersStayWithinTheQuota(t *testing.T) {
-	for _, name := range []string{"acme/from", "acme/" + strings.Repeat("x", 3000)} {
-		const quota = 200_000
-		b, r := startWithTenants(t, "", broker.Limits{TenantMemory: quota})
-		b.SetTemplates([]broker.Template{{Prefix: "acme/dead"}, {Prefix: name, Definition: queue.Definition{DeadLetterAddress: "acme/dead"}}})
-		l, count := r.link(member("acme", 0), name), int64(0)
-		for r.deliver(l, nil, message("m")) == nil {
-			count++
-		}
-		r.conclude(name, uint32(count), amqp.AppendRejected(nil, nil))
-		if kept, used := depth(b, "acme/dead"), usageOf(b, acme).Memory; kept != count || used > quota*5/4 {
-			t.Errorf("%d of %d dead letters are kept, in %d bytes", kept, count, used)
-		}
-		b.SetLimits(broker.Limits{TenantMemory: quota / 2})
-		if replayed, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"}); int64(replayed.Count) != count || err != nil {
-			t.Errorf("the replay of %d messages has the result %+v, %v", count, replayed, err)
-		}
-	}
-}
-
-func TestReplayChargesTheTenantThatAsks(t *testing.T) {
-	b, r := startWithTenants(t, "", broker.Limits{})
-	mustSucceed(t, b.Declare(queue.Definition{Name: "acme/dead"}))
-	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/dead"}))
-	r.enqueue("sender", "acme/from", 1, message("m"))
-	r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
-	mustSucceed(t, b.Delete("acme/from", false, false))
-	_, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"})
-	mustSucceed(t, err)
-	wantChargedTo(t, b, "acme/from", `the queues of "acme/"`)
-}
-
-func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
-	b, r := startWithTenants(t, "", broker.Limits{})
-	for target, owner := range map[string]string{"acme/dead": `the queues of "acme/"`, "beta/dead": `the queues of template "beta"`} {
-		source := "acme/to-" + target
-		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: source, DeadLetterAddress: target}))
-		r.enqueue("sender", source, 1, message("m"))
-		r.conclude(source, 1, amqp.AppendRejected(nil, nil))
-		wantChargedTo(t, b, target, owner)
-	}
+	mustSucceed(t, b.Delete("acme/q", false, false))
+	b, r = restart(t, b, dir, broker.Limits{})
+	r.link(member("acme", 0), "acme/q")
+	b, _ = restart(t, b, dir, broker.Limits{})
+	wantChargedTo(t, b, "acme/q", member("acme", 0))
+	mustSucceed(t, b.CheckInvariants())
 }
 
 func TestDiskQuota(t *testing.T) {

@@ -1,7 +1,10 @@
 package broker_test
 
 import (
+	"fmt"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"qdrouter/broker"
@@ -27,7 +30,16 @@ func TestStoredQueuesWithAmbiguousNamesOpenWhole(t *testing.T) {
 	}
 	mustSucceed(t, s.Close())
 
-	b, _ := start(t, broker.Options{Dir: dir}, queue.Definition{Name: "rescued", Durable: true})
+	var shadowed atomic.Int32
+	logf := func(format string, args ...any) {
+		if strings.HasPrefix(fmt.Sprintf(format, args...), `no client can reach "a..", because its address leads to "a"`) {
+			shadowed.Add(1)
+		}
+	}
+	b, _ := start(t, broker.Options{Dir: dir, Logf: logf}, queue.Definition{Name: "rescued", Durable: true})
+	if n := shadowed.Load(); n != 1 {
+		t.Errorf("the queue that no client can reach is logged %d times", n)
+	}
 	var names []string
 	for _, q := range b.Queues() {
 		if name := q.Definition.Name; name != "rescued" {

@@ -105,11 +105,24 @@ func (n *node) lacksMemory(k *core, in *incomingMessage) bool {
 func (n *node) logShortage(k *core) {
 	if t := n.subscription.topic; k.elapsed >= t.nextShortageLog {
 		t.nextShortageLog = k.elapsed + 60_000
-		limit := "a memory limit (maxMemoryPerUser, maxMemoryPerTenant or maxMemory)"
-		if _, short := k.quotas.exceededDisk(n.onDemand.user, 0, 2*stopReserve); short {
-			limit = "a disk quota (maxDiskPerUser or maxDiskPerTenant) or " + limit
-		}
 		k.opts.Logf("the publishers of %q are paused: the subscription %q of %s is near %s; consume from it, delete it, or raise the limit",
-			t.name, n.q.Definition.Name, cmp.Or(n.onDemand.user, "a client"), limit)
+			t.name, n.q.Definition.Name, cmp.Or(n.onDemand.user, "a client"), n.nearestLimit(k))
 	}
+}
+
+// nearestLimit names the limit for which the subscription n has paused its topic.
+func (n *node) nearestLimit(k *core) string {
+	q, d := &k.quotas, n.onDemand
+	switch q.exceeded(queueHeadroom, &d.account, 0, q.usable(d.user)/100*resumeReserve) {
+	case userQuota:
+		return "a memory limit (maxMemoryPerUser)"
+	case tenantQuota:
+		return "a memory limit (maxMemoryPerTenant)"
+	case brokerLimit:
+		return "a memory limit (maxMemory)"
+	}
+	if disk, short := q.exceededDisk(d.user, 0, resumeReserve); short {
+		return "a disk quota (" + disk.setting() + ")"
+	}
+	return "a memory limit or disk quota, for the size of the next message"
 }

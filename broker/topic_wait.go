@@ -109,13 +109,11 @@ func (t *topic) noteSize(size uint32) {
 }
 
 // roomToWait limits the credit of a topic's publishers, if their messages wait or may have to wait for a turn. The waiting messages then
-// have a sixteenth of a user's quota. A message within credit should not be refused for lack of memory to wait in.
+// have a sixteenth of the smallest quota. A message within credit should not be refused for lack of memory to wait in.
 func (n *node) roomToWait(k *core) int64 {
-	t, waiting, user := n.topic, int64(len(n.parked.messages)), ""
-	if waiting > 0 {
-		user = n.parked.messages[0].l.ownAccount.user
-	} else if t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
+	t, waiting := n.topic, int64(len(n.parked.messages))
+	if waiting == 0 && t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
 		return math.MaxInt64
 	}
-	return max(k.quotas.usable(user)/16/cmp.Or(t.recentSize, assumedSize), 1) - waiting
+	return max(min(k.quotas.usable(""), k.quotas.tenantMemory())/16/cmp.Or(t.recentSize, assumedSize), 1) - waiting
 }

@@ -332,9 +332,16 @@ func sizedMessage(size int) []byte { return costlyMessage(strings.Repeat("x", si
 
 // A publisher that stays within its credit has the memory to wait for another user's selectors.
 func TestCreditOfACostlyTopicFitsTheQuota(t *testing.T) {
-	b, r := startWithTopic(t, t.TempDir(), broker.Limits{Memory: 256 << 20, UserMemory: 4 << 20}, queue.Topic{})
+	t.Run("user", func(t *testing.T) { testCreditOfACostlyTopic(t, broker.Limits{Memory: 256 << 20, UserMemory: 4 << 20}) })
+	t.Run("tenant", func(t *testing.T) {
+		testCreditOfACostlyTopic(t, broker.Limits{Memory: 256 << 20, TenantMemory: 1 << 20})
+	})
+}
+
+func testCreditOfACostlyTopic(t *testing.T, limits broker.Limits) {
+	b, r := startWithTopic(t, t.TempDir(), limits, queue.Topic{})
 	r.consume("u", "news", "s", slowSelector)
-	l, release := r.link("publisher", "news"), holdTurns(t, b)
+	l, release := r.link(member("acme", 0), "news"), holdTurns(t, b)
 	var granted uint32
 	r.flow(func(f *amqp.Flow) bool { granted = f.LinkCredit.V; return granted > 0 })
 	for range granted {
@@ -362,6 +369,11 @@ func TestParkedMessagesCountAgainstTheirOwnUser(t *testing.T) {
 }
 
 func TestOutcomeDuringACostlyCommitAppliesIfItFails(t *testing.T) {
+	t.Run("released", func(t *testing.T) { testOutcomeDuringAFailedCommit(t, amqp.StateReleased, false, 1) })
+	t.Run("accepted and settled", func(t *testing.T) { testOutcomeDuringAFailedCommit(t, amqp.StateAccepted, true, 0) })
+}
+
+func testOutcomeDuringAFailedCommit(t *testing.T, outcome amqp.Raw, settled bool, left int64) {
 	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
 	r.consume("u", "news", "s", slowSelector)
 	r.wantOthersServed()
@@ -376,10 +388,10 @@ func TestOutcomeDuringACostlyCommitAppliesIfItFails(t *testing.T) {
 	mustSucceed(t, b.Delete("doomed", false, false))
 	want[*amqp.Detach](r.peer)
 	x.commit(3)
-	r.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: taken.DeliveryID.V, State: amqp.StateReleased})
+	r.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: taken.DeliveryID.V, Settled: settled, State: outcome})
 	r.link("other", "q") // the disposition has been read
 	release()
-	until(t, "the release of the message", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 && q.Count == 1 })
+	until(t, "the outcome", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 && q.Count == left })
 	r.nc.Close()
 }
 

@@ -324,6 +324,8 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	switch {
 	case fail && held:
 		a.applyOutcome(k, t.lateOutcomes[a.at], &pendingSettle{s: s, id: id})
+	case fail && t.lateOutcomes[a.at] != nil:
+		a.applyOutcome(k, t.lateOutcomes[a.at], nil)
 	case fail:
 		a.applyOutcome(k, stateFailed, nil)
 	case held:

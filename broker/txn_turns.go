@@ -90,23 +90,24 @@ func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 }
 
 // leaveToCommit handles a disposition for a delivery whose transaction is committed by a job, and reports whether it is one. The commit
-// came first, so it decides the outcome. late, if not nil, is an unsettled outcome that applies if the commit fails.
+// came first, so it decides the outcome. late, if not nil, is an outcome that applies if the commit fails.
 func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late amqp.Raw) bool {
 	t := d.txn
-	switch {
-	case t == nil || !t.inTurns:
+	if t == nil || !t.inTurns {
 		return false
-	case settled:
+	}
+	if settled {
 		s.unsettled.Take(id)
 		d.l.unsettled--
-	case late != nil && t.lateOutcomes[deliveryKey{s, id}] == nil:
+	}
+	if at := (deliveryKey{s, id}); late != nil && t.lateOutcomes[at] == nil {
 		if t.lateOutcomes == nil {
 			t.lateOutcomes = map[deliveryKey]amqp.Raw{}
 		}
 		if len(late) > txnOverhead { // nothing is charged for it
-			late = stateFailed
+			late = queuelink.Shortened(late)
 		}
-		t.lateOutcomes[deliveryKey{s, id}] = late
+		t.lateOutcomes[at] = late.Clone()
 	}
 	return true
 }

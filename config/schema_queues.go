@@ -76,7 +76,7 @@ var queueTypes = []EntityType{
 			{Name: "undeliverable", Type: Integer, Wire: "ulong", Graph: true, Counter: true,
 				Description: "number of messages lost because their deadLetterAddress or expiryAddress was full or was not a queue. The log gives details"},
 			{Name: "annotationsDropped", Type: Integer, Wire: "ulong", Graph: true, Counter: true,
-				Description: "number of times that a message was returned or dead-lettered without the annotations of a consumer's modified outcome, because of a limit. The log gives details"},
+				Description: "number of times that a message was returned or dead-lettered without the annotations of a consumer's modified outcome, or without those of a dead letter, because of a limit. The log gives details"},
 			{Name: "chargedTo", Type: String, Wire: "string", Nullable: true,
 				Description: "user whose quotas the queue counts against. Not set for a queue that the operator has declared or updated"},
 			{Name: "duplicates", Type: Integer, Wire: "ulong", Graph: true, Counter: true,

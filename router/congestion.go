@@ -101,5 +101,5 @@ func (c *lockedConn) fitState(state amqp.Raw) amqp.Raw {
 	case !isTerminal(code):
 		return nil
 	}
-	return shortened(state)
+	return queuelink.Shortened(state)
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // maxShortOutcome is the size in bytes up to which a remembered outcome is not charged.
-const maxShortOutcome = 512
+const maxShortOutcome = queuelink.MaxShortState
 
 // outcomeMemory is what a consumer's long outcomes take of messageMemory while the router remembers them. The lock of the client's
 // connection guards it.
@@ -23,7 +23,7 @@ func (b *queueBinding) keepOutcome(state amqp.Raw) amqp.Raw {
 	}
 	budget, n := &b.r.budget, int64(len(state))
 	if b.client.conn.account.Used.Load()+n > budget.Share() || budget.Used.Load()+n > budget.Limit.Load()/8 {
-		return shortened(state)
+		return queuelink.Shortened(state)
 	}
 	b.chargeOutcomes(len(state))
 	return state
@@ -49,23 +49,3 @@ func (b *queueBinding) releaseAllOutcomes() {
 	b.chargeOutcomes(-b.outcomes.charged)
 	b.outcomes.closed = true
 }
-
-// shortened returns a state without its error or annotations. The result is short.
-func shortened(state amqp.Raw) amqp.Raw {
-	switch code, _ := amqp.StateCode(state); code {
-	case amqp.CodeAccepted:
-		return amqp.StateAccepted
-	case amqp.CodeRejected:
-		return rejectedPlain
-	case amqp.CodeModified:
-		m, _ := amqp.DecodeModified(state)
-		return amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
-	case amqp.CodeTransactionalState:
-		if id, outcome := queuelink.ParseState(state); len(id) <= maxShortOutcome/2 && !isTransactional(outcome) {
-			return queuelink.State(id, shortened(outcome))
-		}
-	}
-	return amqp.StateReleased
-}
-
-var rejectedPlain = amqp.Raw(amqp.AppendRejected(nil, nil))

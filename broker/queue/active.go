@@ -7,7 +7,7 @@ func (c *Consumer) Standby() bool {
 	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || q.active == c {
 		return false
 	}
-	return q.stats.Acquired > int64(q.settling) || (q.active != nil && !q.active.Relay)
+	return q.stats.Acquired > q.settling || (q.active != nil && !q.active.Relay)
 }
 
 // activate makes c the active consumer unless it is on standby or a browser, and reports whether it may get messages.

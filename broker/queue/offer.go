@@ -62,7 +62,7 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 	if q.HasGroups() {
 		return b
 	}
-	beyond := max(0, q.count-q.stats.Scheduled-(q.stats.Acquired-int64(q.settling))-int64(credit))
+	beyond := max(0, q.count-q.stats.Scheduled-(q.stats.Acquired-q.settling)-int64(credit))
 	for s := q.Last() - Seq(beyond); credit > 0; s, credit = s-1, credit-1 {
 		blk, i := q.index.find(s)
 		if blk == nil || blk.entries[i].state&(enqueuing|dequeuing|offering) != enqueuing {

@@ -23,8 +23,7 @@ type Queue struct {
 	cached      int64 // bytes of stored payloads that are cached in memory
 	resident    int64 // see Resident
 	stored      int64 // see Stored
-	storedCount int32 // messages that stored includes
-	settling    int32 // messages that are both acquired and being dequeued
+	settling    int64 // messages that are both acquired and being dequeued
 	stats       counters
 
 	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
@@ -357,7 +356,7 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	q.count++
 	q.size += int64(m.Size)
 	q.resident += q.footprint(m.Durable, m.Size)
-	q.addStored(q.StoredFootprint(m), 1)
+	q.stored += q.StoredFootprint(m)
 	q.setPayload(b, i, m.Payload)
 	if m.Annotations != nil {
 		q.annotate(b, i, s, m.Annotations)
@@ -386,7 +385,7 @@ func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 	}
 	q.setPayload(b, i, nil)
 	q.resident -= q.footprint(b.entries[i].state&durable != 0, b.entries[i].size)
-	q.addStored(q.storedFootprint(b.entries[i].state&durable != 0, b.entries[i].size), -1)
+	q.stored -= q.storedFootprint(b.entries[i].state&durable != 0, b.entries[i].size)
 	if q.extras != nil {
 		q.setAnnotations(s, nil)
 		delete(q.extras.formats, s)
@@ -433,7 +432,7 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 // clear frees the memory of a deleted queue.
 func (q *Queue) clear() {
 	q.state.cached -= q.cached
-	q.index, q.count, q.size, q.cached, q.resident, q.stored, q.storedCount = index{pool: q.index.pool}, 0, 0, 0, 0, 0, 0
+	q.index, q.count, q.size, q.cached, q.resident, q.stored = index{pool: q.index.pool}, 0, 0, 0, 0, 0
 	q.groups, q.stats.Groups, q.stats.Scheduled = nil, 0, 0
 	for _, c := range q.consumers {
 		c.groups = nil

@@ -47,16 +47,3 @@ func (q *Queue) storedFootprint(durable bool, size uint32) int64 {
 	}
 	return 0
 }
-
-// addStored counts a message with that stored footprint, or with sign -1 removes it.
-func (q *Queue) addStored(footprint, sign int64) {
-	if footprint > 0 {
-		q.stored, q.storedCount = q.stored+sign*footprint, q.storedCount+int32(sign)
-	}
-}
-
-// CountByPlace returns how many of the queue's messages are only in memory, and how many are stored.
-func (q *Queue) CountByPlace() (inMemory, stored int64) {
-	stored = min(int64(q.storedCount), q.count) // storedCount includes the messages that are being dequeued
-	return q.count - stored, stored
-}

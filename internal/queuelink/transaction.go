@@ -73,8 +73,11 @@ func State(id string, outcome amqp.Raw) amqp.Raw {
 
 // IsWork reports whether giving a delivery a transactional state is a piece of work, which the router and the broker both count for
 // [Command.Work]. previous is the delivery's last transactional state, or nil. Every change counts, so that a commit cannot overtake
-// the delivery's last outcome. The only other kind of work is a message, which counts once it is complete.
-func IsWork(previous, state amqp.Raw) bool { return !bytes.Equal(previous, state) }
+// the delivery's last outcome. A router on the path may shorten a state or its repetition, which is no change. The only other kind of
+// work is a message, which counts once it is complete.
+func IsWork(previous, state amqp.Raw) bool {
+	return !bytes.Equal(previous, state) && !isShortened(previous, state) && !isShortened(state, previous)
+}
 
 // Declared returns the outcome declared.
 func Declared(id []byte) amqp.Raw {

@@ -1,6 +1,13 @@
 package report
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"qdrouter/management/client"
+)
 
 // checkDisks reports embedded brokers whose disk is full, has failed, or has returned corrupt messages.
 func (x *healthCheck) checkDisks(s *routerState) error {
@@ -32,4 +39,58 @@ func (x *healthCheck) checkBrokerMemory(s *routerState) error {
 		}
 	}
 	return nil
+}
+
+// checkQuotas reports the users and tenants that are refused at a quota of an embedded broker, or are about to be.
+func (x *healthCheck) checkQuotas(s *routerState) error {
+	for b := range s.brokers.all() {
+		all, _ := b.get("quotaUsage").(client.Map)
+		x.applies = x.applies || len(all) > 0
+		for _, holder := range all {
+			usage, _ := holder.Value.(client.Map)
+			for _, q := range quotasOf(b, holder.Key, all) {
+				v, _ := usage.Get(q.measure)
+				if used, _ := number(v); q.limit > 0 && used >= q.limit-q.limit/10 {
+					x.warn(s.router, fmt.Sprintf("At broker %s of router %s, %s has used %s of %s (%s)", b.text("name"), s.router, holder.Key,
+						q.format(used), q.format(q.limit), q.setting), s.targetOption().qdstat("--queues").advising("consume messages, delete queues or raise the quota"))
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// A quota is a limit on one measure of a broker's quotaUsage.
+type quota struct {
+	measure, setting string
+	limit            int64 // 0 = none
+}
+
+func (q quota) format(n int64) string {
+	if q.measure == "queues" {
+		return strconv.FormatInt(n, 10)
+	}
+	return binarySize(n)
+}
+
+// quotasOf returns the quotas of a user or tenant, which is one of all that the broker lists.
+func quotasOf(broker row, holder string, all client.Map) []quota {
+	isTenant := func(name string) bool { return strings.HasPrefix(name, `tenant "`) }
+	tenants := 0
+	for _, e := range all {
+		if isTenant(e.Key) {
+			tenants++
+		}
+	}
+	kind, memory, queues := "User", broker.number("memoryLimit")/2, int64(0) // the defaults
+	if isTenant(holder) {
+		kind, memory, queues = "Tenant", max(memory, broker.number("maxMemoryPerUser")), broker.number("maxQueues")/2
+		if tenants < 2 {
+			memory, queues = 0, 0
+		}
+	}
+	setting := func(measure, prefix string, byDefault int64) quota {
+		return quota{measure, prefix + kind, cmp.Or(broker.number(prefix+kind), byDefault)}
+	}
+	return []quota{setting("memory", "maxMemoryPer", memory), setting("disk", "maxDiskPer", 0), setting("queues", "maxQueuesPer", queues)}
 }

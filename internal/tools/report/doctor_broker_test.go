@@ -27,3 +27,28 @@ func TestDoctorReportsFullAndFailedBrokers(t *testing.T) {
 		t.Errorf("healthy: %v, %v\n%s", healthy, err, got)
 	}
 }
+
+func TestDoctorReportsQuotas(t *testing.T) {
+	v, err := client.ParseJSON([]byte(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "interior", []]]},
+		"broker": {"attributeNames": ["name", "memoryLimit", "maxDiskPerTenant", "maxQueuesPerUser", "quotaUsage"], "results": [
+			["b", 2097152, 102400, 10, {
+				"tenant \"acme/\"": {"memory": 10, "disk": 102400, "queues": 10}, "tenant \"beta/\"": {"memory": 1048576, "disk": 10, "queues": 1},
+				"ann": {"memory": 10, "disk": 102400, "queues": 9}, "bob": {"memory": 900000, "disk": 0, "queues": 8}}]]}
+	}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &fakeRouter{tables: v.(client.Map)}
+	var out strings.Builder
+	if _, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out); err != nil {
+		t.Fatal(err)
+	}
+	got := strings.Join(strings.Fields(out.String()), " ")
+	for _, want := range []string{`tenant "acme/" has used 100`, "(maxDiskPerTenant)", `tenant "beta/" has used 1`, "(maxMemoryPerTenant)", "ann has used 9 of 10 (maxQueuesPerUser)"} {
+		if !strings.Contains(got, want) || strings.Count(got, "has used") != 3 {
+			t.Fatalf("want three findings and %q in:\n%s", want, &out)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package broker_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+)
+
+// fillQueue sends a message until it is refused, and returns how often it was accepted.
+func (r *routerPeer) fillQueue(user, name string, payload []byte) (count int64) {
+	for l := r.link(user, name); r.deliver(l, nil, payload) == nil; {
+		count++
+	}
+	return count
+}
+
+func TestMovesStayWithinATenantsQuotas(t *testing.T) {
+	const count = 60
+	for name, tt := range map[string]struct {
+		from, to queue.Definition
+		refusal  string
+	}{
+		"into memory": {queue.Definition{Durable: true}, queue.Definition{}, "maxMemoryPerTenant"},
+		"onto disk":   {queue.Definition{}, queue.Definition{Durable: true}, "maxDiskPerTenant"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, r := startWithTenants(t, t.TempDir(), broker.Limits{})
+			tt.from.Name, tt.from.DeadLetterAddress, tt.to.Name = "acme/from", "acme/to", "acme/to"
+			mustSucceed(t, b.CreateFor("acme/", tt.from))
+			mustSucceed(t, b.CreateFor("acme/", tt.to))
+			r.enqueue("sender", "acme/from", count, durableMessage(make([]byte, 10_000)))
+			limits := broker.Limits{TenantMemory: 200_000}
+			if tt.to.Durable {
+				limits = broker.Limits{TenantDisk: 200_000}
+			}
+			b.SetLimits(limits)
+			moved, err := b.Move("acme/from", "acme/to", 0)
+			if moved < 15 || moved > 23 || err == nil || !strings.Contains(err.Error(), tt.refusal) {
+				t.Fatalf("%d messages are moved, with the error %v", moved, err)
+			}
+			r.conclude("acme/from", uint32(count-moved), amqp.AppendRejected(nil, nil))
+			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= 25 || depth(b, "acme/to") > 30 || int64(from.Undeliverable)+depth(b, "acme/to") != count {
+				t.Errorf("%d messages are kept and %d counted as lost, want one and a half quotas kept", depth(b, "acme/to"), from.Undeliverable)
+			}
+		})
+	}
+}
+
+// The copies of a run of dead letters are counted before their originals are freed.
+func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
+	const count = 18
+	b, r := startWithTenants(t, "", broker.Limits{TenantMemory: 200_000})
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/to"}))
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/to"}))
+	r.enqueue("sender", "acme/from", count, messageOfSize(10_000))
+	b.SetLimits(broker.Limits{TenantMemory: 120_000})
+	r.conclude("acme/from", count, amqp.AppendRejected(nil, nil))
+	if kept := depth(b, "acme/to"); kept != count {
+		t.Errorf("%d of %d dead letters are kept", kept, count)
+	}
+}
+
+// Short dead letters lose their annotations before they take a tenant far beyond its quota, and none is lost.
+func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
+	const quota = 100_000
+	for _, disk := range []bool{false, true} {
+		for _, length := range []int{1, 1000} {
+			t.Run(fmt.Sprint("disk=", disk, "/error=", length), func(t *testing.T) {
+				dir, limits := "", broker.Limits{TenantMemory: quota}
+				if disk {
+					dir, limits = t.TempDir(), broker.Limits{TenantDisk: quota}
+				}
+				b, r := startWithTenants(t, dir, limits)
+				mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", Durable: disk, DeadLetterAddress: "acme/dead"}))
+				mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/dead", Durable: disk}))
+				count := r.fillQueue(member("acme", 0), "acme/from", durableMessage(make([]byte, 50)))
+				r.conclude("acme/from", uint32(count), amqp.AppendRejected(nil, &amqp.Error{Condition: "app:failed", Description: strings.Repeat("e", length)}))
+				if kept, used := depth(b, "acme/dead"), usageOf(b, acme); kept != count || max(used.Memory, used.Disk) > quota*4/3 {
+					t.Errorf("%d of %d dead letters are kept, with the usage %+v", kept, count, used)
+				}
+				from, _ := b.Queue("acme/from")
+				replayed, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"})
+				if bare := int64(from.AnnotationsDropped); err != nil || bare == count || int64(replayed.Count) != count-bare {
+					t.Errorf("%d of %d have no annotations, and the replay has the result %+v, %v", bare, count, replayed, err)
+				}
+				if _, err := b.Move("acme/dead", "acme/from", 0); err != nil || depth(b, "acme/from") != count {
+					t.Errorf("%d of %d messages are back, %v", depth(b, "acme/from"), count, err)
+				}
+			})
+		}
+	}
+}
+
+func TestDeadLettersCannotGrowFromQueueToQueue(t *testing.T) {
+	const quota = 300_000
+	b, r := startWithTenants(t, "", broker.Limits{TenantMemory: quota})
+	var names []string
+	for i, length := range []int{1, 280, 850, 2000, 4000, 1} {
+		names = append(names, fmt.Sprint("acme/", i, strings.Repeat("x", length)))
+	}
+	last := len(names) - 1
+	for i, name := range names[:last] {
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: name, DeadLetterAddress: names[i+1]}))
+	}
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: names[last]}))
+	count := r.fillQueue(member("acme", 0), names[0], messageOfSize(260))
+	for _, name := range names[:last] {
+		joinAsRouter(t, b).conclude(name, uint32(count), amqp.AppendRejected(nil, nil))
+	}
+	if q, _ := b.Queue(names[last]); q.Count != count || q.Size > quota*4/3 {
+		t.Errorf("%d of %d messages have arrived, with %d bytes", q.Count, count, q.Size)
+	}
+}
+
+func TestMoveWithinATenantKeepsAUsersQuota(t *testing.T) {
+	const quota = 200_000
+	b, r := startWithTenants(t, "", broker.Limits{UserMemory: quota})
+	r.link(member("acme", 0), "acme/to")
+	var err error
+	for i := 1; i < 4; i++ {
+		name := fmt.Sprint("acme/", i)
+		r.fillQueue(member("acme", i), name, messageOfSize(10_000))
+		_, err = b.Move(name, "acme/to", 0)
+	}
+	if used := usageOf(b, member("acme", 0)).Memory; used > quota*5/4 || err == nil || !strings.Contains(err.Error(), "maxMemoryPerUser") {
+		t.Errorf("the user has %d bytes, and the last move has the result %v", used, err)
+	}
+}
+
+func TestReplayChargesTheTenantThatAsks(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	mustSucceed(t, b.Declare(queue.Definition{Name: "acme/dead"}))
+	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/dead"}))
+	r.enqueue("sender", "acme/from", 1, message("m"))
+	r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+	mustSucceed(t, b.Delete("acme/from", false, false))
+	_, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"})
+	mustSucceed(t, err)
+	wantChargedTo(t, b, "acme/from", `the queues of "acme/"`)
+}
+
+func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	for target, owner := range map[string]string{"acme/dead": `the queues of "acme/"`, "beta/dead": `the queues of template "beta"`} {
+		source := "acme/to-" + target
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: source, DeadLetterAddress: target}))
+		r.enqueue("sender", source, 1, message("m"))
+		r.conclude(source, 1, amqp.AppendRejected(nil, nil))
+		wantChargedTo(t, b, target, owner)
+	}
+}
