@@ -84,7 +84,7 @@ type Module struct {
 	enabled atomic.Uint32 // the mask in effect
 	counts  [levels]atomic.Uint64
 	lost    atomic.Uint64 // lines that were dropped
-	limit   limiter
+	limit   *limiter
 
 	// Guarded by Registry.configMu.
 	settings       Settings
@@ -109,7 +109,7 @@ func newRegistry(open opener) *Registry {
 	}
 	r.ring.entries = make([]Entry, 0, ringSize)
 	for _, name := range moduleNames {
-		m := &Module{r: r, name: name, followsDefault: true, limit: limiter{budgets: map[lineKind]*lineBudget{}}}
+		m := &Module{r: r, name: name, followsDefault: true, limit: &limiter{budgets: map[lineKind]*lineBudget{}}}
 		m.logger = newLogger(m)
 		r.modules[name] = m
 	}
