@@ -149,6 +149,9 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	}
 	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
+	if n.topic != nil {
+		a.l.leaveRestToRouter(k, n)
+	}
 	n.schedule(k)
 	return nil
 }

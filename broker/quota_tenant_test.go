@@ -260,21 +260,12 @@ func TestSubscriptionAtASharedQuotaPausesItsTopic(t *testing.T) {
 			b, r := startWithTopic(t, t.TempDir(), tt.limits, queue.Topic{})
 			r.consume(member("acme", 0), "news", "a", "")
 			r.consume(member("acme", 1), "news", "b", "")
-			l := r.link("publisher", "news")
-			for range total {
-				r.post(amqp.Transfer{Handle: l, Settled: presettled}, tt.payload)
-			}
-			r.wantOthersServed()
-			if s := b.Subscriptions()[0]; !isPaused(b) || s.Refused > 0 || s.Count < 8 || s.Count > 30 {
-				t.Fatalf("the topic is paused: %v; its subscription is %+v", isPaused(b), s.Stats)
-			}
-			until(t, "all messages to be consumed and the topic to resume", func() bool {
-				done := !isPaused(b)
-				for _, s := range b.Subscriptions() {
-					b.Purge(s.Definition.Name, 0)
-					done = done && s.Count == 0 && s.Enqueued == total
+			f := feed{r: r, link: r.link("publisher", "news")}
+			f.pauseAndResume(t, b, total, tt.payload, func() {
+				s := b.Subscriptions()[0]
+				if err := b.ResumeFlow(s.Definition.Name); s.Count < 8 || s.Count > 30 || err == nil || !strings.Contains(err.Error(), name) {
+					t.Fatalf("the subscription is %+v, and a resume has the result %v", s.Stats, err)
 				}
-				return done
 			})
 		})
 	}

@@ -23,6 +23,9 @@ func (q *quotas) usable(user string) int64 {
 	return min(cmp.Or(q.UserMemory, limit/2), limit/4*3)
 }
 
+// smallest returns how many bytes any user can have.
+func (q *quotas) smallest() int64 { return min(q.usable(""), q.tenantMemory()) }
+
 // mayPauseForMemory reports whether a memory limit of the subscription n pauses its topic.
 func (n *node) mayPauseForMemory() bool {
 	t := n.subscription.topic.node

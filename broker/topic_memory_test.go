@@ -10,40 +10,71 @@ import (
 
 func isPaused(b *broker.Broker) bool { return b.Topics()[0].FlowStopped }
 
+// A feed publishes presettled messages on a link, within its credit.
+type feed struct {
+	r          *routerPeer
+	link, sent uint32
+}
+
+// credit asks the broker for the link's credit.
+func (f *feed) credit() (credit uint32) {
+	f.r.send(&amqp.Flow{IncomingWindow: 1000, OutgoingWindow: 1000, Handle: amqp.Some(f.link), DeliveryCount: amqp.Some(f.sent), Echo: true})
+	f.r.flow(func(flow *amqp.Flow) bool {
+		credit = flow.LinkCredit.V
+		return flow.Handle == amqp.Some(f.link-1) && flow.DeliveryCount.V == f.sent // the broker's handles start at 0
+	})
+	return credit
+}
+
+// sendUpTo uses the link's credit once, until total messages are sent. It reports whether it has sent any.
+func (f *feed) sendUpTo(total uint32, payload []byte) bool {
+	count := min(f.credit(), total-f.sent)
+	for range count {
+		f.r.post(amqp.Transfer{Handle: f.link, Settled: presettled}, payload)
+	}
+	f.sent += count
+	return count > 0
+}
+
+// pauseAndResume publishes until the topic pauses, calls paused, and then publishes the rest while the subscriptions are emptied.
+func (f *feed) pauseAndResume(t *testing.T, b *broker.Broker, total uint32, payload []byte, paused func()) {
+	t.Helper()
+	until(t, "the topic to pause", func() bool { return !f.sendUpTo(total, payload) && isPaused(b) })
+	f.r.wantOthersServed()
+	paused()
+	until(t, "all messages to be consumed and the topic to resume", func() bool {
+		if n := b.Usage().Refusals; n > 0 {
+			t.Fatalf("%d refusals are counted", n)
+		}
+		f.sendUpTo(total, payload)
+		done := !isPaused(b)
+		for _, s := range b.Subscriptions() {
+			b.Purge(s.Definition.Name, 0)
+			done = done && s.Count == 0 && s.Enqueued == uint64(total)
+		}
+		return done
+	})
+}
+
 func TestSubscriptionAtAMemoryLimitPausesItsTopic(t *testing.T) {
-	const total, size = 240, 10_000 // more than the subscriber may have, and within the publisher's credit
 	for name, tt := range map[string]struct {
 		limits    broker.Limits
 		publisher string
-		messages  int
 	}{
-		"maxMemoryPerUser":                {broker.Limits{Memory: 64 << 20, UserMemory: 2 << 20}, "publisher", total},
-		"maxMemoryPerUser, the same user": {broker.Limits{Memory: 64 << 20, UserMemory: 2 << 20}, "slow", 130},
-		"maxMemory":                       {broker.Limits{Memory: 3 << 20, UserMemory: 3 << 20}, "publisher", 120},
+		"maxMemoryPerUser":                {broker.Limits{Memory: 64 << 20, UserMemory: 2 << 20}, "publisher"},
+		"maxMemoryPerUser, the same user": {broker.Limits{Memory: 64 << 20, UserMemory: 2 << 20}, "slow"},
+		"maxMemory":                       {broker.Limits{Memory: 3 << 20, UserMemory: 3 << 20}, "publisher"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, r := startWithTopic(t, "", tt.limits, queue.Topic{})
 			r.consume("slow", "news", "a", "")
 			r.consume("slow", "news", "b", "")
-			l := r.link(tt.publisher, "news")
-			for range tt.messages {
-				r.post(amqp.Transfer{Handle: l, Settled: presettled}, messageOfSize(size))
-			}
-			r.wantOthersServed()
-			if s := b.Subscriptions(); !isPaused(b) || !(s[0].FlowStopped || s[1].FlowStopped) {
-				t.Fatalf("the topic is paused: %v; its subscriptions are %+v and %+v", isPaused(b), s[0].Stats, s[1].Stats)
-			}
-			until(t, "all messages to be consumed and the topic to resume", func() bool {
-				done := !isPaused(b)
-				for _, s := range b.Subscriptions() {
-					b.Purge(s.Definition.Name, 0)
-					done = done && s.Count == 0 && s.Enqueued == uint64(tt.messages)
+			f := feed{r: r, link: r.link(tt.publisher, "news")}
+			f.pauseAndResume(t, b, 240, messageOfSize(20_000), func() { // more than the publisher may have waiting
+				if s := b.Subscriptions(); !s[0].FlowStopped && !s[1].FlowStopped {
+					t.Fatalf("the subscriptions are %+v and %+v", s[0].Stats, s[1].Stats)
 				}
-				return done
 			})
-			if u := b.Usage(); u.Refusals > 0 {
-				t.Errorf("%d refusals are counted", u.Refusals)
-			}
 		})
 	}
 }
@@ -90,14 +121,13 @@ func TestTransactionalPublisherIsPausedBeforeAMemoryLimit(t *testing.T) {
 func TestCommitDoesNotOvertakeAMessageThatWaitsForMemory(t *testing.T) {
 	b, r := startWithTopic(t, "", broker.Limits{Memory: 8 << 20, UserMemory: 1 << 20}, queue.Topic{})
 	r.consume("slow", "news", "s", "")
-	l, x := r.link("publisher", "news"), r.newTxn()
-	for range 20 {
-		r.post(amqp.Transfer{Handle: l, Settled: presettled}, messageOfSize(50_000))
-	}
-	x.publish(l, message("last"))
+	f, x := feed{r: r, link: r.link("publisher", "news")}, r.newTxn()
+	until(t, "credit for many short messages", func() bool { f.sendUpTo(1, message("first")); return f.credit() > 20 })
+	f.sendUpTo(21, messageOfSize(50_000))
+	x.publish(f.link, message("last"))
 	x.commit(1)
-	if e, _ := amqp.DecodeRejected(want[*amqp.Disposition](r.peer).State); e == nil || published(b) >= 20 {
-		t.Errorf("the commit has the error %v after %d of 20 earlier messages, want a rollback", e, published(b))
+	if e, _ := amqp.DecodeRejected(want[*amqp.Disposition](r.peer).State); e == nil || published(b) >= 21 {
+		t.Errorf("the commit has the error %v after %d of 21 earlier messages, want a rollback", e, published(b))
 	}
 }
 

@@ -108,12 +108,24 @@ func (t *topic) noteSize(size uint32) {
 	t.recentSize = max(int64(size)+parkOverhead, t.recentSize-t.recentSize/16)
 }
 
-// roomToWait limits the credit of a topic's publishers, if their messages wait or may have to wait for a turn. The waiting messages then
-// have a sixteenth of the smallest quota. A message within credit should not be refused for lack of memory to wait in.
+// roomToWait limits the credit of a topic's publishers, if their messages wait or may have to wait. The waiting messages then have a
+// sixteenth of the smallest quota. A message within credit should not be refused for lack of memory to wait in.
 func (n *node) roomToWait(k *core) int64 {
 	t, waiting := n.topic, int64(len(n.parked.messages))
-	if waiting == 0 && t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
+	if waiting == 0 && n.q.Definition.Topic.Drop && t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
 		return math.MaxInt64
 	}
-	return max(min(k.quotas.usable(""), k.quotas.tenantMemory())/16/cmp.Or(t.recentSize, assumedSize), 1) - waiting
+	room := (k.quotas.smallest()/16 - n.parked.size) / cmp.Or(t.recentSize, assumedSize)
+	if waiting == 0 {
+		return max(room, 1)
+	}
+	return room
+}
+
+// leaveRestToRouter revokes the credit of a publisher's broker link once the topic's waiting messages have more than roomToWait has
+// planned, because they are larger than the earlier ones. The router then keeps those that are in flight. A client could not do that.
+func (l *inLink) leaveRestToRouter(k *core, n *node) {
+	if l.s.c.uplink && l.n == n && n.parked.size > k.quotas.smallest()/10 && n.budget.Revoke(&l.sender, k.elapsed) {
+		l.sendCredit(k, true)
+	}
 }

@@ -221,6 +221,9 @@ func (g *Budget) reclaimIdle(b []*Sender, now int64) []*Sender {
 	return b
 }
 
+// Revoke takes all credit from s although messages may be in flight, and reports whether it had any. The caller must then send a flow.
+func (g *Budget) Revoke(s *Sender, now int64) bool { return len(g.revoke(nil, s, now)) > 0 }
+
 // revoke takes all credit from s, which then waits for new credit, and appends s to b if it had any. The space stays reserved.
 func (g *Budget) revoke(b []*Sender, s *Sender, now int64) []*Sender {
 	if s.credit() > 0 {
