@@ -13,6 +13,18 @@ var (
 // the descriptor is neither a number nor a standard name.
 func StateCode(state Raw) (code uint64, ok bool) { return PerformativeCode(state) }
 
+// StateFields returns the first two fields of a delivery state or an error, in constant time. One that is absent or null is nil. A decoder
+// of this package must have handed the value out.
+func StateFields(state Raw) (first, second Raw) {
+	if _, n := descriptor(state); n > 0 {
+		if it, err := IterList(state[n:]); err == nil {
+			f := fields{it: it}
+			return f.next(), f.next()
+		}
+	}
+	return nil, nil
+}
+
 // AppendRejected appends the outcome rejected, with an error unless e is nil
 // (AMQP 1.0 part 3 §3.4.3).
 func AppendRejected(b []byte, e *Error) []byte {

@@ -175,7 +175,7 @@ func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) 
 	if kept := dropKeys(s.MessageAnnotations.Value(payload), drop); kept != nil {
 		section = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, kept...)
 	}
-	return slices.Concat(payload[:s.Header.End], section, payload[s.MessageAnnotations.End:])
+	return slices.Concat(payload[:s.Header.End], section, payload[max(s.Header.End, s.DeliveryAnnotations.End, s.MessageAnnotations.End):])
 }
 
 // rewritePayload replaces m.Payload with the bytes that a consumer would get: with the given annotations added, with the delivery

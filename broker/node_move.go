@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -51,43 +52,49 @@ const (
 )
 
 // admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
-// its tenant's usage is always admitted. Beyond annotatedExcess, m is replaced by the original message to keep it that way.
+// its tenant's usage is always admitted. Near a limit, m is replaced by the original message to keep it that way.
 func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
-	if target.adoptFrom(k, n); target.onDemand == nil || queuelink.TenantOf(target.onDemand.user) == "" {
+	if target.adoptFrom(k, n); target.onDemand == nil {
 		return nil
 	}
 	n.updateCharge(k)
 	target.updateCharge(k)
+	tenant, used := k.quotas.tenantOf(target.onDemand.user)
+	limit := k.quotas.usage.MemoryLimit
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
-		if e := target.errExcess(k, m, annotatedExcess); e != nil {
+		if e := target.errExcess(k, m, annotatedExcess, limit/4*3); e != nil {
 			n.countUnannotated(k, e)
 			*m = original
 			unmarkDeadLetter(m)
 		}
 	}
-	if n.sharesQuotaWith(k, target, m) { // the original is about to be freed
+	switch {
+	case tenant == "" || n.sharesQuotaWith(k, target, m): // the original is about to be freed
 		return nil
+	case used.memory <= limit/8: // other tenants have taken the broker's memory, if any
+		return target.errExcess(k, m, keptExcess, math.MaxInt64)
 	}
-	return target.errExcess(k, m, keptExcess)
+	return target.errExcess(k, m, keptExcess, limit/8*7)
 }
 
-// errExcess returns an error if a message for the on-demand queue n would exceed a quota of its tenant by more than the given percentage.
-func (n *node) errExcess(k *core, m *queue.Message, percent int64) *amqp.Error {
+// errExcess returns an error if a message for the on-demand queue n would take the broker's memory beyond most bytes, or a tenant more than
+// the given percentage beyond a quota.
+func (n *node) errExcess(k *core, m *queue.Message, percent, most int64) *amqp.Error {
 	q, user, moved := &k.quotas, n.onDemand.user, n.asMoved(k, m)
+	tenant, used := q.tenantOf(user)
 	if n.stores(&moved) {
-		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -percent); exceeded && k.store != nil {
+		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -percent); exceeded && tenant != "" && k.store != nil {
 			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", percent, d.setting(), d.limit))
 		}
 		return nil
 	}
-	most := q.usage.MemoryLimit / 8 * 7
-	if quota := q.tenantMemory(); quota < most {
-		most = min(most, quota+quota/100*percent)
+	switch size, quota := n.q.Footprint(m), q.tenantMemory(); {
+	case q.usage.Memory+size > most:
+		return errLimit(n, "memory", fmt.Sprintf("the broker has little memory left (maxMemory: %d bytes)", q.usage.MemoryLimit))
+	case tenant != "" && used.memory+size-quota > quota/100*percent:
+		return errLimit(n, "memory", fmt.Sprintf("dead letters are %d%% beyond the tenant's memory quota (maxMemoryPerTenant: %d bytes)", percent, quota))
 	}
-	if _, used := q.tenantOf(user); used.memory+n.q.Footprint(m) <= most {
-		return nil
-	}
-	return errLimit(n, "memory", fmt.Sprintf("dead letters have taken the tenant to %d bytes of broker memory (maxMemoryPerTenant or maxMemory)", most))
+	return nil
 }
 
 // asMoved returns a message with the durability that it gets in the queue of n.

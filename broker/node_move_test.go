@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // fillQueue sends a message until it is refused, and returns how often it was accepted.
@@ -82,6 +84,12 @@ func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
 				if kept, used := depth(b, "acme/dead"), usageOf(b, acme); kept != count || max(used.Memory, used.Disk) > quota*4/3 {
 					t.Errorf("%d of %d dead letters are kept, with the usage %+v", kept, count, used)
 				}
+				letters, _ := b.Browse("acme/dead", 0, int(count))
+				for _, m := range letters {
+					if _, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); err != nil || !bytes.HasSuffix(m.Payload, make([]byte, 50)) {
+						t.Fatalf("the dead letter %x is damaged: %v", m.Payload, err)
+					}
+				}
 				from, _ := b.Queue("acme/from")
 				replayed, err := b.Replay("acme/dead", broker.ReplayOptions{Space: "acme/"})
 				if bare := int64(from.AnnotationsDropped); err != nil || bare == count || int64(replayed.Count) != count-bare {
@@ -92,6 +100,25 @@ func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestDeadLettersOfAllUsersLeaveMemoryForAnother(t *testing.T) {
+	const count = 950
+	for _, spaces := range [][]string{{"a/", "b/", "c/", "d/"}, {""}} {
+		b, r := startWithTenants(t, "", broker.Limits{Memory: 1 << 20})
+		for _, space := range spaces {
+			b.SetTemplates([]broker.Template{{Prefix: "beta"}, {Prefix: space + "dead"}, {Prefix: space + "from", Definition: queue.Definition{DeadLetterAddress: space + "dead"}}})
+			for l, i := r.link(queuelink.User("u", space, ""), space+"from"), 0; i < count/len(spaces); i++ {
+				wantNone(t, r.deliver(l, nil, message("m")))
+			}
+			why := &amqp.Error{Condition: "app:failed", Description: strings.Repeat("e", 1000)}
+			joinAsRouter(t, b).conclude(space+"from", uint32(count/len(spaces)), amqp.AppendRejected(nil, why))
+			if kept := depth(b, space+"dead"); kept != int64(count/len(spaces)) {
+				t.Errorf("%d dead letters of %q are kept", kept, space)
+			}
+		}
+		wantNone(t, r.tryLink(member("beta", 0), "beta/q"))
 	}
 }
 

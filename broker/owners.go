@@ -52,7 +52,8 @@ func (n *node) passToOperator(k *core) {
 	if n.onDemand == nil && !n.unclassified {
 		return
 	}
-	if n.stopMetering(k); n.role != queue.Live || n.q.Definition.Waypoint {
+	declared := n.onDemand == nil && n.q.Definition.Waypoint
+	if n.stopMetering(k); n.role != queue.Live || declared {
 		return
 	}
 	if entry := n.appendOwner(k, ownerIsOperator, ""); entry != 0 {

@@ -127,5 +127,6 @@ func (n *node) roomToWait(k *core) int64 {
 func (l *inLink) leaveRestToRouter(k *core, n *node) {
 	if l.s.c.uplink && l.n == n && n.parked.size > k.quotas.smallest()/10 && n.budget.Revoke(&l.sender, k.elapsed) {
 		l.sendCredit(k, true)
+		l.sendWithheld(k)
 	}
 }

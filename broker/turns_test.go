@@ -355,6 +355,30 @@ func testCreditOfACostlyTopic(t *testing.T, limits broker.Limits) {
 	until(t, "the publishes", func() bool { return b.Topics()[0].Published == uint64(granted) })
 }
 
+func TestCreditFollowsTheSizeOfTransactionalMessages(t *testing.T) {
+	_, r := startWithTopic(t, "", broker.Limits{Memory: 128 << 20}, queue.Topic{})
+	f, x := feed{r: r, link: r.link("publisher", "news")}, r.newTxn()
+	for ; f.sent < 16; f.sent++ {
+		x.publish(f.link, message("m"))
+	}
+	until(t, "more credit than long messages get", func() bool { return f.credit() > 100 })
+}
+
+func TestRevocationWithholdsNoOutcome(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{Memory: 64 << 20, UserMemory: 4 << 20}, queue.Topic{})
+	r.consume("slow", "news", "s", "")
+	f := feed{r: r, link: r.link("publisher", "news")}
+	until(t, "credit for many short messages", func() bool { f.sendUpTo(1, message("first")); return f.credit() > 110 })
+	for range 110 {
+		r.post(amqp.Transfer{Handle: f.link}, messageOfSize(50_000))
+	}
+	for accepted := uint64(1); !isPaused(b) || accepted < published(b); {
+		if d := want[*amqp.Disposition](r.peer); string(d.State) == string(amqp.StateAccepted) {
+			accepted += uint64(d.Last.Or(d.First)-d.First) + 1
+		}
+	}
+}
+
 func TestParkedMessagesCountAgainstTheirOwnUser(t *testing.T) {
 	b, r := startWithTopic(t, t.TempDir(), broker.Limits{Memory: 64 << 20, UserMemory: 1 << 20}, queue.Topic{})
 	r.consume("u", "news", "s", slowSelector)

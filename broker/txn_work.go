@@ -60,6 +60,9 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 // refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	t.payer.assignUser(k, l.ownAccount.user)
+	if n.topic != nil {
+		n.topic.noteSize(uint32(len(payload)))
+	}
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
 		if err := t.addMessage(k, n, l, payload, own); err != nil {
 			return err

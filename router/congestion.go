@@ -91,13 +91,13 @@ func (c *lockedConn) fitState(state amqp.Raw) amqp.Raw {
 	c.r.logf("ROUTER_CORE", Warning, "[C%d] The connection is congested, so a delivery state of %d bytes is shortened", c.o.ID, len(state))
 	switch code, _ := amqp.StateCode(state); {
 	case code == amqp.CodeRejected:
-		if e, _ := amqp.DecodeRejected(state); e != nil && len(e.Condition) <= maxShortOutcome/4 {
-			return rejection(e.Condition, strings.ToValidUTF8(e.Description[:min(len(e.Description), maxShortOutcome/2)], ""))
+		e, _ := amqp.StateFields(state)
+		first, second := amqp.StateFields(e)
+		if condition, ok := first.Text(); ok && len(condition) <= maxShortOutcome/4 {
+			description, _ := second.Text()
+			return rejection(amqp.Symbol(condition), strings.ToValidUTF8(string(description[:min(len(description), maxShortOutcome/2)]), ""))
 		}
 	case code == amqp.CodeTransactionalState:
-		if id, outcome := queuelink.ParseState(state); len(outcome) == 0 || len(id) > maxShortOutcome/2 {
-			return queuelink.State(id[:min(len(id), maxShortOutcome/2)], nil)
-		}
 	case !isTerminal(code):
 		return nil
 	}

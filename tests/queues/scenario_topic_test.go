@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rig"
 )
 
 func topicSection(name string) string { return section("topic", attributes{"name": name}) }
@@ -130,10 +131,14 @@ func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
 					t.Fatalf("the last outcome is %v, want a rejection that names maxMemory", last)
 				}
 			} else {
-				for range maxMemory / 2 / messageSize * 9 / 10 { // nearly the user's quota
-					inFlight = append(inFlight, producer.send(message))
-				}
-				manager.await("topic", strings.TrimPrefix(producer.address, "amqp:/"), attributes{"flowStopped": true})
+				rig.Eventually(t, patience, func() bool {
+					for range locked(producer.conn, producer.credit) {
+						inFlight = append(inFlight, producer.send(message))
+					}
+					topic, _ := manager.call("READ", "topic", strings.TrimPrefix(producer.address, "amqp:/"), nil)
+					stopped, _ := topic.Get("flowStopped")
+					return stopped == true
+				}, func() string { return "the topic has not paused its publisher" })
 			}
 			manager.await("broker", "broker", attributes{"memoryUsed": atMost(maxMemory)})
 			owner.conn.close()

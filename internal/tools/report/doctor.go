@@ -50,7 +50,7 @@ var routerChecks = []routerCheck{
 	{"brokers accept all autolinks", true, (*healthCheck).checkAutoLinks},
 	{"brokers have disk space and can write", false, (*healthCheck).checkDisks},
 	{"brokers use less than 90% of their memory limit", false, (*healthCheck).checkBrokerMemory},
-	{"users and tenants use less than 90% of their quotas", false, (*healthCheck).checkQuotas},
+	{"users and tenants use less than 75% of their quotas", false, (*healthCheck).checkQuotas},
 	{"all cluster members are leaders or followers", false, (*healthCheck).checkClusters},
 	{"no queue or topic waits for an offline broker", false, (*healthCheck).checkAwaitedBrokers},
 	{"brokers agree on the kind and durability of each name", false, (*healthCheck).checkNameConflicts},

@@ -50,7 +50,7 @@ func (x *healthCheck) checkQuotas(s *routerState) error {
 			usage, _ := holder.Value.(client.Map)
 			for _, q := range quotasOf(b, holder.Key, all) {
 				v, _ := usage.Get(q.measure)
-				if used, _ := number(v); q.limit > 0 && used >= q.limit-q.limit/10 {
+				if used, _ := number(v); q.limit > 0 && used >= q.limit-q.limit/4 { // a topic pauses at 80%
 					x.warn(s.router, fmt.Sprintf("At broker %s of router %s, %s has used %s of %s (%s)", b.text("name"), s.router, holder.Key,
 						q.format(used), q.format(q.limit), q.setting), s.targetOption().qdstat("--queues").advising("consume messages, delete queues or raise the quota"))
 				}

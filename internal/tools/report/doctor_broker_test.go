@@ -35,7 +35,7 @@ func TestDoctorReportsQuotas(t *testing.T) {
 		"broker": {"attributeNames": ["name", "memoryLimit", "maxDiskPerTenant", "maxQueuesPerUser", "quotaUsage"], "results": [
 			["b", 2097152, 102400, 10, {
 				"tenant \"acme/\"": {"memory": 10, "disk": 102400, "queues": 10}, "tenant \"beta/\"": {"memory": 1048576, "disk": 10, "queues": 1},
-				"ann": {"memory": 10, "disk": 102400, "queues": 9}, "bob": {"memory": 900000, "disk": 0, "queues": 8}}]]}
+				"ann": {"memory": 10, "disk": 102400, "queues": 9}, "bob": {"memory": 700000, "disk": 0, "queues": 7}}]]}
 	}`))
 	if err != nil {
 		t.Fatal(err)
