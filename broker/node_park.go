@@ -150,7 +150,7 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
 	if n.topic != nil {
-		a.l.leaveRestToRouter(k, n)
+		n.leaveRestToRouters(k)
 	}
 	n.schedule(k)
 	return nil

@@ -122,11 +122,17 @@ func (n *node) roomToWait(k *core) int64 {
 	return room
 }
 
-// leaveRestToRouter revokes the credit of a publisher's broker link once the topic's waiting messages have more than roomToWait has
-// planned, because they are larger than the earlier ones. The router then keeps those that are in flight. A client could not do that.
-func (l *inLink) leaveRestToRouter(k *core, n *node) {
-	if l.s.c.uplink && l.n == n && n.parked.size > k.quotas.smallest()/10 && n.budget.Revoke(&l.sender, k.elapsed) {
-		l.sendCredit(k, true)
-		l.sendWithheld(k)
+// leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
+// planned, because they are larger than the earlier ones. The routers then keep those that are in flight. A client could not do that.
+func (n *node) leaveRestToRouters(k *core) {
+	if n.parked.size <= k.quotas.smallest()/10 || !n.budget.HasIssued() {
+		return
+	}
+	k.work += len(n.senders) / 64
+	for _, l := range n.senders {
+		if l.s.c.uplink && n.budget.Revoke(&l.sender, k.elapsed) {
+			l.sendCredit(k, true)
+			l.sendWithheld(k)
+		}
 	}
 }

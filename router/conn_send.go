@@ -48,6 +48,7 @@ type lockedConn struct {
 	writeDone         chan struct{}              // see endOfWrite
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
+	backlogs       map[string]*backlog   // by owner
 	sendBuffers    map[*sendBuffer]struct{}
 	keptIncomplete int               // the bytes of their messages that are still arriving
 	transactions   *connTransactions // nil until the peer uses one

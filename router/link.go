@@ -238,7 +238,11 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	if out.direct != nil { // first, so that the broker does not offer this link the released messages
 		c.offerCredit(out, b)
 	}
+	dropped := 0
 	for it := range out.queue.all() {
+		if out.isUnrecoverable(it) {
+			dropped++
+		}
 		c.releaseQueued(out, it)
 		if it.enlisted {
 			c.delistQueued(out)
@@ -273,6 +277,8 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		}
 	}
 	out.queue = linkQueue{}
+	c.noteDropped(out, dropped, "they were waiting for the broker's credit when their link to it ended")
+	c.leaveBacklog(out)
 	if out.pair != nil {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
 		c.unblockLane(out)

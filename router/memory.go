@@ -67,9 +67,9 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 }
 
 // canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if not. While memory is tight, it
-// also records this connection in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
+// also records the link's backlog in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
 // on them.
-func (c *Conn) canQueue(o *outTransfer) bool {
+func (c *lockedConn) canQueue(o *outTransfer) bool {
 	if !c.r.budget.Tight() || o.out.kind == linkControl {
 		return true
 	}
@@ -80,10 +80,11 @@ func (c *Conn) canQueue(o *outTransfer) bool {
 	if o.copy != nil {
 		in = o.copy.d.in
 	}
+	account := c.backlogOf(o.out)
 	if in != nil {
-		in.lastQueuedOn.Store(&c.account)
+		in.lastQueuedOn.Store(account)
 	}
-	if c.account.Fits(o.size()) {
+	if account.Fits(o.size()) {
 		return true
 	}
 	c.r.countMemoryRefusal()
@@ -214,28 +215,44 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m.lastLogged, m.unlogged = now, 0
 }
 
-// reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links
-// and control links. If the connection still holds more than its share, for example in partial messages, it is closed, unless its
+// reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links,
+// control links and those with a small [backlog]. If the connection still holds more than its share, for example in partial messages, it is closed, unless its
 // peer is an embedded broker.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
 	snd.dropKept()
+	much, spared := r.budget.ReclaimThreshold(len(snd.backlogs)), int64(0)
+	var large []*outLink // all are chosen before a backlog shrinks
 	snd.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
-			if out, ok := l.Owner.(*outLink); ok && out.pair == nil && out.kind != linkControl {
-				n += snd.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started })
-				snd.refreshDirect(&out.link, b)
+			switch out, ok := l.Owner.(*outLink); {
+			case !ok || out.pair != nil || out.kind == linkControl:
+			case out.backlog != nil && out.backlog.Used.Load() <= much:
+				spared += int64(out.queuedBytes)
+			default:
+				large = append(large, out)
 			}
 		})
 	})
+	for _, out := range large {
+		dropped := 0
+		n += snd.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+			if !it.started && out.isUnrecoverable(it) {
+				dropped++
+			}
+			return !it.started
+		})
+		snd.noteDropped(out, dropped, noMemory)
+		snd.refreshDirect(&out.link, b)
+	}
 	snd.unlock()
 	b.finish()
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}
-	if kept = c.account.Used.Load(); kept > r.budget.Share() && c.o.Broker == "" {
+	if kept = c.account.Used.Load() - spared; kept > r.budget.Share() && c.o.Broker == "" {
 		r.timers.set(c, c.closeTimedOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }

@@ -221,6 +221,9 @@ func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 // chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
 func (c *lockedConn) chargeQueued(out *outLink, n int) {
 	out.queuedBytes += n
+	if out.backlog != nil {
+		out.backlog.Used.Add(int64(n))
+	}
 	c.account.Charge(n)
 }
 

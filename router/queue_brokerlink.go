@@ -102,14 +102,19 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	}
 	x.link, x.in, x.out = link, cmp.Or(b.client.in, link.in), cmp.Or(b.client.out, link.out)
 	b.links = append(b.links, x)
-	r.withConnLocked(to, func(*lockedConn, *batch) {
+	r.withConnLocked(to, func(c *lockedConn, _ *batch) {
 		link.brokerLink = x
 		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
-		} else if b.kept != nil {
+			return
+		}
+		if b.kept != nil {
 			link.out.onLoss = returnOnLoss
+		}
+		if !link.out.closed {
+			c.joinBacklog(link.out, backlogOwner(a))
 		}
 	})
 	b.publishLinks()

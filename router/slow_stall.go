@@ -36,13 +36,14 @@ type slowTracker struct {
 	slow atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
 
 	// Guarded by the connection's mutex.
-	othersFlowing bool  // another consumer of the address was receiving at the last scan
-	watched       bool  // the link is in the connection's list of links to check
-	blockedAt     int64 // when the session window or the socket began to block the queue; 0 = neither does
-	nextQueueScan int64 // the queue is not scanned again before this time
-	nextSlowEvent int64 // no SlowConsumer event is recorded before this time
-	undroppable   int   // number of deliveries at the head of the queue that an overload could not drop
-	queuedBytes   int   // memory charged for the queue
+	othersFlowing bool     // another consumer of the address was receiving at the last scan
+	watched       bool     // the link is in the connection's list of links to check
+	blockedAt     int64    // when the session window or the socket began to block the queue; 0 = neither does
+	nextQueueScan int64    // the queue is not scanned again before this time
+	nextSlowEvent int64    // no SlowConsumer event is recorded before this time
+	undroppable   int      // number of deliveries at the head of the queue that an overload could not drop
+	queuedBytes   int      // memory charged for the queue
+	backlog       *backlog // includes queuedBytes; nil unless this is a sender's broker link
 }
 
 func (s *slowTracker) slowState() slowconsumer.State { return slowconsumer.State(s.slow.Load()) }

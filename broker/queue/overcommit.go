@@ -7,6 +7,9 @@ func (s *Sender) InCredit() bool { return s.reserved > 0 }
 // issued returns the credit that all senders currently hold.
 func (g *Budget) issued() int64 { return g.reserved - g.revoked }
 
+// HasIssued reports whether a sender holds credit.
+func (g *Budget) HasIssued() bool { return g.issued() > 0 }
+
 // balanceOvercommitted is Balance for a budget with Overcommit whose queue is not stopped. Active senders share the free space
 // equally, regardless of the credit that other senders hold. Any other sender gets a share of the space that no credit covers yet.
 // Each gets at least one credit while the queue has space.

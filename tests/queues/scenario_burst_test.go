@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -57,6 +58,69 @@ func TestBurstOfLongMessagesWaitsForAStalledSubscriber(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+// Anonymous senders have the router's credit, so their messages wait in the router for a paused queue. All tenants share its connection to the broker.
+func TestBacklogOfOneTenantDoesNotTouchAnother(t *testing.T) {
+	t.Parallel()
+	for name, links := range map[string]int{"tight": 1, "full": 8} {
+		simulated(t, name, func(t *simulation) {
+			r := standalone(t, section("queueTemplate", attributes{"prefix": "acme", "maxCount": 10}), section("queueTemplate", attributes{"prefix": "beta", "maxCount": 10}))
+			r.settings = attributes{"messageMemory": "32M"}
+			ports := map[string]int{}
+			for _, tenant := range []string{"acme", "beta"} {
+				ports[tenant] = r.listen(attributes{"multiTenant": true, "policyVhost": tenant})
+			}
+			start(r)
+			s := dial(t, ports["beta"]).session()
+			waiting := s.sender(anonymous, "paused")
+			for i := range 30 {
+				waiting.send(text(fmt.Sprint(i)), presettled)
+			}
+			long := text(largeBody(50 << 10))
+			for range links {
+				flood := dial(t, ports["acme"]).session().sender(anonymous, "paused")
+				for flood.awaitCredit(); locked(flood.conn, flood.credit) > 0 && flood.deliveryCount < 250; {
+					flood.send(long, presettled)
+				}
+			}
+			out, in := s.sender(anonymous, "flowing"), s.receiver("flowing")
+			in.acceptAll()
+			for i := range 600 {
+				out.send(text(fmt.Sprint(i)), presettled)
+			}
+			in.receive(600)
+			time.Sleep(20 * time.Second)
+			late := s.receiver("paused")
+			late.acceptAll()
+			late.receive(30)
+		})
+	}
+}
+
+func TestMessagesThatAreDroppedOnTheirWayAreReported(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"closed", "presettled"} {
+		simulated(t, how, func(t *simulation) {
+			c, access := startClusterAndAccess(t, section("topic", attributes{"name": "news", "maxCount": 10}))
+			awaitTopic(t, access.clients, "news")
+			access.connect(t).receiver("news", durableSubscriber("all")).expectAttached()
+			out := access.connect(t).sender(anonymous, "news")
+			for i := range 100 {
+				out.send(durable(fmt.Sprint(i)), func(d *delivery) { d.presettled = how == "presettled" })
+			}
+			time.Sleep(time.Second)
+			if how == "closed" {
+				out.conn.close()
+			}
+			c.transferFrom(c.awaitLeader())
+			time.Sleep(10 * time.Second)
+			events := access.query(t, "event", "what", "count")
+			if !slices.ContainsFunc(events, func(e attributes) bool { return e["what"] == "messages dropped" && matches(e["count"], 90) }) {
+				t.Errorf("the events are %v, want 90 dropped messages", events)
+			}
 		})
 	}
 }

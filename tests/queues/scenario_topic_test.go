@@ -132,7 +132,7 @@ func TestMemoryLimitAppliesToClientsOfTopics(t *testing.T) {
 				}
 			} else {
 				rig.Eventually(t, patience, func() bool {
-					for range locked(producer.conn, producer.credit) {
+					for len(inFlight) < maxMemory/2/messageSize*9/10 && locked(producer.conn, producer.credit) > 0 { // nearly the user's quota
 						inFlight = append(inFlight, producer.send(message))
 					}
 					topic, _ := manager.call("READ", "topic", strings.TrimPrefix(producer.address, "amqp:/"), nil)

@@ -1,0 +1,67 @@
+package router
+
+import (
+	"cmp"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/budget"
+)
+
+// All senders to queues share the connection that leads to a broker. The messages that wait for it are therefore also summed by tenant, or
+// by user where there is none. That sum, not the connection's, decides who is slowed down, refused or reclaimed when memory is short.
+
+// backlogOwner returns the owner of the messages that are sent on a broker link with this attach.
+func backlogOwner(a *amqp.Attach) string {
+	user := queuelink.ParseUser(a.Properties)
+	return cmp.Or(queuelink.TenantOf(user), user, "unknown")
+}
+
+// backlogOf returns the account by which the queue of a link is judged.
+func (c *lockedConn) backlogOf(out *outLink) *budget.Account {
+	if out.backlog != nil {
+		return &out.backlog.Account
+	}
+	return &c.account
+}
+
+// A backlog is the sum for one owner. Its account is not charged, because the connection's is.
+type backlog struct {
+	budget.Account
+	owner string
+	links int
+}
+
+// joinBacklog makes a sender's broker link count towards its owner. Its queue must be empty.
+func (c *lockedConn) joinBacklog(out *outLink, owner string) {
+	if c.backlogs == nil {
+		c.backlogs = map[string]*backlog{}
+	}
+	if c.backlogs[owner] == nil {
+		c.backlogs[owner] = &backlog{Account: budget.Account{Budget: &c.r.budget}, owner: owner}
+	}
+	out.backlog = c.backlogs[owner]
+	out.backlog.links++
+}
+
+// leaveBacklog undoes joinBacklog for a link whose queue is empty.
+func (c *lockedConn) leaveBacklog(out *outLink) {
+	if all := out.backlog; all != nil {
+		if all.links--; all.links == 0 {
+			delete(c.backlogs, all.owner)
+		}
+		out.backlog = nil
+	}
+}
+
+// isUnrecoverable reports whether no sender will learn that a message in the queue of a sender's broker link was not sent.
+func (out *outLink) isUnrecoverable(it *queuedDelivery) bool {
+	return out.backlog != nil && (it.settled || (it.copy != nil && !out.direct.relay && it.copy.isOrphan()))
+}
+
+// noteDropped records that a sender's broker link has dropped unrecoverable messages.
+func (c *lockedConn) noteDropped(out *outLink, count int, why string) {
+	if count > 0 {
+		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
+	}
+}
