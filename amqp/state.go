@@ -11,11 +11,27 @@ var (
 
 // StateCode returns the descriptor of a delivery state as a number, however it is encoded. ok is false for an absent state, and if
 // the descriptor is neither a number nor a standard name.
-func StateCode(state Raw) (code uint64, ok bool) { return PerformativeCode(state) }
+func StateCode(state Raw) (code uint64, ok bool) {
+	if len(state) > 1 && state[0] == codeDescribed && !hasSimpleDescriptor(state) {
+		return codeUnknown, false
+	}
+	return PerformativeCode(state)
+}
+
+// hasSimpleDescriptor reports whether the descriptor of a value is a number or a symbol. Any other could take long to skip.
+func hasSimpleDescriptor(v Raw) bool {
+	if len(v) < 2 {
+		return false
+	}
+	return v[1] == codeSmallUlong || v[1] == codeUlong || v[1] == codeUlong0 || v[1] == codeSym8 || v[1] == codeSym32
+}
 
 // StateFields returns the first two fields of a delivery state or an error, in constant time. One that is absent or null is nil. A decoder
 // of this package must have handed the value out.
 func StateFields(state Raw) (first, second Raw) {
+	if !hasSimpleDescriptor(state) {
+		return nil, nil
+	}
 	if _, n := descriptor(state); n > 0 {
 		if it, err := IterList(state[n:]); err == nil {
 			f := fields{it: it}

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -44,12 +43,10 @@ func (n *node) fitsUser(k *core, m *queue.Message) bool {
 	return q.exceeded(queueHeadroom, &d.account, n.q.Footprint(m), 0) != userQuota
 }
 
-// How far dead letters may take a tenant beyond a quota, in percent. It could otherwise have any amount of short messages grow by long
-// annotations, or of stored messages expire into memory.
-const (
-	annotatedExcess = 25
-	keptExcess      = 50
-)
+// deadLetterExcess is how far dead letters may take a tenant beyond a quota, and all tenants beyond maxMemory, in percent. A tenant could
+// otherwise have any amount of short messages grow by long annotations, or of stored messages expire into memory. With the default quotas,
+// one tenant at this excess leaves another its whole quota.
+const deadLetterExcess = 25
 
 // admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
 // its tenant's usage is always admitted. Near a limit, m is replaced by the original message to keep it that way.
@@ -59,40 +56,36 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	}
 	n.updateCharge(k)
 	target.updateCharge(k)
-	tenant, used := k.quotas.tenantOf(target.onDemand.user)
-	limit := k.quotas.usage.MemoryLimit
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
-		if e := target.errExcess(k, m, annotatedExcess, limit/4*3); e != nil {
+		if e := target.errExcess(k, m, 75); e != nil {
 			n.countUnannotated(k, e)
 			*m = original
 			unmarkDeadLetter(m)
 		}
 	}
-	switch {
-	case tenant == "" || n.sharesQuotaWith(k, target, m): // the original is about to be freed
+	// Only the operator chooses the dead-letter queues outside tenants, and their maxSize bounds them.
+	if queuelink.TenantOf(target.onDemand.user) == "" || n.sharesQuotaWith(k, target, m) {
 		return nil
-	case used.memory <= limit/8: // other tenants have taken the broker's memory, if any
-		return target.errExcess(k, m, keptExcess, math.MaxInt64)
 	}
-	return target.errExcess(k, m, keptExcess, limit/8*7)
+	return target.errExcess(k, m, 100+deadLetterExcess)
 }
 
-// errExcess returns an error if a message for the on-demand queue n would take the broker's memory beyond most bytes, or a tenant more than
-// the given percentage beyond a quota.
-func (n *node) errExcess(k *core, m *queue.Message, percent, most int64) *amqp.Error {
+// errExcess returns an error if a message for the on-demand queue n would take a tenant beyond deadLetterExcess, or the broker beyond a
+// percentage of maxMemory.
+func (n *node) errExcess(k *core, m *queue.Message, percent int64) *amqp.Error {
 	q, user, moved := &k.quotas, n.onDemand.user, n.asMoved(k, m)
 	tenant, used := q.tenantOf(user)
 	if n.stores(&moved) {
-		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -percent); exceeded && tenant != "" && k.store != nil {
-			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", percent, d.setting(), d.limit))
+		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -deadLetterExcess); exceeded && tenant != "" && k.store != nil {
+			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", deadLetterExcess, d.setting(), d.limit))
 		}
 		return nil
 	}
-	switch size, quota := n.q.Footprint(m), q.tenantMemory(); {
-	case q.usage.Memory+size > most:
-		return errLimit(n, "memory", fmt.Sprintf("the broker has little memory left (maxMemory: %d bytes)", q.usage.MemoryLimit))
-	case tenant != "" && used.memory+size-quota > quota/100*percent:
-		return errLimit(n, "memory", fmt.Sprintf("dead letters are %d%% beyond the tenant's memory quota (maxMemoryPerTenant: %d bytes)", percent, quota))
+	switch size, quota, limit := n.q.Footprint(m), q.tenantMemory(), q.usage.MemoryLimit; {
+	case tenant != "" && used.memory+size-quota > quota/100*deadLetterExcess:
+		return errLimit(n, "memory", fmt.Sprintf("dead letters are %d%% beyond the tenant's memory quota (maxMemoryPerTenant: %d bytes)", deadLetterExcess, quota))
+	case (q.usage.Memory+size)/percent > limit/100 || (tenant != "" && used.memory+size > limit/8*7):
+		return errLimit(n, "memory", fmt.Sprintf("the broker has too little memory left (maxMemory: %d bytes)", limit))
 	}
 	return nil
 }

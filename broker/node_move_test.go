@@ -20,6 +20,34 @@ func (r *routerPeer) fillQueue(user, name string, payload []byte) (count int64) 
 	return count
 }
 
+// A tenant that takes all that it may makes another lose nothing, and any number of tenants stay near maxMemory.
+func TestStoredDeadLettersOfSeveralTenants(t *testing.T) {
+	const limit = 2 << 20
+	dir, counts := t.TempDir(), []int{200, 90, 90, 90, 90}
+	b, r := startWithTenants(t, dir, broker.Limits{})
+	for i, count := range counts {
+		space := fmt.Sprint(i, "/")
+		mustSucceed(t, b.CreateFor(space, queue.Definition{Name: space + "from", Durable: true, Waypoint: true, DeadLetterAddress: space + "dead"}))
+		mustSucceed(t, b.CreateFor(space, queue.Definition{Name: space + "dead"}))
+		r.enqueue("sender", space+"from", count, durableMessage(make([]byte, 10_000)))
+	}
+	var consumers []*routerPeer
+	var taken []*amqp.Disposition
+	for i, count := range counts {
+		c := joinAsRouter(t, b)
+		consumers, taken = append(consumers, c), append(taken, c.take("consumer", fmt.Sprint(i, "/from"), uint32(count)))
+	}
+	b.SetLimits(broker.Limits{Memory: limit})
+	for i, d := range taken {
+		d.State = amqp.AppendRejected(nil, nil)
+		consumers[i].send(d)
+		until(t, "the dead letters", func() bool { return depth(b, fmt.Sprint(i, "/from")) == 0 })
+	}
+	if kept, used := depth(b, "1/dead"), b.Usage().Memory; kept != 90 || used > limit*13/10 {
+		t.Errorf("the second tenant has %d of 90 dead letters, and the broker uses %d bytes", kept, used)
+	}
+}
+
 func TestMovesStayWithinATenantsQuotas(t *testing.T) {
 	const count = 60
 	for name, tt := range map[string]struct {
@@ -45,8 +73,8 @@ func TestMovesStayWithinATenantsQuotas(t *testing.T) {
 				t.Fatalf("%d messages are moved, with the error %v", moved, err)
 			}
 			r.conclude("acme/from", uint32(count-moved), amqp.AppendRejected(nil, nil))
-			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= 25 || depth(b, "acme/to") > 30 || int64(from.Undeliverable)+depth(b, "acme/to") != count {
-				t.Errorf("%d messages are kept and %d counted as lost, want one and a half quotas kept", depth(b, "acme/to"), from.Undeliverable)
+			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= int64(moved) || depth(b, "acme/to") > 25 || int64(from.Undeliverable)+depth(b, "acme/to") != count {
+				t.Errorf("%d messages are kept and %d counted as lost, want one and a quarter quotas kept", depth(b, "acme/to"), from.Undeliverable)
 			}
 		})
 	}

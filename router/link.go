@@ -277,7 +277,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		}
 	}
 	out.queue = linkQueue{}
-	c.noteDropped(out, dropped, "they were waiting for the broker's credit when their link to it ended")
+	c.noteDropped(out, dropped, "they had not been sent when the link to their broker ended")
 	c.leaveBacklog(out)
 	if out.pair != nil {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
