@@ -160,7 +160,7 @@ const replayUser = "the queues of replayed dead letters"
 func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message, space string) *amqp.Error {
 	target := k.lookupConfigured(origin)
 	if target == nil {
-		user := cmp.Or(n.tenantUserFor(origin), replayUser)
+		user := cmp.Or(n.tenantUserFor(k, origin), replayUser)
 		if space != "" {
 			user = tenantUser(space)
 		}

@@ -152,7 +152,12 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		n.schedule(k)
 		return
 	}
-	target, err := k.findOrCreate(address.NameOf(to), nil)
+	var target *node
+	name := address.NameOf(to)
+	err := n.admitDeadLetterQueue(k, name)
+	if err == nil {
+		target, err = k.findOrCreate(name, nil)
+	}
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events

@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
@@ -43,10 +45,33 @@ func (n *node) fitsUser(k *core, m *queue.Message) bool {
 	return q.exceeded(queueHeadroom, &d.account, n.q.Footprint(m), 0) != userQuota
 }
 
-// deadLetterExcess is how far dead letters may take a tenant beyond a quota, and all tenants beyond maxMemory, in percent. A tenant could
-// otherwise have any amount of short messages grow by long annotations, or of stored messages expire into memory. With the default quotas,
-// one tenant at this excess leaves another its whole quota.
+// deadLetterExcess is how far dead letters may take a tenant beyond a quota, in percent. It could otherwise have any amount of short
+// messages grow by long annotations, or of stored messages expire into memory.
 const deadLetterExcess = 25
+
+// admitDeadLetterQueue returns why the queue that a template is about to create for a dead letter of n must not exist, or nil. A tenant
+// could otherwise create any number of them.
+func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
+	q := &k.quotas
+	if k.lookup(name) != nil {
+		return nil
+	}
+	tenant, used := q.tenantOf(n.tenantUserFor(k, name.String()))
+	if most := q.tenantQueues(); tenant != "" && most > 0 && used.queues-most > most/(100/deadLetterExcess) {
+		return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", most)}
+	}
+	if tenant != "" && q.isFarBeyond(used.memory+emptyQueueSize(name.String())) {
+		return &amqp.Error{Description: "the tenant has no memory left for that queue (maxMemoryPerTenant or maxMemory)"}
+	}
+	return nil
+}
+
+// isFarBeyond reports whether dead letters may not take a tenant to that much memory. The limit for all tenants together is such that one
+// with the default quotas leaves another its whole quota, also if it has taken seven eighths while it was alone.
+func (q *quotas) isFarBeyond(memory int64) bool {
+	quota, limit := q.tenantMemory(), q.usage.MemoryLimit
+	return memory-quota > quota/100*deadLetterExcess || memory > limit/8*7 || q.memoryOfTenants-limit > limit/2
+}
 
 // admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
 // its tenant's usage is always admitted. Near a limit, m is replaced by the original message to keep it that way.
@@ -57,37 +82,41 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	n.updateCharge(k)
 	target.updateCharge(k)
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
-		if e := target.errExcess(k, m, 75); e != nil {
+		if e := cmp.Or(target.errExcess(k, m), target.errScarceMemory(k, m)); e != nil {
 			n.countUnannotated(k, e)
 			*m = original
 			unmarkDeadLetter(m)
 		}
 	}
-	// Only the operator chooses the dead-letter queues outside tenants, and their maxSize bounds them.
-	if queuelink.TenantOf(target.onDemand.user) == "" || n.sharesQuotaWith(k, target, m) {
+	if n.sharesQuotaWith(k, target, m) {
 		return nil
 	}
-	return target.errExcess(k, m, 100+deadLetterExcess)
+	return target.errExcess(k, m)
 }
 
-// errExcess returns an error if a message for the on-demand queue n would take a tenant beyond deadLetterExcess, or the broker beyond a
-// percentage of maxMemory.
-func (n *node) errExcess(k *core, m *queue.Message, percent int64) *amqp.Error {
+// errExcess returns an error if a dead letter for the on-demand queue n would take its tenant too far beyond a quota. Only the operator
+// chooses the dead-letter queues outside tenants, and their maxSize bounds them.
+func (n *node) errExcess(k *core, m *queue.Message) *amqp.Error {
 	q, user, moved := &k.quotas, n.onDemand.user, n.asMoved(k, m)
-	tenant, used := q.tenantOf(user)
-	if n.stores(&moved) {
-		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -deadLetterExcess); exceeded && tenant != "" && k.store != nil {
+	switch tenant, used := q.tenantOf(user); {
+	case tenant == "":
+	case n.stores(&moved):
+		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -deadLetterExcess); exceeded && k.store != nil {
 			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", deadLetterExcess, d.setting(), d.limit))
 		}
-		return nil
-	}
-	switch size, quota, limit := n.q.Footprint(m), q.tenantMemory(), q.usage.MemoryLimit; {
-	case tenant != "" && used.memory+size-quota > quota/100*deadLetterExcess:
-		return errLimit(n, "memory", fmt.Sprintf("dead letters are %d%% beyond the tenant's memory quota (maxMemoryPerTenant: %d bytes)", deadLetterExcess, quota))
-	case (q.usage.Memory+size)/percent > limit/100 || (tenant != "" && used.memory+size > limit/8*7):
-		return errLimit(n, "memory", fmt.Sprintf("the broker has too little memory left (maxMemory: %d bytes)", limit))
+	case q.isFarBeyond(used.memory + n.q.Footprint(m)):
+		return errLimit(n, "memory", "the tenant has no memory left for dead letters (maxMemoryPerTenant or maxMemory)")
 	}
 	return nil
+}
+
+// errScarceMemory returns an error if a message would be in the memory of n while large queues are refused for maxMemory.
+func (n *node) errScarceMemory(k *core, m *queue.Message) *amqp.Error {
+	u := &k.quotas.usage
+	if moved := n.asMoved(k, m); n.stores(&moved) || u.Memory+n.q.Footprint(m) <= u.MemoryLimit/4*3 {
+		return nil
+	}
+	return errLimit(n, "memory", fmt.Sprintf("three quarters of the broker's memory are in use (maxMemory: %d bytes)", u.MemoryLimit))
 }
 
 // asMoved returns a message with the durability that it gets in the queue of n.

@@ -43,8 +43,33 @@ func TestStoredDeadLettersOfSeveralTenants(t *testing.T) {
 		consumers[i].send(d)
 		until(t, "the dead letters", func() bool { return depth(b, fmt.Sprint(i, "/from")) == 0 })
 	}
-	if kept, used := depth(b, "1/dead"), b.Usage().Memory; kept != 90 || used > limit*13/10 {
+	if kept, used := depth(b, "1/dead"), b.Usage().Memory; kept != 90 || used > limit*16/10 {
 		t.Errorf("the second tenant has %d of 90 dead letters, and the broker uses %d bytes", kept, used)
+	}
+}
+
+func TestQueuesForDeadLettersStayNearATenantsQuotas(t *testing.T) {
+	for name, tt := range map[string]struct {
+		space  string // of the source's creator
+		limits broker.Limits
+	}{
+		"queues":            {"acme/", broker.Limits{TenantQueues: 20}},
+		"memory":            {"acme/", broker.Limits{TenantMemory: 40_000}},
+		"a declared source": {"", broker.Limits{TenantQueues: 20}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, r := startWithTenants(t, "", broker.Limits{})
+			mustSucceed(t, b.CreateFor(tt.space, queue.Definition{Name: "acme/from", Waypoint: true}))
+			r.enqueue("sender", "acme/from", 50, message("m"))
+			b.SetLimits(tt.limits)
+			for i := range 50 {
+				mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/from", Waypoint: true, DeadLetterAddress: fmt.Sprint("acme/", i)}))
+				joinAsRouter(t, b).conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+			}
+			if n := b.Usage().Queues; n < 15 || n > 26 {
+				t.Errorf("there are %d on-demand queues", n)
+			}
+		})
 	}
 }
 

@@ -67,9 +67,11 @@ type quotas struct {
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[string]int        // number of queues, by prefix
 	exempt    map[*node]queue.Seq   // the entries of passToOperator
+	updatedBy map[*node]string      // the tenantUser that may have chosen the dead-letter addresses of an operator's queue
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
 
+	memoryOfTenants   int64 // the sum over tenants
 	nextAnnotationLog int64 // the same for dropped annotations
 	severalTenants    bool  // two tenants have had some usage at the same time
 }
@@ -139,7 +141,10 @@ func (q *quotas) addUsage(user string, more userUsage) {
 	q.usage.Memory += more.memory
 	q.usage.Queues += more.queues
 	addTo(q.users, user, more)
-	addTo(q.tenants, queuelink.TenantOf(user), more)
+	if tenant := queuelink.TenantOf(user); tenant != "" {
+		addTo(q.tenants, tenant, more)
+		q.memoryOfTenants += more.memory
+	}
 	q.severalTenants = q.severalTenants || len(q.tenants) > 1
 }
 

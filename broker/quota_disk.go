@@ -37,7 +37,7 @@ func (d diskQuota) setting() string {
 }
 
 func (d diskQuota) exceeded(n, reserve int64) bool {
-	return d.limit > 0 && d.used+n > d.limit-d.limit/100*reserve
+	return d.limit > 0 && d.used+n-d.limit > -(d.limit/100*reserve)
 }
 
 // errDiskQuota returns why the on-demand queue n cannot store size more bytes, or nil.

@@ -59,10 +59,10 @@ func tenantUserFor(user, name string) string {
 // maxSpaceLength is the length of the longest address.Space.
 const maxSpaceLength = 256
 
-// tenantUserFor is tenantUserFor for the user who is charged for n, if any.
-func (n *node) tenantUserFor(name string) string {
+// tenantUserFor is tenantUserFor for the user who is charged for n, or else for the tenant that has last updated it.
+func (n *node) tenantUserFor(k *core, name string) string {
 	if n.onDemand == nil {
-		return ""
+		return tenantUserFor(k.quotas.updatedBy[n], name)
 	}
 	return tenantUserFor(n.onDemand.user, name)
 }
@@ -81,6 +81,8 @@ func (n *node) adopt(k *core, user string) {
 func (n *node) adoptFrom(k *core, source *node) {
 	if source.onDemand != nil {
 		n.adopt(k, source.onDemand.user)
+	} else if user := k.quotas.updatedBy[source]; user != "" {
+		n.adopt(k, user)
 	}
 }
 
@@ -94,7 +96,9 @@ func (n *node) chargeTo(k *core, user string) {
 // keepInTenant makes sure that an on-demand queue is charged to the tenant with that address space, or to one of its users.
 func (n *node) keepInTenant(k *core, space string) {
 	k.classifyQueues()
-	if user := tenantUser(space); n.onDemand != nil && queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
+	if user := tenantUser(space); n.onDemand == nil {
+		k.quotas.updatedBy[n] = user
+	} else if queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
 		n.chargeTo(k, user)
 	}
 }
