@@ -159,7 +159,7 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 			return false, e
 		}
 		if revert == nil {
-			revert = n.definitionRestorer()
+			revert = n.definitionRestorer(k)
 		}
 		if space == "" {
 			n.passToOperator(k)
@@ -187,8 +187,8 @@ func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 
 // definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
 // could.
-func (n *node) definitionRestorer() func(*core) bool {
-	was, metered := *n.q.Definition, n.onDemand
+func (n *node) definitionRestorer(k *core) func(*core) bool {
+	was, metered, updater := *n.q.Definition, n.onDemand, k.quotas.updatedBy[n]
 	return func(k *core) bool {
 		var err error
 		for done := false; !done && err == nil; {
@@ -197,6 +197,9 @@ func (n *node) definitionRestorer() func(*core) bool {
 		if metered != nil && !n.q.Gone() {
 			n.stopMetering(k)
 			n.meter(k, metered)
+		}
+		if delete(k.quotas.updatedBy, n); updater != "" && !n.q.Gone() {
+			k.quotas.updatedBy[n] = updater
 		}
 		return err == nil
 	}

@@ -57,7 +57,7 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 		return nil
 	}
 	tenant, used := q.tenantOf(n.tenantUserFor(k, name.String()))
-	if most := q.tenantQueues(); tenant != "" && most > 0 && used.queues-most > most/(100/deadLetterExcess) {
+	if most := q.tenantQueues(); tenant != "" && most > 0 && used.queues-most >= most/(100/deadLetterExcess) {
 		return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", most)}
 	}
 	if tenant != "" && q.isFarBeyond(used.memory+emptyQueueSize(name.String())) {
@@ -66,11 +66,21 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 	return nil
 }
 
-// isFarBeyond reports whether dead letters may not take a tenant to that much memory. The limit for all tenants together is such that one
-// with the default quotas leaves another its whole quota, also if it has taken seven eighths while it was alone.
+// isFarBeyond reports whether dead letters may not take a tenant to that much memory. The bound for all tenants together is such that one
+// alone leaves another its whole default quota.
 func (q *quotas) isFarBeyond(memory int64) bool {
 	quota, limit := q.tenantMemory(), q.usage.MemoryLimit
-	return memory-quota > quota/100*deadLetterExcess || memory > limit/8*7 || q.memoryOfTenants-limit > limit/2
+	if memory-quota > quota/100*deadLetterExcess || memory > limit/8*7 {
+		return true
+	}
+	if q.usage.Memory <= limit {
+		return false
+	}
+	var sum int64
+	for _, u := range q.tenants {
+		sum += min(u.memory, limit/8*7) // it may have more from a queue that has passed to it
+	}
+	return sum-limit > limit/2
 }
 
 // admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to

@@ -66,10 +66,36 @@ func TestQueuesForDeadLettersStayNearATenantsQuotas(t *testing.T) {
 				mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/from", Waypoint: true, DeadLetterAddress: fmt.Sprint("acme/", i)}))
 				joinAsRouter(t, b).conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
 			}
-			if n := b.Usage().Queues; n < 15 || n > 26 {
+			if n := b.Usage().Queues; n < 15 || n > 25 {
 				t.Errorf("there are %d on-demand queues", n)
 			}
 		})
+	}
+}
+
+func TestOperatorTakesADeclaredQueuesDeadLettersBack(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	d := queue.Definition{Name: "acme/from", Waypoint: true, DeadLetterAddress: "acme/dead"}
+	mustSucceed(t, b.Declare(d))
+	mustSucceed(t, b.UpdateFor("acme/", d))
+	mustSucceed(t, b.Update(d))
+	r.enqueue("sender", "acme/from", 1, message("m"))
+	r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+	wantChargedTo(t, b, "acme/dead", `the queues of template "acme"`)
+}
+
+func TestTenantFarBeyondMaxMemoryMakesNoOtherLoseDeadLetters(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	r.enqueue(member("acme", 0), "acme/hoard", 200, messageOfSize(10_000))
+	mustSucceed(t, b.CreateFor("beta/", queue.Definition{Name: "beta/from", DeadLetterAddress: "beta/dead"}))
+	r.enqueue("sender", "beta/from", 5, message("m"))
+	d := r.take("consumer", "beta/from", 5)
+	b.SetLimits(broker.Limits{Memory: 1 << 20})
+	d.State = amqp.AppendRejected(nil, nil)
+	r.send(d)
+	until(t, "the rejections", func() bool { return depth(b, "beta/from") == 0 })
+	if kept := depth(b, "beta/dead"); kept != 5 {
+		t.Errorf("%d of 5 dead letters are kept", kept)
 	}
 }
 

@@ -28,8 +28,8 @@ const queueOverhead = 2048
 func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
 
 // createOnDemand creates a queue for a client and charges it to the creator's user, or returns the refusal. t is nil for a dynamic
-// queue. creator is nil for a dead-letter or expiry queue, which is charged to t and is exempt from the limits, because its
-// messages would be lost.
+// queue. creator is nil for a dead-letter or expiry queue, which is charged to t. Its messages would be lost, so only
+// admitDeadLetterQueue limits it.
 func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account) (*node, *amqp.Error) {
 	k.classifyQueues()
 	if creator != nil {

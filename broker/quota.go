@@ -71,7 +71,6 @@ type quotas struct {
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
 
-	memoryOfTenants   int64 // the sum over tenants
 	nextAnnotationLog int64 // the same for dropped annotations
 	severalTenants    bool  // two tenants have had some usage at the same time
 }
@@ -141,10 +140,7 @@ func (q *quotas) addUsage(user string, more userUsage) {
 	q.usage.Memory += more.memory
 	q.usage.Queues += more.queues
 	addTo(q.users, user, more)
-	if tenant := queuelink.TenantOf(user); tenant != "" {
-		addTo(q.tenants, tenant, more)
-		q.memoryOfTenants += more.memory
-	}
+	addTo(q.tenants, queuelink.TenantOf(user), more)
 	q.severalTenants = q.severalTenants || len(q.tenants) > 1
 }
 
