@@ -42,11 +42,14 @@ func TenantOf(user string) string {
 	if !strings.HasSuffix(user, `/"`) {
 		return ""
 	}
-	i := strings.LastIndex(user, ` of "`)
+	i := len(user) - 1 // strings.LastIndex would take a tenth of the time of a publish
+	for i >= 0 && (user[i] != '"' || !strings.HasSuffix(user[:i], " of ")) {
+		i--
+	}
 	if i < 0 {
 		return ""
 	}
-	tenant := user[i+len(" of "):]
+	tenant := user[i:]
 	if len(tenant) > maxTenant {
 		return shorten(tenant, maxTenant-2) + `/"`
 	}
