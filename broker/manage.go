@@ -143,6 +143,17 @@ func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
 // UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the operator. The operator's update takes
 // a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant.
 func (b *Broker) UpdateFor(space string, d queue.Definition) error {
+	if space == "" {
+		return b.update(d, (*node).passToOperator)
+	}
+	return b.update(d, func(n *node, k *core) { n.keepInTenant(k, space) })
+}
+
+// UpdateInPlace is [Broker.Update] without a change to who is charged for the queue.
+func (b *Broker) UpdateInPlace(d queue.Definition) error { return b.update(d, func(*node, *core) {}) }
+
+// update calls recharge before it changes the definition.
+func (b *Broker) update(d queue.Definition, recharge func(*node, *core)) error {
 	var revert func(*core) bool
 	dropped := false
 	err := b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
@@ -161,11 +172,7 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 		if revert == nil {
 			revert = n.definitionRestorer(k)
 		}
-		if space == "" {
-			n.passToOperator(k)
-		} else {
-			n.keepInTenant(k, space)
-		}
+		recharge(n, k)
 		before := n.depth()
 		done, err = n.redefine(k, d)
 		dropped = dropped || n.depth() < before

@@ -57,7 +57,9 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 		return nil
 	}
 	tenant, used := q.tenantOf(n.tenantUserFor(k, name.String()))
-	if most := q.tenantQueues(); tenant != "" && most > 0 && used.queues-most >= most/(100/deadLetterExcess) {
+	most := q.tenantQueues()
+	leavesNone := q.Queues > 0 && used.queues >= max(most, q.Queues-q.Queues/16) // for another tenant to start
+	if tenant != "" && most > 0 && (used.queues-most >= most/(100/deadLetterExcess) || leavesNone) {
 		return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", most)}
 	}
 	if tenant != "" && q.isFarBeyond(used.memory+emptyQueueSize(name.String())) {

@@ -259,3 +259,63 @@ func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
 		wantChargedTo(t, b, target, owner)
 	}
 }
+
+// A service outside the tenant may have a subscription or a template's queue in the tenant's space.
+func TestTenantsDeadLettersThroughAServicesQueuesAreCharged(t *testing.T) {
+	const tenants = `the queues of "acme/"`
+	for name, creator := range map[string]string{"its own topic": "acme/", "a declared topic": ""} {
+		t.Run(name, func(t *testing.T) {
+			b, r := startWithTenants(t, "", broker.Limits{TenantQueues: 4})
+			d := queue.Definition{Name: "acme/news", Topic: queue.Topic{Enabled: true}, MaxTTL: 1}
+			mustSucceed(t, b.CreateFor(creator, d))
+			r.consume("service", "acme/news", "audit", "")
+			publisher := r.link("sender", "acme/news")
+			for i := range 10 {
+				d.ExpiryAddress = fmt.Sprint("acme/", i)
+				mustSucceed(t, b.UpdateFor("acme/", d))
+				wantNone(t, r.deliver(publisher, nil, message("m")))
+				until(t, "the expiry", func() bool { return b.Subscriptions()[0].Count == 0 })
+			}
+			wantChargedTo(t, b, "acme/0", tenants)
+			if n := b.Usage().Queues; n != 6 {
+				t.Errorf("there are %d on-demand queues, want the subscription and 5 of the tenant", n)
+			}
+		})
+	}
+	t.Run("as the dead-letter queue", func(t *testing.T) {
+		b, r := startWithTenants(t, "", broker.Limits{})
+		r.link("service", "acme/replies")
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/replies"}))
+		r.enqueue("sender", "acme/from", 1, message("m"))
+		wantChargedTo(t, b, "acme/replies", "service")
+		r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+		wantChargedTo(t, b, "acme/replies", tenants)
+	})
+}
+
+func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
+	t.Run("queues", func(t *testing.T) {
+		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from"}))
+		r.enqueue(member("acme", 0), "acme/from", 110, message("m"))
+		for i := range 110 {
+			mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: fmt.Sprint("acme/", i)}))
+			joinAsRouter(t, b).conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+		}
+		wantNone(t, r.tryLink(member("beta", 0), "beta/q"))
+	})
+	t.Run("memory", func(t *testing.T) {
+		b, r := startWithTenants(t, t.TempDir(), broker.Limits{Memory: 1 << 20})
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", Durable: true, DeadLetterAddress: "acme/dead"}))
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/dead"}))
+		r.enqueue(member("acme", 0), "acme/from", 1000, durableMessage(make([]byte, 900)))
+		joinAsRouter(t, b).conclude("acme/from", 950, amqp.AppendRejected(nil, nil))
+		for range 50 { // one at a time, to take what the first ones have left
+			c := joinAsRouter(t, b)
+			c.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
+			c.send(&amqp.Detach{Handle: c.handles, Closed: true})
+			want[*amqp.Detach](c.peer)
+		}
+		wantNone(t, r.tryLink(member("beta", 0), "beta/q"))
+	})
+}

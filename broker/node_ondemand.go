@@ -67,6 +67,8 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
 	case tenant != "" && q.tenantQueues() > 0 && shared.queues >= q.tenantQueues():
 		return k.refuseAtLimit(user, refused, name, "the tenant", q.tenantQueues(), "maxQueuesPerTenant")
+	case tenant != "" && t != nil && t.isCatchAll() && t.MaxQueues > 0 && min(shared.queues, q.templates[t.Prefix]) >= q.tenantShareOf(t.MaxQueues):
+		return k.refuseAtLimit(user, refused, name, "the tenant", q.tenantShareOf(t.MaxQueues), "maxQueuesPerTenant, by default a share of the template's limit")
 	}
 	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))
 }

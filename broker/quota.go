@@ -221,11 +221,11 @@ func (q *quotas) exceeded(h headroom, a *account, n, reserve int64) memoryLimit 
 	if quota := q.tenantMemory(); tenant != "" && max(shared.memory+n, used)+reserve-quota/8*int64(h) > quota {
 		return tenantQuota
 	}
-	sixteenths := 12 + int64(h)
+	most := limit / 16 * (12 + int64(h))
 	if used <= limit/32 && shared.memory+n <= limit/8 {
-		sixteenths += 2
+		most = max(most+limit/16*2, limit/32*29) // others may have filled seven eighths, and it needs a queue to start
 	}
-	if q.usage.Memory+n+reserve > limit/16*sixteenths {
+	if q.usage.Memory+n+reserve > most {
 		return brokerLimit
 	}
 	return withinLimits

@@ -31,11 +31,14 @@ func (q *quotas) tenantMemory() int64 {
 }
 
 // tenantQueues returns a tenant's quota of queues; 0 = no limit.
-func (q *quotas) tenantQueues() int {
+func (q *quotas) tenantQueues() int { return q.tenantShareOf(q.Queues) }
+
+// tenantShareOf returns how many queues a tenant may have of a limit that all tenants share; 0 = no limit.
+func (q *quotas) tenantShareOf(limit int) int {
 	if q.severalTenants {
-		return cmp.Or(q.TenantQueues, q.Queues-q.Queues/2)
+		return cmp.Or(q.TenantQueues, limit-limit/2)
 	}
-	return cmp.Or(q.TenantQueues, q.Queues-q.Queues/8)
+	return cmp.Or(q.TenantQueues, limit-limit/8)
 }
 
 // tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
@@ -59,17 +62,33 @@ func tenantUserFor(user, name string) string {
 // maxSpaceLength is the length of the longest address.Space.
 const maxSpaceLength = 256
 
-// tenantUserFor is tenantUserFor for the user who is charged for n, or else for the tenant that has last updated it.
-func (n *node) tenantUserFor(k *core, name string) string {
+// payer returns the user who is charged for n, or else the tenantUser that has last updated it, or "".
+func (n *node) payer(k *core) string {
 	if n.onDemand == nil {
-		return tenantUserFor(k.quotas.updatedBy[n], name)
+		return k.quotas.updatedBy[n]
 	}
-	return tenantUserFor(n.onDemand.user, name)
+	return n.onDemand.user
 }
 
-// adopt charges a queue whose creator is unknown to the tenant of a user who uses it, if it is in that tenant's address space.
+// tenantUserFor is tenantUserFor for the payer of n. A subscription has the dead-letter addresses of its topic, so the topic's payer counts
+// too.
+func (n *node) tenantUserFor(k *core, name string) string {
+	user := tenantUserFor(n.payer(k), name)
+	if s := n.subscription; user == "" && s != nil && s.topic.node != nil {
+		return tenantUserFor(s.topic.node.payer(k), name)
+	}
+	return user
+}
+
+// isAdoptable reports whether n is an on-demand queue that no user of a tenant is known to have created.
+func (n *node) isAdoptable(k *core) bool {
+	k.classifyQueues()
+	return n.onDemand != nil && (n.onDemand.creatorUnknown || queuelink.TenantOf(n.onDemand.user) == "")
+}
+
+// adopt charges an adoptable queue to the tenant of a user who uses it, if it is in that tenant's address space.
 func (n *node) adopt(k *core, user string) {
-	if k.classifyQueues(); n.onDemand == nil || !n.onDemand.creatorUnknown {
+	if !n.isAdoptable(k) {
 		return
 	}
 	if owner := tenantUserFor(user, n.q.Definition.Name); owner != "" {
@@ -79,10 +98,8 @@ func (n *node) adopt(k *core, user string) {
 
 // adoptFrom is adopt for a queue that gets a message from source.
 func (n *node) adoptFrom(k *core, source *node) {
-	if source.onDemand != nil {
-		n.adopt(k, source.onDemand.user)
-	} else if user := k.quotas.updatedBy[source]; user != "" {
-		n.adopt(k, user)
+	if n.isAdoptable(k) {
+		n.adopt(k, source.tenantUserFor(k, n.q.Definition.Name))
 	}
 }
 

@@ -106,6 +106,30 @@ func TestTenantQueueQuota(t *testing.T) {
 	}
 }
 
+// The limits have the ratios of the defaults.
+func TestTenantsShareACatchAllTemplate(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})
+	b.SetTemplates([]broker.Template{{Prefix: "*", MaxQueues: 50}})
+	r.link(member("beta", 0), "beta/q")
+	created := 0
+	for r.tryLink(member("acme", created/20), fmt.Sprint("acme/", created)) == nil {
+		created++
+	}
+	if created != 25 {
+		t.Errorf("the tenant has created %d queues, want half of the template's", created)
+	}
+	wantNone(t, r.tryLink(member("beta", 0), "beta/new"))
+}
+
+func TestTenantAdoptsAServicesQueueThatItUses(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	r.link("service", "acme/replies")
+	r.link(member("beta", 0), "acme/replies")
+	wantChargedTo(t, b, "acme/replies", "service")
+	r.link(member("acme", 0), "acme/replies")
+	wantChargedTo(t, b, "acme/replies", `the queues of "acme/"`)
+}
+
 func TestOwnersSurviveARestart(t *testing.T) {
 	dir, limits, user := t.TempDir(), broker.Limits{TenantQueues: 5}, member("acme", 0)
 	b, r := startWithTenants(t, dir, limits)

@@ -55,6 +55,12 @@ func isAnchor(d *queue.Definition) bool {
 
 func (t *Template) key() string { return queuelink.TemplatePrefix(t.Prefix) }
 
+// isCatchAll reports whether the template covers names in the address spaces of all tenants.
+func (t *Template) isCatchAll() bool {
+	first, _, _ := strings.Cut(t.key(), ".")
+	return first == "*" || first == "#"
+}
+
 func (t *Template) recordName() string {
 	if t.Definition.Topic.Enabled {
 		return topicRecordPrefix + t.key()

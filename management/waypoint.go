@@ -144,7 +144,7 @@ func (a *Agent) drainQueue(q *queueRow) error {
 	d.Lifetime = queue.WithoutMessages
 	a.advertiseQueue(q.broker, &d)
 	a.deleteAutoLink(q.broker, d.Name, "out")
-	if err := a.server.Broker(q.broker).Update(d); err != nil {
+	if err := a.server.Broker(q.broker).UpdateInPlace(d); err != nil {
 		a.followBroker(q.broker, d.Name)
 		return internalError("%s", oneLine(err))
 	}

@@ -382,3 +382,25 @@ func TestSubscriptionNameOnAForbiddenTopic(t *testing.T) {
 			expectRefusalWith(amqp.ErrCondUnauthorizedAccess, `a subscription with the name "workers" exists`)
 	})
 }
+
+// A queue that drains keeps its messages, so it must keep its owner too.
+func TestDrainingQueueStaysInItsTenantsQuota(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := interior(t, "A", storeSection(t))
+		port := r.listen(attributes{"multiTenant": true, "policyVhost": "acme"})
+		start(r)
+		s := dial(t, port).session()
+		tenant := &agent{t: t, requests: s.sender(named, "_local/$management"), replies: s.dynamicReceiver()}
+		tenant.replies.acceptAll()
+		for name, requester := range map[string]*agent{"by-tenant": tenant, "by-operator": r.agent(t)} {
+			tenant.must("CREATE", "queue", "acme/"+name, nil)
+			s.sender(named, name).send(durable("kept")).expectOutcome(amqp.CodeAccepted)
+			requester.must("DELETE", "queue", "acme/"+name, attributes{"drain": true})
+			row, err := r.agent(t).call("READ", "queue", "acme/"+name, nil)
+			if owner, _ := row.Get("chargedTo"); err != nil || owner != `the queues of "acme/"` {
+				t.Errorf("the queue %s is charged to %q: %v", name, owner, err)
+			}
+		}
+	})
+}
