@@ -37,8 +37,18 @@ func (b *Broker) CheckInvariants() error {
 	a.checkIndexes()
 	if a.k.interrupted == 0 {
 		a.checkTotals()
+		a.checkProposals()
 	}
 	return errors.Join(a.broken...)
+}
+
+// checkProposals finds an operation that has changed its queue, and has not reached a batch.
+func (a *audit) checkProposals() {
+	for _, q := range a.k.state.All() {
+		if n := a.k.registryOf(q)[q.Definition.Name]; n != nil && n.pendingBatches == 0 && a.k.storeErr == nil && !a.k.closed {
+			a.require(!q.HasProposals(), "the queue %q waits for an operation that is in no batch", q.Definition.Name)
+		}
+	}
 }
 
 // An audit counts again what the broker counts incrementally, and collects the broken invariants.

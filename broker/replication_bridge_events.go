@@ -213,8 +213,10 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 		k.joinStoreBatch(b.n)
 	}
 	bt := k.replicationBatch()
-	ops := b.follower.Apply(bt.ops, &next, a.event.Origin)
-	bt.ops = b.n.q.Advance(ops, b.expected)
+	ops := bt.ops
+	bt.ops = nil // Touch may propose operations too, which must not share the array
+	ops = b.follower.Apply(ops, &next, a.event.Origin)
+	bt.ops = b.n.q.Advance(append(ops, bt.ops...), b.expected)
 	if run := a.event.Run; run != b.settings().Run {
 		k.redefine(b.n.q, func(d *queue.Definition) { d.Bridge.Run = run })
 	}

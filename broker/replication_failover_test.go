@@ -100,6 +100,34 @@ func TestReplicaFollowsARecreatedQueue(t *testing.T) {
 	equal(t, source, again, "queue-a")
 }
 
+// Replacing a queue removes the entry of its owner, in the batch that has the event's own operations.
+func TestEventThatReplacesAnOwnedQueueIsStoredWhole(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	owned := queue.Definition{Name: "acme/q", Durable: true, Events: queue.AllEvents}
+	a, addrA := start(t, broker.Options{Dir: dir}, logQueue(true), bridgeQueue(true))
+	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, otherLog(), bridgeQueue(false))
+	bridgePathTo(t, c, addrA)
+	toC := bridgePathTo(t, a, addrC)
+	mustSucceed(t, a.CreateFor("acme/", owned))
+	caughtUp(t, a, c)
+	awaitRole(t, c, owned.Name, queue.Copy)
+	promote(t, c, owned.Name, false)
+	awaitRole(t, c, owned.Name, queue.Live)
+	awaitRole(t, a, owned.Name, queue.Copy)
+
+	mustSucceed(t, c.Delete(owned.Name, false, false))
+	mustSucceed(t, c.Declare(queueA, owned))
+	fillEach(t, addrC, "queue-a", 1, 3)
+	equal(t, c, a, "queue-a")
+	caughtUp(t, c, a)
+	mustSucceed(t, a.CheckInvariants())
+	toC.hold(true)
+	mustSucceed(t, a.Close())
+	a, _ = start(t, broker.Options{Dir: dir})
+	equal(t, c, a, "queue-a")
+}
+
 func TestReplicasFollowTransientQueuesAcrossARestart(t *testing.T) {
 	t.Parallel()
 	o := broker.Options{Dir: t.TempDir()}

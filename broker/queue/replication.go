@@ -86,6 +86,16 @@ func (q *Queue) Leaving(s Seq) bool {
 	return b == nil || b.entries[i].state&dequeuing != 0
 }
 
+// HasProposals reports whether the Enqueue or Dequeue of a message is proposed and not applied yet. It visits every message.
+func (q *Queue) HasProposals() bool {
+	for s, ok := q.From(0); ok; s, ok = q.From(s + 1) {
+		if b, i := q.index.find(s); b.entries[i].state&(enqueuing|dequeuing) != 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Place inserts a message at sequence number s, ignoring the limits, and appends the operations that make it available. It does
 // nothing if s is in use or the queue is deleted.
 func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
