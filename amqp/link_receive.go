@@ -22,6 +22,9 @@ func (l *Link) SetLimit(limit Serial) {
 	}
 }
 
+// Limit returns the delivery-count up to which the sending peer may send.
+func (l *Link) Limit() Serial { return Serial(l.creditLimit.Load()) }
+
 // Overdrawn reports whether more deliveries have arrived than there was credit for. Some peers use unsigned arithmetic: deliveries
 // in flight when credit is revoked leave them with unlimited credit, until another flow corrects it.
 func (l *Link) Overdrawn() bool {

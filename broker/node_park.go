@@ -144,13 +144,17 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	if own.user != "" { // other users' messages are not its own
 		own.charged = min(own.charged, k.quotas.usageOf(own.user).memory)
 	}
-	if e := k.checkMemoryWith(queueHeadroom, &own, size); e != nil {
+	h := queueHeadroom
+	if n.q.Definition.Topic.Drop { // the user's own subscriptions may have used that up, and the message waits for none of them
+		h = clientHeadroom
+	}
+	if e := k.checkMemoryWith(h, &own, size); e != nil {
 		return e
 	}
 	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
 	if n.topic != nil {
-		n.leaveRestToRouters(k)
+		n.leaveRestToRouters(k, &own)
 	}
 	n.schedule(k)
 	return nil

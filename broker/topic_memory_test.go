@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"fmt"
 	"testing"
 
 	"qdrouter/amqp"
@@ -142,5 +143,23 @@ func TestOnlyTheSubscriptionAtItsQuotaMissesMessagesOfADropTopic(t *testing.T) {
 	}
 	if s := b.Subscriptions(); isPaused(b) || s[0].Enqueued != 40 || s[1].Refused == 0 {
 		t.Errorf("the topic is paused: %v; its subscriptions are %+v and %+v", isPaused(b), s[0].Stats, s[1].Stats)
+	}
+}
+
+func TestCostlyDropTopicServesOthersWhenThePublishersUserIsAtItsQuota(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{Memory: 128 << 20}, queue.Topic{Drop: true})
+	r.consume("fast", "news", "s", "")
+	for i := range 500 {
+		r.consume("idle", "news", fmt.Sprint(i), "n = 1")
+	}
+	for i := range 40 {
+		r.consume("app", "news", fmt.Sprint(i), "")
+	}
+	l := r.link("app", "news")
+	for range 200 {
+		r.wantAccepted(r.post(amqp.Transfer{Handle: l}, messageOfSize(20_000)))
+		if count, err := b.Purge("news/$sub/fast/s", 0); count != 1 || err != nil {
+			t.Fatalf("the other user's subscription had %d messages: %v", count, err)
+		}
 	}
 }

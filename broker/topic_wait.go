@@ -123,9 +123,12 @@ func (n *node) roomToWait(k *core) int64 {
 }
 
 // leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
-// planned, because they are larger than the earlier ones. The routers then keep those that are in flight. A client could not do that.
-func (n *node) leaveRestToRouters(k *core) {
-	if n.parked.size <= k.quotas.smallest()/10 || !n.budget.HasIssued() {
+// planned, because they are larger than the earlier ones. It also does so once a paused topic's publisher is near a limit, as when many
+// topics are paused. The routers then keep the messages that are in flight. A client could not do that.
+func (n *node) leaveRestToRouters(k *core, publisher *account) {
+	q := &k.quotas
+	nearLimit := n.awaitedSubscription() != nil && q.exceeded(noHeadroom, publisher, 0, q.usable(publisher.user)/10) != withinLimits
+	if !n.budget.HasIssued() || (n.parked.size <= q.smallest()/10 && !nearLimit) {
 		return
 	}
 	k.work += len(n.senders) / 64

@@ -273,7 +273,10 @@ func (c *connReader) routeBuffered() {
 	c.round++
 	for _, in := range b.links {
 		in.noteZeroCredit(in.l.CreditOut(), b.now)
-		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
+		if in.direct == nil {
+			continue
+		}
+		if in.direct.lastArrival = b.now; in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)
 			b.scheduleFlush(c.Conn)
 		}

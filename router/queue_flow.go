@@ -1,13 +1,16 @@
 package router
 
 import (
+	"slices"
+	"time"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
 // On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
-// receiver offers, and loses it when the receiver revokes it. The two ends are on different connections, so the out-link
-// publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
+// receiver offers, and loses it when the receiver revokes it, unless it is a client that is sending. The two ends are on different
+// connections, so the out-link publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
 
 // A directEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
 type directEnd struct {
@@ -28,6 +31,7 @@ type directEnd struct {
 	defaultOutcome amqp.Raw     // of a consumer's source
 	control        commandOwner // set if the router sends its own messages on the link
 	kept           *sendBuffer  // of a client's sender
+	lastArrival    int64        // of a message on an incoming link, on the router's clock
 }
 
 const (
@@ -35,6 +39,8 @@ const (
 	maxOffer   = 1 << 30
 	// brokerWindow is the most credit that an embedded broker gives a sender.
 	brokerWindow = 250
+	// sendingFor is how long after its last message a client may have more in flight. A queue waits longer before it revokes credit.
+	sendingFor = int64(100 * time.Millisecond)
 )
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
@@ -119,7 +125,10 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	for _, x := range in.direct.links {
 		credit = min(credit+x.availableCredit(), maxOffer)
 	}
-	credit = c.limitByMemory(in, in.applyProducerPause(credit))
+	if credit = in.applyProducerPause(credit); credit < in.unusedCredit() && c.keepsCredit(in) {
+		credit = in.unusedCredit()
+	}
+	credit = c.limitByMemory(in, credit)
 	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}
@@ -138,6 +147,21 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	} else if in.noCreditSince == 0 {
 		in.noCreditSince = c.r.now()
 	}
+}
+
+// unusedCredit returns the credit with which updateCredit leaves the link's limit as it is.
+func (in *inLink) unusedCredit() uint32 {
+	return uint32(max(in.l.Limit().Diff(amqp.Serial(in.skipped.Load()+uint32(in.counts.Deliveries))), 0))
+}
+
+// keepsCredit reports whether in is the link of a client that must not learn of a revocation. Some clients compute credit without a sign,
+// and messages in flight would leave them with no limit. Its messages wait in the router instead.
+func (c *lockedConn) keepsCredit(in *inLink) bool {
+	d := in.direct
+	if in.brokerLink != nil || d.relay || len(d.links) == 0 || d.lastArrival == 0 || c.r.now()-d.lastArrival >= sendingFor {
+		return false
+	}
+	return !slices.ContainsFunc(d.links, func(x *brokerLink) bool { return x.offer.Load()&offerDrain != 0 })
 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.

@@ -392,9 +392,9 @@ func (c *lockedConn) limitByMemory(in *inLink, credit uint32) uint32 {
 	case s == nil:
 		return credit
 	case s.holding:
-		return min(credit, in.l.CreditOut())
+		return min(credit, in.unusedCredit())
 	case c.r.budget.Tight():
-		return min(credit, max(in.l.CreditOut(), in.creditPortion()-min(in.creditPortion(), uint32(s.count))))
+		return min(credit, max(in.unusedCredit(), in.creditPortion()-min(in.creditPortion(), uint32(s.count))))
 	}
 	return credit
 }

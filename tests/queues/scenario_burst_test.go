@@ -1,12 +1,15 @@
 package queues
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
 )
@@ -123,4 +126,95 @@ func TestMessagesThatAreDroppedOnTheirWayAreReported(t *testing.T) {
 			}
 		})
 	}
+}
+
+// QUEUE 7.7: one stalled user pauses all its topics, and their waiting messages share the publishers' quota.
+func TestMessagesWaitForSeveralPausedTopics(t *testing.T) {
+	t.Parallel()
+	const topics, each = 16, 300
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": "128M"}), section("topicTemplate", attributes{"prefix": "news"}))
+		start(r)
+		m, s := text(largeBody(20<<10)), r.connect(t)
+		var subscribers []*receiver
+		var publishers sync.WaitGroup
+		defer publishers.Wait()
+		for i := range topics {
+			in := s.receiver(fmt.Sprint("news.", i), subscriber)
+			in.expectAttached()
+			subscribers = append(subscribers, in)
+		}
+		for i := range topics {
+			out := r.connect(t).sender(named, fmt.Sprint("news.", i))
+			publishers.Go(func() {
+				for range each {
+					out.send(m, presettled)
+				}
+			})
+		}
+		time.Sleep(20 * time.Second)
+		for _, in := range subscribers {
+			in.acceptAll()
+		}
+		for _, in := range subscribers {
+			in.receive(each)
+		}
+	})
+}
+
+// QUEUE 3.3: go-amqp takes credit that is revoked behind its messages for unlimited credit, and would fill the router's memory.
+func TestRevocationDoesNotReachAClientThatIsSending(t *testing.T) {
+	t.Parallel()
+	const filling, short, count = 240, 600, 2000 // the short messages earn credit when the subscription is nearly full
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": "64M"}), section("topic", attributes{"name": "news"}))
+		r.settings = attributes{"messageMemory": "64M"}
+		start(r)
+		in := r.connect(t).receiver("news", subscriber)
+		in.expectAttached()
+		out := presettledGoAMQPSender(t, r.clients, "news")
+		var publisher sync.WaitGroup
+		defer publisher.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		publisher.Go(func() {
+			for i := range count {
+				size := 100 << 10
+				if i >= filling && i < filling+short {
+					size = 10
+				}
+				time.Sleep(time.Millisecond)
+				if err := out.Send(ctx, &goamqp.Message{Value: strings.Repeat("a", size)}, nil); err != nil {
+					t.Errorf("message %d: %v", i, err)
+					return
+				}
+			}
+		})
+		time.Sleep(time.Minute)
+		in.acceptAll()
+		for range count {
+			in.receive(1)
+		}
+	})
+}
+
+func presettledGoAMQPSender(t *simulation, port int, address string) *goamqp.Sender {
+	socket, err := t.dial(port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := goamqp.NewConn(t.Context(), socket, &goamqp.ConnOptions{IdleTimeout: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	s, err := c.NewSession(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := s.NewSender(t.Context(), address, &goamqp.SenderOptions{SettlementMode: goamqp.SenderSettleModeSettled.Ptr()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
 }
