@@ -60,6 +60,7 @@ func (r *run) addHostileTenant() {
 				a.tryAtPort(n, ports[n], func(s *session) { (&hostile{a, s, ports[n]}).misbehave() })
 				a.think(5 * time.Second)
 			}
+			a.tryAtPort(r.busy, ports[r.busy], endStalledSubscriptions)
 		})
 	}
 }
@@ -180,6 +181,15 @@ func (h *hostile) publishCostly() {
 	m := hostileMessage(20 << 10)
 	m.ApplicationProperties = amqp.Map{{Key: "p", Value: strings.Repeat("a", 1000)}}
 	pour(h.s.sender(named, topic), m, 50)
+}
+
+// endStalledSubscriptions lets the topics of publishCostly resume. Until then, routers keep the messages of publishers that have left.
+func endStalledSubscriptions(s *session) {
+	for i := range 9 {
+		if l := s.findSubscription(fmt.Sprint("stalled", i/3, "t.", i%3)); !l.refused() {
+			l.detach()
+		}
+	}
 }
 
 func (h *hostile) holdTransaction() {
