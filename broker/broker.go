@@ -72,7 +72,7 @@ func New(o Options) (*Broker, error) {
 	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
 	k.state.GroupOf = groupOf
 	k.readClock()
-	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[string]int{},
+	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[templateShare]int{},
 		exempt: map[*node]queue.Seq{}, updatedBy: map[*node]string{}}
 	k.updateMemoryLimit()
 	k.startMillis, k.runID = k.now, rand.Uint32()

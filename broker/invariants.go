@@ -18,7 +18,7 @@ func (b *Broker) CheckInvariants() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	a := audit{
-		k: &b.core, users: map[string]userUsage{}, templates: map[string]int{},
+		k: &b.core, users: map[string]userUsage{}, templates: map[templateShare]int{},
 		transactions: map[*node]int32{}, uncommitted: map[*node]map[string]int64{}, links: map[*node]int{},
 	}
 	a.checkResumption()
@@ -57,7 +57,7 @@ type audit struct {
 	broken []error
 
 	users        map[string]userUsage
-	templates    map[string]int
+	templates    map[templateShare]int
 	ownerEntries int64
 	openTxns     int
 	transactions map[*node]int32
@@ -237,9 +237,7 @@ func (a *audit) checkNode(name string, n *node) {
 			_, stored := a.k.records[ownersName].q.Get(d.entry)
 			a.require(stored || a.k.storeErr != nil, "the owner of the queue %q is not in the record", name)
 		}
-		if d.template != nil {
-			a.templates[d.template.Prefix]++
-		}
+		d.countInTemplate(a.templates, 1)
 	}
 	if a.k.interrupted == 0 {
 		a.checkNodeTotals(name, n)
@@ -326,7 +324,5 @@ func (a *audit) checkTotals() {
 	}
 	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
 	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)
-	counted := maps.Clone(q.templates)
-	maps.DeleteFunc(counted, func(_ string, count int) bool { return count == 0 })
-	a.require(maps.Equal(counted, a.templates), "the templates count the queues %v and have %v", counted, a.templates)
+	a.require(maps.Equal(q.templates, a.templates), "the templates count the queues %v and have %v", q.templates, a.templates)
 }

@@ -56,12 +56,16 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 	if k.lookup(name) != nil {
 		return nil
 	}
-	tenant, used := q.tenantOf(n.tenantUserFor(k, name.String()))
-	most := q.tenantQueues()
-	leavesNone := q.Queues > 0 && used.queues >= max(most, q.Queues-q.Queues/16) // for another tenant to start
-	if tenant != "" && most > 0 && (used.queues-most >= most/(100/deadLetterExcess) || leavesNone) {
-		return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", most)}
+	k.classifyQueues()
+	user := n.tenantUserFor(k, name.String())
+	t, _ := k.templates.Match(name.String())
+	for _, b := range q.queueBounds(user, t) {
+		leavesNone := b.shared > 0 && b.used >= max(b.most, b.shared-b.shared/16) // for another tenant to start
+		if b.most > 0 && (b.used-b.most >= b.most/(100/deadLetterExcess) || leavesNone) {
+			return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", b.most)}
+		}
 	}
+	tenant, used := q.tenantOf(user)
 	if tenant != "" && q.isFarBeyond(used.memory+emptyQueueSize(name.String())) {
 		return &amqp.Error{Description: "the tenant has no memory left for that queue (maxMemoryPerTenant or maxMemory)"}
 	}
@@ -94,7 +98,7 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	n.updateCharge(k)
 	target.updateCharge(k)
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
-		if e := cmp.Or(target.errExcess(k, m), target.errScarceMemory(k, m)); e != nil {
+		if e := cmp.Or(target.errExcess(k, n, m), target.errScarceMemory(k, m)); e != nil {
 			n.countUnannotated(k, e)
 			*m = original
 			unmarkDeadLetter(m)
@@ -103,18 +107,22 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	if n.sharesQuotaWith(k, target, m) {
 		return nil
 	}
-	return target.errExcess(k, m)
+	return target.errExcess(k, n, m)
 }
 
-// errExcess returns an error if a dead letter for the on-demand queue n would take its tenant too far beyond a quota. Only the operator
-// chooses the dead-letter queues outside tenants, and their maxSize bounds them.
-func (n *node) errExcess(k *core, m *queue.Message) *amqp.Error {
+// errExcess returns an error if a dead letter from source would take the tenant of the on-demand queue n too far beyond a quota. If a tenant
+// has chosen the queue of a user outside tenants, that user's quotas apply. Any other is the operator's choice, and its maxSize bounds it.
+func (n *node) errExcess(k *core, source *node, m *queue.Message) *amqp.Error {
 	q, user, moved := &k.quotas, n.onDemand.user, n.asMoved(k, m)
 	switch tenant, used := q.tenantOf(user); {
-	case tenant == "":
+	case tenant == "" && source.tenantUserFor(k, n.q.Definition.Name) == "":
 	case n.stores(&moved):
 		if d, exceeded := q.exceededDisk(user, n.q.StoredFootprint(&moved), -deadLetterExcess); exceeded && k.store != nil {
 			return errLimit(n, "disk", fmt.Sprintf("dead letters are %d%% beyond a disk quota (%s: %d bytes)", deadLetterExcess, d.setting(), d.limit))
+		}
+	case tenant == "":
+		if q.exceeded(queueHeadroom, &n.onDemand.account, n.q.Footprint(m), 0) != withinLimits {
+			return errLimit(n, "memory", "the user who created the queue has no memory left for a tenant's dead letters (maxMemoryPerUser or maxMemory)")
 		}
 	case q.isFarBeyond(used.memory + n.q.Footprint(m)):
 		return errLimit(n, "memory", "the tenant has no memory left for dead letters (maxMemoryPerTenant or maxMemory)")

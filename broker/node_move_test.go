@@ -261,7 +261,7 @@ func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
 }
 
 // A service outside the tenant may have a subscription or a template's queue in the tenant's space.
-func TestTenantsDeadLettersThroughAServicesQueuesAreCharged(t *testing.T) {
+func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
 	const tenants = `the queues of "acme/"`
 	for name, creator := range map[string]string{"its own topic": "acme/", "a declared topic": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -283,13 +283,17 @@ func TestTenantsDeadLettersThroughAServicesQueuesAreCharged(t *testing.T) {
 		})
 	}
 	t.Run("as the dead-letter queue", func(t *testing.T) {
-		b, r := startWithTenants(t, "", broker.Limits{})
+		const quota = 1 << 20
+		b, r := startWithTenants(t, "", broker.Limits{Memory: 16 * quota, UserMemory: quota})
 		r.link("service", "acme/replies")
 		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/replies"}))
-		r.enqueue("sender", "acme/from", 1, message("m"))
-		wantChargedTo(t, b, "acme/replies", "service")
-		r.conclude("acme/from", 1, amqp.AppendRejected(nil, nil))
-		wantChargedTo(t, b, "acme/replies", tenants)
+		for range 4 {
+			r.enqueue("sender", "acme/from", 10, messageOfSize(50_000))
+			joinAsRouter(t, b).conclude("acme/from", 10, amqp.AppendRejected(nil, nil))
+		}
+		if used := usageOf(b, "service").Memory; used < quota/2 || used > quota+quota/4 {
+			t.Errorf("the service has %d bytes, and a quota of %d", used, quota)
+		}
 	})
 }
 

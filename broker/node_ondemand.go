@@ -53,11 +53,10 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account
 func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	q := &k.quotas
 	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
-	tenant, shared := q.tenantOf(user)
 	switch {
 	case q.UserQueues > 0 && q.usageOf(user).queues >= q.UserQueues:
 		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
-	case t != nil && t.MaxQueues > 0 && q.templates[t.Prefix] >= t.MaxQueues:
+	case t != nil && t.MaxQueues > 0 && q.templates[templateShare{prefix: t.Prefix}] >= t.MaxQueues:
 		setting := "maxQueues of the queueTemplate"
 		if t.Definition.Topic.Enabled {
 			setting = "maxTopics of the topicTemplate"
@@ -65,10 +64,11 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, setting)
 	case q.Queues > 0 && q.usage.Queues >= q.Queues:
 		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
-	case tenant != "" && q.tenantQueues() > 0 && shared.queues >= q.tenantQueues():
-		return k.refuseAtLimit(user, refused, name, "the tenant", q.tenantQueues(), "maxQueuesPerTenant")
-	case tenant != "" && t != nil && t.isCatchAll() && t.MaxQueues > 0 && min(shared.queues, q.templates[t.Prefix]) >= q.tenantShareOf(t.MaxQueues):
-		return k.refuseAtLimit(user, refused, name, "the tenant", q.tenantShareOf(t.MaxQueues), "maxQueuesPerTenant, by default a share of the template's limit")
+	}
+	for _, b := range q.queueBounds(user, t) {
+		if b.most > 0 && b.used >= b.most {
+			return k.refuseAtLimit(user, refused, name, "the tenant", b.most, "maxQueuesPerTenant")
+		}
 	}
 	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))
 }
@@ -88,9 +88,7 @@ func (n *node) startMetering(k *core, user string, t *Template) {
 func (n *node) meter(k *core, d *onDemand) {
 	n.onDemand = d
 	k.quotas.add(d.user, 0, 1)
-	if d.template != nil {
-		k.quotas.templates[d.template.Prefix]++
-	}
+	d.countInTemplate(k.quotas.templates, 1)
 	if d.entry == 0 {
 		n.storeOwner(k)
 	}
@@ -112,9 +110,7 @@ func (n *node) stopMetering(k *core) {
 	k.quotas.addUsage(d.user, userUsage{disk: -d.disk, queues: -1})
 	k.forgetOwner(d.entry)
 	d.disk, d.entry = 0, 0
-	if d.template != nil {
-		k.quotas.templates[d.template.Prefix]--
-	}
+	d.countInTemplate(k.quotas.templates, -1)
 }
 
 // updateCharge brings the memory and disk charges of an on-demand queue up to date.
@@ -180,9 +176,7 @@ func (k *core) classifyQueues() {
 		t, covered := k.templates.Match(address.Plain(name))
 		if d != nil {
 			d.template = t
-			if covered {
-				q.templates[t.Prefix]++
-			}
+			d.countInTemplate(q.templates, 1)
 		} else if covered {
 			n.meterForTemplate(k, t)
 		}

@@ -65,7 +65,7 @@ type quotas struct {
 	usage     Usage                 // the sums over all accounts, parked messages and on-demand queues
 	users     map[string]*userUsage // the same sums by user; only users with some usage
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
-	templates map[string]int        // number of queues, by prefix
+	templates map[templateShare]int // number of queues
 	exempt    map[*node]queue.Seq   // the entries of passToOperator
 	updatedBy map[*node]string      // the tenantUser that may have chosen the dead-letter addresses of an operator's queue
 	stale     bool                  // the templates or roles have changed; see classifyQueues

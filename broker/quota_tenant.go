@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"qdrouter/internal/queuelink"
 )
@@ -39,6 +40,41 @@ func (q *quotas) tenantShareOf(limit int) int {
 		return cmp.Or(q.TenantQueues, limit-limit/2)
 	}
 	return cmp.Or(q.TenantQueues, limit-limit/8)
+}
+
+// A queueBound is one limit on a tenant's queues.
+type queueBound struct {
+	used, most int // most 0 = no limit
+	shared     int // the limit for all tenants together
+}
+
+// queueBounds returns a tenant's share of the broker's queues, and of those of t if that is a catch-all template. t may be nil.
+func (q *quotas) queueBounds(user string, t *Template) (bounds [2]queueBound) {
+	tenant, used := q.tenantOf(user)
+	if tenant == "" {
+		return bounds
+	}
+	bounds[0] = queueBound{used.queues, q.tenantShareOf(q.Queues), q.Queues}
+	if t != nil && t.MaxQueues > 0 && t.isCatchAll() {
+		bounds[1] = queueBound{q.templates[templateShare{t.Prefix, tenant}], q.tenantShareOf(t.MaxQueues), t.MaxQueues}
+	}
+	return bounds
+}
+
+// A templateShare names the queues of a template that one tenant has, or with the tenant "" all of them.
+type templateShare struct{ prefix, tenant string }
+
+// countInTemplate adds delta to the counts of the queue's template, if it has one.
+func (d *onDemand) countInTemplate(counts map[templateShare]int, delta int) {
+	if d.template == nil {
+		return
+	}
+	for _, tenant := range slices.Compact([]string{"", queuelink.TenantOf(d.user)}) {
+		key := templateShare{d.template.Prefix, tenant}
+		if counts[key] += delta; counts[key] == 0 {
+			delete(counts, key)
+		}
+	}
 }
 
 // tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
@@ -80,15 +116,9 @@ func (n *node) tenantUserFor(k *core, name string) string {
 	return user
 }
 
-// isAdoptable reports whether n is an on-demand queue that no user of a tenant is known to have created.
-func (n *node) isAdoptable(k *core) bool {
-	k.classifyQueues()
-	return n.onDemand != nil && (n.onDemand.creatorUnknown || queuelink.TenantOf(n.onDemand.user) == "")
-}
-
-// adopt charges an adoptable queue to the tenant of a user who uses it, if it is in that tenant's address space.
+// adopt charges a queue whose creator is unknown to the tenant of a user who uses it, if it is in that tenant's address space.
 func (n *node) adopt(k *core, user string) {
-	if !n.isAdoptable(k) {
+	if k.classifyQueues(); n.onDemand == nil || !n.onDemand.creatorUnknown {
 		return
 	}
 	if owner := tenantUserFor(user, n.q.Definition.Name); owner != "" {
@@ -98,7 +128,7 @@ func (n *node) adopt(k *core, user string) {
 
 // adoptFrom is adopt for a queue that gets a message from source.
 func (n *node) adoptFrom(k *core, source *node) {
-	if n.isAdoptable(k) {
+	if k.classifyQueues(); n.onDemand != nil && n.onDemand.creatorUnknown {
 		n.adopt(k, source.tenantUserFor(k, n.q.Definition.Name))
 	}
 }

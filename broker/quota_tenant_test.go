@@ -106,11 +106,13 @@ func TestTenantQueueQuota(t *testing.T) {
 	}
 }
 
-// The limits have the ratios of the defaults.
 func TestTenantsShareACatchAllTemplate(t *testing.T) {
-	b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})
+	b, r := startWithTenants(t, "", broker.Limits{})
 	b.SetTemplates([]broker.Template{{Prefix: "*", MaxQueues: 50}})
-	r.link(member("beta", 0), "beta/q")
+	for i := range 30 { // these are not the template's
+		mustSucceed(t, b.CreateFor("beta/", queue.Definition{Name: fmt.Sprint("beta/", i)}))
+	}
+	b.SetLimits(broker.Limits{Queues: 1000, UserQueues: 25})
 	created := 0
 	for r.tryLink(member("acme", created/20), fmt.Sprint("acme/", created)) == nil {
 		created++
@@ -118,16 +120,27 @@ func TestTenantsShareACatchAllTemplate(t *testing.T) {
 	if created != 25 {
 		t.Errorf("the tenant has created %d queues, want half of the template's", created)
 	}
+	r.enqueue(member("acme", 0), "acme/0", 30, message("m"))
+	for i := range 30 {
+		mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/0", DeadLetterAddress: fmt.Sprint("acme/dead", i)}))
+		joinAsRouter(t, b).conclude("acme/0", 1, amqp.AppendRejected(nil, nil))
+	}
+	if n := usageOf(b, acme).Queues; n != 31 {
+		t.Errorf("the tenant has %d queues with those for its dead letters, want a quarter more than its share", n)
+	}
 	wantNone(t, r.tryLink(member("beta", 0), "beta/new"))
 }
 
-func TestTenantAdoptsAServicesQueueThatItUses(t *testing.T) {
+// A service could otherwise be made to create any number of queues, and a tenant would get them beyond its quota.
+func TestServiceKeepsItsQueueInATenantsSpace(t *testing.T) {
 	b, r := startWithTenants(t, "", broker.Limits{})
 	r.link("service", "acme/replies")
-	r.link(member("beta", 0), "acme/replies")
-	wantChargedTo(t, b, "acme/replies", "service")
+	r.enqueue(member("acme", 0), "acme/own", 1, message("m"))
 	r.link(member("acme", 0), "acme/replies")
-	wantChargedTo(t, b, "acme/replies", `the queues of "acme/"`)
+	if _, err := b.Move("acme/own", "acme/replies", 1); err != nil {
+		t.Fatal(err)
+	}
+	wantChargedTo(t, b, "acme/replies", "service")
 }
 
 func TestOwnersSurviveARestart(t *testing.T) {

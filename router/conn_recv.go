@@ -276,7 +276,8 @@ func (c *connReader) routeBuffered() {
 		if in.direct == nil {
 			continue
 		}
-		if in.direct.lastArrival = b.now; in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
+		in.direct.lastArrival = b.now
+		if in.l.Overdrawn() || in.direct.keeps { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)
 			b.scheduleFlush(c.Conn)
 		}

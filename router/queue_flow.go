@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -31,7 +30,11 @@ type directEnd struct {
 	defaultOutcome amqp.Raw     // of a consumer's source
 	control        commandOwner // set if the router sends its own messages on the link
 	kept           *sendBuffer  // of a client's sender
-	lastArrival    int64        // of a message on an incoming link, on the router's clock
+
+	// Of an incoming link; see keptCredit.
+	lastArrival int64       // of a message, on the router's clock
+	granted     amqp.Serial // the limit before the queue has revoked credit
+	keeps       bool        // it has more credit than is on offer
 }
 
 const (
@@ -125,17 +128,23 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	for _, x := range in.direct.links {
 		credit = min(credit+x.availableCredit(), maxOffer)
 	}
-	if credit = in.applyProducerPause(credit); credit < in.unusedCredit() && c.keepsCredit(in) {
-		credit = in.unusedCredit()
-	}
-	credit = c.limitByMemory(in, credit)
+	credit = in.applyProducerPause(credit)
+	kept := c.keptCredit(in)
+	in.direct.keeps = kept > credit
+	credit = c.limitByMemory(in, max(credit, kept))
 	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}
 	if !in.up {
 		credit = 0
 	}
-	in.l.SetLimit(amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries) + credit))
+	used := amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries))
+	in.l.SetLimit(used + amqp.Serial(credit))
+	if !in.mayKeepCredit() {
+		in.direct.granted = used
+	} else if credit > 0 {
+		in.direct.granted = in.l.Limit()
+	}
 	if x := in.brokerLink; x != nil {
 		if drain := x.offer.Load()&offerDrain != 0 && in.up; drain != in.l.Draining {
 			in.l.Draining = drain
@@ -150,18 +159,27 @@ func (c *lockedConn) updateCredit(in *inLink) {
 }
 
 // unusedCredit returns the credit with which updateCredit leaves the link's limit as it is.
-func (in *inLink) unusedCredit() uint32 {
-	return uint32(max(in.l.Limit().Diff(amqp.Serial(in.skipped.Load()+uint32(in.counts.Deliveries))), 0))
+func (in *inLink) unusedCredit() uint32 { return in.creditUpTo(in.l.Limit()) }
+
+func (in *inLink) creditUpTo(limit amqp.Serial) uint32 {
+	return uint32(max(limit.Diff(amqp.Serial(in.skipped.Load()+uint32(in.counts.Deliveries))), 0))
 }
 
-// keepsCredit reports whether in is the link of a client that must not learn of a revocation. Some clients compute credit without a sign,
-// and messages in flight would leave them with no limit. Its messages wait in the router instead.
-func (c *lockedConn) keepsCredit(in *inLink) bool {
+// keptCredit returns the credit that a client keeps, or gets back, although its queue has revoked it. Some clients compute credit without a
+// sign, so messages in flight would leave them with no limit. Their messages wait in the router instead, while it has memory to spare.
+func (c *lockedConn) keptCredit(in *inLink) uint32 {
 	d := in.direct
-	if in.brokerLink != nil || d.relay || len(d.links) == 0 || d.lastArrival == 0 || c.r.now()-d.lastArrival >= sendingFor {
-		return false
+	if d.lastArrival == 0 || !in.mayKeepCredit() || !c.r.budget.HalfFree(0) || c.r.now()-d.lastArrival >= sendingFor {
+		return 0
 	}
-	return !slices.ContainsFunc(d.links, func(x *brokerLink) bool { return x.offer.Load()&offerDrain != 0 })
+	return in.creditUpTo(d.granted)
+}
+
+// mayKeepCredit reports whether in is a client's link with one broker link, and no producer pause. Among shards, its messages would wait
+// for the one that has revoked its credit.
+func (in *inLink) mayKeepCredit() bool {
+	d := in.direct
+	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && d.links[0].offer.Load()&offerDrain == 0
 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.

@@ -162,43 +162,105 @@ func TestMessagesWaitForSeveralPausedTopics(t *testing.T) {
 	})
 }
 
-// QUEUE 3.3: go-amqp takes credit that is revoked behind its messages for unlimited credit, and would fill the router's memory.
-func TestRevocationDoesNotReachAClientThatIsSending(t *testing.T) {
+// QUEUE 3.3: a queue revokes credit that short messages have earned, when its subscription is nearly full. go-amqp takes a revocation
+// behind its messages for unlimited credit. Other clients obey it, and must do so before they fill the router's memory.
+func TestRevocationLosesNoMessageOfAClientThatIsSending(t *testing.T) {
 	t.Parallel()
-	const filling, short, count = 240, 600, 2000 // the short messages earn credit when the subscription is nearly full
-	simulate(t, 20*time.Millisecond, func(t *simulation) {
-		r := standalone(t, section("broker", attributes{"name": "broker", "maxMemory": "64M"}), section("topic", attributes{"name": "news"}))
-		r.settings = attributes{"messageMemory": "64M"}
-		start(r)
-		in := r.connect(t).receiver("news", subscriber)
-		in.expectAttached()
-		out := presettledGoAMQPSender(t, r.clients, "news")
-		var publisher sync.WaitGroup
-		defer publisher.Wait()
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		publisher.Go(func() {
-			for i := range count {
-				size := 100 << 10
-				if i >= filling && i < filling+short {
-					size = 10
+	const filling, short = 230, 600
+	for name, tt := range map[string]struct {
+		open             func(*simulation, int, string) func(context.Context, string) error
+		publishers, long int
+		latency, pace    time.Duration
+	}{
+		"go-amqp":           {openGoAMQPPublisher, 1, 1000, 20 * time.Millisecond, time.Millisecond},
+		"go-amqp, far away": {openGoAMQPPublisher, 1, 1000, 60 * time.Millisecond, 50 * time.Millisecond},
+		"obedient":          {openPublisher, 3, 300, time.Millisecond, 10 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, tt.latency, func(t *simulation) {
+				home := interior(t, "A", section("broker", attributes{"name": "broker", "maxMemory": "64M"}), section("topic", attributes{"name": "news"}))
+				site := edge(t, "E").join(home)
+				site.settings = attributes{"messageMemory": "64M"}
+				start(home, site)
+				site.awaitOnline(home)
+				in := home.connect(t).receiver("news", subscriber)
+				in.expectAttached()
+				long, first := strings.Repeat("a", 100<<10), home.connect(t).sender(named, "news")
+				for range filling {
+					first.put(text(long))
 				}
-				time.Sleep(time.Millisecond)
-				if err := out.Send(ctx, &goamqp.Message{Value: strings.Repeat("a", size)}, nil); err != nil {
-					t.Errorf("message %d: %v", i, err)
-					return
+				var publishers sync.WaitGroup
+				defer publishers.Wait()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for range tt.publishers {
+					send := tt.open(t, site.clients, "news")
+					publishers.Go(func() {
+						for i := range short + tt.long {
+							body := long
+							if i < short {
+								body = "short"
+							}
+							time.Sleep(tt.pace)
+							if err := send(ctx, body); err != nil {
+								t.Errorf("message %d: %v", i, err)
+								return
+							}
+						}
+					})
 				}
-			}
+				time.Sleep(3 * time.Minute)
+				in.acceptAll()
+				for range filling + tt.publishers*(short+tt.long) {
+					in.receive(1)
+				}
+			})
 		})
+	}
+}
+
+// QUEUE 3.3: a sender that is busy with one shard does not keep the credit that another has revoked.
+func TestSenderLosesTheCreditOfAPausedShard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		small := interior(t, "A", section("queue", attributes{"name": "q", "flowStopCount": 20, "flowResumeCount": 10}))
+		large := interior(t, "B", queueSection("q"))
+		access := interior(t, "X").join(small, large)
+		start(small, large, access)
+		time.Sleep(20 * time.Second)
+		out := access.connect(t).sender(named, "q")
+		time.Sleep(time.Second)
+		for range 120 {
+			out.send(text("steady"))
+			time.Sleep(20 * time.Millisecond)
+		}
 		time.Sleep(time.Minute)
-		in.acceptAll()
-		for range count {
-			in.receive(1)
+		var batch []*delivery
+		for range 1000 {
+			batch = append(batch, out.send(text("batch")))
+		}
+		for _, d := range batch {
+			d.expectOutcome(amqp.CodeAccepted)
 		}
 	})
 }
 
-func presettledGoAMQPSender(t *simulation, port int, address string) *goamqp.Sender {
+// openPublisher returns a function that sends a presettled message once there is credit.
+func openPublisher(t *simulation, port int, address string) func(context.Context, string) error {
+	l := dial(t, port).session().sender(named, address)
+	return func(ctx context.Context, body string) error {
+		for !l.within(time.Second, func() bool { return l.credit() > 0 }) {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+		}
+		l.send(text(body), presettled)
+		return nil
+	}
+}
+
+// openGoAMQPPublisher is openPublisher with go-amqp.
+func openGoAMQPPublisher(t *simulation, port int, address string) func(context.Context, string) error {
 	socket, err := t.dial(port)
 	if err != nil {
 		t.Fatal(err)
@@ -216,5 +278,5 @@ func presettledGoAMQPSender(t *simulation, port int, address string) *goamqp.Sen
 	if err != nil {
 		t.Fatal(err)
 	}
-	return l
+	return func(ctx context.Context, body string) error { return l.Send(ctx, &goamqp.Message{Value: body}, nil) }
 }
