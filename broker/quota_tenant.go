@@ -31,9 +31,6 @@ func (q *quotas) tenantMemory() int64 {
 	return math.MaxInt64
 }
 
-// tenantQueues returns a tenant's quota of queues; 0 = no limit.
-func (q *quotas) tenantQueues() int { return q.tenantShareOf(q.Queues) }
-
 // tenantShareOf returns how many queues a tenant may have of a limit that all tenants share; 0 = no limit.
 func (q *quotas) tenantShareOf(limit int) int {
 	if q.severalTenants {

@@ -173,7 +173,7 @@ func TestRevocationLosesNoMessageOfAClientThatIsSending(t *testing.T) {
 		latency, pace    time.Duration
 	}{
 		"go-amqp":           {openGoAMQPPublisher, 1, 1000, 20 * time.Millisecond, time.Millisecond},
-		"go-amqp, far away": {openGoAMQPPublisher, 1, 1000, 60 * time.Millisecond, 50 * time.Millisecond},
+		"go-amqp, far away": {openGoAMQPPublisher, 1, 1000, 100 * time.Millisecond, 50 * time.Millisecond},
 		"obedient":          {openPublisher, 3, 300, time.Millisecond, 10 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestRevocationLosesNoMessageOfAClientThatIsSending(t *testing.T) {
 						}
 					})
 				}
-				time.Sleep(3 * time.Minute)
+				time.Sleep(6 * time.Minute)
 				in.acceptAll()
 				for range filling + tt.publishers*(short+tt.long) {
 					in.receive(1)
