@@ -141,19 +141,25 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
 
 // UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the operator. The operator's update takes
-// a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant.
+// a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant. If it does not fit there, the error is as
+// for [Broker.CreateFor].
 func (b *Broker) UpdateFor(space string, d queue.Definition) error {
-	if space == "" {
-		return b.update(d, (*node).passToOperator)
-	}
-	return b.update(d, func(n *node, k *core) { n.keepInTenant(k, space) })
+	return b.update(d, func(k *core, n *node) *amqp.Error {
+		if space != "" {
+			return n.keepInTenant(k, space)
+		}
+		n.passToOperator(k)
+		return nil
+	})
 }
 
 // UpdateInPlace is [Broker.Update] without a change to who is charged for the queue.
-func (b *Broker) UpdateInPlace(d queue.Definition) error { return b.update(d, func(*node, *core) {}) }
+func (b *Broker) UpdateInPlace(d queue.Definition) error {
+	return b.update(d, func(*core, *node) *amqp.Error { return nil })
+}
 
 // update calls recharge before it changes the definition.
-func (b *Broker) update(d queue.Definition, recharge func(*node, *core)) error {
+func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Error) error {
 	var revert func(*core) bool
 	dropped := false
 	err := b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
@@ -169,10 +175,13 @@ func (b *Broker) update(d queue.Definition, recharge func(*node, *core)) error {
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}
-		if revert == nil {
-			revert = n.definitionRestorer(k)
+		restore := n.definitionRestorer(k)
+		if e := recharge(k, n); e != nil {
+			return false, e
 		}
-		recharge(n, k)
+		if revert == nil {
+			revert = restore
+		}
 		before := n.depth()
 		done, err = n.redefine(k, d)
 		dropped = dropped || n.depth() < before

@@ -52,22 +52,31 @@ const deadLetterExcess = 25
 // admitDeadLetterQueue returns why the queue that a template is about to create for a dead letter of n must not exist, or nil. A tenant
 // could otherwise create any number of them.
 func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
-	q := &k.quotas
 	if k.lookup(name) != nil {
 		return nil
 	}
 	k.classifyQueues()
-	user := n.tenantUserFor(k, name.String())
 	t, _ := k.templates.Match(name.String())
+	return k.quotas.errExtraQueue(n.tenantUserFor(k, name.String()), t, userUsage{memory: emptyQueueSize(name.String())})
+}
+
+// errExtraQueue returns an error if one more queue, with the given usage, would take a user's tenant too far beyond a quota. t is the
+// queue's template, or nil.
+func (q *quotas) errExtraQueue(user string, t *Template, more userUsage) *amqp.Error {
+	refusal := func(format string, args ...any) *amqp.Error {
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(format, args...)}
+	}
 	for _, b := range q.queueBounds(user, t) {
 		leavesNone := b.shared > 0 && b.used >= max(b.most, b.shared-b.shared/16) // for another tenant to start
 		if b.most > 0 && (b.used-b.most >= b.most/(100/deadLetterExcess) || leavesNone) {
-			return &amqp.Error{Description: fmt.Sprintf("the tenant is beyond its limit of %d queues (maxQueuesPerTenant)", b.most)}
+			return refusal("the tenant is beyond its limit of %d queues (%s)", b.most, b.setting)
 		}
 	}
-	tenant, used := q.tenantOf(user)
-	if tenant != "" && q.isFarBeyond(used.memory+emptyQueueSize(name.String())) {
-		return &amqp.Error{Description: "the tenant has no memory left for that queue (maxMemoryPerTenant or maxMemory)"}
+	if tenant, used := q.tenantOf(user); tenant != "" && q.isFarBeyond(used.memory+more.memory) {
+		return refusal("the tenant has no memory left for that queue (maxMemoryPerTenant or maxMemory)")
+	}
+	if d, exceeded := q.exceededDisk(user, more.disk, -deadLetterExcess); exceeded && more.disk > 0 {
+		return refusal("the tenant has no disk quota left for that queue (%s: %d bytes)", d.setting(), d.limit)
 	}
 	return nil
 }
@@ -94,6 +103,11 @@ func (q *quotas) isFarBeyond(memory int64) bool {
 func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
 	if target.adoptFrom(k, n); target.onDemand == nil {
 		return nil
+	}
+	if queuelink.TenantOf(target.onDemand.user) == "" { // so that tenants do not share the quota of a service
+		if user := n.tenantUserFor(k, target.q.Definition.Name); user != "" {
+			_ = target.takeOver(k, user) // errExcess applies the service's quota instead
+		}
 	}
 	n.updateCharge(k)
 	target.updateCharge(k)

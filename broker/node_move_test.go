@@ -282,19 +282,34 @@ func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
 			}
 		})
 	}
-	t.Run("as the dead-letter queue", func(t *testing.T) {
-		const quota = 1 << 20
-		b, r := startWithTenants(t, "", broker.Limits{Memory: 16 * quota, UserMemory: quota})
-		r.link("service", "acme/replies")
-		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from", DeadLetterAddress: "acme/replies"}))
-		for range 4 {
-			r.enqueue("sender", "acme/from", 10, messageOfSize(50_000))
-			joinAsRouter(t, b).conclude("acme/from", 10, amqp.AppendRejected(nil, nil))
-		}
-		if used := usageOf(b, "service").Memory; used < quota/2 || used > quota+quota/4 {
-			t.Errorf("the service has %d bytes, and a quota of %d", used, quota)
-		}
-	})
+}
+
+// A service may attach first to the queues for the dead letters of several tenants.
+func TestDeadLettersInAServicesQueue(t *testing.T) {
+	const quota = 1 << 20
+	for name, tenantQueues := range map[string]int{"the tenant takes it over": 0, "the tenant has no queue left": 1} {
+		t.Run(name, func(t *testing.T) {
+			b, r := startWithTenants(t, "", broker.Limits{Memory: 16 * quota, UserMemory: quota, TenantMemory: quota})
+			for _, space := range []string{"acme/", "beta/"} {
+				r.link("service", space+"dead")
+				mustSucceed(t, b.CreateFor(space, queue.Definition{Name: space + "from", DeadLetterAddress: space + "dead"}))
+			}
+			b.SetLimits(broker.Limits{Memory: 16 * quota, UserMemory: quota, TenantMemory: quota, TenantQueues: tenantQueues})
+			rejectTen := func(name string) {
+				r.enqueue("sender", name, 10, messageOfSize(50_000))
+				joinAsRouter(t, b).conclude(name, 10, amqp.AppendRejected(nil, nil))
+			}
+			rejectTen("acme/from")
+			rejectTen("acme/from")
+			rejectTen("beta/from")
+			if used := usageOf(b, "service").Memory; used > quota+quota/4 {
+				t.Errorf("the service has %d bytes, and a quota of %d", used, quota)
+			}
+			if kept := depth(b, "beta/dead"); tenantQueues == 0 && kept != 10 {
+				t.Errorf("the other tenant has %d of 10 dead letters", kept)
+			}
+		})
+	}
 }
 
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {

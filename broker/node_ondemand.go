@@ -67,7 +67,7 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	}
 	for _, b := range q.queueBounds(user, t) {
 		if b.most > 0 && b.used >= b.most {
-			return k.refuseAtLimit(user, refused, name, "the tenant", b.most, "maxQueuesPerTenant")
+			return k.refuseAtLimit(user, refused, name, "the tenant", b.most, b.setting)
 		}
 	}
 	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
@@ -43,6 +44,7 @@ func (q *quotas) tenantShareOf(limit int) int {
 type queueBound struct {
 	used, most int // most 0 = no limit
 	shared     int // the limit for all tenants together
+	setting    string
 }
 
 // queueBounds returns a tenant's share of the broker's queues, and of those of t if that is a catch-all template. t may be nil.
@@ -51,9 +53,10 @@ func (q *quotas) queueBounds(user string, t *Template) (bounds [2]queueBound) {
 	if tenant == "" {
 		return bounds
 	}
-	bounds[0] = queueBound{used.queues, q.tenantShareOf(q.Queues), q.Queues}
+	bounds[0] = queueBound{used.queues, q.tenantShareOf(q.Queues), q.Queues, "maxQueuesPerTenant"}
 	if t != nil && t.MaxQueues > 0 && t.isCatchAll() {
-		bounds[1] = queueBound{q.templates[templateShare{t.Prefix, tenant}], q.tenantShareOf(t.MaxQueues), t.MaxQueues}
+		bounds[1] = queueBound{q.templates[templateShare{t.Prefix, tenant}], q.tenantShareOf(t.MaxQueues), t.MaxQueues,
+			"maxQueuesPerTenant, by default a share of the template's limit"}
 	}
 	return bounds
 }
@@ -137,12 +140,26 @@ func (n *node) chargeTo(k *core, user string) {
 	n.meter(k, &onDemand{account: account{user: user}, template: was.template, dynamic: was.dynamic})
 }
 
-// keepInTenant makes sure that an on-demand queue is charged to the tenant with that address space, or to one of its users.
-func (n *node) keepInTenant(k *core, space string) {
+// takeOver is chargeTo for a tenantUser, or returns why the queue would take that tenant too far beyond a quota. Its creator could
+// otherwise be made to create any number of them.
+func (n *node) takeOver(k *core, user string) *amqp.Error {
+	n.updateCharge(k)
+	d := n.onDemand
+	if e := k.quotas.errExtraQueue(user, d.template, userUsage{memory: d.charged, disk: d.disk}); e != nil && !d.creatorUnknown {
+		return e
+	}
+	n.chargeTo(k, user)
+	return nil
+}
+
+// keepInTenant makes sure that an on-demand queue is charged to the tenant with that address space, or to one of its users. It returns the
+// error of takeOver.
+func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	k.classifyQueues()
 	if user := tenantUser(space); n.onDemand == nil {
 		k.quotas.updatedBy[n] = user
 	} else if queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
-		n.chargeTo(k, user)
+		return n.takeOver(k, user)
 	}
+	return nil
 }

@@ -143,6 +143,21 @@ func TestServiceKeepsItsQueueInATenantsSpace(t *testing.T) {
 	wantChargedTo(t, b, "acme/replies", "service")
 }
 
+func TestUpdatesTakeAServicesQueuesOnlyNearTheQuota(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 10, TenantQueues: 8})
+	var refusal *amqp.Error
+	for i := 0; r.tryLink("service", fmt.Sprint("acme/", i)) == nil; i++ {
+		if err := b.UpdateFor("acme/", queue.Definition{Name: fmt.Sprint("acme/", i), MaxCount: 7}); err != nil {
+			if q, _ := b.Queue(fmt.Sprint("acme/", i)); !errors.As(err, &refusal) || q.Definition.MaxCount != 0 || q.ChargedTo != "service" {
+				t.Fatalf("the update has failed with %v, and left %+v", err, q)
+			}
+		}
+	}
+	if n := usageOf(b, acme).Queues; n != 10 || refusal == nil || !strings.Contains(refusal.Description, "maxQueuesPerTenant") {
+		t.Errorf("the tenant has %d queues, want a quarter more than its quota; the refusal is %v", n, refusal)
+	}
+}
+
 func TestOwnersSurviveARestart(t *testing.T) {
 	dir, limits, user := t.TempDir(), broker.Limits{TenantQueues: 5}, member("acme", 0)
 	b, r := startWithTenants(t, dir, limits)

@@ -292,9 +292,8 @@ func (a *Agent) declareQueue(e *config.Entity, space string) error {
 		return badRequest("%s", oneLine(err))
 	}
 	if err := b.CreateFor(space, *d); err != nil {
-		var limit *amqp.Error
-		if errors.As(err, &limit) && limit.Condition == amqp.ErrCondResourceLimitExceeded {
-			return &Error{StatusForbidden, limit.Description}
+		if refusal := quotaRefusal(err); refusal != nil {
+			return refusal
 		}
 		a.followBroker(e.Str("broker"), d.Name)
 		return internalError("%s", oneLine(err))
@@ -367,10 +366,22 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 	}
 	if err := b.UpdateFor(space, *d); err != nil {
 		a.followBroker(q.broker, d.Name)
+		if refusal := quotaRefusal(err); refusal != nil {
+			return refusal
+		}
 		return badRequest("%s", oneLine(err))
 	}
 	if !d.Waypoint {
 		a.followBroker(q.broker, d.Name)
+	}
+	return nil
+}
+
+// quotaRefusal returns the answer to a request that a broker has refused at a quota, and nil for any other error.
+func quotaRefusal(err error) error {
+	var limit *amqp.Error
+	if errors.As(err, &limit) && limit.Condition == amqp.ErrCondResourceLimitExceeded {
+		return &Error{StatusForbidden, limit.Description}
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	credit = in.applyProducerPause(credit)
 	kept := c.keptCredit(in)
 	in.direct.keeps = kept > credit
-	credit = c.limitByMemory(in, max(credit, kept))
+	credit = c.limitByMemory(in, max(credit, kept), kept)
 	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}
@@ -142,7 +142,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	in.l.SetLimit(used + amqp.Serial(credit))
 	if !in.mayKeepCredit() {
 		in.direct.granted = used
-	} else if credit > 0 {
+	} else if credit > 0 || in.direct.granted.Before(used) {
 		in.direct.granted = in.l.Limit()
 	}
 	if x := in.brokerLink; x != nil {

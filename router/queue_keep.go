@@ -385,8 +385,8 @@ func (c *lockedConn) leaveKept(in *inLink) {
 }
 
 // limitByMemory returns the credit for a sender whose messages are kept. While memory is scarce it gets a portion at a time, and loses
-// none that it has.
-func (c *lockedConn) limitByMemory(in *inLink, credit uint32) uint32 {
+// none that it has. keep is the result of keptCredit.
+func (c *lockedConn) limitByMemory(in *inLink, credit, keep uint32) uint32 {
 	s := in.direct.kept
 	switch {
 	case s == nil:
@@ -394,7 +394,7 @@ func (c *lockedConn) limitByMemory(in *inLink, credit uint32) uint32 {
 	case s.holding:
 		return min(credit, in.unusedCredit())
 	case c.r.budget.Tight():
-		return min(credit, max(in.unusedCredit(), in.creditPortion()-min(in.creditPortion(), uint32(s.count))))
+		return min(credit, max(in.unusedCredit(), keep, in.creditPortion()-min(in.creditPortion(), uint32(s.count))))
 	}
 	return credit
 }

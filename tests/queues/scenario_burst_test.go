@@ -219,6 +219,33 @@ func TestRevocationLosesNoMessageOfAClientThatIsSending(t *testing.T) {
 	}
 }
 
+// QUEUE 3.3: an idle go-amqp sender starts while a revocation is on its way to it, and a third of the router's memory is in use.
+func TestSenderRegainsCreditWhileMemoryIsTight(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("queue", attributes{"name": "q", "flowStopCount": 3, "flowResumeCount": 1}))
+		r.settings = attributes{"messageMemory": "64M"}
+		start(r)
+		send, other := openGoAMQPPublisher(t, r.clients, "q"), r.connect(t).sender(named, "q")
+		for i := range 22 {
+			r.connect(t).receiver(fmt.Sprint("slow", i)).expectAttached()
+			r.connect(t).sender(named, fmt.Sprint("slow", i)).send(text(strings.Repeat("b", 1<<20)))
+		}
+		time.Sleep(2 * time.Second)
+		for range 5 {
+			other.send(text("stop"), presettled)
+		}
+		time.Sleep(10 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		for sent := 1; send(ctx, strings.Repeat("a", 20<<10)) == nil; sent++ {
+			if time.Sleep(time.Millisecond); sent > 250 {
+				t.Fatal("the sender has exceeded all the credit that it ever had")
+			}
+		}
+	})
+}
+
 // QUEUE 3.3: a sender that is busy with one shard does not keep the credit that another has revoked.
 func TestSenderLosesTheCreditOfAPausedShard(t *testing.T) {
 	t.Parallel()
