@@ -104,13 +104,12 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	if target.adoptFrom(k, n); target.onDemand == nil {
 		return nil
 	}
-	if queuelink.TenantOf(target.onDemand.user) == "" { // so that tenants do not share the quota of a service
-		if user := n.tenantUserFor(k, target.q.Definition.Name); user != "" {
-			_ = target.takeOver(k, user) // errExcess applies the service's quota instead
-		}
-	}
 	n.updateCharge(k)
 	target.updateCharge(k)
+	if queuelink.TenantOf(target.onDemand.user) == "" && !n.sharesQuotaWith(k, target, m) && target.errExcess(k, n, m) != nil {
+		// Another tenant may have filled that user's quota. If the takeover fails too, errExcess refuses the message below.
+		_ = target.takeOver(k, n.tenantUserFor(k, target.q.Definition.Name))
+	}
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
 		if e := cmp.Or(target.errExcess(k, n, m), target.errScarceMemory(k, m)); e != nil {
 			n.countUnannotated(k, e)

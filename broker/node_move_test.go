@@ -300,6 +300,7 @@ func TestDeadLettersInAServicesQueue(t *testing.T) {
 				joinAsRouter(t, b).conclude(name, 10, amqp.AppendRejected(nil, nil))
 			}
 			rejectTen("acme/from")
+			wantChargedTo(t, b, "acme/dead", "service") // while its quota lasts
 			rejectTen("acme/from")
 			rejectTen("beta/from")
 			if used := usageOf(b, "service").Memory; used > quota+quota/4 {

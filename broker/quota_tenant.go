@@ -159,7 +159,9 @@ func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	if user := tenantUser(space); n.onDemand == nil {
 		k.quotas.updatedBy[n] = user
 	} else if queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
-		return n.takeOver(k, user)
+		if e := n.takeOver(k, user); e != nil {
+			return k.refuseAtLimit(user, "cannot update %q: %s", n.q.Definition.Name, e.Description)
+		}
 	}
 	return nil
 }

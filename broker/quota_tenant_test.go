@@ -153,7 +153,7 @@ func TestUpdatesTakeAServicesQueuesOnlyNearTheQuota(t *testing.T) {
 			}
 		}
 	}
-	if n := usageOf(b, acme).Queues; n != 10 || refusal == nil || !strings.Contains(refusal.Description, "maxQueuesPerTenant") {
+	if n := usageOf(b, acme).Queues; n != 10 || b.Usage().Refusals < 2 || refusal == nil || !strings.Contains(refusal.Description, "maxQueuesPerTenant") {
 		t.Errorf("the tenant has %d queues, want a quarter more than its quota; the refusal is %v", n, refusal)
 	}
 }
