@@ -204,7 +204,7 @@ func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 // definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
 // could.
 func (n *node) definitionRestorer(k *core) func(*core) bool {
-	was, metered, updater := *n.q.Definition, n.onDemand, k.quotas.updatedBy[n]
+	was, metered, updater := *n.q.Definition, n.onDemand, k.quotas.usedBy[n]
 	return func(k *core) bool {
 		var err error
 		for done := false; !done && err == nil; {
@@ -214,8 +214,8 @@ func (n *node) definitionRestorer(k *core) func(*core) bool {
 			n.stopMetering(k)
 			n.meter(k, metered)
 		}
-		if delete(k.quotas.updatedBy, n); updater != "" && !n.q.Gone() {
-			k.quotas.updatedBy[n] = updater
+		if delete(k.quotas.usedBy, n); updater != "" && !n.q.Gone() {
+			k.quotas.usedBy[n] = updater
 		}
 		return err == nil
 	}

@@ -313,6 +313,26 @@ func TestDeadLettersInAServicesQueue(t *testing.T) {
 	}
 }
 
+// The bound does not depend on who attaches to a template's queue first.
+func TestDeadLettersFromAServicesQueueThatATenantUses(t *testing.T) {
+	const quota = 1 << 20
+	for _, monitored := range []bool{false, true} {
+		b, r := startWithTenants(t, "", broker.Limits{Memory: 4 * quota, UserMemory: quota, TenantMemory: quota})
+		b.SetTemplates([]broker.Template{{Prefix: "acme"}, {Prefix: "beta"}, {Prefix: "acme/work", Definition: queue.Definition{DeadLetterAddress: "acme/dead"}}})
+		r.link("worker", "acme/work")
+		if monitored {
+			r.link("service", "acme/dead")
+		}
+		for range 5 {
+			r.enqueue(member("acme", 0), "acme/work", 10, messageOfSize(50_000))
+			joinAsRouter(t, b).conclude("acme/work", 10, amqp.AppendRejected(nil, nil))
+		}
+		if used := b.Usage().Memory; used < quota || used > quota*3/2 {
+			t.Errorf("monitored: %v: the dead letters take %d bytes, and the quota is %d", monitored, used, quota)
+		}
+	}
+}
+
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
 	t.Run("queues", func(t *testing.T) {
 		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})

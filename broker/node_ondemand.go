@@ -100,7 +100,7 @@ func (n *node) stopMetering(k *core) {
 	n.unclassified = false
 	k.forgetOwner(k.quotas.exempt[n])
 	delete(k.quotas.exempt, n)
-	delete(k.quotas.updatedBy, n)
+	delete(k.quotas.usedBy, n)
 	d := n.onDemand
 	if d == nil {
 		return

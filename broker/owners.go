@@ -49,7 +49,7 @@ func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
 
 // passToOperator takes a queue out of the quotas. Without an entry, a template that covers it would be charged after a restart.
 func (n *node) passToOperator(k *core) {
-	delete(k.quotas.updatedBy, n)
+	delete(k.quotas.usedBy, n)
 	if n.onDemand == nil && !n.unclassified {
 		return
 	}

@@ -67,7 +67,7 @@ type quotas struct {
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[templateShare]int // number of queues
 	exempt    map[*node]queue.Seq   // the entries of passToOperator
-	updatedBy map[*node]string      // the tenantUser that may have chosen the dead-letter addresses of an operator's queue
+	usedBy    map[*node]string      // the tenantUser that has updated an operator's queue, or used that of a user outside tenants
 	stale     bool                  // the templates or roles have changed; see classifyQueues
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
 

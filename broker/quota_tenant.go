@@ -98,31 +98,33 @@ func tenantUserFor(user, name string) string {
 // maxSpaceLength is the length of the longest address.Space.
 const maxSpaceLength = 256
 
-// payer returns the user who is charged for n, or else the tenantUser that has last updated it, or "".
-func (n *node) payer(k *core) string {
-	if n.onDemand == nil {
-		return k.quotas.updatedBy[n]
-	}
-	return n.onDemand.user
-}
-
-// tenantUserFor is tenantUserFor for the payer of n. A subscription has the dead-letter addresses of its topic, so the topic's payer counts
-// too.
+// tenantUserFor is tenantUserFor for the user who is charged for n, or else for the tenant in quotas.usedBy. A subscription has the
+// dead-letter addresses of its topic, so the topic's users count too.
 func (n *node) tenantUserFor(k *core, name string) string {
-	user := tenantUserFor(n.payer(k), name)
+	user := tenantUserFor(k.quotas.usedBy[n], name)
+	if user == "" && n.onDemand != nil {
+		user = tenantUserFor(n.onDemand.user, name)
+	}
 	if s := n.subscription; user == "" && s != nil && s.topic.node != nil {
-		return tenantUserFor(s.topic.node.payer(k), name)
+		return s.topic.node.tenantUserFor(k, name)
 	}
 	return user
 }
 
-// adopt charges a queue whose creator is unknown to the tenant of a user who uses it, if it is in that tenant's address space.
+// adopt notes that a user uses an on-demand queue in its tenant's address space. A queue whose creator is unknown is then charged to that
+// tenant. One of a user outside tenants is not, but its dead letters are the tenant's.
 func (n *node) adopt(k *core, user string) {
-	if k.classifyQueues(); n.onDemand == nil || !n.onDemand.creatorUnknown {
+	k.classifyQueues()
+	d := n.onDemand
+	if d == nil || (!d.creatorUnknown && queuelink.TenantOf(d.user) != "") {
 		return
 	}
-	if owner := tenantUserFor(user, n.q.Definition.Name); owner != "" {
+	switch owner := tenantUserFor(user, n.q.Definition.Name); {
+	case owner == "":
+	case d.creatorUnknown:
 		n.chargeTo(k, owner)
+	default:
+		k.quotas.usedBy[n] = owner
 	}
 }
 
@@ -157,7 +159,7 @@ func (n *node) takeOver(k *core, user string) *amqp.Error {
 func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	k.classifyQueues()
 	if user := tenantUser(space); n.onDemand == nil {
-		k.quotas.updatedBy[n] = user
+		k.quotas.usedBy[n] = user
 	} else if queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
 		if e := n.takeOver(k, user); e != nil {
 			return k.refuseAtLimit(user, "cannot update %q: %s", n.q.Definition.Name, e.Description)
