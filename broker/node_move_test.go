@@ -333,6 +333,18 @@ func TestDeadLettersFromAServicesQueueThatATenantUses(t *testing.T) {
 	}
 }
 
+func TestDeadLettersStayATenantsThroughAChainOfAServicesQueues(t *testing.T) {
+	b, r := startWithTenants(t, "", broker.Limits{})
+	b.SetTemplates([]broker.Template{{Prefix: "acme"}, {Prefix: "acme/work", Definition: queue.Definition{DeadLetterAddress: "acme/retry"}},
+		{Prefix: "acme/retry", Definition: queue.Definition{DeadLetterAddress: "acme/dead"}}})
+	r.link("worker", "acme/work")
+	r.link("worker", "acme/retry")
+	r.enqueue(member("acme", 0), "acme/work", 1, message("m"))
+	joinAsRouter(t, b).conclude("acme/work", 1, amqp.AppendRejected(nil, nil))
+	joinAsRouter(t, b).conclude("acme/retry", 1, amqp.AppendRejected(nil, nil))
+	wantChargedTo(t, b, "acme/dead", `the queues of "acme/"`)
+}
+
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
 	t.Run("queues", func(t *testing.T) {
 		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})

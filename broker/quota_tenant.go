@@ -111,17 +111,22 @@ func (n *node) tenantUserFor(k *core, name string) string {
 	return user
 }
 
+// lacksTenant reports whether n is an on-demand queue that adopt may still connect with a tenant.
+func (n *node) lacksTenant(k *core) bool {
+	k.classifyQueues()
+	d := n.onDemand
+	return d != nil && (d.creatorUnknown || (queuelink.TenantOf(d.user) == "" && k.quotas.usedBy[n] == ""))
+}
+
 // adopt notes that a user uses an on-demand queue in its tenant's address space. A queue whose creator is unknown is then charged to that
 // tenant. One of a user outside tenants is not, but its dead letters are the tenant's.
 func (n *node) adopt(k *core, user string) {
-	k.classifyQueues()
-	d := n.onDemand
-	if d == nil || (!d.creatorUnknown && queuelink.TenantOf(d.user) != "") {
+	if !n.lacksTenant(k) {
 		return
 	}
 	switch owner := tenantUserFor(user, n.q.Definition.Name); {
 	case owner == "":
-	case d.creatorUnknown:
+	case n.onDemand.creatorUnknown:
 		n.chargeTo(k, owner)
 	default:
 		k.quotas.usedBy[n] = owner
@@ -130,7 +135,7 @@ func (n *node) adopt(k *core, user string) {
 
 // adoptFrom is adopt for a queue that gets a message from source.
 func (n *node) adoptFrom(k *core, source *node) {
-	if k.classifyQueues(); n.onDemand != nil && n.onDemand.creatorUnknown {
+	if n.lacksTenant(k) {
 		n.adopt(k, source.tenantUserFor(k, n.q.Definition.Name))
 	}
 }
