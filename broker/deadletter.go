@@ -175,7 +175,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 	_, m.Annotations = queue.SplitDelay(m.Annotations)
 	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, 0
 	rewritePayload(m, nil)
-	if e := cmp.Or(k.errStorage(target, m), n.admitMove(k, target, m)); e != nil {
+	if e := cmp.Or(k.errStorage(target, m), n.admitMove(k, target, m, space)); e != nil {
 		return e
 	}
 	return n.moveMessage(k, target, seq, m, queue.Moved)

@@ -50,6 +50,11 @@ func errIsReplica(name string) error {
 // Move moves up to most messages that no consumer has acquired to the end of another queue, oldest first, and returns their number.
 // With most = 0 it moves all that were in the queue at the start. It stops with an error when the target is full.
 func (b *Broker) Move(from, to string, most int) (count int, err error) {
+	return b.MoveFor("", from, to, most)
+}
+
+// MoveFor is [Broker.Move] for the tenant whose addresses start with space, or with "" for the operator.
+func (b *Broker) MoveFor(space, from, to string, most int) (count int, err error) {
 	findTarget := func(k *core, n *node) (*node, error) {
 		target := k.lookupConfigured(to)
 		if target == nil {
@@ -75,7 +80,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		if m.Expires == 0 && m.Lacks&queue.ExpiryFields == 0 && target.q.Definition.SetsTTL() {
 			rewritePayload(m, nil) // an expiry time that no longer applies would be delivered with the new TTL
 		}
-		e := n.admitMove(k, target, m)
+		e := n.admitMove(k, target, m, space)
 		if e == nil {
 			e = n.moveMessage(k, target, seq, m, queue.Moved)
 		}

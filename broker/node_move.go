@@ -22,8 +22,11 @@ func (n *node) sharesQuotaWith(k *core, target *node, m *queue.Message) bool {
 }
 
 // admitMove returns why MOVE or REPLAY cannot take a message from n to target, or nil. A move that adds nothing to the usage of a user or
-// tenant is admitted at that one's quota too.
-func (n *node) admitMove(k *core, target *node, m *queue.Message) *amqp.Error {
+// tenant is admitted at that one's quota too. space is that of the tenant who asks, or "".
+func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) *amqp.Error {
+	if space != "" && target.lacksTenant(k) {
+		target.adopt(k, tenantUser(space))
+	}
 	target.adoptFrom(k, n)
 	if e := target.errMovedAnnotations(m); e != nil {
 		return e

@@ -205,7 +205,7 @@ func newKinds() []*entityKind {
 				opQuery: coreQuery, opRead: readQueue, opCreate: createQueue, opUpdate: exceptSubscriptions(updateQueue),
 				opDelete:      queueOp(opDelete, deleteQueue),
 				"PURGE":       queueOp("PURGE", purgeQueue),
-				"MOVE":        queueOp("MOVE", moveMessages),
+				"MOVE":        moveMessages,
 				"REPLAY":      replayDeadLetters,
 				"BROWSE":      queueOp("BROWSE", browseQueue),
 				"RESUME-FLOW": queueOp("RESUME-FLOW", resumeFlow),

@@ -433,16 +433,18 @@ func purgeQueue(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (a
 	return amqp.Map{{Key: "purged", Value: int64(n)}}, nil
 }
 
-func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	to := args["to"].(string)
-	if _, there := b.QueueAt(to); !there {
-		return nil, badRequest("There is no queue '%s' to move to", to)
-	}
-	n, err := b.Move(q.Definition.Name, to, countArgument(args))
-	if err != nil {
-		return nil, stoppedAfter("moved", n, badRequest("%s", oneLine(err)))
-	}
-	return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
+func moveMessages(a *Agent, k *entityKind, req *Request) (any, error) {
+	return queueOp("MOVE", func(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
+		to := args["to"].(string)
+		if _, there := b.QueueAt(to); !there {
+			return nil, badRequest("There is no queue '%s' to move to", to)
+		}
+		n, err := b.MoveFor(tenantSpace(req), q.Definition.Name, to, countArgument(args))
+		if err != nil {
+			return nil, stoppedAfter("moved", n, badRequest("%s", oneLine(err)))
+		}
+		return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
+	})(a, k, req)
 }
 
 // replayDeadLetters answers REPLAY. It fails if every dead letter was skipped, so that a script does not take that for success.

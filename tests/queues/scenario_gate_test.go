@@ -391,16 +391,45 @@ func TestDrainingQueueStaysInItsTenantsQuota(t *testing.T) {
 		port := r.listen(attributes{"multiTenant": true, "policyVhost": "acme"})
 		start(r)
 		s := dial(t, port).session()
-		tenant := &agent{t: t, requests: s.sender(named, "_local/$management"), replies: s.dynamicReceiver()}
-		tenant.replies.acceptAll()
+		tenant := tenantsAgent(t, s)
 		for name, requester := range map[string]*agent{"by-tenant": tenant, "by-operator": r.agent(t)} {
 			tenant.must("CREATE", "queue", "acme/"+name, nil)
 			s.sender(named, name).send(durable("kept")).expectOutcome(amqp.CodeAccepted)
 			requester.must("DELETE", "queue", "acme/"+name, attributes{"drain": true})
-			row, err := r.agent(t).call("READ", "queue", "acme/"+name, nil)
-			if owner, _ := row.Get("chargedTo"); err != nil || owner != `the queues of "acme/"` {
-				t.Errorf("the queue %s is charged to %q: %v", name, owner, err)
-			}
+			expectChargedToAcme(t, r, "acme/"+name)
 		}
 	})
+}
+
+// A tenant that moves messages uses the target, whoever is charged for the source.
+func TestDeadLettersOfMessagesThatATenantHasMovedAreItsOwn(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := interior(t, "A", queueSection("acme/inbox"), section("queueTemplate", attributes{"prefix": "acme/dead"}),
+			section("queueTemplate", attributes{"prefix": "acme/work", "deadLetterAddress": "acme/dead"}))
+		port := r.listen(attributes{"multiTenant": true, "policyVhost": "acme"})
+		start(r)
+		worker := r.connect(t).receiver("acme/work")
+		worker.expectAttached()
+		s := dial(t, port).session()
+		s.sender(named, "inbox").put(text("job"))
+		tenantsAgent(t, s).must("MOVE", "queue", "acme/inbox", attributes{"to": "acme/work"})
+		worker.fetch("job").settle(amqp.AppendRejected(nil, nil))
+		time.Sleep(time.Second)
+		expectChargedToAcme(t, r, "acme/dead")
+	})
+}
+
+func tenantsAgent(t *simulation, s *session) *agent {
+	a := &agent{t: t, requests: s.sender(named, "_local/$management"), replies: s.dynamicReceiver()}
+	a.replies.acceptAll()
+	return a
+}
+
+func expectChargedToAcme(t *simulation, r *router, queue string) {
+	t.Helper()
+	row, err := r.agent(t).call("READ", "queue", queue, nil)
+	if owner, _ := row.Get("chargedTo"); err != nil || owner != `the queues of "acme/"` {
+		t.Errorf("the queue %s is charged to %v: %v", queue, owner, err)
+	}
 }
