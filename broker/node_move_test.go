@@ -345,6 +345,20 @@ func TestDeadLettersStayATenantsThroughAChainOfAServicesQueues(t *testing.T) {
 	wantChargedTo(t, b, "acme/dead", `the queues of "acme/"`)
 }
 
+func TestTenantsReplayUsesAServicesQueue(t *testing.T) {
+	for space, owner := range map[string]string{"acme/": `the queues of "acme/"`, "": `the queues of template "acme"`} {
+		b, r := startWithTenants(t, "", broker.Limits{})
+		b.SetTemplates([]broker.Template{{Prefix: "acme"}, {Prefix: "acme/work", Definition: queue.Definition{DeadLetterAddress: "acme/dead"}}})
+		r.enqueue("worker", "acme/work", 1, message("m"))
+		joinAsRouter(t, b).conclude("acme/work", 1, amqp.AppendRejected(nil, nil))
+		if _, err := b.Replay("acme/dead", broker.ReplayOptions{Space: space}); err != nil {
+			t.Fatal(err)
+		}
+		joinAsRouter(t, b).conclude("acme/work", 1, amqp.AppendRejected(nil, nil))
+		wantChargedTo(t, b, "acme/dead", owner)
+	}
+}
+
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
 	t.Run("queues", func(t *testing.T) {
 		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})
