@@ -33,7 +33,8 @@ var identities = []identity{
 		return strings.HasPrefix(name, "jobs.") || strings.HasPrefix(name, "topic://jobs")
 	}},
 	{name: "pattern", rights: bothLists("Pattern", "jobs.*.#, $management"), allows: func(name string) bool {
-		return strings.HasPrefix(name, "jobs.") || strings.HasPrefix(name, "jobs/")
+		words := strings.Fields(strings.NewReplacer(".", " ", "/", " ").Replace(name)) // RT F9
+		return len(words) > 1 && words[0] == "jobs"
 	}},
 	{name: "acme", rights: bothLists("s", "*"), tenant: true, allows: startsWith("acme/")},
 }
