@@ -107,17 +107,16 @@ func (m *Member) bootstrapOrJoin() error {
 		if err := m.bootstrap(); err != nil {
 			return err
 		}
-		return m.startRaft()
+		return m.startVoting(false)
 	case actionFollow:
-		return m.startRaft()
+		return m.startVoting(false)
 	case actionJoin:
 		if err := m.askLeader(hello{Want: wantJoin, Address: m.address()}); err != nil {
 			m.setWhy(fmt.Sprintf("it cannot join the cluster yet: %v", err))
 			return nil
 		}
 		m.setWhy(why)
-		m.joining.Store(true)
-		return m.startRaft()
+		return m.startVoting(true)
 	}
 	return nil
 }
@@ -142,5 +141,5 @@ func (m *Member) bootstrap() error {
 	if err := m.fsm.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // discards any position in an earlier cluster's log
 		return err
 	}
-	return replaceFile(snapshotStore{m.fsm}.path(), mustMarshal(raft.SnapshotMeta{Version: 1, ID: bootstrapSnapshotID, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
+	return snapshotStore{m.fsm}.write(snapshotRecord{SnapshotMeta: raft.SnapshotMeta{Version: 1, ID: bootstrapSnapshotID, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}})
 }

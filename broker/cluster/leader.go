@@ -51,7 +51,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	go func() {
 		defer close(done)
 		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
-		if f.Error() != nil { // another member was elected, or is about to be
+		if m.noteRefusedEpoch(f.Error()); f.Error() != nil { // another member was elected, or is about to be
 			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
 			return
 		}
@@ -72,7 +72,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 		}))
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
-			node.LeadershipTransfer().Error()
+			m.handOverToAny(node)
 			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 		}
 	}()
@@ -111,9 +111,9 @@ func (m *Member) stepDownDamaged(node *raft.Raft) {
 			}
 		}
 		if voters > len(m.peers())/2 {
-			m.resync()
+			m.fail(errStoreDiffers)
 		} else {
-			node.LeadershipTransfer().Error()
+			m.handOverToAny(node)
 		}
 	}()
 }

@@ -128,20 +128,20 @@ func (m *Member) transferLeadership(node *raft.Raft, c leaderCommand) error {
 	if string(c.id) == m.opt.Member {
 		return nil
 	}
-	if !isVoter(node, c.id) { // the leader would step down for a member that cannot be elected
-		return fmt.Errorf("member %s cannot become the leader before it has caught up", c.id)
+	change := fmt.Sprintf("transferring leadership to member %s", c.id)
+	if err := m.checkSuccessor(node, c.id); err != nil {
+		return m.logResult(c, change, err)
 	}
 	if m.transferring.Swap(true) {
 		return errors.New("another transfer of the leadership is in progress")
 	}
 	defer m.transferring.Store(false)
-	change := fmt.Sprintf("transferring leadership to member %s", c.id)
 	finish, err := m.prepareTransfer()
 	if err != nil {
 		finish(node.State() == raft.Leader)
 		return m.logResult(c, change, fmt.Errorf("the transfer is cancelled, because %w", err))
 	}
-	err = m.awaitCommit(node.LeadershipTransferToServer(c.id, c.address))
+	err = m.handOver(node, c.id)
 	stays := m.staysLeader(node)
 	if finish(stays); !stays {
 		err = nil // the requester finds out who has won

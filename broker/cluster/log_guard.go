@@ -3,10 +3,12 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -17,14 +19,25 @@ type guardedLog struct {
 	raft.StableStore
 	m        *Member
 	onAppend func(bytes int) // called after each append
+
+	// truncated is set from the deletion of conflicting entries to the append that replaces them. Raft updates its idea of the last
+	// entry only after both. It would take later requests for entries that it has, and panic when it applies them.
+	truncated atomic.Bool
 }
 
 // StoreLog implements raft.LogStore.
 func (w *guardedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder, and fails the member if an
-// entry has an unknown type or contradicts the store. On a full disk it releases the log's reserve and retries once.
+// StoreLogs implements raft.LogStore.
 func (w *guardedLog) StoreLogs(list []*raft.Log) error {
+	err := w.failIfTruncated(w.append(list))
+	w.truncated.Store(false)
+	return err
+}
+
+// append appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder, and fails the member if an
+// entry has an unknown type or contradicts the store. On a full disk it releases the log's reserve and retries once.
+func (w *guardedLog) append(list []*raft.Log) error {
 	size := 0
 	for _, l := range list {
 		if isPlaceholder(l) { // a leader that was just deposed may send one; see snapshotEntry
@@ -40,18 +53,29 @@ func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 		}
 		size += len(l.Data)
 	}
-	w.awaitStore()
+	if err := w.awaitStore(); err != nil {
+		return err
+	}
 	w.m.logWrite.begin()
 	defer w.m.logWrite.end()
 	store := func() error { return w.LogStore.StoreLogs(list) }
 	err := w.write(store)
-	if outOfSpace(err) && w.m.releaseLogReserve() {
+	if diskio.IsNoSpace(err) && w.m.releaseLogReserve() {
 		err = w.write(store)
 	}
 	if err == nil {
 		w.onAppend(size)
 	}
-	w.m.logOutOfSpace.Store(err != nil) // any error other than a full disk has failed the member
+	w.m.logOutOfSpace.Store(diskio.IsNoSpace(err))
+	return err
+}
+
+// failIfTruncated fails the member if err leaves Raft with a last entry that the log no longer has. It returns err.
+func (w *guardedLog) failIfTruncated(err error) error {
+	if err != nil && w.truncated.Load() {
+		w.m.logDamaged.Store(true)
+		w.m.fail(fmt.Errorf("cannot replace the uncommitted entries of a former leader: %w", err))
+	}
 	return err
 }
 
@@ -59,16 +83,24 @@ func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 const maxUnapplied = 32 << 20
 
 // awaitStore blocks while the store is writing and more than maxUnapplied bytes of entries wait for it. This applies backpressure
-// to the leader.
-func (w *guardedLog) awaitStore() {
-	for w.m.storeWrite.since.Load() != nil && w.m.segments.Load().Excess(maxUnapplied) > w.m.fsm.lastReceived.Load() {
+// to the leader. Raft cannot vote meanwhile, so the wait ends with an error when the store's write is overdue.
+func (w *guardedLog) awaitStore() error {
+	m := w.m
+	for !w.truncated.Load() && m.storeWrite.since.Load() != nil && m.segments.Load().Excess(maxUnapplied) > m.fsm.lastReceived.Load() {
+		if m.storeWrite.overdue(m.opt.Watchdog) {
+			return errors.New("the store has not applied the earlier entries")
+		}
 		time.Sleep(5 * time.Millisecond)
 	}
+	return nil
 }
 
-// DeleteRange implements raft.LogStore.
+// DeleteRange implements raft.LogStore. Raft deletes only conflicting entries; a range from 0 is dropStaleEntries's.
 func (w *guardedLog) DeleteRange(first, last uint64) error {
-	return w.write(func() error { return w.LogStore.DeleteRange(first, last) })
+	if first > 0 {
+		w.truncated.Store(true)
+	}
+	return w.failIfTruncated(w.write(func() error { return w.LogStore.DeleteRange(first, last) }))
 }
 
 // Set implements raft.StableStore.
@@ -86,8 +118,8 @@ func (w *guardedLog) SetUint64(key []byte, value uint64) error {
 	return nil
 }
 
-// write calls do and returns its error, or returns the member's failure without calling do. Any disk error other than a lack of
-// space fails the member. Raft would retry, but a successful fsync does not prove that the data of an earlier, failed one is on
+// write calls do and returns its error, or returns the member's failure without calling do. Any disk error that is not
+// temporary fails the member. Raft would retry, but a successful fsync does not prove that the data of an earlier, failed one is on
 // disk.
 func (w *guardedLog) write(do func() error) error {
 	err := w.m.failure()
@@ -97,7 +129,7 @@ func (w *guardedLog) write(do func() error) error {
 	if err == nil {
 		err = do()
 	}
-	if err != nil && !outOfSpace(err) {
+	if err != nil && !diskio.IsTemporary(err) {
 		w.m.fail(err)
 	}
 	return err
@@ -108,6 +140,10 @@ func (w *guardedLog) write(do func() error) error {
 // which the store rejects and which is never replicated.
 func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 	err := w.LogStore.GetLog(index, l)
+	if err == raft.ErrLogNotFound && w.m.logDamaged.Load() { // see truncated
+		*l = raft.Log{Index: index, Type: raft.LogCommand}
+		return nil
+	}
 	if err == raft.ErrLogNotFound {
 		return w.m.snapshotEntry(index, l)
 	}

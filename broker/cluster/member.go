@@ -15,6 +15,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 	"qdrouter/internal/raftlog"
 )
@@ -62,7 +63,7 @@ type Options struct {
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
 
-	Store store.Options // options of the member's store; Interval is ignored
+	Store store.Options // options of the member's store; Interval, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)
 }
 
@@ -79,20 +80,23 @@ type Member struct {
 	handshakes   pendingHandshakes
 	logThrottle  logThrottle
 	space        quorumSpace
+	followers    followers
+	compaction   compactionTurn
 	logs         logReader
 	segments     atomic.Pointer[raftlog.Log] // the same log as logs, for writing; nil if it is not open
 	trimmer      *trimmer                    // runs while raft is set
 	transport    *raft.NetworkTransport      // set before raft is
 	raft         atomic.Pointer[raft.Raft]   // nil while Raft is not running
-	joining      atomic.Bool                 // the member has just joined, so a vote in its Raft configuration may be outdated
+	joining      atomic.Bool                 // the member has joined and has not caught up yet; see keyJoining
+	joinGoal     logPosition                 // what it must reach; owned by the main loop
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
 	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
 	diskHung             atomic.Bool   // logWrite or storeWrite is overdue
-	commitsStalled       atomic.Bool   // this member is the leader, and no quorum has stored its entries for too long
+	stalledEntry         atomic.Uint64 // the first entry that no quorum stored in time while this member was the leader; 0 = none
 	muted                atomic.Bool   // Raft's connections send nothing, which forces a leader to step down
 	damagedApplied       atomic.Uint64 // index of a damaged log entry that is already applied; 0 = none
-	logDamaged           atomic.Bool   // a log entry that is not applied yet is damaged
+	logDamaged           atomic.Bool   // a log entry that is not applied yet is damaged or missing
 	logOutOfSpace        atomic.Bool   // the last append to the Raft log failed for lack of disk space
 	hasLogReserve        atomic.Bool   // logReserveFile exists, or is being created
 
@@ -102,7 +106,10 @@ type Member struct {
 	netCtx        context.Context // ends after ctx, when the member must stop communicating
 	stopNet       context.CancelFunc
 	serving       sync.WaitGroup
-	transferring  atomic.Bool // a requested transfer of the leadership is in progress
+	transferring  atomic.Bool                   // a requested transfer of the leadership is in progress
+	successor     atomic.Pointer[raft.ServerID] // the target of the running handOver; nil = none is running
+	steppingDown  atomic.Bool
+	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
 	offlineOps    chan offlineOp
 	epochEnded    chan struct{} // signalled when an epoch has ended although this member may still be the leader
 	queuesChanged chan struct{} // signalled when the set of durable queues may have changed
@@ -148,8 +155,13 @@ func New(o Options) (*Member, error) {
 	m.netCtx, m.stopNet = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.netCtx)
 	m.raftConns = &raftConns{m: m, accepted: make(chan net.Conn), open: map[net.Conn]struct{}{}}
-	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(o.Dir, o.Store) })
-	if err := m.openData(); needsResync(err) || errors.Is(err, format.ErrNewer) || outOfSpace(err) {
+	o.Store.CompactionTurn = m.compaction.take
+	m.fsm = m.newFSM(func() (*store.Store, error) {
+		options := o.Store
+		options.Replica = HasLog(o.Dir) // the store of a single broker may be about to bootstrap a cluster
+		return store.Open(o.Dir, options)
+	})
+	if err := m.openData(); needsResync(err) || errors.Is(err, format.ErrNewer) || diskio.IsTemporary(err) {
 		m.fail(err) // the router still routes, and the other members serve the queues
 	} else if err != nil {
 		return nil, errors.Join(err, m.closeData())
@@ -172,7 +184,9 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 	return &fsm{dir: m.opt.Dir, open: open, fail: m.fail, storeWrite: &m.storeWrite, freeSpace: m.freeSpaceForSnapshot,
 		getLog:          func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
 		onQueuesChanged: func() { signal(m.queuesChanged) },
-		onRestored:      func() error { return nil }}
+		onRestored:      func() error { return nil },
+		takeSnapshot:    m.takeSnapshot,
+		onDamage:        m.failIfDamaged}
 }
 
 // openData opens the member's store and Raft log, and starts a new incarnation without any earlier failure. The caller must call
@@ -181,6 +195,7 @@ func (m *Member) openData() error {
 	m.logs = noLog{}
 	m.logDamaged.Store(false)
 	m.logOutOfSpace.Store(false)
+	m.stalledEntry.Store(0)
 	m.mu.Lock()
 	m.incarnation, m.failed, m.why, m.peerStatuses = rand.Text(), nil, whyStarting, nil
 	m.bootstrapped.Store(false)
@@ -194,7 +209,9 @@ func (m *Member) openData() error {
 	}
 	m.logs = segments
 	m.segments.Store(segments)
-	return nil
+	joining, err := segments.GetUint64([]byte(keyJoining))
+	m.joining.Store(joining != 0)
+	return err
 }
 
 // closeData closes the Raft log and the store.
@@ -255,7 +272,8 @@ func (m *Member) Definitions() []queue.Definition {
 	return nil
 }
 
-// fail takes this member out of service because its data can no longer follow the Raft log. Only the first error is kept.
+// fail takes this member out of service because its data can no longer follow the Raft log, or it was removed. Only the first error is
+// kept. Some failures end by themselves; see mayResume and needsResync.
 func (m *Member) fail(err error) {
 	m.mu.Lock()
 	first := m.failed == nil
@@ -285,9 +303,8 @@ func (m *Member) Close() error {
 	m.fsm.stopWaiting()
 	m.stop()
 	m.running.Wait()
-	node := m.raft.Load()
-	if node != nil && node.State() == raft.Leader {
-		node.LeadershipTransfer().Error()
+	if node := m.raft.Load(); node != nil {
+		m.handOverToAny(node)
 	}
 	m.stopNet()
 	err := m.opt.Listener.Close()

@@ -67,8 +67,7 @@ func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 		if _, err := m.callPeer(m.ctx, h.Address, hello{Want: wantJoin, Address: m.address(), User: h.User}); err != nil {
 			return err
 		}
-		m.joining.Store(true)
-		return m.startRaft()
+		return m.startVoting(true)
 	})
 }
 
@@ -89,27 +88,4 @@ func (m *Member) checkQuorumWithout(node *raft.Raft, id raft.ServerID) error {
 		return fmt.Errorf("without %s, only %d of %d members would be up and able to store messages, which is not a majority", id, healthy, voters)
 	}
 	return nil
-}
-
-// maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a voter.
-const maxPromotionLag = 64
-
-// requestPromotion asks the leader to make this member a voter, if it is not one and has nearly caught up. Success clears
-// m.joining; a failure is only logged.
-func (m *Member) requestPromotion(node *raft.Raft) {
-	id := raft.ServerID(m.opt.Member)
-	logged, leader := node.LeaderWithID()
-	if leader == "" || leader == id || (!m.joining.Load() && isVoter(node, id)) {
-		return
-	}
-	address := m.addressOf(leader, logged)
-	s, err := m.statusAt(address)
-	if err == nil && s.Committed <= node.AppliedIndex()+maxPromotionLag {
-		if _, err = m.callPeer(m.ctx, address, hello{Want: wantPromote, Address: m.address()}); err == nil {
-			m.joining.Store(false)
-		}
-	}
-	if err != nil {
-		m.logThrottled("vote", "cannot become a voter yet: %v", err)
-	}
 }

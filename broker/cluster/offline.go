@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/raftlog"
 )
 
@@ -107,7 +108,7 @@ func MarkClean(dir string) (r Report, err error) {
 				return err
 			}
 		}
-		if err := syncDir(dir); err != nil {
+		if err := diskio.SyncDir(dir); err != nil {
 			return err
 		}
 		return m.fsm.setMark(mark{})
@@ -125,8 +126,9 @@ func withOfflineMember(dir string, do func(*Member) error) error {
 	if owner := int(info.Sys().(*syscall.Stat_t).Uid); owner != os.Geteuid() {
 		return fmt.Errorf("%s belongs to the user with the id %d: run this command as that user, or the router may not be able to open the files afterwards", dir, owner)
 	}
-	m := &Member{opt: Options{Dir: dir}}
-	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
+	_, err = os.Stat(filepath.Join(dir, raftlog.HeaderFile))
+	m, hasEntries := &Member{opt: Options{Dir: dir}}, err == nil
+	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{Replica: hasEntries}) })
 	m.fsm.fail = func(error) {} // state.broken has the error
 	if err := m.fsm.openStore(); err != nil {
 		return err

@@ -86,14 +86,16 @@ func (m *Member) Probe(address string) error {
 // pollInterval is how often a member requests the status of its peers.
 const pollInterval = time.Second
 
-// monitorPeers polls the peers until the member closes. It keeps their last statuses, tracks protocol versions and disk capacity,
-// and starts a resync when this member's data has diverged, is damaged or has filled its disk.
+// monitorPeers polls the peers until the member closes. It keeps their last statuses, tracks protocol versions, disk capacity and
+// membership, and starts a resync when this member's data has diverged, is damaged or has filled its disk.
 func (m *Member) monitorPeers() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	lastWritable := time.Now()
+	lastWritable, service := time.Now(), serviceMonitor{m: m}
 	for {
+		claimed := m.compaction.isClaimed()
 		answers := m.pollPeers()
+		m.compaction.update(m.opt.Member, claimed, answers)
 		m.learnVersions(answers)
 		m.updateQuorumSpace(answers)
 		if !m.cannotWrite() || !new(m.Status()).inService() {
@@ -111,10 +113,12 @@ func (m *Member) monitorPeers() {
 		}
 		m.peerStatuses = answers
 		m.mu.Unlock()
-		if divergesFromMajority(m.fsm.recentDigests(), answers, len(m.peers())) {
+		if m.failure() == nil && divergesFromMajority(m.fsm.recentDigests(), answers, len(m.peers())) {
 			m.opt.Logf("member %s: its store differs from that of the majority", m.opt.Member)
-			m.resync()
+			m.fail(errStoreDiffers)
 		}
+		m.replaceDamagedRecords(answers)
+		service.check(answers)
 		if needsResync(m.failure()) { // its data may be the only copy, so it resyncs only if a quorum commits without it
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again
 		}

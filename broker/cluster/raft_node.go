@@ -89,6 +89,7 @@ func (m *Member) startRaft() error {
 	}
 	m.setWhy("")
 	m.catchUp.reset()
+	m.joinGoal = logPosition{}
 	m.transport = network
 	m.trimmer.start(node)
 	m.raft.Store(node)

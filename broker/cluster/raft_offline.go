@@ -39,13 +39,17 @@ func (m *Member) executeOffline(op offlineOp) {
 	if node := m.raft.Load(); node != nil {
 		if op.beforeStop != nil {
 			op.beforeStop(node)
-		} else if node.State() == raft.Leader {
-			node.LeadershipTransfer().Error() // best effort: there may be no successor
+		} else {
+			m.handOverToAny(node) // best effort: there may be no successor
 		}
 	}
 	err := m.stopRaft()
 	if err == nil {
 		err = op.do()
 	}
-	op.done <- errors.Join(err, m.resumeRaft())
+	if failed := m.resumeRaft(); failed != nil {
+		m.fail(failed)
+		err = errors.Join(err, failed)
+	}
+	op.done <- err
 }

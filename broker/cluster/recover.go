@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
+	"io"
 
 	"github.com/hashicorp/raft"
 )
@@ -26,7 +27,7 @@ func (m *Member) Recover() (index uint64, err error) {
 		// RecoverCluster uses the transport only for its address.
 		_, transport := raft.NewInmemTransport(raft.ServerAddress(m.address()))
 		segments := m.segments.Load()
-		if err := raft.RecoverCluster(c, m.fsm, segments, segments, snapshotStore{m.fsm}, transport, only); err != nil {
+		if err := raft.RecoverCluster(c, m.fsm, segments, segments, ownSnapshot{snapshotStore{m.fsm}}, transport, only); err != nil {
 			return err
 		}
 		end, err := snapshotStore{m.fsm}.read()
@@ -38,13 +39,21 @@ func (m *Member) Recover() (index uint64, err error) {
 			at.Index, at.Term = end.Index, end.Term
 		}
 		at.Cluster = rand.Text()
-		m.joining.Store(false)
-		return m.fsm.setMark(at)
+		return cmp.Or(m.fsm.setMark(at), m.setJoining(false))
 	})
 	if err == nil {
 		m.opt.Logf("member %s is now the only member of the cluster, with all entries up to %d", m.opt.Member, index)
 	}
 	return index, err
+}
+
+// An ownSnapshot is a snapshotStore for a recovery, which restores the member from its own store and so needs no copy of it.
+type ownSnapshot struct{ snapshotStore }
+
+// Open implements raft.SnapshotStore. The reader is empty.
+func (s ownSnapshot) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, err := s.latest()
+	return meta, io.NopCloser(emptyReader{}), err
 }
 
 // checkRecoverable returns an error if [Member.Recover] would split the cluster in two, or lose more entries than necessary.

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"qdrouter/broker/store"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/raftlog"
 )
 
@@ -14,12 +16,13 @@ var (
 	errLogDamaged         = raftlog.ErrDamaged
 	errInconsistentFiles  = errors.New("its data files do not belong together")
 	errDiverged           = errors.New("its store contradicts the cluster's Raft log, as happens after a member was restored from a backup")
+	errStoreDiffers       = errors.New("its store is damaged or differs from the others")
 	errNoSpaceForSnapshot = errors.New("its outdated store leaves no disk space for a snapshot")
 )
 
 // needsResync reports whether a resync from the other members repairs a failure. Data of a newer release is not such a failure.
 func needsResync(err error) bool {
-	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errInconsistentFiles, errDiverged, errNoSpaceForSnapshot} {
+	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errInconsistentFiles, errDiverged, errStoreDiffers, errNoSpaceForSnapshot} {
 		if errors.Is(err, cause) {
 			return true
 		}
@@ -27,13 +30,42 @@ func needsResync(err error) bool {
 	return false
 }
 
-// resync stops Raft and quarantines the member's data, so that the member rejoins and gets a snapshot from the leader.
-func (m *Member) resync() {
-	m.runOffline(func() error {
-		id := m.clusterID()
-		defer m.fsm.id.Store(&id) // keeping the id prevents it from bootstrapping another cluster
-		return m.replaceData("its store is damaged or differs from the others", true)
-	})
+// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
+// resynchronizes.
+func (m *Member) failIfDamaged(err error) {
+	if errors.Is(err, store.ErrDamaged) && len(m.peers()) > 1 {
+		m.fail(err)
+	}
+}
+
+// replaceDamagedRecords resyncs a member whose store has records with a wrong checksum. Its log is intact, so it keeps its vote until
+// the cluster can do without it. A leader first hands over to an intact member.
+func (m *Member) replaceDamagedRecords(others []*Status) {
+	self := m.Status()
+	if mayReplaceRecords(&self, others, len(m.peers())) {
+		m.fail(errStoreDiffers)
+	}
+	i := slices.IndexFunc(others, func(s *Status) bool { return s.State == Ready && !s.Damaged && !s.Full })
+	if self.Damaged && self.State == Active && i >= 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
+		m.opt.Logf("member %s: its store has damaged records, and that of %s does not", self.Member, others[i].Member)
+		m.Transfer(others[i].Member) // the leader logs the result
+	}
+}
+
+// mayReplaceRecords reports whether self is a follower with damaged records that should resync now: the leader is intact, the others
+// are a majority, and no follower with a lower id is about to resync.
+func mayReplaceRecords(self *Status, others []*Status, members int) bool {
+	inSync, intactLeader := 0, false
+	for _, s := range others {
+		if s.State == Ready && s.Damaged && s.Member < self.Member {
+			return false
+		}
+		if s.InSync() {
+			inSync++
+		}
+		intactLeader = intactLeader || (s.State == Active && !s.Damaged)
+	}
+	return self.Damaged && self.State == Ready && intactLeader && inSync > members/2
 }
 
 // discardData is replaceData for a member that is told to discard its data. If the member has a failure that needs a resync, that
@@ -58,7 +90,7 @@ func (m *Member) replaceData(reason string, expendable bool) error {
 			m.markExpendable(folder)
 		}
 		err = m.openData()
-		for outOfSpace(err) && m.deleteQuarantine() {
+		for diskio.IsNoSpace(err) && m.deleteQuarantine() {
 			err = m.openData()
 		}
 	}
@@ -85,12 +117,12 @@ func quarantine(dir string) (string, error) {
 		return "", err
 	}
 	// After a crash in between, the log without its store is a reason to resync again.
-	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
+	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(folder, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return folder, err
 		}
 	}
-	return folder, errors.Join(syncDir(folder), syncDir(dir))
+	return folder, errors.Join(diskio.SyncDir(folder), diskio.SyncDir(dir))
 }
 
 // quarantines returns the quarantine folders in dir, oldest first.

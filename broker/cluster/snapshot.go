@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -30,6 +32,13 @@ type snapshotRecord struct {
 	Stored uint64 // lower bound of the store's mark, which not every entry advances; 0 = unknown
 }
 
+// snapshotChecksum is a key that Raft does not use in this file. Earlier releases refuse keys that they do not know.
+const snapshotChecksum checksumKey = "Size"
+
+func (s snapshotStore) write(at snapshotRecord) error {
+	return replaceFile(s.path(), snapshotChecksum.fill(mustMarshal(at)))
+}
+
 // read returns the content of snapshot.json. The index is 0 if the file does not exist. A malformed file gives
 // errInconsistentFiles, and one of a newer release format.ErrNewer.
 func (s snapshotStore) read() (at snapshotRecord, err error) {
@@ -40,12 +49,20 @@ func (s snapshotStore) read() (at snapshotRecord, err error) {
 	if err != nil {
 		return at, err
 	}
-	if err := format.UnmarshalJSON(s.path(), b, &at, snapshotVersion); errors.Is(err, format.ErrNewer) {
+	checked, damaged := snapshotChecksum.check(b)
+	err = format.UnmarshalJSON(s.path(), b, &at, snapshotVersion)
+	var plain struct{ Version uint64 }
+	switch {
+	case damaged:
+		return snapshotRecord{}, fmt.Errorf("%w: %s has a wrong checksum", errInconsistentFiles, s.path())
+	case errors.Is(err, format.ErrNewer) && (checked || (json.Unmarshal(b, &plain) == nil && plain.Version > snapshotVersion)):
 		return snapshotRecord{}, err
-	} else if err != nil {
+	case errors.Is(err, format.ErrNewer):
+		return snapshotRecord{}, fmt.Errorf("%w: %s has a damaged key", errInconsistentFiles, s.path())
+	case err != nil:
 		return snapshotRecord{}, fmt.Errorf("%w: %s: %w", errInconsistentFiles, s.path(), err)
 	}
-	at.Version = raft.SnapshotVersionMax // the key Version is the version of the file
+	at.Version, at.Size = raft.SnapshotVersionMax, 0 // the key Version is the version of the file
 	return at, nil
 }
 
@@ -58,16 +75,20 @@ func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{&at.SnapshotMeta}, nil
 }
 
-// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store,
-// and sets snapshotSent. While a received snapshot waits for Restore, the reader is empty. Open fails if there is no snapshot, or
-// no disk space for the copy.
-func (s snapshotStore) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+// latest returns the snapshot, or an error if there is none.
+func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
 	list, err := s.List()
 	if err != nil || len(list) == 0 {
-		return nil, nil, errors.Join(err, errors.New("there is no snapshot"))
+		return nil, errors.Join(err, errors.New("there is no snapshot"))
 	}
+	return list[0], nil
+}
+
+// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store.
+// While a received snapshot waits for Restore, the reader is empty. Open fails if there is no snapshot, or no disk space for the copy.
+func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if _, err := os.Stat(s.incomingPath()); err == nil {
-		return list[0], io.NopCloser(emptyReader{}), nil // Restore installs the file itself
+		return ownSnapshot{s}.Open(id) // Restore installs the file itself
 	}
 	s.copyMu.Lock()
 	defer s.copyMu.Unlock()
@@ -79,14 +100,42 @@ func (s snapshotStore) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, err
 	}
 	os.Remove(f.Name()) // the space is freed when f is closed
-	if list[0].Size, err = s.store.Load().Copy(f); err == nil {
-		_, err = f.Seek(0, io.SeekStart)
+	s.copying.Add(1)
+	defer s.copying.Add(-1)
+	s.takeSnapshot() // the follower needs all entries after snapshot.json, even those that the copy has
+	meta, err := s.latest()
+	if err == nil {
+		meta.Size, err = s.copyChecked(f)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
 	}
-	s.snapshotSent.Store(true)
-	return list[0], f, nil
+	return meta, f, nil
+}
+
+// copyChecked copies the store to f, rewinds f and returns its size. It checks the copy, so that damage does not spread unnoticed.
+func (s snapshotStore) copyChecked(f *os.File) (int64, error) {
+	size, err := s.store.Load().Copy(f)
+	if err != nil {
+		return 0, err
+	}
+	_, damaged, err := store.CheckCopy(f)
+	if err != nil {
+		s.onDamage(err)
+		return 0, fmt.Errorf("queues.db: %w", err)
+	}
+	if damaged > 0 {
+		s.damaged.Store(true)
+	}
+	_, err = f.Seek(0, io.SeekStart)
+	return size, err
+}
+
+// takeSnapshot asks Raft, if it runs, for a snapshot. Raft logs a failure.
+func (m *Member) takeSnapshot() {
+	if node := m.raft.Load(); node != nil {
+		m.awaitCommit(node.Snapshot())
+	}
 }
 
 type emptyReader struct{}
@@ -97,7 +146,7 @@ func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
 type snapshotSink struct {
 	owner  snapshotStore
 	meta   raft.SnapshotMeta
-	stored uint64   // index of the mark of this member's own store
+	stored uint64   // index of the store's mark
 	file   *os.File // receives the leader's store; nil for a snapshot of this member's own
 }
 
@@ -112,13 +161,13 @@ func (k *snapshotSink) Write(b []byte) (n int, err error) {
 			k.owner.fail(err) // quarantine the store instead of overwriting it: it has messages that the others have lost
 			return 0, err
 		}
-		if k.file, err = createFile(k.owner.partialPath()); err != nil {
+		if k.file, err = os.OpenFile(k.owner.partialPath(), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
 			return 0, err
 		}
 	}
 	for {
 		written, err := k.file.Write(b[n:])
-		if n += written; !outOfSpace(err) || !k.owner.freeSpace() {
+		if n += written; !diskio.IsNoSpace(err) || !k.owner.freeSpace() {
 			return n, err
 		}
 	}
@@ -128,34 +177,41 @@ func (k *snapshotSink) Write(b []byte) (n int, err error) {
 var errOldSnapshot = errors.New("a later snapshot exists")
 
 // Close commits the snapshot: it stages a received store as incoming.db, and writes snapshot.json. It returns errOldSnapshot for a
-// local snapshot that is older than the current one. If that write fails for a received store, it fails the member.
+// local snapshot that is older than the current one. If that write fails for a received store, or a sync fails, it fails
+// the member.
 func (k *snapshotSink) Close() error {
 	k.owner.snapshotMu.Lock()
 	defer k.owner.snapshotMu.Unlock()
 	if k.file != nil {
 		if err := k.stageReceived(); err != nil {
-			os.Remove(k.file.Name())
+			if os.Remove(k.file.Name()); errors.Is(err, diskio.ErrSync) {
+				k.owner.fail(err)
+			}
 			return err
 		}
 	} else if at, _ := k.owner.read(); at.Index > k.meta.Index {
 		return errOldSnapshot
 	}
-	err := replaceFile(k.owner.path(), mustMarshal(snapshotRecord{k.meta, min(k.stored, k.meta.Index)}))
-	if err != nil && k.file != nil {
+	err := k.owner.write(snapshotRecord{k.meta, min(k.stored, k.meta.Index)})
+	if (err != nil && k.file != nil) || errors.Is(err, diskio.ErrSync) {
 		k.owner.fail(err) // incoming.db stays until the next start, and until then Open would send followers an empty snapshot
 	}
 	return err
 }
 
-// stageReceived syncs and checks a received store, and renames it to incoming.db.
+// stageReceived syncs and checks a received store, notes its position, and renames it to incoming.db.
 func (k *snapshotSink) stageReceived() error {
-	if err := errors.Join(k.file.Sync(), k.file.Close()); err != nil {
+	stored, _, unusable := store.CheckCopy(k.file)
+	if err := errors.Join(diskio.Sync(k.file), k.file.Close()); err != nil {
 		return err
 	}
-	if err := store.Probe(k.file.Name()); err != nil {
-		return fmt.Errorf("the leader has sent an unusable snapshot: %w", err)
+	if unusable != nil && !errors.Is(unusable, format.ErrNewer) { // a newer one is kept for after the upgrade
+		return fmt.Errorf("the leader has sent an unusable snapshot: %w", unusable)
 	}
-	return os.Rename(k.file.Name(), k.owner.incomingPath())
+	if at, err := parseMark(stored); err == nil {
+		k.stored = at.Index
+	}
+	return renameDurably(k.file.Name(), k.owner.incomingPath()) // before snapshot.json refers to it
 }
 
 // Cancel discards a partly received snapshot.

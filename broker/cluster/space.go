@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -97,9 +96,9 @@ func (m *Member) transferIfDiskFull(node *raft.Raft) {
 		return
 	}
 	for _, s := range m.Members() {
-		if s.State == Ready && !s.Full {
+		if s.State == Ready && !s.Full && m.isReplicatingTo(raft.ServerID(s.Member)) {
 			m.opt.Logf("member %s: its disk is nearly full, and that of %s is not", m.opt.Member, s.Member)
-			node.LeadershipTransferToServer(raft.ServerID(s.Member), raft.ServerAddress(s.Address)).Error()
+			m.handOver(node, raft.ServerID(s.Member))
 			return
 		}
 	}
@@ -163,8 +162,4 @@ func (m *Member) cannotWrite() bool {
 func (m *Member) followerWaitsForSpace() bool {
 	node, opened := m.raft.Load(), m.fsm.store.Load()
 	return node != nil && node.State() == raft.Follower && opened != nil && opened.WaitsForSpace()
-}
-
-func outOfSpace(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

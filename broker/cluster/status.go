@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/safetext"
 )
 
@@ -42,6 +43,9 @@ type Status struct {
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
+	Damaged    bool `json:",omitempty"` // its store has records with a wrong checksum
+	Compacting bool `json:",omitempty"` // it compacts its store, or is about to
+
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
 	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
 
@@ -56,7 +60,7 @@ func isUserData(d queue.Definition) bool { return d.Role != queue.Counting }
 // Values of Status.State.
 const (
 	Starting = "STARTING" // looking for the other members
-	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum
+	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum, or is one that cannot commit
 	CatchUp  = "CATCH-UP" // a follower that lacks committed entries or does not vote yet
 	Ready    = "READY"    // a follower that has caught up and votes
 	Active   = "ACTIVE"   // the leader
@@ -81,6 +85,7 @@ func (m *Member) Status() Status {
 	}
 	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
+	s.Damaged, s.Compacting = m.fsm.damaged.Load(), m.compaction.isClaimed()
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
@@ -98,7 +103,10 @@ func (m *Member) Status() Status {
 		if last := node.LastContact(); !last.IsZero() && s.Leader != s.Member {
 			s.Contact = time.Since(last)
 		}
+		stalled := s.Committed < m.stalledEntry.Load()
 		switch {
+		case node.State() == raft.Leader && stalled:
+			s.State, s.Why, s.LastTerm = Stalled, whyCommitsStalled, lastTerm(node)
 		case node.State() == raft.Leader:
 			s.State = Active
 		case leader == "":
@@ -112,12 +120,14 @@ func (m *Member) Status() Status {
 		switch {
 		case m.diskHung.Load():
 			s.Why = "its disk is not responding"
-		case s.State == Active && m.commitsStalled.Load():
-			s.Why = whyCommitsStalled
+		case s.State == Stalled && stalled && s.Leader == "":
+			s.Why = whyCommitsStalled + "; " + s.Why
 		case s.inService() && s.Full:
 			s.Why = "its disk is nearly full"
 		case s.State == Active && m.space.full.Load():
 			s.Why = whyFollowersFull
+		case s.inService() && s.Damaged:
+			s.Why = "its store has damaged records; it resyncs when the leader is intact and the others are a majority"
 		}
 	}
 	if !s.inService() {
@@ -129,8 +139,13 @@ func (m *Member) Status() Status {
 	if needsResync(failed) {
 		s.Why += "; " + recoveryAdvice(s.Member)
 	}
-	if errors.Is(failed, errStopped) {
+	switch {
+	case errors.Is(failed, errStopped):
 		s.State = Stopped
+	case errors.As(failed, new(removal)):
+		s.State = Removed
+	case diskio.IsTemporary(failed):
+		s.Why += "; it resumes by itself when that has passed"
 	}
 	return s
 }
@@ -189,14 +204,15 @@ func addCommand(id string) string {
 // refused, if not nil, is added to the reason when no majority is reachable. It suggests --recover only if no peer is known to be
 // in service.
 func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
+	if r, removed := findRemoval(self, others); removed {
+		return Removed, r.why
+	}
 	add := addCommand(self.Member) + " at the router of "
 	for _, s := range others {
 		switch {
 		case !s.inService() || s.Leader == self.Member:
-		case s.Cluster != self.Cluster && s.Cluster != "" && self.Cluster != "":
+		case !s.sameCluster(self):
 			return Stalled, fmt.Sprintf("%s is part of another cluster with the same name; to move this member's data to a backup and join that cluster, run %s%[1]s", s.Member, add)
-		case s.Votes && s.Members != nil && !slices.Contains(s.Members, self.Member): // an earlier release reports no Members
-			return Removed, "it was removed from the cluster; to add it again, run " + add + s.Member
 		default:
 			return Stalled, fmt.Sprintf("it has no contact with %s, which %s reports as the leader", s.Leader, s.Member)
 		}

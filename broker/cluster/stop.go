@@ -8,13 +8,18 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/internal/diskio"
+
 	"github.com/hashicorp/raft"
 )
 
 // markStopped checkpoints the store and puts the member into the state Stopped. If the checkpoint fails, its error is returned and
-// becomes the member's failure. It does nothing if the member has already failed. Raft must not be running.
+// becomes the member's failure. A member that has already failed only no longer resumes. Raft must not be running.
 func (m *Member) markStopped() error {
-	if m.failure() != nil {
+	if failed := m.failure(); failed != nil {
+		if mayResume(failed) {
+			m.replaceFailure(errStopped)
+		}
 		return nil
 	}
 	err := m.fsm.store.Load().Checkpoint()
@@ -22,9 +27,11 @@ func (m *Member) markStopped() error {
 	if m.shutdownID() != "" {
 		stopped = fmt.Errorf("%w, and its store is clean", errStopped)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.failed = cmp.Or(err, stopped)
+	if diskio.IsTemporary(err) {
+		m.replaceFailure(errStopped) // its log has what the store lacks
+		return nil
+	}
+	m.replaceFailure(cmp.Or(err, stopped))
 	return err
 }
 

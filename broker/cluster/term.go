@@ -121,12 +121,9 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	return t.failIfDamaged(err)
 }
 
-// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
-// resynchronizes. It returns err.
+// failIfDamaged is [Member.failIfDamaged], and returns err.
 func (t *Term) failIfDamaged(err error) error {
-	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
-		t.member.fail(err)
-	}
+	t.member.failIfDamaged(err)
 	return err
 }
 

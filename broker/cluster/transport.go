@@ -24,36 +24,78 @@ const (
 	transferPoll = time.Millisecond
 )
 
-// A transport corrects how Raft replicates to a follower that refuses entries, and checks what a leader sends.
+// A transport corrects how Raft replicates to a follower that refuses entries, and checks what other members send.
 type transport struct {
 	*redialer
 	requests chan raft.RPC
 }
 
-// newTransport wraps network, and starts a goroutine that passes its incoming requests to Raft until ctx ends. A request that fails
-// checkOverlap is refused, and fails the member.
+// newTransport wraps network, and starts a goroutine that passes its incoming requests to Raft until ctx ends.
 func (m *Member) newTransport(ctx context.Context, network *raft.NetworkTransport) transport {
 	t := transport{m.newRedialer(network), make(chan raft.RPC)}
-	segments := m.segments.Load()
+	segments, heartbeats := m.segments.Load(), make(chan raft.RPC, 1)
+	pass := func(rpc raft.RPC) {
+		select {
+		case <-ctx.Done():
+		case t.requests <- rpc:
+		}
+	}
+	network.SetHeartbeatHandler(func(rpc raft.RPC) {
+		if !m.answerHeartbeat(rpc) {
+			pass(rpc)
+			return
+		}
+		select {
+		case heartbeats <- raft.RPC{Command: rpc.Command, RespChan: make(chan raft.RPCResponse, 1)}:
+		default:
+		}
+	})
 	m.serving.Go(func() {
 		for {
 			select {
 			case <-ctx.Done():
 				return
+			case rpc := <-heartbeats:
+				pass(rpc)
 			case rpc := <-network.Consumer():
-				if err := checkOverlap(segments, rpc); err != nil {
-					m.fail(err)
-					rpc.Respond(new(raft.AppendEntriesResponse), err)
-					continue
-				}
-				select {
-				case <-ctx.Done():
-				case t.requests <- rpc:
+				if err := m.checkRequest(segments, rpc); err != nil {
+					rpc.Respond(nil, err)
+				} else {
+					pass(rpc)
 				}
 			}
 		}
 	})
 	return t
+}
+
+// SetHeartbeatHandler implements raft.Transport, and ignores Raft's handler. That changes the term and the state outside Raft's main
+// goroutine, so a deposed leader can append entries in its successor's term (hashicorp/raft issue 695).
+func (transport) SetHeartbeatHandler(func(raft.RPC)) {}
+
+// answerHeartbeat answers a heartbeat of the current term, and reports whether it did. The leader's lease then does not depend on this
+// member's disk, which Raft's main goroutine may be waiting for. Raft gets the heartbeat afterwards, to restart its election timer.
+func (m *Member) answerHeartbeat(rpc raft.RPC) bool {
+	req, node := rpc.Command.(*raft.AppendEntriesRequest), m.raft.Load()
+	if node == nil || node.State() != raft.Follower || node.CurrentTerm() != req.Term {
+		return false
+	}
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(m.opt.Member), Addr: []byte(m.address())}
+	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: header, Term: req.Term, LastLog: node.LastIndex(), Success: true}, nil)
+	return true
+}
+
+// checkRequest returns an error if Raft must not see a request. One that fails checkOverlap also fails the member.
+func (m *Member) checkRequest(log logReader, rpc raft.RPC) error {
+	switch rpc.Command.(type) {
+	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:
+		return m.checkMayVote()
+	}
+	err := checkOverlap(log, rpc)
+	if err != nil {
+		m.fail(err)
+	}
+	return err
 }
 
 // Consumer implements raft.Transport.

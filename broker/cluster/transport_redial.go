@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
@@ -20,8 +19,7 @@ const maxPool = 3
 //   - Raft doubles its pause after each failed replication, up to 10 s, and does not shorten it when the member is back.
 type redialer struct {
 	*raft.NetworkTransport
-	m             *Member
-	lastHeartbeat sync.Map // raft.ServerID to the time.Time of its last answer to a heartbeat
+	m *Member
 }
 
 func (m *Member) newRedialer(t *raft.NetworkTransport) *redialer {
@@ -64,11 +62,12 @@ func (t *redialer) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft
 // one failure for the whole absence.
 func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := retryOnDisconnect(func() error { return t.NetworkTransport.AppendEntries(id, to, req, resp) })
-	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0
-	switch {
-	case heartbeat && err == nil:
-		t.lastHeartbeat.Store(id, time.Now())
-	case !heartbeat && err != nil:
+	t.m.followers.update(id, func(f *follower) {
+		if f.answered = time.Now(); err != nil {
+			f.answered = time.Time{}
+		}
+	})
+	if heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0; !heartbeat && err != nil {
 		t.awaitHeartbeat(id, req.Term)
 	}
 	return err
@@ -76,14 +75,22 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 
 // InstallSnapshot implements raft.Transport. It cannot be repeated here, because it consumes the snapshot.
 func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	t.m.logThrottled("snapshot "+string(id), "sending a snapshot of %d MiB to member %s", req.Size>>20, id)
+	t.m.followers.update(id, func(f *follower) { f.receiving, f.snapshot, f.size = true, req.LastLogIndex, req.Size })
 	err := t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
+	t.m.followers.update(id, func(f *follower) {
+		if f.receiving = false; err != nil || !resp.Success {
+			f.snapshot = 0
+		}
+	})
 	if err != nil {
 		t.awaitHeartbeat(id, req.Term)
 	}
 	return err
 }
 
-// awaitHeartbeat returns when a member has answered a heartbeat, or when this one no longer replicates to it in that term.
+// awaitHeartbeat returns when a member has answered a heartbeat, or when this one no longer replicates to it in that term. Apart from
+// replication, Raft needs the calling goroutine only to transfer the leadership to that member, so such a transfer ends the wait too.
 func (t *redialer) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for failed := time.Now(); ; time.Sleep(t.m.opt.ElectionTimeout / 10) {
 		node := t.m.raft.Load()
@@ -91,10 +98,11 @@ func (t *redialer) awaitHeartbeat(id raft.ServerID, term uint64) {
 			return
 		}
 		if !slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id }) {
-			t.lastHeartbeat.Delete(id)
+			t.m.followers.forget(id)
 			return
 		}
-		if at, ok := t.lastHeartbeat.Load(id); ok && at.(time.Time).After(failed) {
+		successor := t.m.successor.Load()
+		if t.m.followers.get(id).answered.After(failed) || (successor != nil && (*successor == id || *successor == "")) {
 			return
 		}
 	}

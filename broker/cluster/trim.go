@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/raftlog"
 )
 
@@ -41,8 +42,8 @@ func (t *trimmer) onAppend(bytes int) {
 	}
 }
 
-// start runs a goroutine, until t.stop is called, that trims the log every second and when it is woken. Any error other than a full
-// disk fails the member.
+// start runs a goroutine, until t.stop is called, that trims the log every second and when it is woken. Any error that is not
+// temporary fails the member.
 func (t *trimmer) start(node *raft.Raft) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -60,18 +61,18 @@ func (t *trimmer) start(node *raft.Raft) {
 			case <-tick.C:
 				err = t.segments.Confirm()
 			}
-			if err == nil || outOfSpace(err) {
+			if err == nil || diskio.IsTemporary(err) {
 				err = t.trim(node)
 			}
-			if err != nil && !outOfSpace(err) {
+			if err != nil && !diskio.IsTemporary(err) {
 				t.m.fail(err)
 			}
 		}
 	}()
 }
 
-// trim deletes the oldest segments that exceed the budget, and takes a snapshot if none covers them or one was just sent to a
-// follower. It also deletes quarantined data if disk space is low, and restores the log's reserve.
+// trim deletes the oldest segments that exceed the budget and that no follower needs after its snapshot, and takes a snapshot if none
+// covers them. It also deletes quarantined data if disk space is low, and restores the log's reserve.
 func (t *trimmer) trim(node *raft.Raft) error {
 	t.grown.Store(0)
 	disk := t.m.fsm.store.Load().Stats()
@@ -79,10 +80,10 @@ func (t *trimmer) trim(node *raft.Raft) error {
 		t.m.deleteQuarantine()
 	}
 	t.m.restoreLogReserve(disk)
-	if t.m.fsm.snapshotSent.Swap(false) && node.LastIndex() > 1 {
-		node.Snapshot() // a follower that has deleted the entries after the last snapshot could not continue from it
-	}
-	excess := min(t.segments.Excess(logBudget(t.segments.Size(), disk.Free, disk.Reserve)), node.AppliedIndex())
+	size := t.segments.Size()
+	budget := logBudget(size, disk.Free, disk.Reserve)
+	excess := min(t.segments.Excess(budget), node.AppliedIndex())
+	excess = t.spareFollowers(node, excess, budget, max(budget, (size+disk.Free-disk.Reserve)*3/4))
 	if excess == 0 {
 		return nil
 	}
@@ -95,6 +96,42 @@ func (t *trimmer) trim(node *raft.Raft) error {
 	}
 	_, err = t.deleteCovered(excess)
 	return err
+}
+
+// spareFollowers lowers excess, the last entry to delete, so that the followers that got a snapshot can continue from it. They would
+// otherwise need one snapshot after another. A follower that is faster than the traffic falls behind by less than the size of its
+// snapshot, so the log may exceed its budget by twice that, up to limit bytes in all.
+func (t *trimmer) spareFollowers(node *raft.Raft, excess uint64, budget, limit int64) uint64 {
+	m := t.m
+	if m.fsm.copying.Load() > 0 {
+		return 0
+	}
+	for _, s := range m.Others() {
+		id := raft.ServerID(s.Member)
+		f := m.followers.get(id)
+		if f.snapshot == 0 {
+			continue
+		}
+		needed := f.snapshot
+		if s.State != Silent && !f.receiving {
+			needed = max(needed, min(s.Applied, s.Last))
+		}
+		switch {
+		case node.State() != raft.Leader || (s.State == Ready && needed > f.snapshot):
+		case t.segments.Excess(min(budget+2*f.size, limit)) < needed:
+			excess = min(excess, needed-1)
+			continue
+		case s.State != Silent:
+			m.logThrottled("behind "+s.Member, "member %s falls further behind than the Raft log can keep, and will need another snapshot: "+
+				"reduce the traffic, speed up its network link or disk, or free disk space on the leader", s.Member)
+		}
+		m.followers.update(id, func(now *follower) {
+			if now.snapshot == f.snapshot {
+				now.snapshot = 0
+			}
+		})
+	}
+	return excess
 }
 
 // deleteCovered deletes the entries up to last that the snapshot covers, and returns the index of the snapshot.

@@ -50,11 +50,14 @@ func (r versionRange) checkPeer(self string, peer versionRange, peerName string)
 const (
 	versionsFile   = "members.json"
 	versionsFormat = 1
+
+	versionsChecksum checksumKey = "Checksum"
 )
 
 // A versionRecord is what a member knows about the protocol versions in its cluster.
 type versionRecord struct {
 	Format   uint64
+	Checksum uint64         // see versionsChecksum; 0 in memory
 	Members  map[string]int // last known version, by member id
 	Required int            // highest version that a feature in use needs
 	Cluster  string         // id of the cluster that Required applies to
@@ -82,7 +85,11 @@ func (v *versions) load(path string, logf func(string, ...any)) error {
 		return err
 	}
 	var stored versionRecord
-	err = json.Unmarshal(data, &stored)
+	if _, damaged := versionsChecksum.check(data); damaged {
+		err = errors.New("its checksum is wrong")
+	} else {
+		err = json.Unmarshal(data, &stored)
+	}
 	if newer := format.Check(path, stored.Format, versionsFormat); newer != nil {
 		return newer
 	}
@@ -109,7 +116,7 @@ func (v *versions) save() error {
 	if !dirty {
 		return nil
 	}
-	err := replaceFile(v.path, data)
+	err := replaceFile(v.path, versionsChecksum.fill(data))
 	if err != nil {
 		v.mu.Lock()
 		v.dirty = true

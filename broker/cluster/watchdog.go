@@ -43,8 +43,14 @@ func (t *writeTimer) extendFor(bytes int64) {
 // overdue reports whether a write is in progress, and more than limit has passed since both its start and the end of the grace
 // period.
 func (t *writeTimer) overdue(limit time.Duration) bool {
-	since, exempt := t.since.Load(), t.graceUntil.Load()
-	return since != nil && time.Since(*since) > limit && (exempt == nil || time.Since(*exempt) > limit)
+	since := t.since.Load()
+	return since != nil && time.Since(*since) > limit && !t.inGrace(limit)
+}
+
+// inGrace reports whether a grace period is running, or has ended within limit.
+func (t *writeTimer) inGrace(limit time.Duration) bool {
+	until := t.graceUntil.Load()
+	return until != nil && time.Since(*until) <= limit
 }
 
 // A commitProgress tracks when a leader's commit index last advanced.
@@ -67,7 +73,7 @@ func (p *commitProgress) stalledFor(node *raft.Raft) time.Duration {
 }
 
 // runWatchdog cuts this member off from its peers while its disk hangs. Heartbeats need no disk, so a hung leader would otherwise
-// prevent the election of a working one. A leader that waits for its followers' disks stays the leader and reports that.
+// prevent the election of a working one. It also makes a leader that cannot commit step down.
 func (m *Member) runWatchdog() {
 	tick := time.NewTicker(m.opt.Watchdog / 4)
 	defer tick.Stop()
@@ -85,9 +91,19 @@ func (m *Member) runWatchdog() {
 		if hung {
 			m.raftConns.closeAll()
 		}
-		stuck := commits.stalledFor(m.raft.Load()) > m.opt.Watchdog && !hung
-		if was := m.commitsStalled.Swap(stuck); stuck && !was {
-			m.opt.Logf("member %s: %s", m.opt.Member, whyCommitsStalled)
+		if node := m.raft.Load(); commits.stalledFor(node) > m.opt.Watchdog && !hung {
+			m.noteStalledCommits(node)
 		}
 	}
+}
+
+// noteStalledCommits reports that this leader cannot commit, and steps down. It stays the leader while the followers store a snapshot
+// or a large batch, which would otherwise start again.
+func (m *Member) noteStalledCommits(node *raft.Raft) {
+	m.stalledEntry.Store(max(m.stalledEntry.Load(), node.CommitIndex()+1))
+	if m.fsm.copying.Load() > 0 || m.followers.anyReceiving() || m.storeWrite.inGrace(m.opt.Watchdog) {
+		m.logThrottled("stalled", "%s", whyCommitsStalled)
+		return
+	}
+	m.stepDown(whyCommitsStalled)
 }

@@ -29,7 +29,7 @@ type backup struct {
 
 // backups are the running backups of a store.
 type backups struct {
-	pinned sync.RWMutex // read-locked by each backup; compaction takes it if it can
+	pinned sync.RWMutex // read-locked by each backup and other long read; compaction takes it if it can
 
 	mu      sync.Mutex
 	running map[*backup]struct{}

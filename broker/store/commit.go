@@ -34,7 +34,7 @@ type committer struct {
 	syncDue           time.Time // when to sync the written commits; zero = all are synced
 	checkDue          time.Time // when to measure the disk
 	lastCommit        time.Time
-	backgroundRunning bool          // a goroutine is flushing the other journal or compacting the file
+	backgroundRunning bool          // a goroutine is flushing the other journal
 	backgroundDone    chan error    // receives that goroutine's result
 	checkpoints       []func(error) // checkpoints that wait for that result
 }
@@ -166,10 +166,11 @@ func (c *committer) commit(batches []batch) error {
 	if err := c.raiseVersion(); err != nil {
 		return err
 	}
-	if c.dirtySince.IsZero() && (len(s.current.changes) > 0 || s.current.mark != nil) {
+	empty := c.spilled == 0 && len(b) == commitHeaderSize
+	if c.dirtySince.IsZero() && (!empty || len(s.current.changes) > 0) {
 		c.dirtySince = time.Now()
 	}
-	if c.spilled == 0 && len(b) == commitHeaderSize {
+	if empty {
 		return nil
 	}
 	c.number++
@@ -245,7 +246,7 @@ func (c *committer) writeRest(b []byte) error {
 // on a file system that does not honour preallocation.
 func (c *committer) write(b []byte, offset int64) error {
 	s := c.store
-	return s.retryUntilSpace(func() error {
+	return s.retryTemporary(func() error {
 		if err := s.opt.Fault(StepWrite); err != nil {
 			return err
 		}
@@ -262,6 +263,7 @@ func (c *committer) sync() error {
 		return err
 	}
 	c.synced, c.syncDue = c.number, time.Time{}
+	c.store.watermark.Set(c.salt, c.synced)
 	return nil
 }
 
@@ -370,8 +372,9 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 
 // close flushes and empties the journals, marks the store as cleanly closed, and closes its files.
 func (c *committer) close() error {
+	c.store.compactions.done.Wait() // Close has cancelled it
 	if c.failed == nil && !c.dirtySince.IsZero() {
-		c.fail(c.rotateJournals(true))
+		c.fail(c.rotateJournals())
 	}
 	c.fail(c.awaitBackground())
 	if c.failed == nil {

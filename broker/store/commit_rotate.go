@@ -25,9 +25,10 @@ func (c *committer) runTimers(now time.Time) time.Duration {
 		} else {
 			c.maintainSpace(now)
 		}
+		c.store.compactIfDue()
 	}
 	if !c.dirtySince.IsZero() && now.Sub(c.dirtySince) >= flushAfter && !c.backgroundRunning {
-		c.fail(c.rotateJournals(true))
+		c.fail(c.rotateJournals())
 	}
 	due := c.checkDue
 	if !c.syncDue.IsZero() && c.syncDue.Before(due) {
@@ -40,8 +41,8 @@ func (c *committer) runTimers(now time.Time) time.Duration {
 }
 
 // rotateJournals waits for background work, syncs the unsynced commits, swaps the journals, and starts to flush the previous one in
-// the background. If compact is set, a compaction that is due follows the flush.
-func (c *committer) rotateJournals(compact bool) error {
+// the background.
+func (c *committer) rotateJournals() error {
 	s := c.store
 	if err := c.awaitBackground(); err != nil {
 		return err
@@ -57,23 +58,12 @@ func (c *committer) rotateJournals(compact bool) error {
 	s.journalMu.Unlock()
 	c.dirtySince = time.Time{}
 	j, last := s.other, c.number
-	c.startBackground(func() error {
-		err := s.retryUntilSpace(func() error { return s.flushJournal(j, last) })
-		if err == nil && compact {
-			err = s.compact()
-		}
-		return err
-	})
+	c.backgroundRunning = true
+	go func() { c.backgroundDone <- s.retryTemporary(func() error { return s.flushJournal(j, last) }) }()
 	return nil
 }
 
-// startBackground runs work on the file while commits continue. The previous work must have finished; see awaitBackground.
-func (c *committer) startBackground(work func() error) {
-	c.backgroundRunning = true
-	go func() { c.backgroundDone <- work() }()
-}
-
-// awaitBackground waits for a running flush or compaction, and passes its result through finishBackground. It returns nil if none
+// awaitBackground waits for a running flush, and passes its result through finishBackground. It returns nil if none
 // is running.
 func (c *committer) awaitBackground() error {
 	if !c.backgroundRunning {
@@ -82,7 +72,7 @@ func (c *committer) awaitBackground() error {
 	return c.finishBackground(<-c.backgroundDone)
 }
 
-// finishBackground records that a flush or compaction has ended with err, rechecks the disk space, and passes err to the waiting
+// finishBackground records that a flush has ended with err, rechecks the disk space, and passes err to the waiting
 // checkpoints. It returns err.
 func (c *committer) finishBackground(err error) error {
 	awaiting := c.checkpoints
@@ -98,7 +88,7 @@ func (c *committer) finishBackground(err error) error {
 // the error if the store fails.
 func (c *committer) checkpoint(done func(error)) {
 	if c.failed == nil && !c.dirtySince.IsZero() {
-		c.fail(c.rotateJournals(false)) // a compaction would delay the caller
+		c.fail(c.rotateJournals())
 	}
 	if c.failed != nil || !c.backgroundRunning {
 		done(c.failed)

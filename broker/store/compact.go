@@ -4,27 +4,41 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"time"
 
-	"go.etcd.io/bbolt"
+	"qdrouter/internal/diskio"
 )
+
+// bbolt never shrinks a file, so the store replaces it by a copy without free pages. The copy is written in steps, in a goroutine of
+// its own, while flushes continue; see compact_copy.go. No commit or flush waits for the copy's disk writes.
 
 const (
 	compactAbove = 32 << 20    // a smaller file is compacted only when the disk has less than the reserve
 	compactRetry = time.Minute // the pause after a compaction that failed
+
+	// finishPause is how long a flush gives way to a copy that is complete, so that it can catch up with a busy store.
+	finishPause = 100 * time.Millisecond
 )
 
+// compactions runs one compaction at a time.
+type compactions struct {
+	running atomic.Bool
+	done    sync.WaitGroup
+	after   time.Time // no compaction starts before this; owned by the compaction while running is set
+}
+
 // compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
-// backup, and for compactRetry after a failure.
+// backup.
 func (s *Store) compactionDue() bool {
-	end, live := s.file.end.Load(), s.file.live.Load()
+	end, live := s.file.usage()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
-	if !worthwhile || time.Now().Before(s.compactAfter) || s.backups.active() {
+	if !worthwhile || s.backups.active() {
 		return false
 	}
 	available, err := s.opt.Free(s.dir)
-	if live <= s.fileReserve()/4 {
+	if s.copyIsSmall() {
 		available += max(0, s.file.reserved.Load()-end) // see compact
 	} else {
 		available -= s.fileReserve() // commits and a Raft log continue meanwhile
@@ -32,66 +46,111 @@ func (s *Store) compactionDue() bool {
 	return err == nil && available >= compactedSize(live)
 }
 
+// copyIsSmall reports whether a compacted copy fits into a part of the space that the file has reserved.
+func (s *Store) copyIsSmall() bool { return s.file.live.Load() <= s.fileReserve()/4 }
+
 // compactedSize is an upper estimate of the space that a copy of live bytes needs while it is written.
 func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 
-// compact replaces the file with a copy that has no free pages, if that is due. Compaction is optional: while the old file is in
-// place, a failure is only logged. It returns an error only if syncing the directory or closing the old file fails afterwards.
-func (s *Store) compact() error {
-	if !s.compactionDue() || !s.backups.pinned.TryLock() {
-		return nil
+// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. Only the committer calls it.
+func (s *Store) compactIfDue() {
+	all := &s.compactions
+	if all.running.Load() || time.Now().Before(all.after) || !s.compactionDue() {
+		return
 	}
-	defer s.backups.pinned.Unlock()
+	endTurn, ok := s.opt.CompactionTurn()
+	if !ok {
+		return
+	}
+	all.running.Store(true)
+	all.done.Go(func() {
+		defer all.running.Store(false)
+		defer endTurn()
+		if err := s.compact(); err != nil && !errors.Is(err, ErrClosed) {
+			all.after = time.Now().Add(compactRetry)
+			s.opt.Logf("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
+		}
+	})
+}
+
+// compact replaces the file with a copy that has no free pages. After an error the file is unchanged and the copy is gone.
+func (s *Store) compact() error {
 	f, before := s.file, s.file.end.Load()
 	if available, _ := s.opt.Free(s.dir); available < compactedSize(f.live.Load()) {
 		_ = f.trim(0) // the file has enough free pages to lend its reserve; if this fails, the copy does
 	}
-	db, mapped, err := f.copyCompacted(s.opt.Fault)
+	c, err := f.beginCopy()
 	if err != nil {
-		s.compactAfter = time.Now().Add(compactRetry)
-		s.opt.Logf("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
-		return nil
+		return err
 	}
-	old := f.swap(db)
-	f.mapped = mapped
-	// Until the rename is durable, a power failure would bring back the old file, without the commits that follow.
-	if err := errors.Join(syncDir(filepath.Dir(f.path)), old.Close()); err != nil {
-		return fmt.Errorf("after compaction: %w", err)
+	defer c.end()
+	for replaced := false; !replaced; {
+		if err := s.checkCompaction(); err != nil {
+			return err
+		}
+		if !c.complete {
+			err = c.step()
+		} else if replaced, err = s.finishCopy(c); !replaced && !s.sleepUnlessClosing(finishPause) {
+			return ErrClosed
+		}
+		if err != nil {
+			return err
+		}
 	}
-	_ = f.reserve(s.current.fileGrowth.Load(), s.fileReserve()) // the next commit tries again
 	s.opt.Logf("%s: compacted queues.db from %d MiB to %d MiB", s.dir, before>>20, f.end.Load()>>20)
 	return nil
 }
 
-// copyCompacted writes a compact copy, renames it to the file's path, and returns it open, with the size of its memory map in
-// bytes. After an error the copy is gone. fault is [Options.Fault].
-func (f *dbFile) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64, err error) {
-	path := f.path + ".new"
-	if db, mapped, err = openMapped(path); err != nil {
-		return nil, 0, errors.Join(err, os.RemoveAll(path))
+// checkCompaction returns why a compaction should be abandoned, or nil.
+func (s *Store) checkCompaction() error {
+	select {
+	case <-s.quit:
+		return ErrClosed
+	default:
 	}
-	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxCommitBytes) })
-	if err == nil {
-		err = fault(StepCompact)
+	if s.backups.active() {
+		return errors.New("a backup has started")
 	}
-	if err == nil {
-		err = os.Rename(path, f.path)
+	if available, err := s.opt.Free(s.dir); err == nil && available < s.fileReserve()/2 && !s.copyIsSmall() {
+		return errors.New("the store needs the remaining disk space")
 	}
-	if err != nil {
-		return nil, 0, errors.Join(err, db.Close(), os.Remove(path))
-	}
-	return db, mapped, nil
+	return s.opt.Fault(StepCompact)
 }
 
-// swap makes db the file, measures it, and resets the reserved disk space to 0. It returns the previous database, which the caller
-// must close.
-func (f *dbFile) swap(db *bbolt.DB) (old *bbolt.DB) {
+// finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read has intervened.
+func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
+	f, finishing := s.file, make(chan struct{})
+	f.finishing.Store(&finishing)
+	defer close(finishing)
+	defer f.finishing.Store(nil)
+	if err := c.step(); err != nil {
+		return false, err
+	}
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	if len(f.changes.buckets) > 0 || f.changes.overflowed() || !s.backups.pinned.TryLock() {
+		return false, nil
+	}
+	defer s.backups.pinned.Unlock()
+	if err := os.Rename(f.path+copySuffix, f.path); err != nil {
+		return false, err
+	}
+	c.boltFile = f.swap(c.boltFile)
+	// Until the rename is durable, a power failure would bring back the old file, without the flushes that follow.
+	if err := diskio.Sync(s.dirFile); err != nil {
+		f.failed = fmt.Errorf("after compaction: %w", err)
+	}
+	return true, nil
+}
+
+// swap makes next the file, which has no reserved space yet, and returns the previous one. The caller holds f.writing.
+func (f *dbFile) swap(next boltFile) (previous boltFile) {
 	f.mu.Lock()
-	old, f.db = f.db, db
+	f.reserving.Lock()
+	previous, f.boltFile = f.boltFile, next
+	f.reserved.Store(0)
 	f.mu.Unlock()
 	f.measure()
-	f.reserving.Lock()
-	defer f.reserving.Unlock()
-	f.reserved.Store(0)
-	return old
+	f.reserving.Unlock()
+	return previous
 }

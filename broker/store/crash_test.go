@@ -188,11 +188,16 @@ func TestATornCommitHasNoEffect(t *testing.T) {
 	big := durable("00000003" + strings.Repeat("x", 3*pageSize))
 	// The third commit is at the third page; its middle is lost.
 	dir := t.TempDir()
-	s := open(t, dir, Options{})
+	var cut string
+	s := open(t, dir, Options{Fault: func(step Step) error {
+		if step == StepSync {
+			cut = copyDir(t, dir)
+		}
+		return nil
+	}})
 	apply(t, s, declare(1, "q", true))
 	apply(t, s, enqueue(1, 1, durable("00000001")), enqueue(1, 2, durable("00000002")))
 	apply(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: 1}, enqueue(1, 3, big))
-	cut := copyDir(t, dir)
 	s.Close()
 	corruptByte(t, filepath.Join(cut, "journal.0"), 3*pageSize, 'x', 0)
 	if got, want := modelOf(t, dir), "1: 2=00000002/0 3=00000003/0\n"; got != want {

@@ -9,10 +9,15 @@ import (
 	"os"
 	"path/filepath"
 
+	"qdrouter/internal/diskio"
+
 	"go.etcd.io/bbolt"
 )
 
-const fileName = "queues.db"
+const (
+	fileName      = "queues.db"
+	watermarkName = "confirmed"
+)
 
 var journalNames = [2]string{"journal.0", "journal.1"}
 
@@ -64,7 +69,7 @@ func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return syncDir(parent)
+	return diskio.SyncDir(parent)
 }
 
 // refuseVanishedFile returns an error if dir has journals but no file. The file is always created first.
@@ -107,7 +112,7 @@ func (c *committer) openJournals() (err error) {
 		s.opt.Logf("%s: %s is missing; unless the store was closed cleanly, the last accepted messages are lost", s.dir, missing[0])
 	}
 	if len(missing) > 0 { // the file's name must be durable first; see refuseVanishedFile
-		if err := syncDir(s.dir); err != nil {
+		if err := diskio.Sync(s.dirFile); err != nil {
 			return err
 		}
 	}
@@ -120,7 +125,7 @@ func (c *committer) openJournals() (err error) {
 		}
 	}
 	if len(missing) > 0 {
-		return syncDir(s.dir)
+		return diskio.Sync(s.dirFile)
 	}
 	return nil
 }
@@ -177,7 +182,7 @@ func (c *committer) markOpen() error {
 
 func (c *committer) putState(state runState) error {
 	salt := binary.BigEndian.AppendUint64(nil, c.salt)
-	err := c.store.file.update(func(tx *bbolt.Tx) error {
+	err := c.store.file.update(func(tx *writeTx) error {
 		meta := tx.Bucket(bucketMeta)
 		return errors.Join(meta.Put(keySalt, salt), meta.Put(keyState, append(salt, byte(state))))
 	})
@@ -185,13 +190,4 @@ func (c *committer) putState(state runState) error {
 		return fmt.Errorf("%s: %w", c.store.file.path, err)
 	}
 	return nil
-}
-
-// syncDir makes the names in a directory durable.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -4,12 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
-	"io"
 	"math"
 	"os"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -22,17 +19,29 @@ import (
 	"qdrouter/internal/format"
 )
 
-// A dbFile is queues.db, the bbolt database of a store. Compaction replaces db.
+// A dbFile is queues.db, the bbolt database of a store. Its locks are taken in the order of the fields.
 type dbFile struct {
 	path string
-	mu   sync.RWMutex // held for reading while db is used
-	db   *bbolt.DB
 
-	mapped int64 // the length of db's mapping; owned by the goroutine that writes
+	writing   sync.Mutex                    // held during a write transaction; guards sum, changes and failed
+	sum       uint64                        // see seal.sum
+	changes   *changeSet                    // since the last step of the running compaction; nil = none is running
+	failed    error                         // no more transactions may be written
+	finishing atomic.Pointer[chan struct{}] // closed when a compaction's attempt to replace the file has ended
+
+	mu        sync.RWMutex // held for reading during a read transaction
+	reserving sync.Mutex   // held while reserved changes
+	boltFile               // a compaction holds all three locks to replace it
 
 	end, live atomic.Int64 // bytes up to the last page, and in pages that are in use
-	reserving sync.Mutex   // held while reserved changes
 	reserved  atomic.Int64 // disk space is allocated up to this offset
+}
+
+// A boltFile is an open bbolt database.
+type boltFile struct {
+	db     *bbolt.DB
+	handle *os.File // db's own descriptor
+	mapped int64    // the length of db's mapping
 }
 
 var (
@@ -45,16 +54,16 @@ var (
 	keyMark       = []byte("mark")
 )
 
-// openFile opens and checks the file at path, or creates it. It deletes the leftover of an interrupted compaction.
-func openFile(path string) (*dbFile, error) {
-	if err := os.RemoveAll(path + ".new"); err != nil { // left by an interrupted compaction
-		return nil, err
+// openFile checks and opens the file at path, or creates it. It deletes the leftover of an interrupted compaction.
+func openFile(path string) (*dbFile, *fileCheck, error) {
+	if err := os.RemoveAll(path + copySuffix); err != nil {
+		return nil, nil, err
 	}
-	f := &dbFile{path: path}
-	err := Probe(path)
+	check, err := checkFile(path)
+	f := &dbFile{path: path, sum: check.sum}
 	if err == nil {
 		err = Guarded(func() (err error) {
-			f.db, f.mapped, err = openMapped(path)
+			f.boltFile, err = openMapped(path)
 			return err
 		})
 	}
@@ -65,9 +74,9 @@ func openFile(path string) (*dbFile, error) {
 		if f.db != nil {
 			f.db.Close()
 		}
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return f, nil
+	return f, check, nil
 }
 
 // prepare lays out a new file. It checks an existing one without writing to it, since Open may yet refuse the directory.
@@ -81,7 +90,7 @@ func (f *dbFile) prepare() error {
 		return nil
 	})
 	if isNew {
-		return f.update(initOrCheckLayout)
+		return f.update(func(tx *writeTx) error { return initOrCheckLayout(tx.Tx) })
 	}
 	f.measure()
 	return err
@@ -101,46 +110,30 @@ func openBolt(path string) (*bbolt.DB, error) { return bbolt.Open(path, 0o600, b
 // mapHeadroom is the address space reserved beyond the end of a store's file. It takes no memory.
 const mapHeadroom = min(256<<30, math.MaxInt/8)
 
-// openMapped opens a store's file with a mapping that is much longer than the file, and returns that length. bbolt
-// waits for all read transactions before it extends a mapping, so without headroom a backup would stall the store.
-func openMapped(path string) (db *bbolt.DB, mapped int64, err error) {
+// openMapped opens a store's file with a mapping that is much longer than the file. bbolt waits for all read transactions before it
+// extends a mapping, so without headroom a backup would stall the store.
+func openMapped(path string) (f boltFile, err error) {
+	defer keepReadAhead(path)()
 	headroom := int64(mapHeadroom)
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_AS, &limit) == nil {
 		headroom = int64(min(mapHeadroom, limit.Cur/8))
 	}
 	for ; ; headroom /= 8 {
-		mapped = max(0, fileLength(path)) + headroom
+		f.mapped = max(0, fileLength(path)) + headroom
 		options := boltOptions()
-		options.InitialMmapSize = int(mapped)
-		if db, err = bbolt.Open(path, 0o600, options); err == nil {
-			db.AllocSize = 8 * pageSize // else even an empty file is extended to 16 MiB
+		options.InitialMmapSize = int(f.mapped)
+		options.OpenFile = func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
+			f.handle, err = os.OpenFile(name, flag, mode)
+			return f.handle, err
+		}
+		if f.db, err = bbolt.Open(path, 0o600, options); err == nil {
+			f.db.AllocSize = 8 * pageSize // else even an empty file is extended to 16 MiB
 		}
 		if !errors.Is(err, syscall.ENOMEM) || headroom == 0 {
-			return db, mapped, err
+			return f, err
 		}
 	}
-}
-
-// Probe checks the pages of a bbolt file. A missing or empty file passes. Call it before opening the file for writing, because
-// bbolt then reads the pages in a goroutine of its own, whose panic would crash the process.
-func Probe(path string) error {
-	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-		return nil
-	}
-	if err := checkLength(path); err != nil {
-		return err
-	}
-	return Guarded(func() error {
-		db, err := bbolt.Open(path, 0, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
-		if err != nil {
-			return err
-		}
-		defer db.Close()
-		return db.View(func(tx *bbolt.Tx) error {
-			return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error { b.Stats(); return nil })
-		})
-	})
 }
 
 // initOrCheckLayout creates the buckets of a new file, or checks the format version of an existing one.
@@ -159,48 +152,6 @@ func initOrCheckLayout(tx *bbolt.Tx) error {
 		}
 	}
 	return putVersion(tx, format.First)
-}
-
-// checkLength refuses a file that has no valid meta page or is truncated, because bbolt would read past its end. A missing or empty
-// file passes. The offsets are those of bbolt's meta page.
-func checkLength(path string) error {
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil || info.Size() == 0 {
-		return err
-	}
-	var newest, pages, size uint64
-	for at, i := int64(0), 0; i < 2; i++ {
-		var b [80]byte
-		if _, err := f.ReadAt(b[:], at); err != nil && err != io.EOF {
-			return err
-		}
-		meta := b[16:]
-		sum := fnv.New64a()
-		sum.Write(meta[:56])
-		if binary.NativeEndian.Uint64(meta[56:]) == sum.Sum64() {
-			if txid := binary.NativeEndian.Uint64(meta[48:]); txid >= newest {
-				newest, pages, size = txid, binary.NativeEndian.Uint64(meta[40:]), uint64(binary.NativeEndian.Uint32(meta[8:]))
-			}
-			at = int64(size)
-		} else {
-			at = pageSize
-		}
-	}
-	if size == 0 {
-		return damagedErrorf("this is not a bbolt file, or its start is damaged")
-	}
-	if need := pages * size; uint64(info.Size()) < need {
-		return damagedErrorf("the file is truncated: it has %d bytes but needs at least %d", info.Size(), need)
-	}
-	return nil
 }
 
 // Guarded calls f, and returns [ErrDamaged] if f panics. bbolt panics on a damaged page, and an unreadable disk causes a fault in
@@ -222,20 +173,11 @@ func (f *dbFile) view(read func(*bbolt.Tx) error) error {
 	return Guarded(func() error { return f.db.View(read) })
 }
 
-// update runs a write transaction, and then measures the file. Only one goroutine may call it at a time.
-func (f *dbFile) update(write func(*bbolt.Tx) error) error {
-	defer f.measure()
-	return Guarded(func() error {
-		tx, err := f.db.Begin(true)
-		if err != nil {
-			return err
-		}
-		defer tx.Rollback() // also after a panic: an open transaction would block Close forever
-		if err := write(tx); err != nil {
-			return err
-		}
-		return tx.Commit()
-	})
+// viewPinned is view for a read that may take long. It keeps a compaction from waiting for the read, which would delay the flushes.
+func (s *Store) viewPinned(read func(*bbolt.Tx) error) error {
+	s.backups.pinned.RLock()
+	defer s.backups.pinned.RUnlock()
+	return s.file.view(read)
 }
 
 func (f *dbFile) close() error {
@@ -244,25 +186,7 @@ func (f *dbFile) close() error {
 	return f.db.Close()
 }
 
-// releaseMappedPages frees the resident memory that reading the memory-mapped file has filled, which the kernel counts against the
-// process. The caller must be in a read transaction, which keeps bbolt from remapping the file.
-func (f *dbFile) releaseMappedPages() {
-	maps, err := os.ReadFile("/proc/self/maps")
-	if err != nil {
-		return // this is only an optimization
-	}
-	for line := range strings.Lines(string(maps)) {
-		var start, end uintptr
-		if !strings.HasSuffix(line, " "+f.path+"\n") {
-			continue
-		}
-		if _, err := fmt.Sscanf(line, "%x-%x ", &start, &end); err == nil {
-			syscall.Syscall(syscall.SYS_MADVISE, start, end-start, syscall.MADV_DONTNEED)
-		}
-	}
-}
-
-// measure updates end and live. The goroutine that writes calls it.
+// measure updates end and live. No transaction may be writing.
 func (f *dbFile) measure() {
 	_ = f.view(func(tx *bbolt.Tx) error { // it reads no page
 		st := f.db.Stats()
@@ -278,15 +202,15 @@ func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load()
 // reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
 // of the free pages count, because a large record needs adjacent ones.
 func (f *dbFile) reserve(pending, margin int64) error {
+	f.reserving.Lock()
+	defer f.reserving.Unlock()
 	end, live := f.usage()
 	want := end + margin + max(0, pending-(end-live)/2)
 	if want <= f.reserved.Load() {
 		return nil
 	}
-	f.reserving.Lock()
-	defer f.reserving.Unlock()
 	want += -want & (growthStep - 1)
-	err := diskio.Preallocate(f.path, max(end, f.reserved.Load()), want)
+	err := diskio.Preallocate(f.handle, max(end, f.reserved.Load()), want)
 	if err == nil {
 		f.reserved.Store(want)
 	}
@@ -294,8 +218,10 @@ func (f *dbFile) reserve(pending, margin int64) error {
 }
 
 // trim frees the space that is more than margin bytes behind the last page. Unless margin is 0, it leaves an excess of up to two
-// growth steps. No transaction may be writing.
+// growth steps.
 func (f *dbFile) trim(margin int64) error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
 	keep := f.end.Load() + margin
@@ -303,7 +229,7 @@ func (f *dbFile) trim(margin int64) error {
 		return nil
 	}
 	f.reserved.Store(min(f.reserved.Load(), keep))
-	return shrink(f.path, keep)
+	return shrink(f.handle, keep)
 }
 
 // A bucketName is the kind of its records and the id of their queue.

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"maps"
@@ -41,7 +40,7 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 // flushAtomically writes all changes of a journal in one transaction, with its mark and last, the number of its last commit.
 func (s *Store) flushAtomically(j *journal, last uint64) error {
 	return j.viewWritten(func(data []byte) error {
-		return s.file.update(func(tx *bbolt.Tx) error {
+		return s.file.update(func(tx *writeTx) error {
 			if err := dropStaleSummaries(tx); err != nil {
 				return err
 			}
@@ -88,7 +87,7 @@ func (s *Store) flushRemovals(j *journal) error {
 		slices.Sort(qc.removed)
 		for step := 256; len(qc.removed) > 0; {
 			some := qc.removed[:min(step, len(qc.removed))]
-			err := s.file.update(func(tx *bbolt.Tx) error {
+			err := s.file.update(func(tx *writeTx) error {
 				payloads := s.payloadFlusher(tx, nil)
 				c := payloads.forQueue(id)
 				if err := c.withSummaries(func() error { return c.removeMessages(some) }); err != nil {
@@ -112,8 +111,9 @@ func (s *Store) flushRemovals(j *journal) error {
 // A queueFlusher writes the changes of one queue to the file.
 type queueFlusher struct {
 	store *Store
-	tx    *bbolt.Tx
+	tx    *writeTx
 	queue queue.ID
+	name  string // of the queue, for the log
 	data  []byte // contents of the journal
 
 	copies  copyChanges // of all flushers of the transaction
@@ -121,7 +121,7 @@ type queueFlusher struct {
 }
 
 // payloadFlusher returns the flusher of payloadQueue, from which the other flushers of a transaction are derived.
-func (s *Store) payloadFlusher(tx *bbolt.Tx, data []byte) queueFlusher {
+func (s *Store) payloadFlusher(tx *writeTx, data []byte) queueFlusher {
 	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
 }
 
@@ -130,13 +130,16 @@ func (c *queueFlusher) forQueue(id queue.ID) queueFlusher {
 	return queueFlusher{store: c.store, tx: c.tx, queue: id, data: c.data, copies: c.copies}
 }
 
-// flush writes the queue's record and all its changes to the file, or deletes the queue.
+// flush writes the queue's record and all its changes to the file. It first deletes a deleted queue, whose id a new one may have.
 func (c *queueFlusher) flush(qc *queueChanges) error {
 	if qc.deleted {
-		return c.deleteQueue()
+		if err := c.deleteQueue(); err != nil || qc.record == nil {
+			return err
+		}
 	}
+	c.name = qc.record.Definition.Name
 	f, _, _ := cutFrame(appendQueue(nil, c.queue, qc.record))
-	if err := c.tx.Bucket(bucketQueues).Put(queueKey(c.queue), f.record()); err != nil {
+	if err := c.tx.open(bucketQueues).put(queueKey(c.queue), f.record()); err != nil {
 		return err
 	}
 	for _, seq := range qc.damaged {
@@ -156,49 +159,34 @@ func (c *queueFlusher) flush(qc *queueChanges) error {
 	return c.putDuplicateIDs(qc.ids, qc.record.Definition.DuplicateWindow)
 }
 
-// fillPercent is how full bbolt makes its pages. Messages arrive in key order, so pages need no space for later inserts.
-const fillPercent = 0.95
-
 // bucket returns the bucket with the records of that kind, or nil if the queue has none.
-func (c *queueFlusher) bucket(k kind) *bbolt.Bucket {
-	b := bucketOf(c.tx, k, c.queue)
-	if b != nil {
-		b.FillPercent = fillPercent
-	}
-	return b
+func (c *queueFlusher) bucket(k kind) *trackedBucket {
+	name := bucketNameOf(k, c.queue)
+	return c.tx.open(name[:])
 }
 
 // makeBucket is bucket, but creates the bucket if it does not exist.
-func (c *queueFlusher) makeBucket(k kind) (*bbolt.Bucket, error) {
-	if b := c.bucket(k); b != nil {
-		return b, nil
-	}
+func (c *queueFlusher) makeBucket(k kind) (*trackedBucket, error) {
 	name := bucketNameOf(k, c.queue)
-	b, err := c.tx.CreateBucket(name[:])
-	if err == nil {
-		b.FillPercent = fillPercent
-	}
-	return b, err
+	return c.tx.create(name[:])
 }
 
 // deleteQueue deletes the queue's record and buckets, and releases its references to shared payloads.
 func (c *queueFlusher) deleteQueue() error {
-	forEachCopy(c.tx, c.queue, func(_, id queue.Seq) { c.copies[id]-- })
+	forEachCopy(c.tx.Tx, c.queue, func(_, id queue.Seq) { c.copies[id]-- })
 	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
 		if err := c.deleteBucket(k); err != nil {
 			return err
 		}
 	}
-	return c.tx.Bucket(bucketQueues).Delete(queueKey(c.queue))
+	_, err := c.tx.open(bucketQueues).remove(queueKey(c.queue))
+	return err
 }
 
 // deleteBucket deletes the queue's bucket of that kind, if it exists.
 func (c *queueFlusher) deleteBucket(k kind) error {
-	if c.bucket(k) == nil {
-		return nil
-	}
 	name := bucketNameOf(k, c.queue)
-	return c.tx.DeleteBucket(name[:])
+	return c.tx.drop(name[:])
 }
 
 // addMessages copies messages from the journal to the file, and quarantines the damaged ones.
@@ -213,7 +201,7 @@ func (c *queueFlusher) addMessages(all []addedMessage) error {
 	if err := c.summarizeAdditions(messages, all); err != nil {
 		return err
 	}
-	sum := messages.Sequence()
+	sum, appending := messages.sequence(), messages.seek(keyOf(all[0].seq)) == nil
 	for _, a := range all {
 		if a.at == offsetDequeued {
 			continue
@@ -225,10 +213,12 @@ func (c *queueFlusher) addMessages(all []addedMessage) error {
 			}
 			continue
 		}
-		if err := messages.Put(f.key(), f.record()); err != nil {
+		if appending || messages.get(f.key()) == nil {
+			sum += digest(c.queue, a.seq)
+		}
+		if err := messages.put(f.key(), f.record()); err != nil {
 			return err
 		}
-		sum += digest(c.queue, a.seq)
 		c.copies.count(f.record(), c.queue, a.seq, 1)
 		if f.inPieces() {
 			if err := c.addPieces(a.seq, rest); err != nil {
@@ -236,7 +226,7 @@ func (c *queueFlusher) addMessages(all []addedMessage) error {
 			}
 		}
 	}
-	return messages.SetSequence(sum)
+	return messages.setSequence(sum)
 }
 
 // addPieces copies the pieces of a message, which are the frames at the start of data, to the file.
@@ -250,7 +240,7 @@ func (c *queueFlusher) addPieces(seq queue.Seq, data []byte) error {
 		if !ok || f.kind() != framePiece || f.seq() != seq || f.queue() != c.queue {
 			return nil
 		}
-		if err := pieces.Put(pieceKey(seq, i), f.record()); err != nil {
+		if err := pieces.put(pieceKey(seq, i), f.record()); err != nil {
 			return err
 		}
 		data = rest
@@ -268,28 +258,26 @@ func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	if err := c.summarizeRemovals(gone); err != nil {
 		return err
 	}
-	sum, at := messages.Sequence(), messages.Cursor()
+	sum := messages.sequence()
 	for _, seq := range gone {
 		key := keyOf(seq)
-		if found, record := at.Seek(key); bytes.Equal(found, key) { // a message that is not durable was never stored
+		record, err := messages.remove(key)
+		if record != nil { // a message that is not durable was never stored
 			c.copies.count(record, c.queue, seq, -1)
-			if err := at.Delete(); err != nil {
-				return err
-			}
 			sum -= digest(c.queue, seq)
 		}
-		if changes != nil {
-			if err := changes.Delete(key); err != nil {
-				return err
-			}
+		if changes != nil && err == nil {
+			_, err = changes.remove(key)
 		}
-		for i := uint32(0); pieces != nil && pieces.Get(pieceKey(seq, i)) != nil; i++ {
-			if err := pieces.Delete(pieceKey(seq, i)); err != nil {
-				return err
-			}
+		for i, more := uint32(0), pieces != nil; more && err == nil; i++ {
+			record, err = pieces.remove(pieceKey(seq, i))
+			more = record != nil
+		}
+		if err != nil {
+			return err
 		}
 	}
-	return messages.SetSequence(sum)
+	return messages.setSequence(sum)
 }
 
 // putChanges stores the new delivery-counts and annotations of messages that are in the file. all has the journal offset of each
@@ -305,10 +293,10 @@ func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	}
 	for _, seq := range slices.Sorted(maps.Keys(all)) {
 		f, _, ok := cutFrame(c.data[all[seq]:])
-		if !ok || messages.Get(keyOf(seq)) == nil {
+		if !ok || messages.get(keyOf(seq)) == nil {
 			continue // the message is not durable
 		}
-		if err := changes.Put(f.key(), f.record()); err != nil {
+		if err := changes.put(f.key(), f.record()); err != nil {
 			return err
 		}
 	}
@@ -330,19 +318,22 @@ func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	ids = ids[max(0, len(ids)-window):]
 	for _, id := range ids {
 		f, _, _ := cutFrame(appendID(nil, c.queue, id))
-		if err := remembered.Put(f.key(), f.record()); err != nil {
+		if err := remembered.put(f.key(), f.record()); err != nil {
 			return err
 		}
 	}
 	// The bucket's sequence counter holds the number of its ids.
-	n := int(remembered.Sequence()) + len(ids)
-	for ; n > window; n-- {
-		oldest, _ := remembered.Cursor().First()
-		if err := remembered.Delete(oldest); err != nil {
+	n := remembered.sequence() + uint64(len(ids))
+	for ; n > uint64(window); n-- {
+		oldest := remembered.seek(nil)
+		if oldest == nil { // the counter is damaged
+			return remembered.setSequence(0)
+		}
+		if _, err := remembered.remove(oldest); err != nil {
 			return err
 		}
 	}
-	return remembered.SetSequence(uint64(n))
+	return remembered.setSequence(n)
 }
 
 // quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be inspected.
@@ -351,18 +342,18 @@ func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 	if messages == nil {
 		return nil
 	}
-	record := messages.Get(keyOf(seq))
-	if record == nil {
-		return nil
+	record, err := messages.remove(keyOf(seq))
+	if record == nil || err != nil {
+		return err
 	}
 	if err := c.quarantineRecord(seq, record); err != nil {
 		return err
 	}
 	c.copies.count(record, c.queue, seq, -1) // the record is intact if the damage is in its shared payload
-	if err := errors.Join(messages.Delete(keyOf(seq)), c.summarizeRemovals([]queue.Seq{seq})); err != nil {
+	if err := c.summarizeRemovals([]queue.Seq{seq}); err != nil {
 		return err
 	}
-	return messages.SetSequence(messages.Sequence() - digest(c.queue, seq))
+	return messages.setSequence(messages.sequence() - digest(c.queue, seq))
 }
 
 // quarantineRecord reports a damaged message and copies its record to the bucket "damaged".
@@ -370,9 +361,9 @@ func (c *queueFlusher) quarantineRecord(seq queue.Seq, record []byte) error {
 	if c.queue == payloadQueue {
 		c.store.reportDamage("shared payload %d is damaged and was quarantined", seq)
 	} else {
-		c.store.reportDamage("message %d of queue %d is damaged and was quarantined", seq, c.queue)
+		c.store.reportDamage("message %d of queue %q is damaged and was quarantined", seq, c.name)
 	}
-	return c.tx.Bucket(bucketDamaged).Put(append(queueKey(c.queue), keyOf(seq)...), slices.Clone(record))
+	return c.tx.open(bucketDamaged).put(append(queueKey(c.queue), keyOf(seq)...), slices.Clone(record))
 }
 
 // reportDamage counts and logs a damaged record.
@@ -384,8 +375,11 @@ func (s *Store) reportDamage(format string, args ...any) {
 }
 
 // digest hashes a queue id and a sequence number. A bucket of messages keeps the sum of their digests in its sequence counter.
-func digest(q queue.ID, seq queue.Seq) uint64 {
-	x := uint64(seq) + uint64(q)<<40 + 0x9e3779b97f4a7c15 // splitmix64
+func digest(q queue.ID, seq queue.Seq) uint64 { return mix(uint64(seq) + uint64(q)<<40) }
+
+// mix is splitmix64.
+func mix(x uint64) uint64 {
+	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31

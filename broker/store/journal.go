@@ -106,7 +106,7 @@ func (j *journal) reserve(end int64) error {
 		return nil
 	}
 	end += -end & (growthStep - 1)
-	err := diskio.Preallocate(j.file.Name(), j.reserved, end)
+	err := diskio.Preallocate(j.file, j.reserved, end)
 	if err == nil {
 		j.reserved = end
 	}
@@ -119,7 +119,7 @@ func (j *journal) trim(keep int64) error {
 		return nil
 	}
 	j.size, j.reserved = min(j.size, keep), min(j.reserved, keep)
-	return shrink(j.file.Name(), keep)
+	return shrink(j.file, keep)
 }
 
 // clear truncates the journal's file to zero length and syncs it.

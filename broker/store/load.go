@@ -91,7 +91,7 @@ func (l *loader) loadAhead() error {
 // load passes the operations of all queues in the file to l.apply, within one read transaction. It collects damaged messages in
 // l.damaged.
 func (l *loader) load() error {
-	return l.store.file.view(func(tx *bbolt.Tx) error {
+	return l.store.viewPinned(func(tx *bbolt.Tx) error {
 		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
 			return l.loadQueue(tx, queue.ID(binary.BigEndian.Uint32(key)), record)
 		})
@@ -148,6 +148,7 @@ type queueReader struct {
 	messages, summaries, changes, ids cursor
 	seed                              uint32 // the checksum of the part of a message's prefix that precedes the key
 	count                             int    // messages loaded so far
+	digest                            uint64 // of those messages
 }
 
 // loadMessages loads the messages of a queue, interleaved with the duplicate-detection ids of dequeued messages.
@@ -173,6 +174,9 @@ func (l *loader) loadMessages(tx *bbolt.Tx, id queue.ID) error {
 			return err
 		}
 		r.messages.next()
+	}
+	if messages := bucketOf(tx, frameMessage, id); messages != nil && messages.Sequence() != r.digest {
+		return fmt.Errorf("%s: %w", l.store.file.path, errIncomplete(id)) // the file was damaged after Open had checked it
 	}
 	return l.loadIDsBefore(r, math.MaxUint64)
 }
@@ -290,6 +294,7 @@ func (l *loader) readPayload(r *queueReader, seq queue.Seq, m *queue.Message) ([
 func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	m := &l.messages[l.n]
 	r.count++
+	r.digest += digest(r.id, seq)
 	if record := r.changes.advancePast(seq); record != nil && err == nil {
 		var b []byte
 		if b, err = contentOf(record, frameChange, r.id, seq); err == nil {

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // recoverJournals replays and flushes the commits that the journals have and the file lacks.
@@ -16,22 +18,26 @@ func (c *committer) recoverJournals() error {
 	s := c.store
 	s.current.reset()
 	s.other.reset()
+	confirmed, err := diskio.ReadWatermark(filepath.Join(s.dir, watermarkName), c.salt)
+	if err != nil {
+		return err
+	}
 	return s.current.viewAll(func(a []byte) error {
 		return s.other.viewAll(func(b []byte) error {
-			return c.replay(scanCommits(a, c.salt, c.number), scanCommits(b, c.salt, c.number))
+			return c.replay(scanCommits(a, c.salt, c.number), scanCommits(b, c.salt, c.number), confirmed)
 		})
 	})
 }
 
-// replay flushes the commits of the two journals, the older journal first, and advances the commit number. It stops at a commit
-// that was torn by a crash or power failure: neither that commit nor a later one was reported as durable. Missing commits that had
-// been synced are reported as damage. It fails if a newer release wrote the commits, or if the file ends before the journals begin.
-func (c *committer) replay(current, other []commit) error {
+// replay flushes the commits of the two journals, the older journal first, and advances the commit number. confirmed is the last
+// commit that the watermark knows to be synced. It fails if a newer release wrote the commits, or if the file ends before the
+// journals begin.
+func (c *committer) replay(current, other []commit, confirmed uint64) error {
 	s := c.store
 	if err := refuseNewer(slices.Concat(current, other)); err != nil {
 		return fmt.Errorf("%s: %w", s.dir, err)
 	}
-	synced, newest := c.synced, c.number
+	synced, newest := max(c.synced, confirmed), max(c.number, confirmed)
 	for _, cm := range slices.Concat(current, other) {
 		synced, newest = max(synced, cm.synced), max(newest, cm.number)
 	}
@@ -50,17 +56,12 @@ func (c *committer) replay(current, other []commit) error {
 		commits []commit
 	}{{s.other, other}, {s.current, current}} {
 		part.journal.end.Store(part.journal.size)
-		for _, cm := range part.commits {
-			next := c.number + 1
-			if whole := cm.intact && cm.number == next; !whole && next > synced {
-				s.opt.Logf("%s: commit %d is incomplete and was skipped", s.dir, next)
-				c.number = newest
-				break
-			} else if cm.number != next {
-				s.reportDamage("%d commits before commit %d cannot be read", cm.number-next, cm.number)
-			}
-			c.number = cm.number
-			c.replayCommit(part.journal, cm)
+		if err := c.replayJournal(part.journal, part.commits, synced, newest); err != nil {
+			return err
+		}
+		if part.journal == s.current && c.number < newest {
+			c.reportLostCommits(newest)
+			c.number = newest
 		}
 		c.captureQueues(part.journal.changes)
 		if err := s.flushJournal(part.journal, c.number); err != nil {
@@ -71,22 +72,58 @@ func (c *committer) replay(current, other []commit) error {
 	return nil
 }
 
+// replayJournal adds commits to j's changes, and advances the commit number. A missing or damaged commit after synced was torn by a
+// crash or power failure: neither it nor a later one was reported as durable, so the replay skips to newest. Any other is damage.
+func (c *committer) replayJournal(j *journal, commits []commit, synced, newest uint64) error {
+	s := c.store
+	for _, cm := range commits {
+		next := c.number + 1
+		switch whole := cm.intact && cm.number == next; {
+		case next > newest:
+			return nil
+		case !whole && (next > synced || s.opt.Replica):
+			s.opt.Logf("%s: commit %d is incomplete and was skipped", s.dir, next)
+			c.number = newest
+			return nil
+		case cm.number != next:
+			c.reportLostCommits(cm.number - 1)
+		}
+		c.number = cm.number
+		if err := c.replayCommit(j, cm); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reportLostCommits reports that the commits after the current one, up to last, were synced and cannot be read.
+func (c *committer) reportLostCommits(last uint64) {
+	if !c.store.opt.Replica {
+		c.store.reportDamage("commits %d to %d of the journals are damaged or missing: the messages that they added are lost, "+
+			"and those that they removed are delivered again", c.number+1, last)
+	}
+}
+
 // replayCommit adds the frames of a commit to j's changes. If the commit was damaged after it was written, its intact frames still
-// count, and the others are reported as damage.
-func (c *committer) replayCommit(j *journal, cm commit) {
+// count, and the others are reported as damage. It fails for a message whose queue was lost so, which only a salvage can recover.
+func (c *committer) replayCommit(j *journal, cm commit) error {
 	at := cm.at
 	for data := cm.frames; len(data) > 0; {
 		f, rest, ok := cutFrame(data)
-		if !ok {
-			c.store.reportDamage("%d bytes of commit %d cannot be read", len(data), cm.number)
-			return
-		}
-		if (!cm.intact && !f.intact()) || c.trackFrame(f, j, at) != nil {
-			c.store.reportDamage("an operation of commit %d is damaged and was skipped", cm.number)
+		switch {
+		case !ok:
+			c.store.reportDamage("%d bytes of commit %d are damaged: the messages that they added are lost, "+
+				"and those that they removed are delivered again", len(data), cm.number)
+			return nil
+		case (!cm.intact && !f.intact()) || c.trackFrame(f, j, at) != nil:
+			c.store.reportDamage("an operation of commit %d is damaged and was skipped: a message may be lost or delivered again", cm.number)
+		case f.kind() == frameMessage && f.queue() != payloadQueue && c.queues[f.queue()] == nil:
+			return damagedErrorf("%s: the journals are damaged: they have messages of queue %d, but not its definition", c.store.dir, f.queue())
 		}
 		at += int64(len(f))
 		data = rest
 	}
+	return nil
 }
 
 // readFile loads from the file the queue records, the format version, the mark, the store's identity and the number of the last

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/diskio"
 )
 
 // AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most frames go to the receiving store's
@@ -265,7 +266,7 @@ func (s *Store) RoomForCopy() error {
 
 // Copy writes a consistent snapshot of the file, which includes at least everything up to the last Checkpoint.
 func (s *Store) Copy(w io.Writer) (n int64, err error) {
-	err = s.file.view(func(tx *bbolt.Tx) error {
+	err = s.viewPinned(func(tx *bbolt.Tx) error {
 		n, err = tx.WriteTo(w)
 		return err
 	})
@@ -281,11 +282,11 @@ func Install(dir, path string) error {
 	if err := os.Chmod(path, 0o600); err != nil {
 		return err
 	}
-	f, err := openFile(path)
+	f, _, err := openFile(path)
 	if err != nil {
 		return err
 	}
-	err = f.update(func(tx *bbolt.Tx) error {
+	err = f.update(func(tx *writeTx) error {
 		return tx.Bucket(bucketMeta).Delete(keySalt) // the journals in dir do not belong to the new file
 	})
 	err = errors.Join(err, f.close())
@@ -295,5 +296,5 @@ func Install(dir, path string) error {
 	if err := os.Rename(path, filepath.Join(dir, fileName)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return diskio.SyncDir(dir)
 }

@@ -15,6 +15,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -139,7 +140,7 @@ func buildStore(dir string, fill func(*builder) error) (err error) {
 	if err := os.Rename(path, filepath.Join(dir, fileName)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return diskio.SyncDir(dir)
 }
 
 // writeFile opens the bbolt file at path, initializes its layout, lets fill write the contents, and syncs and closes it.

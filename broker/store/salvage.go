@@ -15,6 +15,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/boltpage"
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -116,6 +117,8 @@ type scanner struct {
 	state       runState
 	lastFlushed uint64 // the last commit that the file contains
 
+	confirmed uint64 // the last commit that the watermark knows to be synced
+
 	rootMissing  bool // buckets may be missing from the root
 	rootUnproven bool // the root may be an old one
 	unlisted     bool // queues may be missing from the bucket "queues"
@@ -181,6 +184,12 @@ func scanStore(dir string, repair bool, use func(*scanner) error) error {
 		s.sources = append(s.sources, f)
 	}
 	s.readFile()
+	if _, err := checkFile(filepath.Join(dir, fileName)); errors.Is(err, ErrDamaged) && s.damage == 0 && !s.rootUnproven {
+		s.recordLostChanges("queues.db fails its check, so the recovered state may not be the latest: %v.", err)
+	}
+	if len(s.salt) == 8 {
+		s.confirmed, _ = diskio.ReadWatermark(filepath.Join(dir, watermarkName), binary.BigEndian.Uint64(s.salt)) // it is optional
+	}
 	recent, old := s.readJournals(files[1:], missingJournals(dir))
 	if repair {
 		s.repairFile(old)

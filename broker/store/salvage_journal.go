@@ -118,7 +118,7 @@ func (s *scanner) replay(recent []journalCommit) {
 	if s.rootUnproven {
 		s.recordLostChanges("The meta pages or the root of queues.db are damaged, so the recovered state may not be the latest.")
 	}
-	synced, next := s.lastFlushed, s.lastFlushed+1
+	synced, next := max(s.lastFlushed, s.confirmed), s.lastFlushed+1
 	for _, cm := range recent {
 		synced = max(synced, cm.synced)
 	}
@@ -143,6 +143,8 @@ func (s *scanner) replay(recent []journalCommit) {
 	}
 	if s.journalLoss != "" {
 		s.recordLostChanges("%s", s.journalLoss)
+	} else if next <= s.confirmed {
+		s.recordLostChanges("Commits %d to %d of the journals are missing.", next, s.confirmed)
 	}
 }
 

@@ -75,7 +75,7 @@ func (c *queueFlusher) flushPayloads(journal *queueChanges) error {
 	for _, id := range slices.Sorted(maps.Keys(c.copies)) {
 		n := c.copies[id]
 		if n < 0 { // copies are only added together with their payload, which has no count yet
-			content, err := contentOf(counts.Get(keyOf(id)), recordCopies, payloadQueue, id)
+			content, err := contentOf(counts.get(keyOf(id)), recordCopies, payloadQueue, id)
 			if err != nil {
 				c.store.reportDamage("the count of shared payload %d is damaged; the payload is kept", id)
 				continue
@@ -88,9 +88,10 @@ func (c *queueFlusher) flushPayloads(journal *queueChanges) error {
 			}
 		}
 		if n > 0 {
-			err = counts.Put(keyOf(id), copiesRecord(id, n))
+			err = counts.put(keyOf(id), copiesRecord(id, n))
 		} else {
-			unused, err = append(unused, id), counts.Delete(keyOf(id))
+			unused = append(unused, id)
+			_, err = counts.remove(keyOf(id))
 		}
 		if err != nil {
 			return err

@@ -28,8 +28,8 @@ const (
 
 // shrink sets a file's length and frees the disk space beyond it. It truncates twice, because a truncation that extends the file
 // keeps preallocated space.
-func shrink(path string, length int64) error {
-	return errors.Join(os.Truncate(path, length), os.Truncate(path, length))
+func shrink(f *os.File, length int64) error {
+	return errors.Join(f.Truncate(length), f.Truncate(length))
 }
 
 // A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
@@ -189,7 +189,7 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 	var stalled func()
 	for c.failed == nil {
 		if s.current.end.Load() >= maxJournalSize || s.current.load >= maxJournalLoad {
-			c.fail(c.rotateJournals(true))
+			c.fail(c.rotateJournals())
 			continue
 		}
 		err := c.reserve(batches)
@@ -197,7 +197,7 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 		case !diskio.IsNoSpace(err):
 			return batches, err
 		case s.current.end.Load() > 0: // an empty journal has its reserve, and the estimate for the file gets exact
-			c.fail(c.rotateJournals(true))
+			c.fail(c.rotateJournals())
 		case c.backgroundRunning:
 			c.fail(c.awaitBackground())
 		case len(batches) > 1:
@@ -245,15 +245,15 @@ func (c *committer) commitAcknowledgements() {
 	}
 }
 
-// retryUntilSpace calls write until it no longer fails for lack of space, or the store is closing, and returns its last error. The
-// store reports Full while it waits.
-func (s *Store) retryUntilSpace(write func() error) error {
+// retryTemporary calls write until it no longer fails for lack of space or memory, or the store is closing, and returns its last
+// error. The store reports Full while it waits.
+func (s *Store) retryTemporary(write func() error) error {
 	err := write()
-	if !diskio.IsNoSpace(err) {
+	if !diskio.IsTemporary(err) {
 		return err
 	}
 	defer s.beginSpaceWait(err)()
-	for wait := retryEvery; diskio.IsNoSpace(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
+	for wait := retryEvery; diskio.IsTemporary(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
 		err = write()
 	}
 	return err
@@ -262,7 +262,11 @@ func (s *Store) retryUntilSpace(write func() error) error {
 // beginSpaceWait logs cause, and makes the store report Full and WaitsForSpace until resume is called.
 func (s *Store) beginSpaceWait(cause error) (resume func()) {
 	s.spaceWaiters.Add(1)
-	s.opt.Logf("%s: writing waits for disk space: %v", s.dir, cause)
+	lacking := "resources"
+	if diskio.IsNoSpace(cause) {
+		lacking = "disk space"
+	}
+	s.opt.Logf("%s: writing waits for %s: %v", s.dir, lacking, cause)
 	return func() { s.spaceWaiters.Add(-1) }
 }
 
@@ -280,8 +284,7 @@ func (s *Store) sleepUnlessClosing(d time.Duration) bool {
 	}
 }
 
-// maintainSpace frees surplus preallocated space, restores the reserves, and starts a compaction that is due. No flush may be
-// running.
+// maintainSpace frees surplus preallocated space and restores the reserves. No flush may be running.
 func (c *committer) maintainSpace(now time.Time) {
 	s := c.store
 	idle := now.Sub(c.lastCommit) >= trimAfter
@@ -297,7 +300,4 @@ func (c *committer) maintainSpace(now time.Time) {
 		s.opt.Logf("%s: unused space was not returned: %v", s.dir, err)
 	}
 	s.replenishReserves()
-	if s.compactionDue() {
-		c.startBackground(s.compact)
-	}
 }

@@ -31,6 +31,14 @@ type Options struct {
 	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
 	Free func(dir string) (int64, error)
 
+	// Replica means that the owner repeats the operations after the store's mark when it has opened the store. The recovery of the
+	// journals then ends before a damaged commit, instead of skipping its damaged operations.
+	Replica bool
+
+	// CompactionTurn, if not nil, is called every second while a compaction is due, and must not block. The compaction starts when ok is
+	// true, and calls end when it has ended.
+	CompactionTurn func() (end func(), ok bool)
+
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
 
@@ -45,6 +53,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Fault == nil {
 		o.Fault = func(Step) error { return nil }
+	}
+	if o.CompactionTurn == nil {
+		o.CompactionTurn = func() (func(), bool) { return func() {}, true }
 	}
 	if o.Free == nil {
 		o.Free = diskio.FreeBytes
@@ -66,7 +77,7 @@ const (
 	StepCarry Step = "carry"
 )
 
-// StepCompact comes when a compacted copy is about to replace the file.
+// StepCompact comes before each step of a compaction, including the one that replaces the file.
 const StepCompact Step = "compact"
 
 // Bounds of one commit. A batch is never divided, so a single one may exceed them.
@@ -82,18 +93,22 @@ var ErrClosed = errors.New("the store is closed")
 
 // A Store holds a broker's durable queues on disk. Its methods are safe for concurrent use.
 type Store struct {
-	dir      string
-	opt      Options
-	lock     *os.File
-	file     *dbFile
-	backups  backups
-	declared atomic.Uint64 // counts changes of queue definitions
-	skipped  atomic.Int64  // see Skipped
-	wake     chan struct{} // signalled when the committer has new work
-	quit     chan struct{} // closed by StopWaiting
-	quitOnce sync.Once
-	stopped  chan struct{} // closed when the committer exits
-	closeErr error         // the result of Close; set before stopped is closed
+	dir         string
+	opt         Options
+	lock        *os.File
+	dirFile     *os.File         // open, so that a sync needs no descriptor
+	watermark   diskio.Watermark // the last commit that was synced
+	file        *dbFile
+	backups     backups
+	compactions compactions
+	latent      int           // see DamagedAtOpen
+	declared    atomic.Uint64 // counts changes of queue definitions
+	skipped     atomic.Int64  // see Skipped
+	wake        chan struct{} // signalled when the committer has new work
+	quit        chan struct{} // closed by StopWaiting
+	quitOnce    sync.Once
+	stopped     chan struct{} // closed when the committer exits
+	closeErr    error         // the result of Close; set before stopped is closed
 
 	deleted      atomic.Bool  // one of its files is no longer in the directory
 	full         atomic.Bool  // set by checkSpace
@@ -101,7 +116,6 @@ type Store struct {
 	available    atomic.Int64 // free bytes on the disk
 	capacity     atomic.Int64 // bytes of messages that the disk can take; see Fits
 	queued       atomic.Int64 // bytes of the batches that are not committed yet
-	compactAfter time.Time    // no compaction before this; owned by the goroutine that writes the file
 
 	journalMu sync.RWMutex              // guards current, other, their changes, queues and mark against readers
 	current   *journal                  // receives the commits
@@ -166,8 +180,18 @@ func (s *Store) open() (c *committer, err error) {
 	if err := cmp.Or(checkFinished(s.dir), refuseVanishedFile(s.dir)); err != nil {
 		return nil, err
 	}
-	if s.file, err = openFile(filepath.Join(s.dir, fileName)); err != nil {
+	if s.dirFile, err = os.Open(s.dir); err != nil {
 		return nil, err
+	}
+	var check *fileCheck
+	if s.file, check, err = openFile(filepath.Join(s.dir, fileName)); err != nil {
+		return nil, err
+	}
+	if check.Fallback {
+		s.opt.Logf("%s: one of the two meta pages is damaged; the other is used", s.file.path)
+	}
+	if s.latent = check.damaged; s.latent > 0 {
+		s.opt.Logf("%s has %d damaged records", s.file.path, s.latent)
 	}
 	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {
@@ -182,14 +206,22 @@ func (s *Store) open() (c *committer, err error) {
 	if err := c.markOpen(); err != nil {
 		return nil, err
 	}
+	if s.watermark, err = diskio.OpenWatermark(filepath.Join(s.dir, watermarkName)); err != nil {
+		return nil, err
+	}
+	s.watermark.Set(c.salt, c.number) // this also allocates its space
 	s.replenishReserves()
 	return c, nil
 }
 
+// DamagedAtOpen returns how many records of the file had a wrong checksum when the store was opened. A damaged message is quarantined
+// only when it is read.
+func (s *Store) DamagedAtOpen() int { return s.latent }
+
 // closeFiles closes the files that are open, and so unlocks the directory. Backups are refused from then on.
 func (s *Store) closeFiles() error {
 	s.backups.refuse(ErrClosed)
-	var errs []error
+	errs := []error{s.watermark.Close()}
 	for _, j := range []*journal{s.current, s.other} {
 		if j != nil {
 			errs = append(errs, j.file.Close())
@@ -198,8 +230,10 @@ func (s *Store) closeFiles() error {
 	if s.file != nil {
 		errs = append(errs, s.file.close())
 	}
-	if s.lock != nil {
-		errs = append(errs, s.lock.Close())
+	for _, f := range []*os.File{s.dirFile, s.lock} {
+		if f != nil {
+			errs = append(errs, f.Close())
+		}
 	}
 	return errors.Join(errs...)
 }
@@ -219,7 +253,7 @@ func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
 }
 
-// AfterFlush calls done when the earlier operations are committed, and the flush or compaction that then runs has ended. Commits stall
+// AfterFlush calls done when the earlier operations are committed, and the flush that then runs has ended. Commits stall
 // while the journal is full and a flush is running, so a caller that fills the journal quickly should wait for this.
 func (s *Store) AfterFlush(done func(error)) {
 	s.enqueue(batch{awaitsFlush: true, lazy: true, done: done})

@@ -104,13 +104,13 @@ func summariesCurrent(tx *bbolt.Tx) bool {
 }
 
 // dropStaleSummaries deletes all summaries if another release has written the file last.
-func dropStaleSummaries(tx *bbolt.Tx) error {
-	if summariesCurrent(tx) {
+func dropStaleSummaries(tx *writeTx) error {
+	if summariesCurrent(tx.Tx) {
 		return nil
 	}
 	prefix := []byte{byte(recordSummary)}
 	for name, _ := tx.Cursor().Seek(prefix); isSummaryBucket(name); name, _ = tx.Cursor().Seek(prefix) {
-		if err := tx.DeleteBucket(slices.Clone(name)); err != nil {
+		if err := tx.drop(slices.Clone(name)); err != nil {
 			return err
 		}
 	}
@@ -120,7 +120,7 @@ func dropStaleSummaries(tx *bbolt.Tx) error {
 // withSummaries runs change, which must change the queue's messages and call editSummary for them. It first deletes the queue's
 // summaries if they are out of date, and afterwards stamps them as current.
 func (c *queueFlusher) withSummaries(change func() error) error {
-	if summariesOf(c.tx, c.queue) == nil {
+	if summariesOf(c.tx.Tx, c.queue) == nil {
 		if err := c.deleteBucket(recordSummary); err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (c *queueFlusher) withSummaries(change func() error) error {
 		return err
 	}
 	if summaries := c.bucket(recordSummary); summaries != nil {
-		return summaries.SetSequence(c.bucket(frameMessage).Sequence())
+		return summaries.setSequence(c.bucket(frameMessage).sequence())
 	}
 	return nil
 }
@@ -139,19 +139,20 @@ func (c *queueFlusher) editSummary(block queue.Seq, edit func(summary) summary) 
 	var record []byte
 	summaries := c.bucket(recordSummary)
 	if summaries != nil {
-		record = summaries.Get(keyOf(block))
+		record = summaries.get(keyOf(block))
 	}
 	c.summary = edit(c.summary.parse(record, c.queue, block))
 	if len(c.summary) == 0 && record == nil {
 		return nil
 	} else if len(c.summary) == 0 {
-		return summaries.Delete(keyOf(block))
+		_, err := summaries.remove(keyOf(block))
+		return err
 	}
 	summaries, err := c.makeBucket(recordSummary)
 	if err != nil {
 		return err
 	}
-	return summaries.Put(keyOf(block), c.summary.encode(c.queue, block))
+	return summaries.put(keyOf(block), c.summary.encode(c.queue, block))
 }
 
 // summarizeRemovals takes messages out of their summaries. seqs is sorted.
@@ -177,12 +178,12 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 // summarizeAdditions adds messages of the journal to the summaries of their blocks. It starts a summary only for a block that has
 // no message in the file yet and is at least summarizeAfter past the queue's first message. It must be called before the messages
 // are written to the file. all is sorted and not empty.
-func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMessage) error {
+func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMessage) error {
 	if c.queue == payloadQueue {
 		return nil // Load does not list it
 	}
 	first := all[0].seq
-	if key, _ := messages.Cursor().First(); key != nil {
+	if key := messages.seek(nil); key != nil {
 		first = min(first, seqOf(key))
 	}
 	if all[len(all)-1].seq-first < summarizeAfter && c.bucket(recordSummary) == nil {
@@ -195,7 +196,7 @@ func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMes
 		}
 		err := c.editSummary(block, func(s summary) summary {
 			if len(s) == 0 {
-				key, _ := messages.Cursor().Seek(keyOf(block))
+				key := messages.seek(keyOf(block))
 				if block < first+summarizeAfter || (key != nil && blockOf(seqOf(key)) == block) {
 					return s
 				}

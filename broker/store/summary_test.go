@@ -111,7 +111,7 @@ func TestSummariesThatCannotBeTrustedAreIgnored(t *testing.T) {
 			if wantSummariesTrue(t, s) == 0 {
 				t.Fatal("there is no summary")
 			}
-			if err := s.file.update(spoil); err != nil {
+			if err := s.file.db.Update(spoil); err != nil {
 				t.Fatal(err)
 			}
 			wantSummariesTrue(t, s)

@@ -114,7 +114,10 @@ func (c *committer) raiseVersion() error {
 	if err := c.awaitBackground(); err != nil {
 		return err
 	}
-	if err := c.store.file.update(func(tx *bbolt.Tx) error { return putVersion(tx, c.neededVersion) }); err != nil {
+	err := c.store.retryTemporary(func() error {
+		return c.store.file.update(func(tx *writeTx) error { return putVersion(tx.Tx, c.neededVersion) })
+	})
+	if err != nil {
 		return err
 	}
 	c.fileVersion = c.neededVersion

@@ -1,4 +1,4 @@
-// Package boltpage reads the pages of a damaged bbolt file. bbolt itself trusts its pages and panics or loops on bad
+// Package boltpage verifies a bbolt file, and reads the pages of a damaged one. bbolt itself trusts its pages and panics or loops on bad
 // ones. This reader checks every offset, reports what it has to skip, and never writes.
 package boltpage
 

@@ -1,4 +1,5 @@
-// Package diskio wraps the file operations whose system calls differ between Linux and macOS.
+// Package diskio has the file operations that the stores share, on Linux and macOS. It alone decides which errors are temporary; see
+// [IsTemporary].
 package diskio
 
 import (
@@ -8,7 +9,20 @@ import (
 )
 
 // SyncData returns when the data of f, and the metadata needed to read it, would survive a power failure.
-func SyncData(f *os.File) error { return syncData(f) }
+func SyncData(f *os.File) error { return SyncFailed(syncData(f)) }
+
+// Sync is SyncData for all metadata. For a directory, it makes the names in it durable.
+func Sync(f *os.File) error { return SyncFailed(f.Sync()) }
+
+// SyncDir makes the names in a directory durable. It needs a file descriptor, so a caller that cannot repeat it should keep the
+// directory open and call [Sync].
+func SyncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(Sync(d), d.Close())
+}
 
 // Reserve gives f disk space for the bytes from start to end, without changing its length. It fails on file systems that cannot
 // preallocate.
@@ -18,7 +32,7 @@ func Reserve(f *os.File, start, end int64) error {
 
 // Allocate is [Preallocate] for the first size bytes of a file, and also gives the file that length.
 func Allocate(f *os.File, size int64) error {
-	if err := Preallocate(f.Name(), 0, size); err != nil {
+	if err := Preallocate(f, 0, size); err != nil {
 		return err
 	}
 	return f.Truncate(size)

@@ -3,6 +3,7 @@ package diskio
 import (
 	"errors"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,3 +27,5 @@ func reserve(f *os.File, _, end int64) error {
 func createUnnamed(string) (*os.File, error) { return nil, errors.ErrUnsupported }
 
 func link(*os.File, string) error { return errors.ErrUnsupported }
+
+func freeBytes(fs *syscall.Statfs_t) int64 { return int64(fs.Bavail) * int64(fs.Bsize) }

@@ -1,8 +1,10 @@
 package diskio
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,4 +23,9 @@ func createUnnamed(dir string) (*os.File, error) {
 
 func link(f *os.File, path string) error {
 	return unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), unix.AT_FDCWD, path, unix.AT_SYMLINK_FOLLOW)
+}
+
+// freeBytes counts in fragments. Bsize is only the preferred size of a write, which is 256 times as large on virtiofs.
+func freeBytes(fs *syscall.Statfs_t) int64 {
+	return int64(fs.Bavail) * int64(cmp.Or(fs.Frsize, fs.Bsize))
 }

@@ -2,6 +2,7 @@ package diskio
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -34,6 +35,28 @@ func TestSpaceIsAllocated(t *testing.T) {
 		}
 		if used := info.Sys().(*syscall.Stat_t).Blocks * 512; used < size || info.Size() != tt.length {
 			t.Errorf("%s: length %d on %d bytes of disk, want %d on at least %d", tt.name, info.Size(), used, tt.length, size)
+		}
+	}
+}
+
+func TestErrorsAreClassified(t *testing.T) {
+	full := &os.PathError{Op: "write", Err: syscall.ENOSPC}
+	for _, tt := range []struct {
+		err                error
+		temporary, noSpace bool
+	}{
+		{nil, false, false},
+		{full, true, true},
+		{fmt.Errorf("file resize error: %v", full), true, true},
+		{fmt.Errorf("log: %w", syscall.EMFILE), true, false},
+		{errors.Join(syscall.ENFILE, syscall.ENOMEM, full), true, false},
+		{syscall.EIO, false, false},
+		{errors.Join(full, syscall.EIO), false, false},
+		{fmt.Errorf("log: %w", SyncFailed(full)), false, false},
+		{errors.Join(full, SyncFailed(full)), false, false},
+	} {
+		if IsTemporary(tt.err) != tt.temporary || IsNoSpace(tt.err) != tt.noSpace {
+			t.Errorf("%v: temporary %v, no space %v", tt.err, IsTemporary(tt.err), IsNoSpace(tt.err))
 		}
 	}
 }

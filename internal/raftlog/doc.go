@@ -1,16 +1,17 @@
 // Package raftlog stores the Raft log and the votes of a cluster member. It implements [raft.LogStore] and [raft.StableStore].
 //
-// The log uses two names in the member's directory:
+// The log has these files in the member's directory:
 //
-//	log.db      the header: format version, term, vote, and the range of entries that must exist
-//	log/N.seg   a segment: consecutive entries from index N on
+//	log.db          the header: format version, term, vote, and the range of entries that must exist
+//	log/N.seg       a segment: consecutive entries from index N on
+//	log/confirmed   the index of the last append; see [diskio.Watermark]
 //
 // An append is one sequential write and one fdatasync. Removing old entries deletes whole segments, so it returns space to the
 // file system and needs none. A write that fails for lack of space is undone and can be repeated. The header is overwritten in
 // place, so a member can vote on a full disk.
 //
-// Every entry has a checksum. An invalid entry at the end of the log is discarded as an interrupted write, unless the header
-// records that it was durable (see [Log.Confirm]). Reading any other invalid or missing entry returns [ErrDamaged].
+// Every entry has a checksum. An invalid entry at the end of the log is discarded as an interrupted write, unless the watermark
+// or the header (see [Log.Confirm]) records that it was durable. Reading any other invalid or missing entry returns [ErrDamaged].
 //
 // The header has the name of the bbolt file that held the whole log in earlier releases. Renaming it into place therefore
 // completes a migration atomically, and an earlier release refuses the directory instead of starting with an empty log.

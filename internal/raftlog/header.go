@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 
+	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
 )
 
@@ -33,6 +34,10 @@ type header struct {
 	First   uint64            // entries before this index are deleted, even if a segment still has them
 	Durable uint64            // entries up to this index were synced; 0 = none are known to be
 	Values  map[string][]byte // Raft's term and vote
+
+	// Watermark is the id under which the watermark continues Durable. It changes whenever the log's end moves back. Earlier releases
+	// do not maintain the watermark, and drop the id.
+	Watermark uint64 `json:",omitempty"`
 }
 
 // write replaces both copies, one after the other. A crash can tear only one, and damage to either loses no vote.
@@ -53,7 +58,7 @@ func (h header) write(f *os.File) error {
 		if _, err := f.WriteAt(slot, at); err != nil {
 			return err
 		}
-		if err := syncData(f); err != nil {
+		if err := diskio.SyncData(f); err != nil {
 			return err
 		}
 	}

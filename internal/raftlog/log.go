@@ -3,16 +3,17 @@ package raftlog
 import (
 	"bufio"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"sort"
 	"sync"
-	"syscall"
+
+	"qdrouter/internal/diskio"
 
 	"github.com/hashicorp/raft"
 )
@@ -20,13 +21,16 @@ import (
 // A Log is an open Raft log. It is safe for concurrent use, and reads do not wait for the disk writes of appends.
 // It does not store the Extensions and AppendedAt of entries.
 type Log struct {
-	dir      string // of the segments
-	readOnly bool
+	dir       string   // of the segments
+	dirFile   *os.File // open, so that a sync needs no descriptor; nil if readOnly
+	watermark diskio.Watermark
+	readOnly  bool
 
 	// The locks are taken in this order.
 
 	writing sync.Mutex // serializes changes of the entries, and guards out
 	out     *bufio.Writer
+	id      uint64 // header.Watermark, which an append reads without waiting for headerMu
 
 	headerMu   sync.Mutex
 	header     header
@@ -102,14 +106,25 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.last > 0 && (s == nil || s.next() != first) {
 		return damagedAt(l.last)
 	}
+	err := l.append(s, entries)
+	if err == nil {
+		l.watermark.Set(l.id, l.last)
+	}
+	return err
+}
+
+// append writes entries to the last segment s, or to a new one if s is nil or full. Without a free file descriptor, s grows instead.
+func (l *Log) append(s *segment, entries []*raft.Log) error {
 	if s == nil || s.end() >= SegmentSize {
-		return l.appendSegment(entries)
+		if err := l.appendSegment(entries); s == nil || !diskio.IsTemporary(err) || diskio.IsNoSpace(err) {
+			return err
+		}
 	}
 	bounds, size, err := s.write(l.out, entries)
 	if err != nil {
 		size = s.end()
 		if undo := s.truncate(size); undo != nil {
-			return fmt.Errorf("cannot undo a failed write (%v): %w", err, undo)
+			return fmt.Errorf("cannot undo a failed write (%w): %w", err, undo)
 		}
 	}
 	l.mu.Lock()
@@ -128,7 +143,14 @@ func (l *Log) restartAt(index uint64) error {
 	}
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()
-	return l.setHeader(header{First: index, Values: l.header.Values})
+	return l.moveEnd(index, 0)
+}
+
+// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller holds writing and headerMu.
+func (l *Log) moveEnd(first, durable uint64) error {
+	err := l.setHeader(header{First: first, Durable: durable, Values: l.header.Values, Watermark: rand.Uint64() | 1})
+	l.id = l.header.Watermark
+	return err
 }
 
 // appendSegment writes entries to a new segment.
@@ -141,11 +163,11 @@ func (l *Log) appendSegment(entries []*raft.Log) error {
 	s.scanned.Do(func() { s.bounds = []int64{0} })
 	bounds, size, err := s.write(l.out, entries)
 	if err == nil {
-		err = syncDir(l.dir)
+		err = diskio.Sync(l.dirFile)
 	}
 	if err != nil {
 		if undo := l.discard(s); undo != nil {
-			return fmt.Errorf("cannot undo a failed write (%v): %w", err, undo)
+			return fmt.Errorf("cannot undo a failed write (%w): %w", err, undo)
 		}
 		return err
 	}
@@ -177,12 +199,16 @@ func (l *Log) DeleteRange(from, to uint64) error {
 func (l *Log) deletePrefix(to uint64) error {
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()
-	h := l.header
-	if h.First = to + 1; to == l.last {
-		h.Durable = 0
+	if to == l.last {
+		if err := l.moveEnd(to+1, 0); err != nil {
+			return err
+		}
+		return l.discard(l.detachBefore(to + 1)...)
 	}
+	h := l.header
+	h.First = to + 1
 	// A full copy-on-write file system refuses even the header. Deleting segments is then the way to get space.
-	if err := l.setHeader(h); err != nil && (to == l.last || !errors.Is(err, syscall.ENOSPC)) {
+	if err := l.setHeader(h); err != nil && !diskio.IsNoSpace(err) {
 		return err
 	}
 	return l.discard(l.detachBefore(to + 1)...)
@@ -212,7 +238,7 @@ func (l *Log) deleteSuffix(from uint64) error {
 	if s.scan(math.MaxUint64); s.next() < from {
 		return damagedAt(from - 1)
 	}
-	if err := l.setHeader(header{First: l.header.First, Durable: from - 1, Values: l.header.Values}); err != nil {
+	if err := l.moveEnd(l.header.First, from-1); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -266,7 +292,7 @@ func (l *Log) Excess(keep int64) uint64 {
 	return 0
 }
 
-// Confirm records in the header that the current entries are durable. From then on, their loss is reported as damage.
+// Confirm records in the header that the current entries are durable. Unlike the watermark, that survives a power failure.
 func (l *Log) Confirm() error {
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()

@@ -118,19 +118,22 @@ func TestOnlyUnconfirmedEntriesCountAsTorn(t *testing.T) {
 		"record": func(f *os.File) { f.WriteAt([]byte{0xff}, third+17) },
 		"data":   func(f *os.File) { f.WriteAt([]byte{0xff}, third+50) },
 	} {
-		for _, confirmed := range []bool{false, true} {
+		for _, confirmed := range []string{"", "header", "watermark"} {
 			t.Run(fmt.Sprint(name, "/confirmed=", confirmed), func(t *testing.T) {
 				dir := t.TempDir()
 				l := createLog(t, dir)
 				entries := []*raft.Log{newEntry(1, 1, 100), newEntry(2, 1, 100), newEntry(3, 1, 100), newEntry(4, 1, 100)}
 				must(t, l.StoreLogs(entries))
-				if confirmed {
+				if confirmed == "header" {
 					must(t, l.Confirm())
+				}
+				if confirmed != "watermark" { // a power failure
+					must(t, os.Truncate(filepath.Join(l.dir, watermarkFile), 0))
 				}
 				harm(l.tail().file)
 				must(t, l.closeFiles())
 				l = openLog(t, dir)
-				if confirmed {
+				if confirmed != "" {
 					if last, _ := l.LastIndex(); last != 4 || !errors.Is(l.GetLog(3, new(raft.Log)), ErrDamaged) {
 						t.Errorf("the log ends at %d and entry 3 gives %v; want 4 and damage", last, l.GetLog(3, new(raft.Log)))
 					}
@@ -143,6 +146,27 @@ func TestOnlyUnconfirmedEntriesCountAsTorn(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAReadErrorIsNotTheEndOfTheLog(t *testing.T) {
+	dir := t.TempDir()
+	must(t, createLog(t, dir).Close())
+	must(t, os.MkdirAll(filepath.Join(dir, SegmentDir, segmentName(1), "unreadable"), 0o700))
+	if _, err := OpenReadOnly(dir); !errors.Is(err, ErrDamaged) || !errors.Is(err, syscall.EISDIR) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAppendsNeedNoDescriptor(t *testing.T) {
+	l := createLog(t, t.TempDir())
+	entries := []*raft.Log{newEntry(1, 1, SegmentSize), newEntry(2, 1, 100), newEntry(3, 1, 100)}
+	must(t, l.StoreLog(entries[0]))
+	var limit syscall.Rlimit
+	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max})) // the test is not parallel, so no other runs now
+	err := l.StoreLog(entries[1])
+	must(t, errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit), l.StoreLog(entries[2])))
+	expect(t, l, entries)
 }
 
 func TestMissingSegmentsAreDamage(t *testing.T) {

@@ -3,10 +3,13 @@ package raftlog
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"qdrouter/internal/diskio"
 )
 
 // The names that a log uses in its directory.
@@ -14,6 +17,8 @@ const (
 	HeaderFile = "log.db"
 	SegmentDir = "log"
 )
+
+const watermarkFile = "confirmed" // in SegmentDir
 
 var (
 	// ErrDamaged means that an entry or header that was written is now missing or invalid.
@@ -40,16 +45,19 @@ func Create(dir string, fill func(*Log) error) (err error) {
 	}
 	l := newLog(dir, f)
 	err = errors.Join(os.Mkdir(segments, 0o700), l.header.write(f))
+	if err == nil {
+		l.dirFile, err = os.Open(segments)
+	}
 	if err == nil && fill != nil {
 		err = fill(l)
 	}
-	if err = errors.Join(err, l.Close(), syncDir(dir)); err == nil {
+	if err = errors.Join(err, l.Close(), diskio.SyncDir(dir)); err == nil {
 		err = os.Rename(temporary, filepath.Join(dir, HeaderFile))
 	}
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(segments), os.Remove(temporary))
 	}
-	return syncDir(dir)
+	return diskio.SyncDir(dir)
 }
 
 // Open opens the log in dir and discards an interrupted write. The error is [os.ErrNotExist] if there is no log.
@@ -71,6 +79,9 @@ func open(dir string, mode int) (*Log, error) {
 	if err == nil {
 		err = l.recover()
 	}
+	if err == nil && !l.readOnly {
+		err = l.openWatermark()
+	}
 	if err != nil {
 		l.closeFiles()
 		return nil, err
@@ -84,7 +95,10 @@ func (l *Log) openSegments(mode int) error {
 		if l.readOnly {
 			return nil
 		}
-		return errors.Join(os.Mkdir(l.dir, 0o700), syncDir(filepath.Dir(l.dir)))
+		err = errors.Join(os.Mkdir(l.dir, 0o700), diskio.SyncDir(filepath.Dir(l.dir)))
+	}
+	if err == nil && !l.readOnly {
+		l.dirFile, err = os.Open(l.dir)
 	}
 	if err != nil {
 		return err
@@ -109,10 +123,20 @@ func (l *Log) openSegments(mode int) error {
 
 // recover finds the range of the log, and finishes or undoes what a crash has interrupted.
 func (l *Log) recover() error {
-	l.first, l.last = l.header.Durable, l.header.Durable // without segments, that entry is reported as damaged
+	durable := l.header.Durable
+	if l.header.Watermark != 0 {
+		confirmed, err := diskio.ReadWatermark(filepath.Join(l.dir, watermarkFile), l.header.Watermark)
+		if err != nil {
+			return err
+		}
+		durable = max(durable, confirmed)
+	}
+	l.first, l.last = durable, durable // without segments, that entry is reported as damaged
 	for tail := l.tail(); tail != nil; tail = l.tail() {
-		tail.scan(l.header.Durable)
-		if tail.next() > tail.first || tail.first <= l.header.Durable {
+		if tail.scan(durable); tail.scanErr != nil {
+			return fmt.Errorf("%w: %w", damagedAt(tail.next()), tail.scanErr)
+		}
+		if tail.next() > tail.first || tail.first <= durable {
 			l.first, l.last = max(l.segments[0].first, l.header.First), max(l.last, tail.next()-1)
 			break
 		}
@@ -132,6 +156,19 @@ func (l *Log) recover() error {
 	return tail.truncate(tail.size)
 }
 
+// openWatermark opens the watermark, and gives it an id if the log has none.
+func (l *Log) openWatermark() (err error) {
+	if l.watermark, err = diskio.OpenWatermark(filepath.Join(l.dir, watermarkFile)); err != nil {
+		return err
+	}
+	if l.id = l.header.Watermark; l.id == 0 {
+		if err := l.moveEnd(l.header.First, l.last); !diskio.IsNoSpace(err) {
+			return err
+		}
+	}
+	return nil
+}
+
 // discard deletes segments that are no longer part of the log.
 func (l *Log) discard(segments ...*segment) (err error) {
 	for _, s := range segments {
@@ -144,7 +181,7 @@ func (l *Log) discard(segments ...*segment) (err error) {
 	if l.readOnly || len(segments) == 0 {
 		return err
 	}
-	return errors.Join(err, syncDir(l.dir))
+	return errors.Join(err, diskio.Sync(l.dirFile))
 }
 
 // Close records that all entries are durable, and closes the files.
@@ -162,7 +199,10 @@ func (l *Log) closeFiles() error {
 	defer l.headerMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	err := l.headerFile.Close()
+	err := errors.Join(l.headerFile.Close(), l.watermark.Close())
+	if l.dirFile != nil {
+		err = errors.Join(err, l.dirFile.Close())
+	}
 	for _, s := range l.segments {
 		err = errors.Join(err, s.file.Close())
 	}

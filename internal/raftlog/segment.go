@@ -54,6 +54,7 @@ type segment struct {
 
 	scanned sync.Once
 	bounds  []int64 // entry first+i occupies bounds[i] to bounds[i+1]; only readable entries are listed
+	scanErr error   // a read error has ended the scan, so more entries may follow
 }
 
 func segmentName(first uint64) string { return fmt.Sprintf("%020d.seg", first) }
@@ -70,12 +71,14 @@ func (s *segment) scan(durable uint64) {
 		in := bufio.NewReaderSize(io.NewSectionReader(s.file, 0, s.size), 64<<10)
 		for r := new(record); ; s.bounds = append(s.bounds, s.end()+recordSize+r.length()) {
 			if _, err := io.ReadFull(in, r[:]); err != nil || !r.describes(s.next()) {
+				s.scanErr = unlessEOF(err)
 				return
 			}
 			var sum uint32
 			for left := r.length(); left > 0; {
 				b, err := in.Peek(int(min(left, int64(in.Size()))))
 				if err != nil {
+					s.scanErr = unlessEOF(err)
 					return
 				}
 				sum = crc32.Update(sum, castagnoli, b)
@@ -87,6 +90,13 @@ func (s *segment) scan(durable uint64) {
 			}
 		}
 	})
+}
+
+func unlessEOF(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil
+	}
+	return err
 }
 
 // read returns an entry that belongs to this segment.
@@ -132,7 +142,7 @@ func (s *segment) write(out *bufio.Writer, entries []*raft.Log) (bounds []int64,
 		n, _ := s.file.WriteAt(padding[:], end) // optional, so a full disk is no error
 		size += int64(n)
 	}
-	return bounds, size, syncData(s.file)
+	return bounds, size, diskio.SyncData(s.file)
 }
 
 // truncate durably cuts the file.
@@ -140,17 +150,7 @@ func (s *segment) truncate(size int64) error {
 	if err := s.file.Truncate(size); err != nil {
 		return err
 	}
-	return syncData(s.file)
+	return diskio.SyncData(s.file)
 }
 
 func (s *segment) remove() error { return errors.Join(s.file.Close(), os.Remove(s.file.Name())) }
-
-func syncData(f *os.File) error { return diskio.SyncData(f) }
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}

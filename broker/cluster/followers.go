@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// followers is what a leader knows about its replication to the other members. Raft keeps its own knowledge to itself.
+type followers struct {
+	mu   sync.Mutex
+	byID map[raft.ServerID]*follower
+}
+
+type follower struct {
+	answered time.Time // when it last answered a request; zero = the last request has failed
+
+	receiving bool   // a snapshot is being sent to it
+	snapshot  uint64 // index of the snapshot that it continues from; 0 = it has caught up, or got none
+	size      int64  // of that snapshot, in bytes
+}
+
+// update changes the record of a member.
+func (all *followers) update(id raft.ServerID, change func(*follower)) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byID[id] == nil {
+		if all.byID == nil {
+			all.byID = map[raft.ServerID]*follower{}
+		}
+		all.byID[id] = new(follower)
+	}
+	change(all.byID[id])
+}
+
+// get returns a copy of the record of a member.
+func (all *followers) get(id raft.ServerID) follower {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if f := all.byID[id]; f != nil {
+		return *f
+	}
+	return follower{}
+}
+
+func (all *followers) forget(id raft.ServerID) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.byID, id)
+}
+
+// anyReceiving reports whether a snapshot is being sent to a member.
+func (all *followers) anyReceiving() bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, f := range all.byID {
+		if f.receiving {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,233 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"slices"
+
+	"go.etcd.io/bbolt"
+)
+
+const (
+	copySuffix = ".new"
+
+	copyStep       = 4 << 20   // the weight by which a step advances the copy
+	recordOverhead = 128       // what a record weighs besides its bytes
+	maxChanges     = 256 << 20 // the weight of the changes that may wait for a step, which holds them in memory
+)
+
+// A changeSet lists what the transactions on the file have changed since the last step of a compaction. All methods that record a
+// change accept a nil receiver.
+type changeSet struct {
+	buckets map[string]*changedBucket
+	weight  int
+}
+
+type changedBucket struct {
+	set     *changeSet
+	dropped bool // the bucket was deleted before the changes of keys
+	keys    []string
+}
+
+func newChangeSet() *changeSet { return &changeSet{buckets: map[string]*changedBucket{}} }
+
+// overflowed reports whether changes were left out.
+func (c *changeSet) overflowed() bool { return c.weight > maxChanges }
+
+// touchBucket records that a bucket may have been created, or its sequence counter changed.
+func (c *changeSet) touchBucket(name []byte) *changedBucket {
+	if c == nil {
+		return nil
+	}
+	b := c.buckets[string(name)]
+	if b == nil {
+		b = &changedBucket{set: c}
+		c.buckets[string(name)] = b
+	}
+	return b
+}
+
+// touch records that a key may have been deleted, or set to a record of size bytes.
+func (b *changedBucket) touch(key []byte, size int) {
+	if b != nil && !b.set.overflowed() {
+		b.keys = append(b.keys, string(key))
+		b.set.weight += size + recordOverhead
+	}
+}
+
+func (b *changedBucket) drop() {
+	if b != nil {
+		b.dropped, b.keys = true, nil
+	}
+}
+
+// A compactedCopy is a copy of a file that is written while the file changes. After each step, it equals the file of some moment
+// up to a position in the order of buckets and keys.
+type compactedCopy struct {
+	boltFile
+	source *dbFile
+
+	bucket, key []byte // the position: the first record that is not copied; a nil key is the start of the bucket
+	complete    bool   // the position is beyond all records
+}
+
+// beginCopy creates an empty copy, and starts to record the changes of the file. The caller must call end.
+func (f *dbFile) beginCopy() (*compactedCopy, error) {
+	path := f.path + copySuffix
+	if err := os.RemoveAll(path); err != nil {
+		return nil, err
+	}
+	opened, err := openMapped(path)
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(path))
+	}
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	f.changes = newChangeSet()
+	return &compactedCopy{boltFile: opened, source: f}, nil
+}
+
+// end deletes the copy or, if that has replaced it, the former file.
+func (c *compactedCopy) end() {
+	c.source.writing.Lock()
+	c.source.changes = nil
+	c.source.writing.Unlock()
+	os.Remove(c.source.path + copySuffix) // Open deletes it too
+	c.db.Close()                          // it holds nothing that is needed
+}
+
+// step repeats the latest changes of the file in the copy, and copies some more records. It returns when they are durable.
+func (c *compactedCopy) step() error {
+	f := c.source
+	return Guarded(func() error {
+		to, err := c.db.Begin(true)
+		if err != nil {
+			return err
+		}
+		defer to.Rollback()
+		from, changes, sum, err := f.takeChanges()
+		if err != nil {
+			return err
+		}
+		defer from.Rollback()
+		if changes.overflowed() {
+			return errors.New("the store changes faster than the disk can copy it")
+		}
+		for name, change := range changes.buckets {
+			if err := c.repeat(from, to, []byte(name), change); err != nil {
+				return err
+			}
+		}
+		// The position must advance faster than messages arrive behind it.
+		if err := errors.Join(c.advance(from, to, copyStep+changes.weight), copyMeta(from, to)); err != nil {
+			return err
+		}
+		if err := errors.Join(from.Rollback(), putSeal(to, sum)); err != nil {
+			return err
+		}
+		return to.Commit()
+	})
+}
+
+// takeChanges begins a read transaction. It returns it with the changes since the last call and the sum of its seal.
+func (f *dbFile) takeChanges() (tx *bbolt.Tx, changes *changeSet, sum uint64, err error) {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	if f.failed != nil {
+		return nil, nil, 0, f.failed
+	}
+	tx, err = f.db.Begin(false)
+	changes, f.changes = f.changes, newChangeSet()
+	return tx, changes, f.sum, err
+}
+
+// copied reports whether a record is before the position.
+func (c *compactedCopy) copied(bucket, key []byte) bool {
+	order := bytes.Compare(bucket, c.bucket)
+	return c.complete || order < 0 || (order == 0 && bytes.Compare(key, c.key) < 0)
+}
+
+// repeat makes the changed records of a bucket equal in both files, as far as they are before the position.
+func (c *compactedCopy) repeat(from, to *bbolt.Tx, name []byte, change *changedBucket) error {
+	source := from.Bucket(name)
+	if (source == nil || change.dropped) && to.Bucket(name) != nil {
+		if err := to.DeleteBucket(name); err != nil {
+			return err
+		}
+	}
+	if source == nil || !c.copied(name, nil) {
+		return nil
+	}
+	target, err := copyBucket(source, to, name)
+	if err != nil {
+		return err
+	}
+	slices.Sort(change.keys)
+	for _, text := range slices.Compact(change.keys) {
+		key := []byte(text)
+		if !c.copied(name, key) {
+			break
+		}
+		if record := source.Get(key); record != nil {
+			err = target.Put(key, bytes.Clone(record))
+		} else {
+			err = target.Delete(key)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// advance copies records of about that weight from the position on.
+func (c *compactedCopy) advance(from, to *bbolt.Tx, weight int) error {
+	if c.complete {
+		return nil
+	}
+	names := from.Cursor()
+	for name, _ := names.Seek(c.bucket); name != nil; name, _ = names.Next() {
+		if !bytes.Equal(name, c.bucket) {
+			c.bucket, c.key = bytes.Clone(name), nil
+		}
+		source := from.Bucket(name)
+		target, err := copyBucket(source, to, c.bucket)
+		if err != nil {
+			return err
+		}
+		records := source.Cursor()
+		for key, record := records.Seek(c.key); key != nil; key, record = records.Next() {
+			if weight <= 0 {
+				c.key = bytes.Clone(key)
+				return nil
+			}
+			if err := target.Put(key, bytes.Clone(record)); err != nil {
+				return err
+			}
+			weight -= len(record) + recordOverhead
+		}
+	}
+	c.complete = true
+	return nil
+}
+
+// copyBucket creates a bucket in to if necessary, and gives it the sequence counter of source.
+func copyBucket(source *bbolt.Bucket, to *bbolt.Tx, name []byte) (*bbolt.Bucket, error) {
+	target, err := to.CreateBucketIfNotExists(name)
+	if err != nil {
+		return nil, err
+	}
+	target.FillPercent = 1
+	return target, target.SetSequence(source.Sequence())
+}
+
+// copyMeta copies the bucket "meta", whose changes no changeSet lists. No key is deleted from it while the store is open.
+func copyMeta(from, to *bbolt.Tx) error {
+	source := from.Bucket(bucketMeta)
+	target, err := copyBucket(source, to, bucketMeta)
+	for at := newCursor(source); at.key != nil && err == nil; at.next() {
+		err = target.Put(at.key, bytes.Clone(at.record))
+	}
+	return err
+}

@@ -1,0 +1,230 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"qdrouter/broker/queue"
+)
+
+// damageSpecimen returns the files of a store with every kind of record and with outdated pages, after a clean stop and after a kill.
+func damageSpecimen(t *testing.T) (stopped, killed files) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	ops := declareQueues(40) // more than a page of buckets and of definitions
+	ops[0].Definition.DuplicateWindow = 300
+	apply(t, s, ops...)
+	apply(t, s, enqueues(1, summarizeAfter+2*blockSpan, 1)...)
+	last := queue.Seq(summarizeAfter + 2*blockSpan)
+	flush(t, s)
+	apply(t, s, dequeues(2, summarizeAfter+blockSpan+500, 1)...)
+	for round := range 7 {
+		if round < 6 {
+			flush(t, s)
+		}
+		for range 3 {
+			last++
+			m := durable(fmt.Sprint("message ", last))
+			m.Duplicate = uint64(last)
+			ops = append(publish(3, 2*last, strings.Repeat("shared", 100)), enqueue(1, 2*last+1, m), enqueue(queue.ID(4+last%30), last, m))
+			for i := range queue.Seq(20) {
+				ops = append(ops, queue.Op{Kind: queue.Redeliver, Queue: 1, Seq: summarizeAfter + 2*blockSpan - 3*(last%20*20+i), DeliveryCount: uint32(last)})
+			}
+			apply(t, s, ops...)
+		}
+		if round == 1 {
+			apply(t, s, enqueue(40, 1, largeMessage(pieceSize+100)))
+		}
+	}
+	killed = filesOf(t, dir)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return filesOf(t, dir), killed
+}
+
+// writable is write for files that a store is to open.
+func (f files) writable(t *testing.T) (dir string) {
+	dir = f.write(t)
+	for name := range f {
+		if err := os.Chmod(filepath.Join(dir, name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// everything opens a store and describes all that a broker could get from it. said is what it has logged.
+func everything(dir string) (contents, said string, err error) {
+	var mu sync.Mutex
+	s, err := Open(dir, Options{Reserve: 1, Logf: func(format string, args ...any) {
+		mu.Lock()
+		defer mu.Unlock()
+		said += fmt.Sprintf(format, args...) + "\n"
+	}})
+	if err != nil {
+		return "", "", err
+	}
+	var b strings.Builder
+	seqs := map[queue.ID][]queue.Seq{}
+	err = s.Load(func(ops []queue.Op) error {
+		for _, op := range ops {
+			fmt.Fprintln(&b, op.Kind, op.Queue, op.Seq, op.Definition, op.Message, op.Stopped)
+			if op.Kind == queue.Enqueue {
+				seqs[op.Queue] = append(seqs[op.Queue], op.Seq)
+			}
+		}
+		return nil
+	})
+	for _, id := range slices.Sorted(maps.Keys(seqs)) {
+		err = errors.Join(err, s.Read(id, seqs[id], func(_ queue.Seq, payload []byte) { b.Write(payload) }))
+	}
+	done := make(chan error, 1)
+	s.Apply(dequeues(1, 2*summarizeAfter, 7), func(err error) { done <- err }) // bbolt rewrites the pages that it trusts
+	err = errors.Join(err, <-done, s.Close())
+	return b.String(), said, err
+}
+
+// damageOnce inverts one bit or truncates one file, and describes that. It prefers the bytes that are in use, and the starts of pages.
+func damageOnce(r *rand.Rand, f files) string {
+	name := slices.Sorted(maps.Keys(f))[r.IntN(len(f))]
+	if r.IntN(2) == 0 {
+		name = fileName
+	}
+	used := len(bytes.TrimRight(f[name], "\x00"))
+	if used == 0 {
+		return damageOnce(r, f)
+	}
+	at := r.IntN(used)
+	if r.IntN(2) == 0 {
+		at = min(used-1, at&^(pageSize-1)+r.IntN(1+r.IntN(200)))
+	}
+	if r.IntN(8) == 0 {
+		at = []int{at, at &^ (pageSize - 1)}[r.IntN(2)]
+		f[name] = f[name][:at]
+		return fmt.Sprintf("%s truncated to %d bytes", name, at)
+	}
+	bit := r.IntN(8)
+	f[name][at] ^= 1 << bit
+	return fmt.Sprintf("bit %d of byte %d of %s inverted", bit, at, name)
+}
+
+// After any one wrong bit or truncation, the store has all its contents, logs the damage, or refuses to open. QDROUTER_DAMAGE sets the
+// number of trials, and QDROUTER_SEED repeats them.
+func TestDamageIsAlwaysNoticed(t *testing.T) {
+	t.Parallel()
+	trials, err := strconv.Atoi(os.Getenv("QDROUTER_DAMAGE"))
+	if err != nil {
+		trials = 200
+	}
+	seed, err := strconv.ParseUint(os.Getenv("QDROUTER_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64N(1_000_000)
+	}
+	t.Logf("QDROUTER_SEED=%d", seed)
+	stopped, killed := damageSpecimen(t)
+	want, said, err := everything(stopped.writable(t))
+	if again, alsoSaid, _ := everything(killed.writable(t)); err != nil || again != want || said+alsoSaid != "" {
+		t.Fatalf("without damage: %v, %s%s; equal after a kill: %v", err, said, alsoSaid, again == want)
+	}
+	r, outcomes := rand.New(rand.NewPCG(seed, 0)), map[string]int{}
+	for trial := range trials {
+		f := []files{stopped, killed}[trial%2].clone()
+		damage := damageOnce(r, f)
+		dir := f.writable(t)
+		switch got, said, err := everything(dir); {
+		case errors.Is(err, ErrDamaged):
+			outcomes["refused"]++
+			if c, _, err := Inspect(dir); err == nil && c.Damaged == 0 {
+				t.Errorf("trial %d, %s: the store is refused, but passes its check", trial, damage)
+			}
+		case err != nil:
+			t.Errorf("trial %d, %s: the error does not name damage: %v", trial, damage, err)
+		case got == want:
+			outcomes["whole"]++
+		case strings.Contains(said, "damaged"):
+			outcomes["reported"]++
+		default:
+			t.Errorf("trial %d, %s: the contents have changed, and the log says %q", trial, damage, said)
+		}
+		os.RemoveAll(dir)
+	}
+	t.Log(outcomes)
+}
+
+// A page number that is off leads to an earlier version of the page, whose records are all intact.
+func TestAnOutdatedPageIsNoticed(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declareQueues(8)...)
+	flush(t, s)
+	before, _ := os.ReadFile(filepath.Join(dir, fileName))
+	apply(t, s, declare(9, "new", true))
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	f := filesOf(t, dir)
+	old := pageOf(before, bytes.Index(before, []byte(`"Definition"`))/pageSize)
+	current := pageOf(f[fileName], bytes.Index(f[fileName], []byte(`"new"`))/pageSize)
+	copy(current[8:], old[8:])
+	if _, _, err := everything(f.writable(t)); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "outdated") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A page that loses records while the store is open fails the next Load, as when a cluster member becomes the leader.
+func TestLoadNoticesMissingMessages(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	defer s.Close()
+	ops := append([]queue.Op{declare(1, "q", true)}, enqueues(1, 500, 100)...)
+	ops[250] = enqueue(1, 250, durable("find-me!"))
+	apply(t, s, ops...)
+	flush(t, s)
+	data, _ := os.ReadFile(filepath.Join(dir, fileName))
+	corruptByte(t, filepath.Join(dir, fileName), int64(bytes.Index(data, []byte("find-me!"))&^(pageSize-1)+10), 0, 1) // the count
+	if err := s.Load(func([]queue.Op) error { return nil }); !errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A replica gets its operations again, so it must not continue behind a gap in its journal.
+func TestAReplicaStopsBeforeADamagedCommit(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	defer s.Close()
+	replicate(t, s, "1", declare(1, "q", true), enqueue(1, 1, durable("00000001")))
+	replicate(t, s, "2", enqueue(1, 2, durable("find-me!")))
+	replicate(t, s, "3", enqueue(1, 3, durable("00000003")))
+	f := filesOf(t, dir)
+	f[journalNames[0]][bytes.Index(f[journalNames[0]], []byte("find-me!"))] ^= 1
+	replica := open(t, f.writable(t), Options{Replica: true})
+	defer replica.Close()
+	if mark := string(replica.Mark()); mark != "1" {
+		t.Errorf("the mark is %q, want 1", mark)
+	}
+	wantMessages(t, replica, 1)
+}
+
+// A new leader may reuse the id of a queue that its predecessor has just deleted.
+func TestAnIDIsReusedWithinOneJournal(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "old", true), enqueue(1, 1, durable("00000001")), enqueue(1, 2, durable("00000002")))
+	flush(t, s)
+	apply(t, s, queue.Op{Kind: queue.Delete, Queue: 1}, declare(1, "new", true), enqueue(1, 1, durable("00000003")))
+	s.Close()
+	if got, want := modelOf(t, dir), "1: 1=00000003/0\n"; got != want {
+		t.Errorf("the store has %q, want %q", got, want)
+	}
+}
