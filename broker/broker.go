@@ -15,8 +15,9 @@ import (
 
 // A Broker hosts queues and serves AMQP connections.
 type Broker struct {
-	opts      Options
-	elsewhere func() (host string, port uint16, why error) // see Elsewhere
+	opts        Options
+	elsewhere   func() (host string, port uint16, why error) // see Elsewhere
+	unavailable error                                        // see [Unavailable]
 
 	mu   sync.Mutex
 	core core // access it through lock
@@ -106,6 +107,13 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	return b
 }
 
+// Unavailable returns a placeholder for a broker whose store cannot be opened. It refuses every request with why.
+func Unavailable(name string, why error) *Broker {
+	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, why })
+	b.unavailable = why
+	return b
+}
+
 // Where returns an error that says where the queues are hosted, or nil if this broker hosts them.
 func (b *Broker) Where() error {
 	if b.elsewhere == nil {
@@ -171,6 +179,9 @@ func (b *Broker) recoverFrom(s Store) error {
 // Close sends a close frame on every connection and waits for the connections to end. It then closes the store, which first commits
 // its pending batches.
 func (b *Broker) Close() (err error) {
+	if b.elsewhere != nil {
+		return nil
+	}
 	b.closeOnce.Do(func() {
 		k := b.lock()
 		k.closed = true

@@ -40,6 +40,12 @@ var faults = []fault{
 	{name: "backup", inject: (*checkerSite).takeBackups},
 	{name: "restore-member", inject: (*checkerSite).restoreMember, alone: true},
 	{name: "restore-cluster", inject: (*checkerSite).restoreCluster, alone: true},
+	{name: "replace-disk", inject: (*checkerSite).replaceDiskBesideRemoved, alone: true},
+	{name: "absent", inject: (*checkerSite).transferToAbsent, alone: true},
+	{name: "descriptors", inject: (*checkerSite).takeDescriptors},
+	{name: "bit", inject: (*checkerSite).damageBit, alone: true},
+	{name: "slow-snapshot", inject: (*checkerSite).slowSnapshot, alone: true},
+	{name: "compaction", inject: (*checkerSite).compactStores},
 }
 
 // chosenFaults returns the faults that QDROUTER_FAULTS names, by default all, and whether the run starts with a rolling upgrade.

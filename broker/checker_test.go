@@ -348,7 +348,9 @@ type machine struct {
 	dir          string // its disk
 	process      *exec.Cmd
 	exited       chan struct{} // closed when the process has exited
+	killed       bool          // by the checker
 	program      string
+	cert, key    string
 	sections     string // of its configuration, except the router section
 	mayResync    bool   // it was damaged or removed
 	spaceResyncs int    // see lackedSpaceForSnapshot
@@ -398,15 +400,13 @@ func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 			ip -n m%[1]d link set lo up
 			mkdir %[3]s && mount -t tmpfs -o size=%[4]s none %[3]s`, m.n, m.address(), m.dir, diskSize))
 		valid.Subject.CommonName = m.address()
-		cert, key := ca.Issue(t, valid).Write(t, s.dir, fmt.Sprint("m", m.n))
+		m.cert, m.key = ca.Issue(t, valid).Write(t, s.dir, fmt.Sprint("m", m.n))
 		conf := "listener {\n host: 0.0.0.0\n port: 5672\n}\nlistener {\n host: 0.0.0.0\n port: 5671\n role: inter-router\n}\n"
 		for _, other := range s.all[:i] {
 			conf += fmt.Sprintf("connector {\n host: %s\n port: 5671\n role: inter-router\n}\n", other.address())
 		}
 		if m.n != 4 {
-			conf += fmt.Sprintf("sslProfile {\n name: p\n caCertFile: %s/ca.pem\n certFile: %s\n privateKeyFile: %s\n}\n", s.dir, cert, key) +
-				fmt.Sprintf("broker {\n name: b1\n dataDir: %s\n}\nqueue {\n name: q\n}\nqueue {\n name: %s\n maxSize: 0\n}\n", m.dir, bulkQueue) +
-				"brokerCluster {\n name: c1\n sslProfile: p\n members: m1=10.9.0.1:5770, m2=10.9.0.2:5770, m3=10.9.0.3:5770\n}\n"
+			conf += s.memberSections(m)
 		}
 		m.sections = conf
 	}
@@ -423,6 +423,13 @@ func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
 		s.start(m)
 	}
 	return s
+}
+
+// memberSections returns the sections that make a machine a member of the cluster.
+func (s *checkerSite) memberSections(m *machine) string {
+	return fmt.Sprintf("sslProfile {\n name: p\n caCertFile: %s/ca.pem\n certFile: %s\n privateKeyFile: %s\n}\n", s.dir, m.cert, m.key) +
+		fmt.Sprintf("broker {\n name: b1\n dataDir: %s\n}\nqueue {\n name: q\n}\nqueue {\n name: %s\n maxSize: 0\n}\n", m.dir, bulkQueue) +
+		"brokerCluster {\n name: c1\n sslProfile: p\n members: m1=10.9.0.1:5770, m2=10.9.0.2:5770, m3=10.9.0.3:5770\n}\n"
 }
 
 func (s *checkerSite) sh(script string) {
@@ -459,7 +466,7 @@ func (s *checkerSite) start(m *machine) {
 	if err := m.process.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	m.exited = make(chan struct{})
+	m.exited, m.killed = make(chan struct{}), false
 	go func() {
 		m.process.Wait()
 		close(m.exited)
@@ -467,6 +474,7 @@ func (s *checkerSite) start(m *machine) {
 }
 
 func (s *checkerSite) kill(m *machine) {
+	m.killed = true
 	m.process.Process.Kill()
 	<-m.exited
 }
@@ -536,7 +544,9 @@ func (s *checkerSite) await(what string, done func() bool) {
 		for _, m := range s.all {
 			select {
 			case <-m.exited:
-				s.t.Fatalf("round %d: the router of machine %d has exited by itself: %v", s.rounds, m.n, m.process.ProcessState)
+				if !m.killed {
+					s.t.Fatalf("round %d: the router of machine %d has exited by itself: %v", s.rounds, m.n, m.process.ProcessState)
+				}
 			default:
 			}
 		}

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -44,12 +45,27 @@ type testCluster struct {
 	cut     map[[2]string]bool
 	conns   map[net.Conn][2]string
 	leading map[string]*broker.Broker
+	log     strings.Builder // of all members
+}
+
+func (f *testCluster) logf(format string, args ...any) {
+	f.t.Logf(format, args...)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fmt.Fprintf(&f.log, format+"\n", args...)
+}
+
+func (f *testCluster) hasLogged(text string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.Contains(f.log.String(), text)
 }
 
 // A testMember is one member of a testCluster.
 type testMember struct {
 	id, dir string
 	full    atomic.Bool                            // its store sees no free disk space
+	free    atomic.Int64                           // otherwise it sees this much; 0 = plenty
 	fault   atomic.Pointer[func(store.Step) error] // injects faults into its store and, at stepLog, into its Raft log
 	disk    *smalldisk.Disk                        // if not nil, the file system of dir
 	*cluster.Member
@@ -140,7 +156,7 @@ func (f *testCluster) start(ids ...string) {
 		})
 		var err error
 		m.Member, err = cluster.New(cluster.Options{
-			Name: "c1", Member: id, Members: f.known, Dir: m.dir, Listener: listener, Logf: f.t.Logf,
+			Name: "c1", Member: id, Members: f.known, Dir: m.dir, Listener: listener, Logf: f.logf,
 			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
 			Lead: func(ctx context.Context, s *cluster.Term) { f.runBroker(ctx, id, s) },
 			Store: store.Options{Fault: m.runFault, Free: func(string) (int64, error) {
@@ -150,7 +166,7 @@ func (f *testCluster) start(ids ...string) {
 				if m.full.Load() {
 					return 0, nil
 				}
-				return 1 << 40, nil
+				return cmp.Or(m.free.Load(), 1<<40), nil
 			}},
 			ElectionTimeout: f.election,
 			Watchdog:        f.watchdog,

@@ -41,6 +41,8 @@ func (b *Broker) Info() Info {
 	k.unlock()
 	if s != nil {
 		i.Store = s.Stats()
+	} else {
+		i.Store.Failed = b.unavailable
 	}
 	return i
 }

@@ -351,7 +351,7 @@ func (f *testCluster) fillFollowerDisk() (leader string) {
 			s = f.all[leader].Status()
 			return s.State != cluster.Active || strings.Contains(s.Why, "no majority stores")
 		})
-		if s.State == cluster.Active {
+		if strings.Contains(s.Why, "no majority stores") {
 			return leader
 		}
 		f.stop(follower.id) // the leader was deposed because the test machine is busy

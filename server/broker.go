@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -26,7 +27,8 @@ import (
 type embeddedBroker struct {
 	changing chan struct{} // of a clustered one: a lock that is held while it opens, and during a transfer of the leadership
 	*broker.Broker
-	connector *connector      // nil while this cluster member is not the leader
+	connector *connector // nil while this cluster member is not the leader, and if the store is damaged
+	onDisk    bool
 	cluster   *cluster.Member // nil if the broker is not clustered
 }
 
@@ -35,7 +37,7 @@ const syncInterval = 20 * time.Millisecond
 
 // CreateBroker opens a broker, loads the queues in its data directory, and connects it to the router if the server is running. A
 // broker with a brokerCluster section is created as a cluster member. Without that section, a cluster member's data directory is
-// refused.
+// refused. A damaged store does not keep the router from starting: the broker is then failed.
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
@@ -80,23 +82,36 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	}
 	o.Reconnecting = (&reconnectWatch{nodes: s.router.Nodes, draining: s.drain.started.Load, awaitsAll: true}).isReconnecting
 	b, err := broker.New(o)
+	s.mu.Lock()
+	running := s.running
+	s.mu.Unlock()
+	if errors.Is(err, store.ErrDamaged) && !running {
+		err = fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: %w", name, err)
+		s.logf(logging.Container, logging.Error, "Broker %s: %v", name, err)
+		s.addBroker(name, &embeddedBroker{Broker: broker.Unavailable(name, err)})
+		return nil
+	}
 	if err != nil {
 		return err
 	}
-	m := &embeddedBroker{Broker: b, connector: s.newBrokerConnector(name, b)}
-	s.mu.Lock()
-	s.brokers[name] = m
-	running := s.running
-	s.mu.Unlock()
+	m := &embeddedBroker{Broker: b, connector: s.newBrokerConnector(name, b), onDisk: o.Dir != ""}
+	s.addBroker(name, m)
 	where := "in memory"
 	if o.Dir != "" {
 		where = "in " + o.Dir
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: %d queues, %s", name, b.Info().Queues, where)
-	if running {
-		s.connectBroker(m)
-	}
+	s.connectBroker(m)
 	return nil
+}
+
+func (s *Server) addBroker(name string, m *embeddedBroker) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.brokers[name] = m
+	if m.onDisk {
+		s.storesOnDisk.Add(1)
+	}
 }
 
 // newBrokerConnector returns a connector that reaches an embedded broker through a pipe.
@@ -179,7 +194,12 @@ func (s *Server) DeleteBroker(name string) error {
 	if m == nil {
 		return fmt.Errorf("no broker %s", name)
 	}
-	s.disconnectBroker(m.connector)
+	if m.connector != nil {
+		s.disconnectBroker(m.connector)
+	}
+	if m.onDisk {
+		s.storesOnDisk.Add(-1)
+	}
 	return m.Close()
 }
 

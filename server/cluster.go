@@ -85,6 +85,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		return err
 	}
 	s.brokers[o.Name] = m
+	s.storesOnDisk.Add(1)
 	s.clusterWatchers.Go(func() { s.watchCluster(m.cluster, o.Name) })
 	return nil
 }
@@ -229,6 +230,9 @@ func (m *embeddedBroker) notReady() string {
 		case m.connector == nil:
 			return why + ", and is loading its queues"
 		}
+	}
+	if m.connector == nil {
+		return m.Where().Error()
 	}
 	select {
 	case <-m.connector.admitted:

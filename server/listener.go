@@ -49,13 +49,14 @@ type listener struct {
 	routers  bool // has role inter-router
 	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
 	// system calls per connection.
-	keepAlive    bool
-	cannotListen func() string // why the listener must not listen; "" if it may
-	configFault  func() string // why every connection, or every TLS connection, would fail; "" otherwise
-	serve        func(net.Conn)
-	closeSite    func()                                 // closes the HTTP site after the last accept; nil for AMQP
-	noteRefusal  func(l *listener, from, reason string) // records a refused connection with the router
-	logf         func(module string, level logging.Level, format string, args ...any)
+	keepAlive        bool
+	cannotListen     func() string // why the listener must not listen; "" if it may
+	configFault      func() string // why every connection, or every TLS connection, would fail; "" otherwise
+	checkDescriptors func(net.Conn) error
+	serve            func(net.Conn)
+	closeSite        func()                                 // closes the HTTP site after the last accept; nil for AMQP
+	noteRefusal      func(l *listener, from, reason string) // records a refused connection with the router
+	logf             func(module string, level logging.Level, format string, args ...any)
 
 	mu        sync.Mutex // guards the fields below
 	sockets   []net.Listener
@@ -90,18 +91,19 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		in.Service = s.authService(p.settings)
 	}
 	l := &listener{
-		identity:     identity,
-		name:         name,
-		host:         e.Str("host"),
-		port:         e.Str("port"),
-		family:       e.Str("socketAddressFamily"),
-		network:      s.opts.Network,
-		http:         p.settings.HTTP,
-		routers:      p.options.Role == router.RoleInterRouter,
-		keepAlive:    p.options.IdleTimeout == 0,
-		cannotListen: func() string { return listenerCannotListen(p.settings, s.sasl) },
-		noteRefusal:  s.recordRefusal,
-		logf:         s.logf,
+		identity:         identity,
+		name:             name,
+		host:             e.Str("host"),
+		port:             e.Str("port"),
+		family:           e.Str("socketAddressFamily"),
+		network:          s.opts.Network,
+		http:             p.settings.HTTP,
+		routers:          p.options.Role == router.RoleInterRouter,
+		keepAlive:        p.options.IdleTimeout == 0,
+		cannotListen:     func() string { return listenerCannotListen(p.settings, s.sasl) },
+		checkDescriptors: s.checkDescriptors,
+		noteRefusal:      s.recordRefusal,
+		logf:             s.logf,
 	}
 	if p.profile != nil {
 		in.TLS = func() (*tls.Config, error) { return p.settings.TLS(p.profile()) }
@@ -186,6 +188,9 @@ func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 	var trouble transport.Quiet
 	for {
 		nc, err := ln.Accept()
+		if err == nil {
+			err = l.refuseWithoutDescriptors(nc)
+		}
 		switch {
 		case err == nil:
 			l.logf(logging.Server, logging.Trace, "Accepting connection on %s", l.hostPort())
@@ -203,6 +208,16 @@ func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 			}
 		}
 	}
+}
+
+// refuseWithoutDescriptors closes a connection whose file descriptor the stores may need, and returns why.
+func (l *listener) refuseWithoutDescriptors(nc net.Conn) error {
+	err := l.checkDescriptors(nc)
+	if err != nil {
+		nc.Close()
+		l.countRefusal(formatAddr(nc.RemoteAddr()), err.Error())
+	}
+	return err
 }
 
 // countRefusal counts and records a connection that was refused before its handshake.

@@ -48,6 +48,10 @@ func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 			status.Member, al.Address, status.State, cmp.Or(status.Why, "it does not serve its queues yet"))
 		return b
 	}
+	if failed := s.Broker(al.ContainerID); failed != nil && failed.Where() != nil {
+		b.Text += ": " + failed.Where().Error()
+		return b
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.connectors.All() {

@@ -59,7 +59,8 @@ type Server struct {
 	monitor      *web.Monitor
 	ready        chan struct{}
 
-	brokerLimit atomic.Int64 // the default of a broker's maxMemory
+	brokerLimit  atomic.Int64 // the default of a broker's maxMemory
+	storesOnDisk atomic.Int32 // brokers that have a dataDir
 
 	drain    drainState
 	state    stateFile

@@ -5,16 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/damagetest"
 )
 
 // damageSpecimen returns the files of a store with every kind of record and with outdated pages, after a clean stop and after a kill.
@@ -95,53 +94,22 @@ func everything(dir string) (contents, said string, err error) {
 	return b.String(), said, err
 }
 
-// damageOnce inverts one bit or truncates one file, and describes that. It prefers the bytes that are in use, and the starts of pages.
-func damageOnce(r *rand.Rand, f files) string {
-	name := slices.Sorted(maps.Keys(f))[r.IntN(len(f))]
-	if r.IntN(2) == 0 {
-		name = fileName
-	}
-	used := len(bytes.TrimRight(f[name], "\x00"))
-	if used == 0 {
-		return damageOnce(r, f)
-	}
-	at := r.IntN(used)
-	if r.IntN(2) == 0 {
-		at = min(used-1, at&^(pageSize-1)+r.IntN(1+r.IntN(200)))
-	}
-	if r.IntN(8) == 0 {
-		at = []int{at, at &^ (pageSize - 1)}[r.IntN(2)]
-		f[name] = f[name][:at]
-		return fmt.Sprintf("%s truncated to %d bytes", name, at)
-	}
-	bit := r.IntN(8)
-	f[name][at] ^= 1 << bit
-	return fmt.Sprintf("bit %d of byte %d of %s inverted", bit, at, name)
-}
-
-// After any one wrong bit or truncation, the store has all its contents, logs the damage, or refuses to open. QDROUTER_DAMAGE sets the
-// number of trials, and QDROUTER_SEED repeats them.
+// After any one wrong bit or truncation, the store has all its contents, logs the damage, or refuses to open.
 func TestDamageIsAlwaysNoticed(t *testing.T) {
 	t.Parallel()
-	trials, err := strconv.Atoi(os.Getenv("QDROUTER_DAMAGE"))
-	if err != nil {
-		trials = 200
-	}
-	seed, err := strconv.ParseUint(os.Getenv("QDROUTER_SEED"), 10, 64)
-	if err != nil {
-		seed = rand.Uint64N(1_000_000)
-	}
-	t.Logf("QDROUTER_SEED=%d", seed)
+	trials, r := damagetest.Trials(t, 200)
 	stopped, killed := damageSpecimen(t)
 	want, said, err := everything(stopped.writable(t))
 	if again, alsoSaid, _ := everything(killed.writable(t)); err != nil || again != want || said+alsoSaid != "" {
 		t.Fatalf("without damage: %v, %s%s; equal after a kill: %v", err, said, alsoSaid, again == want)
 	}
-	r, outcomes := rand.New(rand.NewPCG(seed, 0)), map[string]int{}
+	outcomes := map[string]int{}
 	for trial := range trials {
-		f := []files{stopped, killed}[trial%2].clone()
-		damage := damageOnce(r, f)
-		dir := f.writable(t)
+		dir := []files{stopped, killed}[trial%2].writable(t)
+		damage, err := damagetest.Once(r, dir)
+		if err != nil {
+			t.Fatal(err)
+		}
 		switch got, said, err := everything(dir); {
 		case errors.Is(err, ErrDamaged):
 			outcomes["refused"]++

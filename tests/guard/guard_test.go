@@ -47,6 +47,7 @@ var rules = []rule{
 	{folder: "internal/textfile", pure: true, shared: true},
 	{folder: "internal/smalldisk"},
 	{folder: "internal/alloctest"},
+	{folder: "internal/damagetest"},
 	{folder: "internal/rawpeer", imports: []string{"amqp"}},
 	{folder: "internal/diskio", modules: []string{"golang.org/x/sys"}, shared: true},
 	{folder: "internal/backupfile", shared: true},

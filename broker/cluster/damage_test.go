@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+	"qdrouter/internal/damagetest"
+)
+
+func copyOf(t *testing.T, dir string) string {
+	t.Helper()
+	to := t.TempDir()
+	noError(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// After any one wrong bit or truncation, a member has all its messages, or knows that it needs a resync.
+func TestDamageIsAlwaysNoticed(t *testing.T) {
+	t.Parallel()
+	trials, r := damagetest.Trials(t, 60)
+	small, dir := store.Options{Memory: 1 << 20, Reserve: 1 << 20}, t.TempDir()
+	s := startSolo(t, dir, small)
+	term := s.term(t)
+	commit(t, term, declareQueue)
+	var want [][]byte
+	for seq := range queue.Seq(60) {
+		want = append(want, fmt.Appendf(nil, "%300d", seq))
+		if commit(t, term, enqueue(seq+1, want[seq])); seq == 40 {
+			noError(t, s.RequireVersion(Version, "the test"))
+			noError(t, s.raft.Load().Snapshot().Error())
+			noError(t, s.versions.save())
+		}
+	}
+	killed := copyOf(t, dir)
+	s.close()
+	outcomes := map[string]int{}
+	for trial := range trials {
+		damaged := copyOf(t, []string{dir, killed}[trial%2])
+		damage, err := damagetest.Once(r, damaged)
+		noError(t, err)
+		t.Run(damage, func(t *testing.T) { outcomes[startDamaged(t, damaged, small, want)]++ })
+		os.RemoveAll(damaged)
+	}
+	t.Log(outcomes)
+}
+
+// startDamaged starts a member that is alone, and so cannot resync, and returns what it has made of its files.
+func startDamaged(t *testing.T, dir string, o store.Options, want [][]byte) (outcome string) {
+	s := startSolo(t, dir, o)
+	defer s.close()
+	eventually(t, "the start", func() bool {
+		status := s.Status()
+		return len(s.terms) > 0 || status.State == Failed || (status.State == Starting && status.Why != whyStarting)
+	})
+	switch status := s.Status(); {
+	case status.State == Starting && !HasLog(dir):
+		return "joins again"
+	case needsResync(s.failure()):
+		return "resyncs"
+	case status.State != Active:
+		t.Errorf("the member is %s: %s", status.State, status.Why)
+	case status.Damaged:
+		return "has damaged records"
+	default:
+		if got := payloads(t, s.term(t)); !slices.EqualFunc(got, want, bytes.Equal) {
+			t.Errorf("it has %d of %d messages", len(got), len(want))
+		}
+	}
+	return "whole"
+}
+
+func TestEveryBitOfTheJSONFilesIsChecked(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := snapshotStore{&fsm{dir: dir}}
+	want := snapshotRecord{Stored: 7}
+	want.Version, want.Index, want.Term = 1, 9, 3
+	noError(t, file.write(want))
+	v := versions{path: filepath.Join(dir, versionsFile), record: versionRecord{Format: 1, Required: 3, Cluster: "c"}, dirty: true}
+	noError(t, v.save())
+	for path, check := range map[string]func() error{
+		file.path(): func() error {
+			if got, err := file.read(); !needsResync(err) && (err != nil || fmt.Sprint(got) != fmt.Sprint(want)) {
+				return fmt.Errorf("%+v, %w", got, err)
+			}
+			return nil
+		},
+		v.path: func() error { return new(versions).load(v.path, func(string, ...any) {}) },
+	} {
+		intact, _ := os.ReadFile(path)
+		for bit := range 8 * len(intact) {
+			text := bytes.Clone(intact)
+			text[bit/8] ^= 1 << (bit % 8)
+			noError(t, os.WriteFile(path, text, 0o600))
+			if err := check(); err != nil {
+				t.Errorf("%s: %v", text, err)
+			}
+		}
+	}
+}
+
+func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
+	status := func(id, state string, damaged bool) *Status {
+		return &Status{Member: id, State: state, Damaged: damaged}
+	}
+	for name, tt := range map[string]struct {
+		others []*Status
+		want   bool
+	}{
+		"the others are intact":     {[]*Status{status("A", Active, false), status("C", Ready, false)}, true},
+		"a higher id waits":         {[]*Status{status("A", Active, false), status("C", Ready, true)}, true},
+		"a lower id comes first":    {[]*Status{status("A", Ready, true), status("C", Active, false)}, false},
+		"the leader is damaged":     {[]*Status{status("A", Ready, false), status("C", Active, true)}, false},
+		"the majority needs it":     {[]*Status{status("A", Active, false), status("C", Silent, false)}, false},
+		"another member catches up": {[]*Status{status("A", Active, false), status("C", CatchUp, false)}, false},
+	} {
+		if got := mayReplaceRecords(status("B", Ready, true), tt.others, 3); got != tt.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

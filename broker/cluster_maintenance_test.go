@@ -1,0 +1,226 @@
+package broker_test
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+	"qdrouter/internal/damagetest"
+)
+
+// n3 is replaced by n4 while it is down, and later runs with its old data. n2 gets an empty disk, and no entry from the leader. Together
+// they would be a majority of the members that n3 knows.
+func TestAnEmptyMemberDoesNotElectARemovedOne(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 4), newLedger()
+	f.known = f.peers[:3]
+	f.start("n1", "n2", "n3")
+	f.sendOne(l, 1)
+	f.awaitState("n3", cluster.Ready, cluster.Active)
+	f.stop("n3")
+	until(t, "the removal", func() bool { f.all["n1"].Remove("n3"); return len(f.all["n1"].Status().Members) == 2 })
+	f.known = slices.Delete(slices.Clone(f.peers), 2, 3)
+	f.start("n4")
+	f.awaitState("n4", cluster.Ready)
+	for range 9 {
+		f.sendOne(l, 1)
+	}
+	f.stop("n2")
+	f.all["n2"].dir = t.TempDir()
+	f.partition(nil, []string{"n3"})
+	f.mu.Lock()
+	f.cut[[2]string{"n1", "n2"}], f.cut[[2]string{"n4", "n2"}], f.cut[[2]string{"n3", "n2"}] = true, true, false
+	f.mu.Unlock()
+	f.known = f.peers[:3]
+	f.start("n2", "n3")
+	until(t, "an election", func() bool {
+		return f.hasLogged("n2 does not vote before it has caught up") || f.all["n3"].Status().State == cluster.Active
+	})
+	if s := f.all["n3"].Status(); s.State == cluster.Active {
+		t.Fatal("the removed member is the leader")
+	}
+	f.partition()
+	f.awaitState("n2", cluster.Ready)
+	until(t, "the removed member to stop", func() bool { s := f.all["n3"].Status(); return s.State == cluster.Removed && !s.Logged })
+	f.startLoad(l, 0, 1)()
+}
+
+// Transfers to a member that is down are refused, and the broker is not even interrupted.
+func TestTransfersToAnAbsentMember(t *testing.T) {
+	t.Parallel()
+	f := newTestCluster(t, 3)
+	f.election = time.Second // the leader must stay
+	f.start()
+	leader := f.awaitHealthy()
+	absent, b := f.otherMember(leader), f.leader()
+	f.stop(absent)
+	f.sendOne(newLedger(), 1)
+	for range 3 {
+		if err := f.all[leader].Transfer(absent); err == nil || !strings.Contains(err.Error(), absent+" does not answer") {
+			t.Errorf("got %v", err)
+		}
+	}
+	if f.sendOne(newLedger(), 1); f.leader() != b {
+		t.Error("the broker was closed")
+	}
+}
+
+// A leader whose only follower stores nothing steps down and says why. The cluster resumes with the follower's disk.
+func TestALeaderThatCannotCommitStepsDown(t *testing.T) {
+	t.Parallel()
+	f := newTestCluster(t, 2)
+	f.watchdog = time.Second
+	f.start()
+	f.awaitEqualDigests()
+	l := newLedger()
+	finish := f.startLightLoad(l)
+	f.awaitProgress(l)
+	leader := f.fillFollowerDisk()
+	until(t, "the broker to close", func() bool { return f.leader() == nil && f.hasLogged(leader+": steps down") })
+	f.all[f.otherMember(leader)].fault.Store(nil)
+	f.awaitProgress(l)
+	finish()
+	f.awaitHealthy()
+}
+
+// A snapshotGate counts the snapshots on a connection, and holds them up until open is closed.
+type snapshotGate struct {
+	net.Conn
+	count *atomic.Int32
+	open  chan struct{}
+}
+
+func (c snapshotGate) Write(b []byte) (int, error) {
+	if bytes.Contains(b[:min(len(b), 1000)], []byte("SnapshotVersion")) {
+		c.count.Add(1)
+		<-c.open
+	}
+	return c.Conn.Write(b)
+}
+
+// While a snapshot is in flight, clients send more than the log's budget. The leader keeps those entries, so one snapshot is enough.
+func TestOneSnapshotIsEnoughUnderTraffic(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 3), newLedger()
+	f.election, f.watchdog = 2*time.Second, time.Minute // the leader must stay
+	f.queues = []queue.Definition{{Name: "q", Durable: true, Ring: true, MaxCount: 20}}
+	for _, m := range f.all {
+		m.free.Store(170 << 20) // the log keeps about 15 MiB
+	}
+	f.start()
+	for range 20 {
+		f.sendOne(l, 1<<20)
+	}
+	id, gate := f.otherMember(f.awaitHealthy()), snapshotGate{count: new(atomic.Int32), open: make(chan struct{})}
+	f.stop(id)
+	f.all[id].dir = t.TempDir()
+	f.mu.Lock()
+	f.wrapConn = func(c net.Conn) net.Conn { return snapshotGate{c, gate.count, gate.open} }
+	f.mu.Unlock()
+	f.start(id)
+	until(t, "a snapshot", func() bool { return gate.count.Load() > 0 })
+	for range 32 {
+		f.sendOne(l, 1<<20)
+	}
+	close(gate.open)
+	leader := f.awaitHealthy()
+	if n := gate.count.Load(); n != 1 {
+		t.Errorf("%d snapshots were sent", n)
+	}
+	until(t, "the log to shrink", func() bool { return f.all[leader].LogSize() < 28<<20 })
+}
+
+// The stores are equal, so compaction is due on all members at once. They take turns, and messages are accepted while one hangs.
+func TestMembersTakeTurnsToCompact(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 3), newLedger()
+	f.start()
+	var compacting [3]atomic.Bool
+	proceed := make(chan struct{})
+	for i, p := range f.peers {
+		f.all[p.ID].injectAt(store.StepCompact, func() error {
+			compacting[i].Store(true)
+			<-proceed
+			return nil
+		})
+	}
+	for range 40 {
+		f.sendOne(l, 1<<20)
+	}
+	f.awaitEqualDigests()
+	f.startLoad(l, 0, 1)()
+	started := func() (n int) {
+		for i := range compacting {
+			if compacting[i].Load() {
+				n++
+			}
+		}
+		return n
+	}
+	until(t, "a compaction", func() bool { return started() > 0 })
+	for range 5 {
+		f.sendOne(l, 1)
+		f.awaitEqualDigests() // each member flushes its journal
+	}
+	n := started()
+	if close(proceed); n != 1 {
+		t.Errorf("%d members compact", n)
+	}
+	for _, m := range f.all {
+		until(t, "a compacted store", func() bool { return f.hasLogged(m.dir + ": compacted") })
+	}
+	f.startLoad(l, 0, 1)()
+}
+
+// A follower that has no descriptors for a moment catches up without a restart.
+func TestAMemberOutlastsALackOfDescriptors(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 3), newLedger()
+	f.start()
+	m := f.all[f.otherMember(f.awaitHealthy())]
+	var refused atomic.Int32
+	m.injectAt(stepLog, func() error { refused.Add(1); return &os.PathError{Op: "open", Err: syscall.EMFILE} })
+	until(t, "a refused append", func() bool { f.sendOne(l, 1); return refused.Load() > 0 })
+	m.fault.Store(nil)
+	f.awaitEqualDigests()
+}
+
+// Whatever is damaged in a stopped member, it serves all messages when it is made the leader, or has resynced by then.
+func TestADamagedMemberLosesNothing(t *testing.T) {
+	t.Parallel()
+	trials, r := damagetest.Trials(t, 4)
+	f, l := newTestCluster(t, 3), newLedger()
+	f.start()
+	for range min(trials, 100) {
+		for range 40 {
+			f.sendOne(l, 200)
+		}
+		m := f.all[fmt.Sprint("n", 1+r.IntN(3))]
+		f.awaitHealthy()
+		f.stop(m.id)
+		damage, err := damagetest.Once(r, m.dir)
+		t.Log(m.id, damage, err)
+		f.start(m.id)
+		until(t, m.id+" to lead with an intact store", func() bool {
+			s := m.Status()
+			return !s.Damaged && (s.State == cluster.Active || m.Transfer(m.id) == nil)
+		})
+		f.startLoad(l, 0, 1)()
+		f.awaitHealthy()
+		quarantined, _ := filepath.Glob(m.dir + "/_cluster.bak.*")
+		for _, folder := range quarantined {
+			os.RemoveAll(folder)
+		}
+	}
+}
