@@ -27,7 +27,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
-.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-queues bench-turns clients python-client cpp-client java rabbitmq chromium
+.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
 
@@ -257,6 +257,10 @@ bench-limits: ## show how time and memory grow below the limits
 
 bench-turns: ## measure how long a send waits beside another user's costly publishes and selectors
 	$(GO) test -run '^$$' -bench BesideCostlyClient -benchtime 1000x ./server
+
+bench-maintenance: ## measure a send beside a draining backlog, and a start with and without the page cache
+	$(GO) test -run '^$$' -bench BesideDrainingBacklog -benchtime 1x ./server
+	$(GO) test -run '^$$' -bench Open -benchtime 5x ./broker
 
 # The part "compare" installs the other brokers in bin/peers, and skips any that it cannot install.
 bench-queues: build ## benchmark the queues against RabbitMQ, Artemis and NATS JetStream

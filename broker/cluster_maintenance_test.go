@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -128,12 +129,14 @@ func TestOneSnapshotIsEnoughUnderTraffic(t *testing.T) {
 	f.mu.Lock()
 	f.wrapConn = func(c net.Conn) net.Conn { return snapshotGate{c, gate.count, gate.open} }
 	f.mu.Unlock()
+	open := sync.OnceFunc(func() { close(gate.open) })
+	defer open()
 	f.start(id)
 	until(t, "a snapshot", func() bool { return gate.count.Load() > 0 })
 	for range 32 {
 		f.sendOne(l, 1<<20)
 	}
-	close(gate.open)
+	open()
 	leader := f.awaitHealthy()
 	if n := gate.count.Load(); n != 1 {
 		t.Errorf("%d snapshots were sent", n)
@@ -155,8 +158,8 @@ func TestMembersTakeTurnsToCompact(t *testing.T) {
 			return nil
 		})
 	}
-	for range 40 {
-		f.sendOne(l, 1<<20)
+	for range 750 {
+		f.sendOne(l, 50_000)
 	}
 	f.awaitEqualDigests()
 	f.startLoad(l, 0, 1)()

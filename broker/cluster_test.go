@@ -444,7 +444,7 @@ func (f *testCluster) put(m *amqp.Message) {
 		}
 		for {
 			x, _, err := p.next()
-			if err != nil {
+			if _, detached := x.(*amqp.Detach); detached || err != nil { // it has sent without credit
 				return false
 			}
 			if d, ok := x.(*amqp.Disposition); ok {

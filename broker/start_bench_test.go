@@ -2,6 +2,8 @@ package broker_test
 
 import (
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"qdrouter/broker"
@@ -42,15 +44,28 @@ type borrowedStore struct{ *store.Store }
 
 func (borrowedStore) Close() error { return nil }
 
-// BenchmarkOpen measures how long a broker takes to open with a backlog: at a start, and on a cluster member that has just
-// been elected. A failover takes the election in addition.
+// evict removes a file from the page cache, outside the measured time. It needs GNU dd.
+func evict(b *testing.B, path string) {
+	b.StopTimer()
+	defer b.StartTimer()
+	if out, err := exec.Command("dd", "if="+path, "iflag=nocache", "count=0").CombinedOutput(); err != nil {
+		b.Skipf("%v: %s", err, out)
+	}
+}
+
+// BenchmarkOpen measures how long a broker takes to open with a backlog: at a start, at a start after a reboot beside one read of its
+// file, and on a cluster member that has just been elected. A failover takes the election in addition.
 func BenchmarkOpen(b *testing.B) {
 	for _, c := range []struct{ count, size int }{{0, 0}, {3_000_000, 100}, {50_000, 10_000}} {
 		b.Run(fmt.Sprintf("%dx%dB", c.count, c.size), func(b *testing.B) {
 			dir := backlog(b, c.count, c.size)
-			measure := func(b *testing.B, o broker.Options) {
+			path := filepath.Join(dir, "queues.db")
+			measure := func(b *testing.B, o broker.Options, cold bool) {
 				o.Name = "b"
 				for b.Loop() {
+					if cold {
+						evict(b, path)
+					}
 					opened, err := broker.New(o)
 					if err != nil {
 						b.Fatal(err)
@@ -63,14 +78,23 @@ func BenchmarkOpen(b *testing.B) {
 					b.StartTimer()
 				}
 			}
-			b.Run("start", func(b *testing.B) { measure(b, broker.Options{Dir: dir}) })
+			b.Run("start", func(b *testing.B) { measure(b, broker.Options{Dir: dir}, false) })
+			b.Run("cold-start", func(b *testing.B) { measure(b, broker.Options{Dir: dir}, true) })
+			b.Run("cold-read", func(b *testing.B) {
+				for b.Loop() {
+					evict(b, path)
+					if out, err := exec.Command("dd", "if="+path, "of=/dev/null", "bs=1M").CombinedOutput(); err != nil {
+						b.Fatalf("%v: %s", err, out)
+					}
+				}
+			})
 			b.Run("elected", func(b *testing.B) {
 				s, err := store.Open(dir, store.Options{Memory: 64 << 20})
 				if err != nil {
 					b.Fatal(err)
 				}
 				defer s.Close()
-				measure(b, broker.Options{Store: borrowedStore{s}})
+				measure(b, broker.Options{Store: borrowedStore{s}}, false)
 			})
 		})
 	}

@@ -1,11 +1,20 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
+	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/broker/store"
 	"qdrouter/internal/smalldisk"
 	"qdrouter/web"
 )
@@ -44,4 +53,67 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 	eventually(t, "the full state", func() bool { return metric("qdr_broker_full") == 1 && metric("qdr_broker_disk_free_bytes") <= 100<<20 })
 	disk.Release()
 	eventually(t, "the end of the full state", func() bool { return metric("qdr_broker_full") == 0 })
+}
+
+// A router whose store is damaged routes, and says how to get the messages back. It does not take the queue for an ordinary address.
+func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
+	dir, salvaged := t.TempDir(), t.TempDir()
+	first := start(t, storedQueue(dir))
+	first.enqueue("q", 3)
+	first.shutDown()
+	file := must(os.OpenFile(filepath.Join(dir, "queues.db"), os.O_WRONLY, 0))(t)
+	defer file.Close()
+	must(file.WriteAt(make([]byte, 8192), 0))(t)
+
+	r := start(t, storedQueue(dir)+httpListener("h"))
+	r.awaitLog("the store of broker b1 is damaged")
+	if got := r.manage("read --type broker --name b1"); !strings.Contains(got, `"failed"`) || !strings.Contains(got, "--salvage") {
+		t.Errorf("the broker is %s", got)
+	}
+	if status, body, _ := r.get(browser(t, nil), "h", "http", "/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "damaged") {
+		t.Errorf("/readyz answers %d: %s", status, body)
+	}
+	ctx := testContext(t)
+	session := r.session(ctx, t)
+	receiver := must(session.NewReceiver(ctx, "plain", nil))(t)
+	go must(session.NewSender(ctx, "plain", nil))(t).Send(ctx, durableMessage("m"), nil)
+	must(receiver.Receive(ctx, nil))(t)
+	must(session.NewReceiver(ctx, "q", nil))(t)
+	brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	defer cancel()
+	if err := must(session.NewSender(ctx, "q", nil))(t).Send(brief, durableMessage("m"), nil); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a send does not wait for the queue: %v", err)
+	}
+
+	must(store.Salvage(dir, salvaged))(t)
+	r.manage("delete --type broker --name b1")
+	r.manage("create --type broker --name b1 dataDir=" + salvaged)
+	if q, _ := r.Broker("b1").Queue("q"); q.Count != 3 {
+		t.Errorf("the salvaged queue has %d messages", q.Count)
+	}
+}
+
+func TestConnectionsLeaveDescriptorsForTheStore(t *testing.T) {
+	r := start(t, storedQueue(t.TempDir()))
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	low := syscall.Rlimit{Cur: 400, Max: limit.Max}
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &low); err != nil { // the test is not parallel, so no other runs now
+		t.Fatal(err)
+	}
+	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
+	var clients []*goamqp.Conn
+	for c, err := r.client("l", nil); err == nil; c, err = r.client("l", nil) {
+		clients = append(clients, c)
+	}
+	r.awaitLog("100 are kept for the brokers' stores")
+	for range 50 {
+		defer must(os.Open(os.DevNull))(t).Close()
+	}
+	for _, c := range clients {
+		c.Close()
+	}
+	eventually(t, "a connection", func() bool { _, err := r.client("l", nil); return err == nil })
 }
