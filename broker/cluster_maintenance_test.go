@@ -55,6 +55,11 @@ func TestAnEmptyMemberDoesNotElectARemovedOne(t *testing.T) {
 	f.awaitState("n2", cluster.Ready)
 	until(t, "the removed member to stop", func() bool { s := f.all["n3"].Status(); return s.State == cluster.Removed && !s.Logged })
 	f.startLoad(l, 0, 1)()
+	since := f.all["n1"].Status().Committed
+	until(t, "some comparisons", func() bool { return f.all["n1"].Status().Committed > since+3 })
+	if s := f.all["n3"].Status(); s.State != cluster.Removed || f.hasLogged("adding member n3") {
+		t.Errorf("the removed member is %s", s.State)
+	}
 }
 
 // Transfers to a member that is down are refused, and the broker is not even interrupted.

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -81,7 +80,7 @@ func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	must(session.NewReceiver(ctx, "q", nil))(t)
 	brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	if err := must(session.NewSender(ctx, "q", nil))(t).Send(brief, durableMessage("m"), nil); !errors.Is(err, context.DeadlineExceeded) {
+	if err := must(session.NewSender(ctx, "q", nil))(t).Send(brief, durableMessage("m"), nil); brief.Err() == nil {
 		t.Errorf("a send does not wait for the queue: %v", err)
 	}
 

@@ -90,12 +90,12 @@ func recoveryAdvice(id string) string {
 }
 
 // bootstrapOrJoin polls the peers and carries out the decision of [decideStartup], which may start Raft. It also returns nil
-// without starting Raft if the member has to wait, cannot join yet, or has failed or stopped.
+// without starting Raft if the member has to wait, cannot join yet, or is out of service.
 func (m *Member) bootstrapOrJoin() error {
-	self := m.Status()
-	if self.State == Failed || self.State == Stopped {
+	if m.failure() != nil {
 		return nil
 	}
+	self := m.Status()
 	d, why := decideStartup(&self, m.pollPeers(), m.opt.Size)
 	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
 		m.setWhy(why)

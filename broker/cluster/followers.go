@@ -17,8 +17,19 @@ type follower struct {
 	answered time.Time // when it last answered a request; zero = the last request has failed
 
 	receiving bool   // a snapshot is being sent to it
-	snapshot  uint64 // index of the snapshot that it continues from; 0 = it has caught up, or got none
+	position  uint64 // the last entry that it has, while it catches up from a snapshot; otherwise 0
 	size      int64  // of that snapshot, in bytes
+}
+
+// noteStored records that a follower has accepted a request. It has caught up when it has all committed entries.
+func (f *follower) noteStored(req *raft.AppendEntriesRequest) {
+	switch last := req.PrevLogEntry + uint64(len(req.Entries)); {
+	case f.position == 0 || last == 0: // the latter is a heartbeat
+	case last >= req.LeaderCommitIndex:
+		f.position = 0
+	default:
+		f.position = max(f.position, last)
+	}
 }
 
 // update changes the record of a member.

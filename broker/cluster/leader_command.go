@@ -74,8 +74,9 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if err := m.checkAddress(id, address); err != nil {
 			return err
 		}
-		if isVoter(node, id) { // it has lost its data, so it must not keep its vote
-			if err := m.awaitCommit(node.RemoveServer(id, 0, enqueueTimeout)); err != nil {
+		// It has lost its data, so it must not keep its vote. After a removal, Raft would send it a second snapshot in parallel.
+		if isVoter(node, id) {
+			if err := m.awaitCommit(node.DemoteVoter(id, 0, enqueueTimeout)); err != nil {
 				return err
 			}
 		}

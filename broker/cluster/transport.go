@@ -138,12 +138,15 @@ func (t transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(inner), nil
+	return newPipeline(inner, func(req *raft.AppendEntriesRequest) {
+		t.m.followers.update(id, func(f *follower) { f.noteStored(req) })
+	}), nil
 }
 
 // A pipeline closes itself at the first refusal. Raft stops reading answers then, and its sender would wait forever for a free slot.
 type pipeline struct {
 	raft.AppendPipeline
+	onStored   func(*raft.AppendEntriesRequest)
 	answers    chan raft.AppendFuture
 	closed     chan struct{}
 	forwarding sync.WaitGroup
@@ -153,8 +156,8 @@ type pipeline struct {
 	omitted int // requests since then
 }
 
-func newPipeline(inner raft.AppendPipeline) *pipeline {
-	p := &pipeline{AppendPipeline: inner, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
+func newPipeline(inner raft.AppendPipeline, onStored func(*raft.AppendEntriesRequest)) *pipeline {
+	p := &pipeline{AppendPipeline: inner, onStored: onStored, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
 	p.forwarding.Go(p.forward)
 	return p
 }
@@ -166,7 +169,9 @@ func (p *pipeline) forward() {
 	for stored := true; stored; {
 		select {
 		case answer := <-p.AppendPipeline.Consumer():
-			stored = answer.Response().Success
+			if stored = answer.Response().Success; stored {
+				p.onStored(answer.Request())
+			}
 			select {
 			case p.answers <- answer:
 			case <-p.closed:

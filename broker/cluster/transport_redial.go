@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"syscall"
@@ -65,6 +66,8 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 	t.m.followers.update(id, func(f *follower) {
 		if f.answered = time.Now(); err != nil {
 			f.answered = time.Time{}
+		} else if resp.Success {
+			f.noteStored(req)
 		}
 	})
 	if heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0; !heartbeat && err != nil {
@@ -75,15 +78,18 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 
 // InstallSnapshot implements raft.Transport. It cannot be repeated here, because it consumes the snapshot.
 func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	t.m.logThrottled("snapshot "+string(id), "sending a snapshot of %d MiB to member %s", req.Size>>20, id)
-	t.m.followers.update(id, func(f *follower) { f.receiving, f.snapshot, f.size = true, req.LastLogIndex, req.Size })
+	t.m.logThrottled(fmt.Sprint("snapshot ", id, req.LastLogIndex), "sending a snapshot of %d MiB to member %s", req.Size>>20, id)
+	t.m.followers.update(id, func(f *follower) { f.receiving, f.position, f.size = true, req.LastLogIndex, req.Size })
 	err := t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
 	t.m.followers.update(id, func(f *follower) {
 		if f.receiving = false; err != nil || !resp.Success {
-			f.snapshot = 0
+			f.position = 0
 		}
 	})
 	if err != nil {
+		if file, ok := data.(io.Closer); ok {
+			file.Close() // the copy would occupy the disk for the whole absence
+		}
 		t.awaitHeartbeat(id, req.Term)
 	}
 	return err

@@ -106,28 +106,18 @@ func (t *trimmer) spareFollowers(node *raft.Raft, excess uint64, budget, limit i
 	if m.fsm.copying.Load() > 0 {
 		return 0
 	}
-	for _, s := range m.Others() {
-		id := raft.ServerID(s.Member)
-		f := m.followers.get(id)
-		if f.snapshot == 0 {
-			continue
-		}
-		needed := f.snapshot
-		if s.State != Silent && !f.receiving {
-			needed = max(needed, min(s.Applied, s.Last))
-		}
-		switch {
-		case node.State() != raft.Leader || (s.State == Ready && needed > f.snapshot):
-		case t.segments.Excess(min(budget+2*f.size, limit)) < needed:
-			excess = min(excess, needed-1)
-			continue
-		case s.State != Silent:
-			m.logThrottled("behind "+s.Member, "member %s falls further behind than the Raft log can keep, and will need another snapshot: "+
-				"reduce the traffic, speed up its network link or disk, or free disk space on the leader", s.Member)
-		}
-		m.followers.update(id, func(now *follower) {
-			if now.snapshot == f.snapshot {
-				now.snapshot = 0
+	for _, s := range raftServers(node) {
+		m.followers.update(s.ID, func(f *follower) {
+			switch {
+			case f.position == 0:
+			case node.State() != raft.Leader || (f.answered.IsZero() && !f.receiving):
+				f.position = 0
+			case t.segments.Excess(min(budget+2*f.size, limit)) < f.position:
+				excess = min(excess, f.position-1)
+			default:
+				f.position = 0
+				m.logThrottled("behind "+string(s.ID), "member %s falls further behind than the Raft log can keep, and will need another snapshot: "+
+					"reduce the traffic, speed up its network link or disk, or free disk space on the leader", s.ID)
 			}
 		})
 	}
