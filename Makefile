@@ -27,7 +27,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
-.PHONY: fuzz fuzz-short sim soak chaos check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq chromium
+.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq chromium
 
 ##@ Build
 
@@ -240,6 +240,10 @@ soak: ## kill and pause routers among misbehaving clients, for SOAK
 # Each cluster member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
 chaos: ## inject random faults into a cluster, for CHAOS
 	QDROUTER_CHECK=$(CHAOS) $(GO) test -count=1 -timeout 0 -run '^TestClusterUnderRandomFaults$$' -v ./broker
+
+DAMAGE ?= 1000
+damage: ## damage the files of stopped brokers and members, DAMAGE times
+	QDROUTER_DAMAGE=$(DAMAGE) $(GO) test -count=1 -timeout 0 -run '^Test(DamageIsAlwaysNoticed|ADamagedMemberLosesNothing)$$' ./broker/...
 
 # "make check CHECK=10m" is the former spelling of "make chaos CHAOS=10m".
 check: chaos

@@ -31,5 +31,5 @@
 // # Startup
 //
 // Members with a Raft log resume as soon as they have a quorum. A member without one polls its peers and then bootstraps a cluster
-// or joins one; [decideStartup] has the rules.
+// or joins one; [decideStartup] has the rules. One that joins votes only when it has caught up; see voting.go.
 package cluster

@@ -10,6 +10,7 @@
 //	lock       locked by the one process that uses the directory
 //	journal.0  a write-ahead journal of recent commits
 //	journal.1  the second journal: one is appended to while the other is flushed
+//	confirmed  the last commit that was synced; see diskio.Watermark
 //	queues.db  "the file": a bbolt database with everything else
 //
 // A commit appends to a journal and waits for one fdatasync, which all operations that arrived during the previous commit share
@@ -21,7 +22,7 @@
 //
 //	meta     "format": version of this layout; "journal": last commit that was flushed; "salt": random, repeated in each commit;
 //	         "mark": the last mark passed to Replicate; "state": whether the store was closed cleanly;
-//	         "summarized": the last commit that the summaries cover
+//	         "summarized": the last commit that the summaries cover; "seal": see seal.go
 //	queues   queue id: definition, last sequence, flow state
 //	m+id     sequence: a message of that queue; the bucket's sequence counter holds the sum of the messages' digests
 //	d+id     sequence: the delivery-count and annotations of a message, if they changed after it was enqueued
@@ -33,7 +34,7 @@
 //	damaged  queue id, sequence: quarantined messages, whose checksum was wrong
 //
 // The journals and the file use the same records. Each record has a CRC-32C over its kind, queue, sequence and content. A damaged
-// record is quarantined without affecting any other.
+// record is quarantined without affecting any other. Open refuses a file with any other damage; see check.go.
 //
 // # Format versions
 //
@@ -55,7 +56,8 @@
 // # Disk space
 //
 // The journals and the file preallocate space, so consumers can drain queues on a disk without a free byte; see space.go. A write
-// that lacks space makes the store [Store.Full] and waits. A compaction that fails is logged and tried again later.
+// that lacks space or memory makes the store [Store.Full] and waits. An open store needs no further file descriptor, except to compact
+// the file; see compact.go. A compaction that fails is logged and tried again later.
 //
 // Any other disk error, and any failed fsync, fails the store. Pending and later operations get that error, and nothing is written
 // again, because a successful fsync does not prove that the data of an earlier, failed one is on disk.

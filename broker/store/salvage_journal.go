@@ -61,7 +61,7 @@ func (s *scanner) readJournals(journals []boltpage.File, missing []string) (rece
 		s.journalLoss = "The journals are older than queues.db."
 	case s.state == stateOpen || len(all) > 0:
 		s.report.Notes = append(s.report.Notes, "The router did not stop cleanly. The journals were applied up to their last readable commit. "+
-			"A destroyed commit after that one cannot be detected: its messages would be lost, and those that it consumed would return.")
+			"After a power failure, a destroyed commit after that one cannot be detected: its messages would be lost, and those that it consumed would return.")
 	}
 	return recent, old
 }
