@@ -15,9 +15,10 @@ import (
 
 // A Broker hosts queues and serves AMQP connections.
 type Broker struct {
-	opts        Options
-	elsewhere   func() (host string, port uint16, why error) // see Elsewhere
-	unavailable error                                        // see [Unavailable]
+	opts              Options
+	elsewhere         func() (host string, port uint16, why error) // see Elsewhere
+	unavailable       error                                        // see [Unavailable]
+	unavailableQueues []queue.Definition
 
 	mu   sync.Mutex
 	core core // access it through lock
@@ -107,12 +108,16 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	return b
 }
 
-// Unavailable returns a placeholder for a broker whose store cannot be opened. It refuses every request with why.
-func Unavailable(name string, why error) *Broker {
+// Unavailable returns a placeholder for a broker whose store cannot be opened. It refuses every request with why. queues are those that
+// the store is known to have.
+func Unavailable(name string, why error, queues []queue.Definition) *Broker {
 	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, why })
-	b.unavailable = why
+	b.unavailable, b.unavailableQueues = why, queues
 	return b
 }
+
+// UnavailableQueues returns the queues that were passed to [Unavailable].
+func (b *Broker) UnavailableQueues() []queue.Definition { return b.unavailableQueues }
 
 // Where returns an error that says where the queues are hosted, or nil if this broker hosts them.
 func (b *Broker) Where() error {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -231,4 +232,111 @@ func TestADamagedMemberLosesNothing(t *testing.T) {
 			os.RemoveAll(folder)
 		}
 	}
+}
+
+// hideMessages lowers the number of elements of the page of queues.db that has a text.
+func hideMessages(t *testing.T, dir, text string) {
+	t.Helper()
+	file, err := os.OpenFile(filepath.Join(dir, "queues.db"), os.O_RDWR, 0)
+	mustSucceed(t, err)
+	defer file.Close()
+	data, _ := os.ReadFile(file.Name())
+	for page := 0; page < len(data); page += 4096 { // freed pages may have the text too
+		if bytes.Contains(data[page:min(page+4096, len(data))], []byte(text)) {
+			_, err = file.WriteAt([]byte{1}, int64(page+10))
+			mustSucceed(t, err)
+		}
+	}
+}
+
+// A page of the running leader loses messages. It finds that when it reads them, or copies its store for a member that has no vote.
+func TestALeaderThatFindsDamageHandsOver(t *testing.T) {
+	t.Parallel()
+	for _, joins := range []bool{false, true} {
+		t.Run(fmt.Sprint("joins=", joins), func(t *testing.T) {
+			t.Parallel()
+			f, l := newTestCluster(t, 3), newLedger()
+			f.election = time.Second // the leader must stay
+			f.start()
+			for range 100 {
+				f.sendOne(l, 500)
+			}
+			f.awaitEqualDigests()
+			leader := f.awaitHealthy()
+			hideMessages(t, f.all[leader].dir, strings.Repeat("x", 500))
+			if other := f.otherMember(leader); joins {
+				f.stop(other)
+				f.all[other].dir = t.TempDir()
+				f.start(other)
+				f.awaitResync(leader)
+			}
+			f.startLoad(l, 0, 1)()
+			f.awaitResync(leader)
+		})
+	}
+}
+
+// A single broker says which messages a page has lost, and delivers the others.
+func TestMessagesThatTheStoreLacksDoNotBlockTheQueue(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s, err := store.Open(dir, store.Options{})
+	mustSucceed(t, err)
+	var lost atomic.Int64
+	b, addr := start(t, broker.Options{Store: s, Memory: 1, Logf: func(format string, _ ...any) {
+		if strings.Contains(format, "is lost") {
+			lost.Add(1)
+		}
+	}}, queue.Definition{Name: "q", Durable: true})
+	p := open(t, addr)
+	p.sender(0, "q")
+	for i := range uint32(60) {
+		p.put(0, i, nil, durableMessage(fmt.Sprintf("%200d.", i)))
+	}
+	mustSucceed(t, s.Checkpoint())
+	hideMessages(t, dir, " 30.")
+	p.receiver(1, from("q"))
+	p.send(credit(1, 0, 100))
+	until(t, "the other messages", func() bool { q, _ := b.Queue("q"); return lost.Load() > 0 && q.Acquired+lost.Load() == 60 })
+}
+
+// A slowLink passes 1 MB a second once slow is set.
+type slowLink struct {
+	net.Conn
+	slow *atomic.Bool
+}
+
+func (c slowLink) Write(b []byte) (n int, err error) {
+	for part := range slices.Chunk(b, 32<<10) {
+		if c.slow.Load() {
+			time.Sleep(time.Duration(len(part)) * time.Microsecond)
+		}
+		written, err := c.Conn.Write(part)
+		if n += written; err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// The majority depends on a follower whose requests take longer than the watchdog's limit. Stepping down would start each again.
+func TestALeaderWaitsForAFollowerThatCatchesUp(t *testing.T) {
+	t.Parallel()
+	f, l, slow := newTestCluster(t, 3), newLedger(), new(atomic.Bool)
+	f.election, f.watchdog = time.Second, time.Second
+	f.wrapConn = func(c net.Conn) net.Conn { return slowLink{c, slow} }
+	f.start()
+	f.awaitEqualDigests()
+	leader := f.awaitHealthy()
+	behind := f.otherMember(leader)
+	f.stop(behind)
+	f.sendOne(l, 5<<20)
+	slow.Store(true)
+	f.start(behind)
+	for id := range f.all {
+		if id != leader && id != behind {
+			f.stop(id)
+		}
+	}
+	f.sendOne(l, 1)
 }

@@ -1,6 +1,11 @@
 package broker
 
-import "qdrouter/broker/queue"
+import (
+	"fmt"
+
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+)
 
 // readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result (nil if damaged),
 // calls then, and schedules n. After a read error it fails the store and calls neither.
@@ -55,8 +60,35 @@ func (n *node) prefetch(k *core, l *outLink) (coming bool) {
 		return false
 	}
 	n.loading = true
-	n.readPayloads(k, seqs, n.restorePayload, func() { n.loading = false })
+	returned := false
+	n.readPayloads(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
+		returned = returned || seq == seqs[0]
+		n.restorePayload(k, seq, payload)
+	}, func() {
+		n.loading = false
+		n.checkRead(k, seqs[0], returned)
+	})
 	return true
+}
+
+// checkRead notices that the store lacks a message that was just requested. Its consumers would otherwise ask for it forever. One miss
+// may be a race with other work, so it takes two.
+func (n *node) checkRead(k *core, seq queue.Seq, returned bool) {
+	missedBefore := n.missed == seq
+	if n.missed = 0; returned || n.q.Gone() || n.q.Leaving(seq) {
+		return
+	}
+	if n.missed = seq; !missedBefore {
+		return
+	}
+	err := fmt.Errorf("%w: the store lacks message %d of queue %q", store.ErrDamaged, seq, n.q.Definition.Name)
+	if replica, ok := k.store.(interface{ ReportDamage(error) }); ok {
+		replica.ReportDamage(err)
+		k.failStore(err)
+		return
+	}
+	k.opts.Logf("%v; the message is lost", err)
+	n.removeMessage(k, seq, true, queue.Purged)
 }
 
 // restorePayload gives a message the payload that the store has read. A nil payload removes the message.

@@ -153,6 +153,9 @@ func (a *Agent) applyFile(name string) {
 		func(e *config.Entity) bool { return e.Str("broker") != name })
 	if b.Where() != nil {
 		a.applySections(sections) // only their addresses are needed here
+		for _, d := range b.UnavailableQueues() {
+			a.syncWaypoint(name, &d)
+		}
 		return
 	}
 	clustered, stored := a.server.Cluster(name) != nil, storedQueues(b)

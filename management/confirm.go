@@ -82,7 +82,7 @@ func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) b
 // isFollower reports whether one of this router's brokers belongs to a cluster that it does not lead.
 func (a *Agent) isFollower(broker string) bool {
 	b := a.server.Broker(broker)
-	return b != nil && b.Where() != nil
+	return b != nil && b.Where() != nil && a.server.Cluster(broker) != nil
 }
 
 // sendHeldReplies sends the waiting replies until the agent stops. One confirmation serves all the replies that wait for a broker.

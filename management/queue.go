@@ -163,6 +163,11 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 	found := withoutTopics(queuesByIdentity)(a, identities).(*snapshot[queueRow]).rows
 	switch len(found) {
 	case 0:
+		for _, e := range a.brokers() {
+			if b := a.server.Broker(e.Str("name")); b != nil && b.Where() != nil && a.server.Cluster(e.Str("name")) == nil {
+				return nil, nil, notFound("There is no available queue '%s': %s", req.text(key), oneLine(b.Where()))
+			}
+		}
 		return nil, nil, notFound("There is no queue '%s'", req.text(key))
 	case 1:
 		return &found[0], a.server.Broker(found[0].broker), nil

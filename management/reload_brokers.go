@@ -188,8 +188,6 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 		b := a.server.Broker(c.section().Str("broker"))
 		switch {
 		case b == nil: // a request has deleted the broker, and the file now drops the section
-		case b.Where() != nil && a.server.Cluster(c.section().Str("broker")) == nil:
-			r.Pending = append(r.Pending, fmt.Sprintf("%s %s takes effect at the next restart: %s", c.kind.Name, c.key, oneLine(b.Where())))
 		case b.Where() != nil:
 			r.Pending = append(r.Pending, fmt.Sprintf("%s %s is stored by the cluster's leader, so reload that router too", c.kind.Name, c.key))
 		case c.after != nil:

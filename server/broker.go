@@ -86,10 +86,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	running := s.running
 	s.mu.Unlock()
 	if errors.Is(err, store.ErrDamaged) && !running {
-		err = fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: %w", name, err)
-		s.logf(logging.Container, logging.Error, "Broker %s: %v", name, err)
-		s.addBroker(name, &embeddedBroker{Broker: broker.Unavailable(name, err)})
-		return nil
+		return s.addDamagedBroker(o, err)
 	}
 	if err != nil {
 		return err
@@ -102,6 +99,18 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: %d queues, %s", name, b.Info().Queues, where)
 	s.connectBroker(m)
+	return nil
+}
+
+// addDamagedBroker registers a failed broker, whose queues' clients wait. It returns an error if the names of those queues are not known.
+func (s *Server) addDamagedBroker(o broker.Options, damage error) error {
+	queues, err := store.Addresses(o.Dir)
+	if err != nil {
+		return fmt.Errorf("%w; %w", err, damage)
+	}
+	damage = fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: %w", o.Name, damage)
+	s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, damage)
+	s.addBroker(o.Name, &embeddedBroker{Broker: broker.Unavailable(o.Name, damage, queues)})
 	return nil
 }
 

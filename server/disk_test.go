@@ -15,6 +15,7 @@ import (
 
 	"qdrouter/broker/store"
 	"qdrouter/internal/smalldisk"
+	"qdrouter/management/client/tool"
 	"qdrouter/web"
 )
 
@@ -57,14 +58,16 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 // A router whose store is damaged routes, and says how to get the messages back. It does not take the queue for an ordinary address.
 func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	dir, salvaged := t.TempDir(), t.TempDir()
-	first := start(t, storedQueue(dir))
+	conf := section("broker", "name: b1", "dataDir: "+dir) + listenerL
+	first := start(t, conf)
+	first.manage("create --type queue --name q")
 	first.enqueue("q", 3)
 	first.shutDown()
 	file := must(os.OpenFile(filepath.Join(dir, "queues.db"), os.O_WRONLY, 0))(t)
 	defer file.Close()
 	must(file.WriteAt(make([]byte, 8192), 0))(t)
 
-	r := start(t, storedQueue(dir)+httpListener("h"))
+	r := start(t, conf+httpListener("h"))
 	r.awaitLog("the store of broker b1 is damaged")
 	if got := r.manage("read --type broker --name b1"); !strings.Contains(got, `"failed"`) || !strings.Contains(got, "--salvage") {
 		t.Errorf("the broker is %s", got)
@@ -82,6 +85,10 @@ func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	defer cancel()
 	if err := must(session.NewSender(ctx, "q", nil))(t).Send(brief, durableMessage("m"), nil); brief.Err() == nil {
 		t.Errorf("a send does not wait for the queue: %v", err)
+	}
+
+	if why := r.tool(tool.Qdstat("test"), "l", "--why", "q"); !strings.HasPrefix(why, "q: Broker b1 of router") || strings.Contains(why, "Next: qdmanage") {
+		t.Errorf("--why says %s", why)
 	}
 
 	must(store.Salvage(dir, salvaged))(t)

@@ -186,38 +186,34 @@ func (l *listener) listeningLogLine() string {
 // acceptLoop accepts connections until the socket is closed.
 func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 	var trouble transport.Quiet
+	report := func(err error) {
+		if more, ok := trouble.Speak(time.Now(), acceptLogInterval); ok {
+			l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), systemErrorText(err), more)
+		}
+	}
 	for {
 		nc, err := ln.Accept()
-		if err == nil {
-			err = l.refuseWithoutDescriptors(nc)
-		}
 		switch {
 		case err == nil:
 			l.logf(logging.Server, logging.Trace, "Accepting connection on %s", l.hostPort())
-			l.serve(nc)
+			if err := l.checkDescriptors(nc); err != nil {
+				nc.Close()
+				l.countRefusal(formatAddr(nc.RemoteAddr()), err.Error())
+				report(err)
+			} else {
+				l.serve(nc)
+			}
 		case errors.Is(err, net.ErrClosed):
 			l.logf(logging.Server, logging.Trace, "Listener closed on %s", l.hostPort())
 			return
 		default:
-			if more, ok := trouble.Speak(time.Now(), acceptLogInterval); ok {
-				l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), systemErrorText(err), more)
-			}
+			report(err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(acceptRetryDelay):
 			}
 		}
 	}
-}
-
-// refuseWithoutDescriptors closes a connection whose file descriptor the stores may need, and returns why.
-func (l *listener) refuseWithoutDescriptors(nc net.Conn) error {
-	err := l.checkDescriptors(nc)
-	if err != nil {
-		nc.Close()
-		l.countRefusal(formatAddr(nc.RemoteAddr()), err.Error())
-	}
-	return err
 }
 
 // countRefusal counts and records a connection that was refused before its handshake.

@@ -107,7 +107,7 @@ func TestEveryBitOfTheJSONFilesIsChecked(t *testing.T) {
 
 func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 	status := func(id, state string, damaged bool) *Status {
-		return &Status{Member: id, State: state, Damaged: damaged}
+		return &Status{Member: id, State: state, Damaged: damaged, Intact: !damaged}
 	}
 	for name, tt := range map[string]struct {
 		others []*Status
@@ -117,6 +117,7 @@ func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 		"a higher id waits":         {[]*Status{status("A", Active, false), status("C", Ready, true)}, true},
 		"a lower id comes first":    {[]*Status{status("A", Ready, true), status("C", Active, false)}, false},
 		"the leader is damaged":     {[]*Status{status("A", Ready, false), status("C", Active, true)}, false},
+		"the leader is older":       {[]*Status{{Member: "A", State: Active}, status("C", Ready, false)}, false},
 		"the majority needs it":     {[]*Status{status("A", Active, false), status("C", Silent, false)}, false},
 		"another member catches up": {[]*Status{status("A", Active, false), status("C", CatchUp, false)}, false},
 	} {

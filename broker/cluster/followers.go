@@ -15,6 +15,9 @@ type followers struct {
 
 type follower struct {
 	answered time.Time // when it last answered a request; zero = the last request has failed
+	stored   uint64    // the last entry that it has confirmed
+	storedAt time.Time
+	refusing bool // it has answered that it cannot store entries
 
 	receiving bool   // a snapshot is being sent to it
 	position  uint64 // the last entry that it has, while it catches up from a snapshot; otherwise 0
@@ -23,7 +26,11 @@ type follower struct {
 
 // noteStored records that a follower has accepted a request. It has caught up when it has all committed entries.
 func (f *follower) noteStored(req *raft.AppendEntriesRequest) {
-	switch last := req.PrevLogEntry + uint64(len(req.Entries)); {
+	last := req.PrevLogEntry + uint64(len(req.Entries))
+	if len(req.Entries) > 0 {
+		f.stored, f.storedAt, f.refusing = last, time.Now(), false
+	}
+	switch {
 	case f.position == 0 || last == 0: // the latter is a heartbeat
 	case last >= req.LeaderCommitIndex:
 		f.position = 0
@@ -55,20 +62,22 @@ func (all *followers) get(id raft.ServerID) follower {
 	return follower{}
 }
 
+// reset forgets all members.
+func (all *followers) reset() {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	clear(all.byID)
+}
+
 func (all *followers) forget(id raft.ServerID) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	delete(all.byID, id)
 }
 
-// anyReceiving reports whether a snapshot is being sent to a member.
-func (all *followers) anyReceiving() bool {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for _, f := range all.byID {
-		if f.receiving {
-			return true
-		}
-	}
-	return false
+// mayStillStore reports whether a follower that lacks entries up to last is, or may be, in the middle of receiving them. since is when
+// the wait for them began.
+func (f follower) mayStillStore(last uint64, since time.Time) bool {
+	patience := rpcTimeout + time.Second
+	return f.receiving || (!f.answered.IsZero() && !f.refusing && f.stored < last && min(time.Since(since), time.Since(f.storedAt)) < patience)
 }

@@ -31,12 +31,12 @@ type fsm struct {
 	onRestored      func() error // called when a snapshot has replaced the store
 	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
 	takeSnapshot    func()       // tries to advance snapshot.json to the store's position
-	onDamage        func(error)  // reports that a copy of the store has failed its check
 
-	copyMu     sync.Mutex   // keeps two outgoing snapshots from counting on the same free space
-	copying    atomic.Int32 // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	damaged    atomic.Bool  // the store is known to have records with a wrong checksum
-	snapshotMu sync.Mutex   // serializes changes of snapshot.json
+	copyMu     sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
+	copying    atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
+	damaged    atomic.Bool           // the store is known to be damaged
+	unusable   atomic.Pointer[error] // why a copy of the store has failed its check
+	snapshotMu sync.Mutex            // serializes changes of snapshot.json
 
 	store         atomic.Pointer[store.Store] // nil if it could never be opened
 	mark          mark
@@ -71,6 +71,7 @@ func (s *fsm) openStore() error {
 	}
 	s.store.Store(opened)
 	s.damaged.Store(opened.DamagedAtOpen() > 0)
+	s.unusable.Store(nil)
 	s.publishMark()
 	id := s.mark.Cluster
 	s.id.Store(&id)

@@ -103,8 +103,11 @@ func (w *guardedLog) DeleteRange(first, last uint64) error {
 	return w.failIfTruncated(w.write(func() error { return w.LogStore.DeleteRange(first, last) }))
 }
 
-// Set implements raft.StableStore.
+// Set implements raft.StableStore. Raft uses it only for its vote, which a joining member must not give itself either.
 func (w *guardedLog) Set(key, value []byte) error {
+	if err := w.m.checkMayVote(); err != nil {
+		return err
+	}
 	return w.write(func() error { return w.StableStore.Set(key, value) })
 }
 

@@ -185,8 +185,7 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 		getLog:          func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
 		onQueuesChanged: func() { signal(m.queuesChanged) },
 		onRestored:      func() error { return nil },
-		takeSnapshot:    m.takeSnapshot,
-		onDamage:        m.failIfDamaged}
+		takeSnapshot:    m.takeSnapshot}
 }
 
 // openData opens the member's store and Raft log, and starts a new incarnation without any earlier failure. The caller must call

@@ -30,15 +30,7 @@ func needsResync(err error) bool {
 	return false
 }
 
-// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
-// resynchronizes.
-func (m *Member) failIfDamaged(err error) {
-	if errors.Is(err, store.ErrDamaged) && len(m.peers()) > 1 {
-		m.fail(err)
-	}
-}
-
-// replaceDamagedRecords resyncs a member whose store has records with a wrong checksum. Its log is intact, so it keeps its vote until
+// replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
 // the cluster can do without it. A leader first hands over to an intact member.
 func (m *Member) replaceDamagedRecords(others []*Status) {
 	self := m.Status()
@@ -63,7 +55,7 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 		if s.InSync() {
 			inSync++
 		}
-		intactLeader = intactLeader || (s.State == Active && !s.Damaged)
+		intactLeader = intactLeader || (s.State == Active && s.Intact)
 	}
 	return self.Damaged && self.State == Ready && intactLeader && inSync > members/2
 }

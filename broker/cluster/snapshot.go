@@ -92,6 +92,9 @@ func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error
 	}
 	s.copyMu.Lock()
 	defer s.copyMu.Unlock()
+	if damage := s.unusable.Load(); damage != nil {
+		return nil, nil, *damage
+	}
 	if err := s.store.Load().RoomForCopy(); err != nil { // a failed attempt would fill the disk that the Raft log needs
 		return nil, nil, fmt.Errorf("%w: free disk space, or transfer leadership to another member", err)
 	}
@@ -121,8 +124,10 @@ func (s snapshotStore) copyChecked(f *os.File) (int64, error) {
 	}
 	_, damaged, err := store.CheckCopy(f)
 	if err != nil {
-		s.onDamage(err)
-		return 0, fmt.Errorf("queues.db: %w", err)
+		err = fmt.Errorf("queues.db: %w", err)
+		s.unusable.Store(&err)
+		s.damaged.Store(true) // the member must not fail: the follower that needs the snapshot may have no vote
+		return 0, err
 	}
 	if damaged > 0 {
 		s.damaged.Store(true)

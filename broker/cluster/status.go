@@ -43,7 +43,8 @@ type Status struct {
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
-	Damaged    bool `json:",omitempty"` // its store has records with a wrong checksum
+	Damaged    bool `json:",omitempty"` // it runs although its store is damaged
+	Intact     bool `json:",omitempty"` // its store has passed its checks; earlier releases report neither
 	Compacting bool `json:",omitempty"` // it compacts its store, or is about to
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
@@ -86,6 +87,7 @@ func (m *Member) Status() Status {
 	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Damaged, s.Compacting = m.fsm.damaged.Load(), m.compaction.isClaimed()
+	s.Intact = opened != nil && !s.Damaged
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
@@ -122,6 +124,8 @@ func (m *Member) Status() Status {
 			s.Why = "its disk is not responding"
 		case s.State == Stalled && stalled && s.Leader == "":
 			s.Why = whyCommitsStalled + "; " + s.Why
+		case s.State == Stalled && s.NoRoom:
+			s.Why = "its disk is full; " + s.Why
 		case s.inService() && s.Full:
 			s.Why = "its disk is nearly full"
 		case s.State == Active && m.space.full.Load():
@@ -216,6 +220,15 @@ func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, w
 		default:
 			return Stalled, fmt.Sprintf("it has no contact with %s, which %s reports as the leader", s.Leader, s.Member)
 		}
+	}
+	voters := 0
+	for _, s := range append([]*Status{self}, others...) {
+		if s.Votes && s.State != Silent && s.sameCluster(self) && slices.Contains(self.Members, s.Member) {
+			voters++
+		}
+	}
+	if voters > len(self.Members)/2 {
+		return Stalled, "a majority of the members is running, but has no leader; if that lasts, check their status and their disks"
 	}
 	why = "no majority of the members can be reached"
 	if refused != nil {

@@ -121,9 +121,19 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	return t.failIfDamaged(err)
 }
 
-// failIfDamaged is [Member.failIfDamaged], and returns err.
+// ReportDamage tells the member that its store lacks a message. The leader steps down so that an intact replica serves it.
+func (t *Term) ReportDamage(err error) {
+	t.member.opt.Logf("member %s: %v", t.member.opt.Member, err)
+	t.member.fsm.damaged.Store(true)
+	t.member.stepDownDamaged(t.raft)
+}
+
+// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
+// resynchronizes. It returns err.
 func (t *Term) failIfDamaged(err error) error {
-	t.member.failIfDamaged(err)
+	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
+		t.member.fail(err)
+	}
 	return err
 }
 

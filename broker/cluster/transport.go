@@ -15,6 +15,9 @@ const (
 	// pipelineDepth is how many requests may wait for a follower's answer. The socket buffers bound their size.
 	pipelineDepth = 64
 
+	// rpcTimeout limits one request, other than a snapshot.
+	rpcTimeout = 10 * time.Second
+
 	// idleRepeat is how often an idle leader repeats its commit index, which a restarted follower needs.
 	idleRepeat = 200 * time.Millisecond
 
@@ -127,6 +130,7 @@ var errNotStored = errors.New("the follower could not store the entries")
 func (t transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.redialer.AppendEntries(id, to, req, resp)
 	if err == nil && !resp.Success && !resp.NoRetryBackoff && resp.Term <= req.Term && resp.LastLog == req.PrevLogEntry {
+		t.m.followers.update(id, func(f *follower) { f.refusing = true })
 		return errNotStored
 	}
 	return err

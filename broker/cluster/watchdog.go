@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -92,16 +93,19 @@ func (m *Member) runWatchdog() {
 			m.raftConns.closeAll()
 		}
 		if node := m.raft.Load(); commits.stalledFor(node) > m.opt.Watchdog && !hung {
-			m.noteStalledCommits(node)
+			m.noteStalledCommits(node, commits.since)
 		}
 	}
 }
 
-// noteStalledCommits reports that this leader cannot commit, and steps down. It stays the leader while the followers store a snapshot
-// or a large batch, which would otherwise start again.
-func (m *Member) noteStalledCommits(node *raft.Raft) {
+// noteStalledCommits reports that this leader has been unable to commit since some time, and steps down. It stays the leader while a
+// voter catches up or stores a large batch, which would otherwise start again.
+func (m *Member) noteStalledCommits(node *raft.Raft, since time.Time) {
 	m.stalledEntry.Store(max(m.stalledEntry.Load(), node.CommitIndex()+1))
-	if m.fsm.copying.Load() > 0 || m.followers.anyReceiving() || m.storeWrite.inGrace(m.opt.Watchdog) {
+	catchesUp := func(s raft.Server) bool {
+		return s.Suffrage == raft.Voter && m.followers.get(s.ID).mayStillStore(node.LastIndex(), since)
+	}
+	if m.fsm.copying.Load() > 0 || slices.ContainsFunc(raftServers(node), catchesUp) || m.storeWrite.inGrace(m.opt.Watchdog) {
 		m.logThrottled("stalled", "%s", whyCommitsStalled)
 		return
 	}

@@ -143,7 +143,7 @@ func (c *fileCheck) finish() error {
 	if len(c.buckets) == 0 {
 		return nil // it is new
 	}
-	seal, sealed := parseSeal(c.values[string(keySeal)], c.Txid)
+	seal, sealed := parseSeal(c.values, c.Txid)
 	if sealed && seal.meta != metaChecksum(c.values) {
 		return damagedErrorf(`the file is damaged: the bucket "meta" has a wrong checksum`)
 	}

@@ -93,6 +93,7 @@ func (c *committer) fail(err error) {
 		c.store.mu.Lock()
 		c.store.stats.Failed = err
 		c.store.mu.Unlock()
+		c.store.StopWaiting() // this also ends a compaction
 		c.store.opt.Logf("%s: the store has failed and accepts no more writes: %v", c.store.dir, err)
 	}
 }

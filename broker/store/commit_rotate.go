@@ -59,7 +59,10 @@ func (c *committer) rotateJournals() error {
 	c.dirtySince = time.Time{}
 	j, last := s.other, c.number
 	c.backgroundRunning = true
-	go func() { c.backgroundDone <- s.retryTemporary(func() error { return s.flushJournal(j, last) }) }()
+	go func() {
+		s.updateNames() // first, because the journal is reused after the flush
+		c.backgroundDone <- s.retryTemporary(func() error { return s.flushJournal(j, last) })
+	}()
 	return nil
 }
 

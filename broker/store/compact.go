@@ -128,7 +128,7 @@ func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
 	}
 	f.writing.Lock()
 	defer f.writing.Unlock()
-	if len(f.changes.buckets) > 0 || f.changes.overflowed() || !s.backups.pinned.TryLock() {
+	if len(f.changes.buckets) > 0 || !s.backups.pinned.TryLock() {
 		return false, nil
 	}
 	defer s.backups.pinned.Unlock()

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"os"
 	"slices"
@@ -22,6 +23,7 @@ const (
 type changeSet struct {
 	buckets map[string]*changedBucket
 	weight  int
+	invalid error // why the compaction cannot continue
 }
 
 type changedBucket struct {
@@ -32,8 +34,12 @@ type changedBucket struct {
 
 func newChangeSet() *changeSet { return &changeSet{buckets: map[string]*changedBucket{}} }
 
-// overflowed reports whether changes were left out.
-func (c *changeSet) overflowed() bool { return c.weight > maxChanges }
+// abandon ends the compaction at its next step.
+func (c *changeSet) abandon(why error) {
+	if c != nil && c.invalid == nil {
+		c.invalid = why
+	}
+}
 
 // touchBucket records that a bucket may have been created, or its sequence counter changed.
 func (c *changeSet) touchBucket(name []byte) *changedBucket {
@@ -50,9 +56,12 @@ func (c *changeSet) touchBucket(name []byte) *changedBucket {
 
 // touch records that a key may have been deleted, or set to a record of size bytes.
 func (b *changedBucket) touch(key []byte, size int) {
-	if b != nil && !b.set.overflowed() {
-		b.keys = append(b.keys, string(key))
-		b.set.weight += size + recordOverhead
+	if b == nil || b.set.invalid != nil {
+		return
+	}
+	b.keys = append(b.keys, string(key))
+	if b.set.weight += size + recordOverhead; b.set.weight > maxChanges {
+		b.set.abandon(errors.New("the store changes faster than the disk can copy it"))
 	}
 }
 
@@ -111,9 +120,6 @@ func (c *compactedCopy) step() error {
 			return err
 		}
 		defer from.Rollback()
-		if changes.overflowed() {
-			return errors.New("the store changes faster than the disk can copy it")
-		}
 		for name, change := range changes.buckets {
 			if err := c.repeat(from, to, []byte(name), change); err != nil {
 				return err
@@ -134,8 +140,8 @@ func (c *compactedCopy) step() error {
 func (f *dbFile) takeChanges() (tx *bbolt.Tx, changes *changeSet, sum uint64, err error) {
 	f.writing.Lock()
 	defer f.writing.Unlock()
-	if f.failed != nil {
-		return nil, nil, 0, f.failed
+	if err := cmp.Or(f.failed, f.changes.invalid); err != nil {
+		return nil, nil, 0, err
 	}
 	tx, err = f.db.Begin(false)
 	changes, f.changes = f.changes, newChangeSet()

@@ -82,6 +82,35 @@ func TestCommitsContinueDuringACompaction(t *testing.T) {
 	}
 }
 
+// A transaction that deletes a bucket is rolled back while the copy is complete. The copy must not lose that bucket.
+func TestARolledBackChangeDoesNotReachTheCopy(t *testing.T) {
+	t.Parallel()
+	dir, ended := t.TempDir(), make(chan struct{})
+	var allowed atomic.Bool
+	var s *Store
+	steps := 0
+	s = open(t, dir, Options{
+		Reserve:        1 << 60,
+		CompactionTurn: func() (func(), bool) { return func() { close(ended) }, allowed.Swap(false) },
+		Fault: func(step Step) error {
+			if step != StepCompact {
+				return nil
+			}
+			if steps++; steps == 2 {
+				name := bucketNameOf(frameMessage, 1)
+				s.file.update(func(tx *writeTx) error { return errors.Join(tx.drop(name[:]), syscall.ENOSPC) })
+			}
+			return nil
+		}})
+	checkpointed(t, s, append([]queue.Op{declare(1, "q", true)}, enqueues(1, 300, 20_000)...)...)
+	checkpointed(t, s, dequeues(2, 300, 1)...)
+	allowed.Store(true)
+	<-ended
+	wantMessages(t, s, 1)
+	s.Close()
+	open(t, dir, Options{}).Close()
+}
+
 func TestOnlyAFailedWriteOfATransactionIsRepeated(t *testing.T) {
 	for err, temporary := range map[error]bool{
 		&os.PathError{Op: "write", Err: syscall.ENOSPC}:                              true,

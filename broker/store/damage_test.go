@@ -12,7 +12,10 @@ import (
 	"sync"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
 	"qdrouter/broker/queue"
+	"qdrouter/internal/boltpage"
 	"qdrouter/internal/damagetest"
 )
 
@@ -21,6 +24,9 @@ func damageSpecimen(t *testing.T) (stopped, killed files) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	ops := declareQueues(40) // more than a page of buckets and of definitions
+	for _, op := range ops {
+		op.Definition.Waypoint = true
+	}
 	ops[0].Definition.DuplicateWindow = 300
 	apply(t, s, ops...)
 	apply(t, s, enqueues(1, summarizeAfter+2*blockSpan, 1)...)
@@ -88,9 +94,15 @@ func everything(dir string) (contents, said string, err error) {
 	for _, id := range slices.Sorted(maps.Keys(seqs)) {
 		err = errors.Join(err, s.Read(id, seqs[id], func(_ queue.Seq, payload []byte) { b.Write(payload) }))
 	}
-	done := make(chan error, 1)
-	s.Apply(dequeues(1, 2*summarizeAfter, 7), func(err error) { done <- err }) // bbolt rewrites the pages that it trusts
-	err = errors.Join(err, <-done, s.Close())
+	ops := dequeues(1, 2*summarizeAfter, 7) // bbolt rewrites and frees the pages that it trusts
+	for id := range queue.ID(40) {
+		ops = append(ops, enqueue(id+1, 1<<20, durable(strings.Repeat("x", 2000))))
+	}
+	if err = errors.Join(err, applyOps(s, ops), s.Close()); err == nil {
+		if _, spread := checkFile(filepath.Join(dir, fileName)); spread != nil {
+			err = fmt.Errorf("after more commits: %v", spread)
+		}
+	}
 	return b.String(), said, err
 }
 
@@ -113,6 +125,9 @@ func TestDamageIsAlwaysNoticed(t *testing.T) {
 		switch got, said, err := everything(dir); {
 		case errors.Is(err, ErrDamaged):
 			outcomes["refused"]++
+			if found, err := Addresses(dir); len(found) != 40 || err != nil {
+				t.Errorf("trial %d, %s: %d of 40 names are known: %v", trial, damage, len(found), err)
+			}
 			if c, _, err := Inspect(dir); err == nil && c.Damaged == 0 {
 				t.Errorf("trial %d, %s: the store is refused, but passes its check", trial, damage)
 			}
@@ -195,4 +210,62 @@ func TestAnIDIsReusedWithinOneJournal(t *testing.T) {
 	if got, want := modelOf(t, dir), "1: 1=00000003/0\n"; got != want {
 		t.Errorf("the store has %q, want %q", got, want)
 	}
+}
+
+// bbolt frees the page whose id an inline bucket has, when that bucket grows.
+func TestThePageIDOfAnInlineBucketIsChecked(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, durable("00000001")))
+	s.Close()
+	f, name := filesOf(t, dir), bucketNameOf(frameMessage, 1)
+	file := boltpage.File{In: bytes.NewReader(f[fileName]), Size: int64(len(f[fileName]))}
+	file.Walk(file.Roots()[0], func(item boltpage.Item) {
+		if bytes.Equal(item.Key, name[:]) {
+			f[fileName][item.At+16] ^= 4
+		}
+	}, func([]byte) {})
+	if _, err := Open(f.writable(t), Options{}); !errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAQuarantinedMessageLeavesNoDamagedPiece(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, durable("find-me!"+strings.Repeat("x", pieceSize))))
+	s.Close()
+	f := filesOf(t, dir)
+	f[fileName][bytes.Index(f[fileName], []byte("find-me!"))] ^= 1
+	dir = f.writable(t)
+	for _, want := range []int{1, 0} {
+		s = open(t, dir, Options{Memory: 1 << 20})
+		if loaded(t, s); s.DamagedAtOpen() != want {
+			t.Errorf("%d records are damaged, want %d", s.DamagedAtOpen(), want)
+		}
+		s.Close()
+	}
+}
+
+// An earlier release keeps the seal when it compacts the file, and may then reach the seal's transaction id again.
+func TestAnOutdatedSealIsNoDamage(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	checkpointed(t, s, declare(1, "q", true))
+	s.Close()
+	path := filepath.Join(dir, fileName)
+	sealed, _ := checkFile(path)
+	from, _ := openBolt(path)
+	to, _ := openBolt(path + copySuffix)
+	err := bbolt.Compact(to, from, 0)
+	for id := uint64(0); id < sealed.Txid && err == nil; {
+		err = to.Update(func(tx *bbolt.Tx) error {
+			id = uint64(tx.ID())
+			return tx.Bucket(bucketMeta).Put(keyJournal, keyOf(1000))
+		})
+	}
+	if err := errors.Join(err, from.Close(), to.Close(), os.Rename(path+copySuffix, path)); err != nil {
+		t.Fatal(err)
+	}
+	open(t, dir, Options{}).Close()
 }

@@ -10,6 +10,7 @@
 //	lock       locked by the one process that uses the directory
 //	journal.0  a write-ahead journal of recent commits
 //	journal.1  the second journal: one is appended to while the other is flushed
+//	names      the names of the queues and topics, for a router that finds the file damaged; see names.go
 //	confirmed  the last commit that was synced; see diskio.Watermark
 //	queues.db  "the file": a bbolt database with everything else
 //

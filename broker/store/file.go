@@ -160,7 +160,7 @@ func Guarded(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = damagedErrorf("the file is damaged: %v", p)
+			err = damagedErrorf("the file is damaged: a page of it cannot be used (%v)", p)
 		}
 	}()
 	return f()

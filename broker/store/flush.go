@@ -336,24 +336,18 @@ func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	return remembered.setSequence(n)
 }
 
-// quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be inspected.
+// quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be inspected, and deletes its
+// other records.
 func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 	messages := c.bucket(frameMessage)
 	if messages == nil {
 		return nil
 	}
-	record, err := messages.remove(keyOf(seq))
-	if record == nil || err != nil {
-		return err
+	record := messages.get(keyOf(seq))
+	if record == nil {
+		return nil
 	}
-	if err := c.quarantineRecord(seq, record); err != nil {
-		return err
-	}
-	c.copies.count(record, c.queue, seq, -1) // the record is intact if the damage is in its shared payload
-	if err := c.summarizeRemovals([]queue.Seq{seq}); err != nil {
-		return err
-	}
-	return messages.setSequence(messages.sequence() - digest(c.queue, seq))
+	return errors.Join(c.quarantineRecord(seq, record), c.removeMessages([]queue.Seq{seq}))
 }
 
 // quarantineRecord reports a damaged message and copies its record to the bucket "damaged".

@@ -37,12 +37,7 @@ func (s *scanner) readRoot(b boltpage.Bucket) rootBucket {
 }
 
 // lastFlushed returns the number of the last commit in the tree.
-func (r *rootBucket) lastFlushed() uint64 {
-	if b := r.meta[string(keyJournal)]; len(b) == 8 {
-		return binary.BigEndian.Uint64(b)
-	}
-	return 0
-}
+func (r *rootBucket) lastFlushed() uint64 { return lastFlushed(r.meta) }
 
 func (r *rootBucket) hasMeta() bool { return len(r.meta[string(keyFormat)]) == 4 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"maps"
+	"math/bits"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -11,9 +12,11 @@ import (
 
 // A seal covers what the checksums of the records do not. Each transaction stores one under keySeal:
 //
-//	transaction id 8, sum 8, checksum of the other keys and values of the bucket "meta" 4, checksum of the above 4   bytes, big-endian
+//	transaction id 8, last flushed commit 8, sum 8                                  bytes, big-endian
+//	checksum of the other keys and values of the bucket "meta" 4, checksum of the above 4
 //
-// Earlier releases do not maintain it, so it counts only while its transaction is the last one.
+// Earlier releases do not maintain it, so it counts only while its transaction is the last one. Their compaction starts the ids again,
+// so a commit number that differs in more than one bit invalidates it too.
 type seal struct {
 	// sum adds up the sequence counters of all buckets, and recordSum of all records except messages, which their bucket's counter
 	// covers. A wrong page number can lead to a freed page, whose records are intact but outdated.
@@ -23,7 +26,7 @@ type seal struct {
 
 var keySeal = []byte("seal")
 
-const sealSize = 24
+const sealSize = 32
 
 // recordSum returns the share of a record in seal.sum, which is derived from its checksum. It is 0 for nil.
 func recordSum(record []byte) uint64 {
@@ -33,12 +36,22 @@ func recordSum(record []byte) uint64 {
 	return mix(uint64(binary.BigEndian.Uint32(record)))
 }
 
-// parseSeal decodes a seal. ok is false if it is missing, damaged or of another transaction.
-func parseSeal(b []byte, txid uint64) (s seal, ok bool) {
-	if len(b) != sealSize || binary.BigEndian.Uint64(b) != txid || binary.BigEndian.Uint32(b[20:]) != crc32.Checksum(b[:20], castagnoli) {
+// parseSeal decodes the seal among the contents of the bucket "meta". ok is false if it is missing, damaged or of another transaction.
+func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
+	b := meta[string(keySeal)]
+	if len(b) != sealSize || binary.BigEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) {
 		return s, false
 	}
-	return seal{binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}, true
+	ok = binary.BigEndian.Uint64(b) == txid && bits.OnesCount64(binary.BigEndian.Uint64(b[8:])^lastFlushed(meta)) <= 1
+	return seal{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint32(b[24:])}, ok
+}
+
+// lastFlushed returns the number of the last commit in a file, from the contents of its bucket "meta".
+func lastFlushed(meta map[string][]byte) uint64 {
+	if b := meta[string(keyJournal)]; len(b) == 8 {
+		return binary.BigEndian.Uint64(b)
+	}
+	return 0
 }
 
 // putSeal seals a transaction that is complete.
@@ -47,7 +60,10 @@ func putSeal(tx *bbolt.Tx, sum uint64) error {
 	for at := newCursor(meta); at.key != nil; at.next() {
 		values[string(at.key)] = at.record
 	}
-	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(tx.ID())), sum)
+	var b []byte
+	for _, n := range []uint64{uint64(tx.ID()), lastFlushed(values), sum} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
 	b = binary.BigEndian.AppendUint32(b, metaChecksum(values))
 	return meta.Put(keySeal, binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
 }

@@ -34,7 +34,7 @@ func (f *dbFile) update(write func(*writeTx) error) error {
 		return f.failed
 	}
 	defer f.measure()
-	return Guarded(func() error {
+	err := Guarded(func() error {
 		inner, err := f.db.Begin(true)
 		if err != nil {
 			return err
@@ -54,6 +54,10 @@ func (f *dbFile) update(write func(*writeTx) error) error {
 		f.sum = tx.sum
 		return nil
 	})
+	if err != nil {
+		f.changes.abandon(err) // it lists changes that were rolled back
+	}
+	return err
 }
 
 // classifyCommitError marks an error of bbolt's Commit as that of a sync, unless it is known to come from another step. bbolt returns

@@ -229,7 +229,7 @@ func (v *verifier) openBucket(item Item) error {
 	case b.root != 0 && b.inline == nil:
 		v.next = append(v.next, reference{id: b.root, parent: &branch{visit: visit}})
 		return nil
-	case b.root != 0 || b.inline == nil || b.inline.flags() != leafPage:
+	case b.root != 0 || b.inline == nil || b.inline.flags() != leafPage || native.Uint64(b.inline.data) != 0: // bbolt would free that page
 		return errors.New("its header is invalid")
 	}
 	if err := b.inline.checkElements(nil, nil); err != nil {

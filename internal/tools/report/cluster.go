@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // printCluster implements --cluster.
@@ -29,13 +30,8 @@ func (p *routerView) printCluster(frame bool) error {
 func (d *diagnosis) explainClusters() {
 	for _, s := range d.net.routers {
 		for c := range s.clusters.all() {
-			broker := c.text("broker")
-			noun := d.noun()
-			switch {
-			case d.waypoint[s] == broker, s.templates.match(d.address, broker):
-			case s.topicTemplates.match(d.address, broker):
-				noun = "topic"
-			default:
+			noun, ok := d.nounAt(s, c.text("broker"))
+			if !ok {
 				continue
 			}
 			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
@@ -43,7 +39,7 @@ func (d *diagnosis) explainClusters() {
 			case !d.net.hasLeader(c):
 				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
 					c.text("name"), noun, s.router, c.text("status"), c.text("reason"))
-			case c.text("status") == "ACTIVE" && c.text("reason") != "":
+			case c.text("reason") != "" && (c.text("status") == "ACTIVE" || strings.HasPrefix(c.text("reason"), "no majority stores")):
 				r.code, r.text = "not-stored", fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
 			default:
 				continue
@@ -51,6 +47,14 @@ func (d *diagnosis) explainClusters() {
 			d.add(r)
 		}
 	}
+}
+
+// nounAt returns "queue" or "topic" if a router's configuration places the address at one of its brokers.
+func (d *diagnosis) nounAt(s *routerState, broker string) (noun string, ok bool) {
+	if d.waypoint[s] == broker || s.templates.match(d.address, broker) {
+		return d.noun(), true
+	}
+	return "topic", s.topicTemplates.match(d.address, broker)
 }
 
 // hasLeader reports whether any router knows a member of the cluster that is its leader or follows one. Two sites may give their

@@ -95,6 +95,11 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
 			next = member.targetOption().qdstat("--cluster")
 		}
+		for _, host := range x.net.routers {
+			if own := host.brokers.find("name", b.text("broker")); host.router == b.text("router") && own.text("state") == "failed" {
+				next = host.repairStep(own)
+			}
+		}
 		x.fail(s.router, fmt.Sprintf("Broker %s of router %s has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
 			b.text("broker"), b.text("router"), formatAge(seconds), b.number("awaitedCount")), next)
 	}

@@ -19,7 +19,7 @@ func (x *healthCheck) checkDisks(s *routerState) error {
 			x.fail(s.router, broker+" is full: its disk has too little free space, so it refuses durable messages",
 				at.qdstat("--queues").advising("consume messages or free disk space; never delete files in dataDir"))
 		case "failed":
-			x.fail(s.router, broker+" has failed: "+b.text("lastError"), at.qdstat("--log").advising("fix the disk, then restart the router"))
+			x.fail(s.router, broker+" has failed: "+b.text("lastError"), s.repairStep(b))
 		}
 		if n := b.number("corruptMessages"); n > 0 {
 			x.warn(s.router, fmt.Sprintf("%s has quarantined %s that it found corrupt on disk", broker, messages(n)), at.qdstat("--log"))

@@ -30,6 +30,9 @@ func (d *diagnosis) explainQueues() {
 	}
 	d.explainReplication(served)
 	d.explainClusters()
+	if !served {
+		d.explainDamagedStores()
+	}
 	if served {
 		d.dropQueueSymptoms()
 		d.explainBacklog()
@@ -53,6 +56,30 @@ func (d *diagnosis) dropQueueSymptoms() {
 
 // broker returns the broker that hosts the queue. The row is empty if the user may not see it.
 func (q *queueState) broker() row { return q.at.brokers.find("name", q.text("broker")) }
+
+// explainDamagedStores adds a reason if the address belongs to a broker that could not open its store.
+func (d *diagnosis) explainDamagedStores() {
+	for _, s := range d.net.routers {
+		for b := range s.brokers.all() {
+			if _, ok := d.nounAt(s, b.text("name")); ok && needsSalvage(b) {
+				d.add(reason{code: "disk-failed", router: s.router, option: s.targetOption(), severity: severityNormal, next: s.repairStep(b),
+					text: fmt.Sprintf("Broker %s of router %s has failed: %s", b.text("name"), s.router, b.text("lastError"))})
+			}
+		}
+	}
+}
+
+func needsSalvage(broker row) bool {
+	return broker.text("state") == "failed" && strings.Contains(broker.text("lastError"), "--salvage")
+}
+
+// repairStep returns the suggestion for a failed broker of this router.
+func (s *routerState) repairStep(broker row) step {
+	if needsSalvage(broker) {
+		return s.targetOption().qdstat("--log").advising("salvage the store with the command in that error, then restart the router on the new directory")
+	}
+	return s.targetOption().qdstat("--log").advising("fix the disk, then restart the router")
+}
 
 func (d *diagnosis) explainDisk(q *queueState) {
 	if !q.isTrue("durable") {

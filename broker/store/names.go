@@ -1,0 +1,90 @@
+package store
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"qdrouter/broker/queue"
+)
+
+// namesFile lists the queues and topics that have an address, apart from queues.db. A router whose store is damaged needs them: it would
+// otherwise take their names for ordinary addresses, and accept messages that no queue gets. The file holds
+//
+//	for each name: 1 for a topic or else 0, length as a varint, name
+//	CRC-32C of the above 4   bytes, big-endian
+//
+// It is derived from the definitions, follows them with each flush, and is not synced.
+const namesFile = "names"
+
+func hasAddress(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Live }
+
+// updateNames replaces the file if the definitions have changed. After an error, the next call tries again. It runs during Open and
+// before a flush.
+func (s *Store) updateNames() {
+	version := s.declared.Load() + 1
+	if s.opt.Replica || version == s.namesVersion {
+		return
+	}
+	path := filepath.Join(s.dir, namesFile)
+	if os.WriteFile(path+copySuffix, s.encodeNames(), 0o600) == nil && os.Rename(path+copySuffix, path) == nil {
+		s.namesVersion = version
+	} else {
+		os.Remove(path) // an outdated list would pass for a complete one
+	}
+}
+
+func (s *Store) encodeNames() (b []byte) {
+	s.journalMu.RLock()
+	defer s.journalMu.RUnlock()
+	for _, q := range s.queues {
+		d, kind := &q.Definition, byte(0)
+		if d.Topic.Enabled {
+			kind = 1
+		}
+		if hasAddress(d) {
+			b = append(binary.AppendUvarint(append(b, kind), uint64(len(d.Name))), d.Name...)
+		}
+	}
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// readNames returns the contents of namesFile, by name. ok is false if it is missing or damaged.
+func readNames(dir string) (all map[string]queue.Definition, ok bool) {
+	all = map[string]queue.Definition{}
+	b, _ := os.ReadFile(filepath.Join(dir, namesFile))
+	end := len(b) - checksumSize
+	if end < 0 || binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
+		return all, false
+	}
+	r := fieldReader{b: b[:end]}
+	for len(r.b) > 0 && !r.bad {
+		d := queue.Definition{Durable: true, Waypoint: true}
+		d.Topic.Enabled = r.readByte() == 1
+		d.Name = string(r.readBytes(r.uvarint()))
+		all[d.Name] = d
+	}
+	return all, r.end() == nil
+}
+
+// Addresses returns the queues and topics with an address that the damaged store in dir has. Of some, only the name and kind are known.
+// It fails unless it can be sure to have found all.
+func Addresses(dir string) ([]queue.Definition, error) {
+	all, complete := readNames(dir)
+	err := scanStore(dir, false, func(s *scanner) error {
+		for _, q := range s.queues {
+			if q.record != nil && hasAddress(&q.record.Definition) {
+				all[q.record.Definition.Name] = q.record.Definition
+			}
+		}
+		if !complete && (s.unlisted || s.rootMissing || s.rootUnproven) {
+			return errors.New("the names of its queues are lost, so the router cannot tell them from ordinary addresses")
+		}
+		return nil
+	})
+	return slices.Collect(maps.Values(all)), err
+}
