@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
@@ -274,6 +275,38 @@ func TestALeaderThatFindsDamageHandsOver(t *testing.T) {
 			f.awaitResync(leader)
 		})
 	}
+}
+
+// The only other member needs the damaged one's vote, so that stays in the cluster even when it is elected again.
+func TestADamagedMemberKeepsAVoteThatIsNeeded(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 2), newLedger()
+	f.start()
+	for range 60 {
+		f.sendOne(l, 500)
+	}
+	f.awaitEqualDigests()
+	intact := f.awaitHealthy()
+	hideMessages(t, f.all[f.otherMember(intact)].dir, strings.Repeat("x", 500))
+	f.stop(intact)
+	f.start(intact)
+	until(t, "the damage to be found", func() bool { f.all[intact].Transfer(f.otherMember(intact)); return f.hasLogged("its store is damaged") })
+	f.startLoad(l, 0, 1)()
+}
+
+// A cluster of one has no replica to hand over to, and goes on like a single broker.
+func TestAMemberThatIsAloneGoesOnWithoutAMissingMessage(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 1), newLedger()
+	f.start()
+	for range 60 {
+		f.sendOne(l, 500)
+	}
+	f.awaitEqualDigests()
+	hideMessages(t, f.all["n1"].dir, strings.Repeat("x", 500))
+	p := f.attach(amqp.RoleReceiver)
+	defer p.nc.Close()
+	until(t, "the other messages", func() bool { q, _ := f.leader().Queue("q"); return q.Count < 60 && q.Acquired == q.Count })
 }
 
 // A single broker says which messages a page has lost, and delivers the others.

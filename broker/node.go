@@ -16,7 +16,6 @@ type node struct {
 	timed                bool       // in core.timedNodes
 	deferred             bool       // in core.deferredNodes
 	loading              bool       // payloads are being read for consumers
-	missed               queue.Seq  // the message that the last read of payloads did not return; 0 = none
 	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	isAnchor             bool       // it stands for a replicated template
 	listing              listingState

@@ -8,8 +8,30 @@ import (
 )
 
 // readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result (nil if damaged),
-// calls then, and schedules n. After a read error it fails the store and calls neither.
+// calls then, and schedules n. After a read error it fails the store and does not call then.
+//
+// A message that the store lacks counts as damaged, because it would be requested forever. One miss may be a race with other work, so
+// such a message is read a second time.
 func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
+	n.readOnce(k, seqs, f, func(k *core, missing []queue.Seq) {
+		if len(missing) == 0 {
+			then()
+			return
+		}
+		n.readOnce(k, missing, f, func(k *core, missing []queue.Seq) {
+			for _, seq := range missing {
+				if !n.giveUpOn(k, seq) {
+					return
+				}
+				f(k, seq, nil)
+			}
+			then()
+		})
+	})
+}
+
+// readOnce is one read of readPayloads. It passes then the messages that the queue has without a payload, and the store lacks.
+func (n *node) readOnce(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func(*core, []queue.Seq)) {
 	b, id, st := k.Broker, n.q.ID, k.store
 	b.running.Go(func() {
 		type read struct {
@@ -24,12 +46,30 @@ func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, 
 			k.failStore(err)
 			return
 		}
-		for _, r := range all {
-			f(k, r.seq, r.payload)
+		var missing []queue.Seq
+		for _, seq := range seqs { // the results are in the same order
+			if len(all) > 0 && all[0].seq == seq {
+				f(k, seq, all[0].payload)
+				all = all[1:]
+			} else if m, ok := n.q.Get(seq); ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq) {
+				missing = append(missing, seq)
+			}
 		}
-		then()
+		then(k, missing)
 		n.schedule(k)
 	})
+}
+
+// giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve it, it fails the store instead and
+// returns false.
+func (n *node) giveUpOn(k *core, seq queue.Seq) bool {
+	err := fmt.Errorf("%w: the store lacks message %d of queue %q", store.ErrDamaged, seq, n.q.Definition.Name)
+	if replica, ok := k.store.(interface{ StepDownDamaged(error) bool }); ok && replica.StepDownDamaged(err) {
+		k.failStore(err)
+		return false
+	}
+	k.opts.Logf("%v; the message is lost", err)
+	return true
 }
 
 // readAheadBytes bounds the payloads that are read from the store at once. A single message may exceed it.
@@ -60,35 +100,8 @@ func (n *node) prefetch(k *core, l *outLink) (coming bool) {
 		return false
 	}
 	n.loading = true
-	returned := false
-	n.readPayloads(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
-		returned = returned || seq == seqs[0]
-		n.restorePayload(k, seq, payload)
-	}, func() {
-		n.loading = false
-		n.checkRead(k, seqs[0], returned)
-	})
+	n.readPayloads(k, seqs, n.restorePayload, func() { n.loading = false })
 	return true
-}
-
-// checkRead notices that the store lacks a message that was just requested. Its consumers would otherwise ask for it forever. One miss
-// may be a race with other work, so it takes two.
-func (n *node) checkRead(k *core, seq queue.Seq, returned bool) {
-	missedBefore := n.missed == seq
-	if n.missed = 0; returned || n.q.Gone() || n.q.Leaving(seq) {
-		return
-	}
-	if n.missed = seq; !missedBefore {
-		return
-	}
-	err := fmt.Errorf("%w: the store lacks message %d of queue %q", store.ErrDamaged, seq, n.q.Definition.Name)
-	if replica, ok := k.store.(interface{ ReportDamage(error) }); ok {
-		replica.ReportDamage(err)
-		k.failStore(err)
-		return
-	}
-	k.opts.Logf("%v; the message is lost", err)
-	n.removeMessage(k, seq, true, queue.Purged)
 }
 
 // restorePayload gives a message the payload that the store has read. A nil payload removes the message.

@@ -154,7 +154,8 @@ func (a *Agent) applyFile(name string) {
 	if b.Where() != nil {
 		a.applySections(sections) // only their addresses are needed here
 		for _, d := range b.UnavailableQueues() {
-			a.syncWaypoint(name, &d)
+			d.Waypoint = true // so that it is listed by name, whatever has created it
+			a.advertiseQueue(name, &d)
 		}
 		return
 	}

@@ -61,7 +61,9 @@ func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	conf := section("broker", "name: b1", "dataDir: "+dir) + listenerL
 	first := start(t, conf)
 	first.manage("create --type queue --name q")
+	first.manage("create --type queueTemplate prefix=jobs")
 	first.enqueue("q", 3)
+	first.enqueue("jobs.1", 1)
 	first.shutDown()
 	file := must(os.OpenFile(filepath.Join(dir, "queues.db"), os.O_WRONLY, 0))(t)
 	defer file.Close()
@@ -80,11 +82,14 @@ func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	receiver := must(session.NewReceiver(ctx, "plain", nil))(t)
 	go must(session.NewSender(ctx, "plain", nil))(t).Send(ctx, durableMessage("m"), nil)
 	must(receiver.Receive(ctx, nil))(t)
-	must(session.NewReceiver(ctx, "q", nil))(t)
-	brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	if err := must(session.NewSender(ctx, "q", nil))(t).Send(brief, durableMessage("m"), nil); brief.Err() == nil {
-		t.Errorf("a send does not wait for the queue: %v", err)
+	for _, name := range []string{"q", "jobs.1"} {
+		must(session.NewReceiver(ctx, name, nil))(t)
+		brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		defer cancel()
+		presettled := &goamqp.SenderOptions{SettlementMode: goamqp.SenderSettleModeSettled.Ptr()}
+		if err := must(session.NewSender(ctx, name, presettled))(t).Send(brief, durableMessage("m"), nil); brief.Err() == nil {
+			t.Errorf("a send to %s does not wait for the queue: %v", name, err)
+		}
 	}
 
 	if why := r.tool(tool.Qdstat("test"), "l", "--why", "q"); !strings.HasPrefix(why, "q: Broker b1 of router") || strings.Contains(why, "Next: qdmanage") {

@@ -67,6 +67,10 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 		return err
 	}
 	s, err := m.statusAt(p.Address)
+	for end := time.Now().Add(min(2*m.opt.ElectionTimeout, enqueueTimeout)); err == nil && s.State == Stalled && time.Now().Before(end); {
+		time.Sleep(m.opt.ElectionTimeout / 20) // one that has just started has not had a heartbeat yet
+		s, err = m.statusAt(p.Address)
+	}
 	switch {
 	case err != nil && isVoter(node, id):
 		return fmt.Errorf("member %s does not answer, so the leadership stays with %s: %w", id, m.opt.Member, err)

@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
+
+	"qdrouter/broker/store"
 
 	"github.com/hashicorp/raft"
 )
@@ -100,9 +103,15 @@ func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 // recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
 func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
-// stepDownDamaged gives up leadership in the background, because this member's store is damaged. It resyncs the member if the
-// others form a quorum without it, and otherwise only transfers leadership.
-func (m *Member) stepDownDamaged(node *raft.Raft) {
+// stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are other members, and reports whether it
+// does. It resyncs the member if the others form a quorum without it. Otherwise they need its vote, so it only hands over, and opens
+// its broker again if that fails.
+func (m *Member) stepDownDamaged(node *raft.Raft, err error) bool {
+	if !errors.Is(err, store.ErrDamaged) || len(m.peers()) == 1 {
+		return false
+	}
+	m.logThrottled("damage", "its store is damaged: %v", err)
+	m.fsm.damaged.Store(true)
 	go func() {
 		voters := 0
 		for _, s := range m.pollPeers() {
@@ -112,8 +121,9 @@ func (m *Member) stepDownDamaged(node *raft.Raft) {
 		}
 		if voters > len(m.peers())/2 {
 			m.fail(errStoreDiffers)
-		} else {
-			m.handOverToAny(node)
+		} else if m.handOverToAny(node) != nil {
+			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 		}
 	}()
+	return true
 }

@@ -123,6 +123,9 @@ func (s snapshotStore) copyChecked(f *os.File) (int64, error) {
 		return 0, err
 	}
 	_, damaged, err := store.CheckCopy(f)
+	if err != nil && !errors.Is(err, store.ErrDamaged) {
+		return 0, err
+	}
 	if err != nil {
 		err = fmt.Errorf("queues.db: %w", err)
 		s.unusable.Store(&err)

@@ -131,7 +131,7 @@ func (m *Member) Status() Status {
 		case s.State == Active && m.space.full.Load():
 			s.Why = whyFollowersFull
 		case s.inService() && s.Damaged:
-			s.Why = "its store has damaged records; it resyncs when the leader is intact and the others are a majority"
+			s.Why = "its store is damaged; it can resync only while the other members are a majority and the leader is intact"
 		}
 	}
 	if !s.inService() {

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -95,47 +97,40 @@ func (t *Term) Close() error {
 // errDamaged ends the epoch of a leader whose store is damaged.
 var errDamaged = errors.New("this member's store is damaged; another member takes over with its own replica")
 
-// Load is like [store.Store.Load]. If it skips a damaged message and the cluster has other members, the leader steps down and Load
-// returns errDamaged. See also failIfDamaged.
+// Load is like [store.Store.Load]. If it finds damage and the cluster has other members, the leader steps down and Load returns
+// errDamaged.
 func (t *Term) Load(apply func([]queue.Op) error) error {
-	if err := t.Store.Load(apply); err != nil || t.Skipped() == 0 || len(t.member.peers()) == 1 {
-		return t.failIfDamaged(err)
+	err := t.Store.Load(apply)
+	damage := err
+	if err == nil && t.Skipped() > 0 {
+		damage = fmt.Errorf("%w: %d messages cannot be read", store.ErrDamaged, t.Skipped())
 	}
-	t.member.stepDownDamaged(t.raft)
-	return errDamaged
-}
-
-// Read is like [store.Store.Read]. If a message is damaged and the cluster has other members, Read stops calling f and returns
-// errDamaged, and the leader steps down so that an intact replica serves it. See also failIfDamaged.
-func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
-	damaged, alone := false, len(t.member.peers()) == 1
-	err := t.Store.Read(q, seqs, func(s queue.Seq, payload []byte) {
-		if damaged = damaged || (payload == nil && !alone); !damaged {
-			f(s, payload)
-		}
-	})
-	if err == nil && damaged {
-		t.member.stepDownDamaged(t.raft)
+	if t.member.stepDownDamaged(t.raft, damage) {
 		return errDamaged
-	}
-	return t.failIfDamaged(err)
-}
-
-// ReportDamage tells the member that its store lacks a message. The leader steps down so that an intact replica serves it.
-func (t *Term) ReportDamage(err error) {
-	t.member.opt.Logf("member %s: %v", t.member.opt.Member, err)
-	t.member.fsm.damaged.Store(true)
-	t.member.stepDownDamaged(t.raft)
-}
-
-// failIfDamaged takes the member out of the cluster if err is [store.ErrDamaged] and there are other members, so that it
-// resynchronizes. It returns err.
-func (t *Term) failIfDamaged(err error) error {
-	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
-		t.member.fail(err)
 	}
 	return err
 }
+
+// Read is like [store.Store.Read]. If it finds damage and the cluster has other members, Read stops calling f and returns
+// errDamaged, and the leader steps down so that an intact replica serves the message.
+func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
+	var damage error
+	alone := len(t.member.peers()) == 1
+	err := t.Store.Read(q, seqs, func(s queue.Seq, payload []byte) {
+		if payload == nil && !alone {
+			damage = fmt.Errorf("%w: message %d of queue %d", store.ErrDamaged, s, q)
+		} else if damage == nil {
+			f(s, payload)
+		}
+	})
+	if t.member.stepDownDamaged(t.raft, cmp.Or(err, damage)) {
+		return errDamaged
+	}
+	return err
+}
+
+// StepDownDamaged reports that the store lacks a message, and makes the leader step down. It returns false if there is no other member.
+func (t *Term) StepDownDamaged(damage error) bool { return t.member.stepDownDamaged(t.raft, damage) }
 
 // Fits reports whether the leader and a majority have disk space for size more bytes of messages, in the store and in the log.
 func (t *Term) Fits(size int64) bool {

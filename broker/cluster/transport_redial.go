@@ -84,6 +84,8 @@ func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req 
 	t.m.followers.update(id, func(f *follower) {
 		if f.receiving = false; err != nil || !resp.Success {
 			f.position = 0
+		} else {
+			f.stored, f.storedAt, f.refusing = req.LastLogIndex, time.Now(), false
 		}
 	})
 	if err != nil {

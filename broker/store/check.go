@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/boltpage"
+	"qdrouter/internal/diskio"
 )
 
 // bbolt has no checksums and trusts its pages. So before it opens a file, the store reads all of it:
@@ -81,7 +82,7 @@ func verifyOpen(f *os.File, visit boltpage.Visitor) (boltpage.Meta, error) {
 		return boltpage.Meta{}, err
 	}
 	meta, err := boltpage.File{In: f, Size: info.Size()}.Verify(visit)
-	if err != nil {
+	if err != nil && !diskio.IsTemporary(err) {
 		err = damageError{err}
 	}
 	return meta, err

@@ -24,9 +24,6 @@ func damageSpecimen(t *testing.T) (stopped, killed files) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	ops := declareQueues(40) // more than a page of buckets and of definitions
-	for _, op := range ops {
-		op.Definition.Waypoint = true
-	}
 	ops[0].Definition.DuplicateWindow = 300
 	apply(t, s, ops...)
 	apply(t, s, enqueues(1, summarizeAfter+2*blockSpan, 1)...)
@@ -268,4 +265,21 @@ func TestAnOutdatedSealIsNoDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	open(t, dir, Options{}).Close()
+}
+
+func TestADamagedVersionIsNotANewerOne(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	replica := declare(2, "replica", true)
+	replica.Definition.Role = queue.Copy
+	apply(t, s, declare(1, "q", true), replica)
+	s.Close()
+	f := filesOf(t, dir)
+	f[fileName] = bytes.ReplaceAll(f[fileName], []byte("format\x00\x00\x00\x01"), []byte("format\x00\x00\x00\x05"))
+	dir = f.writable(t)
+	_, refusal := Open(dir, Options{})
+	names, err := Addresses(dir)
+	if _, salvage := Salvage(dir, t.TempDir()); !errors.Is(refusal, ErrDamaged) || len(names) != 2 || err != nil || salvage != nil {
+		t.Errorf("Open: %v; %d names, %v; Salvage: %v", refusal, len(names), err, salvage)
+	}
 }

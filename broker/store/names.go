@@ -15,13 +15,16 @@ import (
 // namesFile lists the queues and topics that have an address, apart from queues.db. A router whose store is damaged needs them: it would
 // otherwise take their names for ordinary addresses, and accept messages that no queue gets. The file holds
 //
-//	for each name: 1 for a topic or else 0, length as a varint, name
+//	for each name: 1 for a topic or else 0, role, length as a varint, name
 //	CRC-32C of the above 4   bytes, big-endian
 //
 // It is derived from the definitions, follows them with each flush, and is not synced.
 const namesFile = "names"
 
-func hasAddress(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Live }
+// hasAddress reports whether clients may know a queue by its name. The template that has created it may be gone from the configuration.
+func hasAddress(d *queue.Definition) bool {
+	return (d.Role == queue.Live || d.Role.Elsewhere()) && d.Subscription == (queue.Definition{}).Subscription
+}
 
 // updateNames replaces the file if the definitions have changed. After an error, the next call tries again. It runs during Open and
 // before a flush.
@@ -47,7 +50,7 @@ func (s *Store) encodeNames() (b []byte) {
 			kind = 1
 		}
 		if hasAddress(d) {
-			b = append(binary.AppendUvarint(append(b, kind), uint64(len(d.Name))), d.Name...)
+			b = append(binary.AppendUvarint(append(b, kind, byte(d.Role)), uint64(len(d.Name))), d.Name...)
 		}
 	}
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
@@ -63,19 +66,20 @@ func readNames(dir string) (all map[string]queue.Definition, ok bool) {
 	}
 	r := fieldReader{b: b[:end]}
 	for len(r.b) > 0 && !r.bad {
-		d := queue.Definition{Durable: true, Waypoint: true}
+		d := queue.Definition{Durable: true}
 		d.Topic.Enabled = r.readByte() == 1
+		d.Role = queue.Role(r.readByte())
 		d.Name = string(r.readBytes(r.uvarint()))
 		all[d.Name] = d
 	}
 	return all, r.end() == nil
 }
 
-// Addresses returns the queues and topics with an address that the damaged store in dir has. Of some, only the name and kind are known.
+// Addresses returns the queues and topics with an address that the damaged store in dir has. Of some, only the name, kind and role are known.
 // It fails unless it can be sure to have found all.
 func Addresses(dir string) ([]queue.Definition, error) {
 	all, complete := readNames(dir)
-	err := scanStore(dir, false, func(s *scanner) error {
+	err := scanStore(dir, &scanner{repair: true, definitionsOnly: true}, func(s *scanner) error {
 		for _, q := range s.queues {
 			if q.record != nil && hasAddress(&q.record.Definition) {
 				all[q.record.Definition.Name] = q.record.Definition

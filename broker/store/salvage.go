@@ -51,7 +51,7 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 	if err := checkVacant(dir); err != nil {
 		return r, err
 	}
-	err = scanStore(from, true, func(s *scanner) error {
+	err = scanStore(from, &scanner{repair: true}, func(s *scanner) error {
 		if r = s.finish(); len(r.Queues) == 0 && s.damage > 0 {
 			return fmt.Errorf("%s has no readable queue or message: restore a backup", from)
 		}
@@ -64,7 +64,7 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 // [Open]. It changes nothing, so dir may be read-only. Where the number of damaged records is unknown, each damaged
 // place counts once.
 func Inspect(dir string) (c Contents, mark []byte, err error) {
-	err = scanStore(dir, false, func(s *scanner) error {
+	err = scanStore(dir, new(scanner), func(s *scanner) error {
 		s.finish()
 		for id, q := range s.queues {
 			if !isBookkeeping(&q.record.Definition) {
@@ -99,13 +99,14 @@ func checkOutside(dir, from string) error {
 
 // A scanner reads a store without bbolt, and keeps the location of each intact record.
 type scanner struct {
-	repair  bool          // also look for records that the tree or a complete commit does not lead to
-	file    boltpage.File // empty if queues.db is missing
-	sources []io.ReaderAt // the file, then the journals
-	queues  map[queue.ID]*scannedQueue
-	report  SalvageReport
-	damage  int   // damaged places
-	newer   error // the first intact record of a newer release
+	repair          bool          // also look for records that the tree or a complete commit does not lead to
+	definitionsOnly bool          // skip the messages in the file
+	file            boltpage.File // empty if queues.db is missing
+	sources         []io.ReaderAt // the file, then the journals
+	queues          map[queue.ID]*scannedQueue
+	report          SalvageReport
+	damage          int   // damaged places
+	newer           error // the first intact record of a newer release
 
 	// Set by resolvePayloads.
 	payloads *scannedQueue
@@ -152,9 +153,9 @@ type location struct {
 	uncertain bool // the message may have been consumed
 }
 
-// scanStore reads the store in dir, and calls use while its files are open. For repair, see scanner.repair. It fails if the store
+// scanStore reads the store in dir with s, of which only the options are set, and calls use while its files are open. It fails if the store
 // is missing, in use, unfinished or of a newer format.
-func scanStore(dir string, repair bool, use func(*scanner) error) error {
+func scanStore(dir string, s *scanner, use func(*scanner) error) error {
 	if err := cmp.Or(checkUnused(dir), checkFinished(dir)); err != nil {
 		return err
 	}
@@ -179,19 +180,21 @@ func scanStore(dir string, repair bool, use func(*scanner) error) error {
 		}
 		files = append(files, boltpage.File{In: f, Size: info.Size()})
 	}
-	s := &scanner{repair: repair, file: files[0], queues: map[queue.ID]*scannedQueue{}, version: format.First}
+	s.file, s.queues, s.version = files[0], map[queue.ID]*scannedQueue{}, format.First
 	for _, f := range files {
 		s.sources = append(s.sources, f)
 	}
 	s.readFile()
-	if _, err := checkFile(filepath.Join(dir, fileName)); errors.Is(err, ErrDamaged) && s.damage == 0 && !s.rootUnproven {
-		s.recordLostChanges("queues.db fails its check, so the recovered state may not be the latest: %v.", err)
+	if s.damage == 0 && !s.rootUnproven && !s.definitionsOnly {
+		if _, err := checkFile(filepath.Join(dir, fileName)); errors.Is(err, ErrDamaged) {
+			s.recordLostChanges("queues.db fails its check, so the recovered state may not be the latest: %v.", err)
+		}
 	}
 	if len(s.salt) == 8 {
 		s.confirmed, _ = diskio.ReadWatermark(filepath.Join(dir, watermarkName), binary.BigEndian.Uint64(s.salt)) // it is optional
 	}
 	recent, old := s.readJournals(files[1:], missingJournals(dir))
-	if repair {
+	if s.repair {
 		s.repairFile(old)
 	}
 	s.replay(recent)

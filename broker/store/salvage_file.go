@@ -66,7 +66,7 @@ func (s *scanner) chooseRoot() (best rootBucket) {
 	return best
 }
 
-// maxPlausibleVersion tells a newer format from a damaged version number, which has no checksum.
+// maxPlausibleVersion tells a newer format from a damaged version number that no seal covers.
 const maxPlausibleVersion = 100
 
 // readFile reads the records that the tree of queues.db leads to.
@@ -78,7 +78,9 @@ func (s *scanner) readFile() {
 	if state, ok := bytes.CutPrefix(root.meta[string(keyState)], s.salt); ok && len(state) == 1 {
 		s.state = runState(state[0])
 	}
-	if version, err := fileVersion(root.meta[string(keyFormat)]); version < maxPlausibleVersion && s.usable(err) {
+	if sealed := sealedVersion(root.meta); sealed > 0 {
+		s.version = sealed
+	} else if version, err := fileVersion(root.meta[string(keyFormat)]); version < maxPlausibleVersion && s.usable(err) {
 		s.version = version
 	} else {
 		s.damage++
@@ -99,7 +101,9 @@ func (s *scanner) readFile() {
 				damaged(nil)
 				s.rootMissing = true // the name of the bucket may be damaged instead
 			}
-			s.readBucket(k, id, b)
+			if !s.definitionsOnly {
+				s.readBucket(k, id, b)
+			}
 		}
 	}
 }

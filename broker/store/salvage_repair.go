@@ -45,6 +45,9 @@ func (s *scanner) repairFile(old []journalCommit) {
 	if s.unlisted || s.rootUnproven {
 		s.findDefinitions(old)
 	}
+	if s.definitionsOnly {
+		return
+	}
 	if s.unlisted && s.rootMissing {
 		for id := range queue.ID(guessedIDs) {
 			s.queue(id + 1)

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"go.etcd.io/bbolt"
+
+	"qdrouter/internal/format"
 )
 
 // A seal covers what the checksums of the records do not. Each transaction stores one under keySeal:
@@ -44,6 +46,22 @@ func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
 	}
 	ok = binary.BigEndian.Uint64(b) == txid && bits.OnesCount64(binary.BigEndian.Uint64(b[8:])^lastFlushed(meta)) <= 1
 	return seal{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint32(b[24:])}, ok
+}
+
+// sealedVersion returns the format version with which the contents of the bucket "meta" match their seal, or 0. It differs from the stored
+// one if that is damaged.
+func sealedVersion(meta map[string][]byte) int {
+	s, _ := parseSeal(meta, 0)
+	if s == (seal{}) {
+		return 0
+	}
+	meta = maps.Clone(meta)
+	for version := format.First; version <= FormatVersion; version++ {
+		if meta[string(keyFormat)] = binary.BigEndian.AppendUint32(nil, uint32(version)); s.meta == metaChecksum(meta) {
+			return version
+		}
+	}
+	return 0
 }
 
 // lastFlushed returns the number of the last commit in a file, from the contents of its bucket "meta".

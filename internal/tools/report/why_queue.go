@@ -61,7 +61,9 @@ func (q *queueState) broker() row { return q.at.brokers.find("name", q.text("bro
 func (d *diagnosis) explainDamagedStores() {
 	for _, s := range d.net.routers {
 		for b := range s.brokers.all() {
-			if _, ok := d.nounAt(s, b.text("name")); ok && needsSalvage(b) {
+			_, configured := d.nounAt(s, b.text("name"))
+			awaited := slices.ContainsFunc(d.reasons, func(r reason) bool { return r.awaited == s.router+":"+b.text("name") })
+			if (configured || awaited) && needsSalvage(b) {
 				d.add(reason{code: "disk-failed", router: s.router, option: s.targetOption(), severity: severityNormal, next: s.repairStep(b),
 					text: fmt.Sprintf("Broker %s of router %s has failed: %s", b.text("name"), s.router, b.text("lastError"))})
 			}
