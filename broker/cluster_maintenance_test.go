@@ -294,6 +294,31 @@ func TestADamagedMemberKeepsAVoteThatIsNeeded(t *testing.T) {
 	f.startLoad(l, 0, 1)()
 }
 
+// Members that cannot load their stores do not pass the leadership around. The leader says what to do.
+func TestAClusterWithoutAnIntactStoreStalls(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 2), newLedger()
+	f.start()
+	for range 60 {
+		f.sendOne(l, 500)
+	}
+	f.awaitEqualDigests()
+	leader := f.awaitHealthy()
+	for _, m := range f.all {
+		hideMessages(t, m.dir, strings.Repeat("x", 500))
+	}
+	f.all[leader].Transfer(f.otherMember(leader))
+	until(t, "a leader that stays", func() bool {
+		for _, m := range f.all {
+			if s := m.Status(); s.State == cluster.Stalled && strings.Contains(s.Why, "--salvage") {
+				time.Sleep(2 * time.Second)
+				return m.Status().Term == s.Term
+			}
+		}
+		return false
+	})
+}
+
 // A cluster of one has no replica to hand over to, and goes on like a single broker.
 func TestAMemberThatIsAloneGoesOnWithoutAMissingMessage(t *testing.T) {
 	t.Parallel()
@@ -309,28 +334,37 @@ func TestAMemberThatIsAloneGoesOnWithoutAMissingMessage(t *testing.T) {
 	until(t, "the other messages", func() bool { q, _ := f.leader().Queue("q"); return q.Count < 60 && q.Acquired == q.Count })
 }
 
-// A single broker says which messages a page has lost, and delivers the others.
+// A single broker says which messages a page has lost, and delivers or moves the others.
 func TestMessagesThatTheStoreLacksDoNotBlockTheQueue(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	s, err := store.Open(dir, store.Options{})
-	mustSucceed(t, err)
-	var lost atomic.Int64
-	b, addr := start(t, broker.Options{Store: s, Memory: 1, Logf: func(format string, _ ...any) {
-		if strings.Contains(format, "is lost") {
-			lost.Add(1)
+	for _, moves := range []bool{false, true} {
+		dir := t.TempDir()
+		s, err := store.Open(dir, store.Options{})
+		mustSucceed(t, err)
+		var lost atomic.Int64
+		b, addr := start(t, broker.Options{Store: s, Memory: 1, Logf: func(format string, _ ...any) {
+			if strings.Contains(format, "is lost") {
+				lost.Add(1)
+			}
+		}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "to", Durable: true})
+		p := open(t, addr)
+		p.sender(0, "q")
+		for i := range uint32(60) {
+			p.put(0, i, nil, durableMessage(fmt.Sprintf("%200d.", i)))
 		}
-	}}, queue.Definition{Name: "q", Durable: true})
-	p := open(t, addr)
-	p.sender(0, "q")
-	for i := range uint32(60) {
-		p.put(0, i, nil, durableMessage(fmt.Sprintf("%200d.", i)))
+		mustSucceed(t, s.Checkpoint())
+		hideMessages(t, dir, " 30.")
+		if moves {
+			go b.Move("q", "to", 60)
+		} else {
+			p.receiver(1, from("q"))
+			p.send(credit(1, 0, 100))
+		}
+		until(t, "the other messages", func() bool {
+			q, _ := b.Queue("q")
+			return lost.Load() > 0 && q.Acquired+depth(b, "to")+lost.Load() == 60
+		})
 	}
-	mustSucceed(t, s.Checkpoint())
-	hideMessages(t, dir, " 30.")
-	p.receiver(1, from("q"))
-	p.send(credit(1, 0, 100))
-	until(t, "the other messages", func() bool { q, _ := b.Queue("q"); return lost.Load() > 0 && q.Acquired+lost.Load() == 60 })
 }
 
 // A slowLink passes 1 MB a second once slow is set.

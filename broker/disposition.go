@@ -101,20 +101,22 @@ func (d *delivery) loadForDeadLetter(k *core, y yielder, outcome amqp.Raw) {
 	if !ok || !deadLetters || m.Payload != nil || m.Size == 0 {
 		return
 	}
-	payload, err := readPayload(y, k.store, n.q.ID, d.seq)
+	payload, found, err := readPayload(y, k.store, n.q.ID, d.seq)
 	if err != nil {
 		k.failStore(err)
 		return
 	}
-	n.restorePayload(k, d.seq, payload)
+	if found || (n.awaitsPayload(d.seq) && n.giveUpOn(k, d.seq)) {
+		n.restorePayload(k, d.seq, payload)
+	}
 }
 
 // readPayload reads one payload from the store. The payload is nil if it is damaged.
-func readPayload(y yielder, s Store, id queue.ID, seq queue.Seq) (payload []byte, err error) {
+func readPayload(y yielder, s Store, id queue.ID, seq queue.Seq) (payload []byte, found bool, err error) {
 	y.unlocked(func() {
-		err = s.Read(id, []queue.Seq{seq}, func(_ queue.Seq, read []byte) { payload = read })
+		err = s.Read(id, []queue.Seq{seq}, func(_ queue.Seq, read []byte) { payload, found = read, true })
 	})
-	return payload, err
+	return payload, found, err
 }
 
 // applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled

@@ -159,7 +159,7 @@ func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.S
 	return count, err
 }
 
-// loadPayloads reads the payloads of messages from the store into memory, and removes the messages that are damaged.
+// loadPayloads reads the payloads of messages from the store into memory, and removes the messages that are damaged or missing.
 func (b *Broker) loadPayloads(name string, seqs []queue.Seq) error {
 	k := b.lock()
 	n, s := k.nodes[name], k.store
@@ -167,15 +167,25 @@ func (b *Broker) loadPayloads(name string, seqs []queue.Seq) error {
 	if n == nil {
 		return fmt.Errorf("there is no queue %q", name)
 	}
-	return s.Read(n.q.ID, seqs, func(seq queue.Seq, payload []byte) {
+	returned := map[queue.Seq]bool{}
+	err := s.Read(n.q.ID, seqs, func(seq queue.Seq, payload []byte) {
 		k := b.lock()
 		defer k.unlock()
-		if payload == nil {
-			n.removeMessage(k, seq, true, queue.Purged)
-			return
-		}
-		n.q.Load(seq, payload)
+		returned[seq] = true
+		n.restorePayload(k, seq, payload)
 	})
+	k = b.lock()
+	defer k.unlock()
+	for _, seq := range seqs {
+		if err != nil || returned[seq] || !n.awaitsPayload(seq) {
+			continue
+		}
+		if !n.giveUpOn(k, seq) {
+			return k.storeErr
+		}
+		n.restorePayload(k, seq, nil)
+	}
+	return err
 }
 
 // moveMessage proposes to move a message to the end of another queue, whose settings then apply to it. If that queue refuses the

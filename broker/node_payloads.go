@@ -51,13 +51,19 @@ func (n *node) readOnce(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []by
 			if len(all) > 0 && all[0].seq == seq {
 				f(k, seq, all[0].payload)
 				all = all[1:]
-			} else if m, ok := n.q.Get(seq); ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq) {
+			} else if n.awaitsPayload(seq) {
 				missing = append(missing, seq)
 			}
 		}
 		then(k, missing)
 		n.schedule(k)
 	})
+}
+
+// awaitsPayload reports whether the queue has a message that only the store can have the payload of.
+func (n *node) awaitsPayload(seq queue.Seq) bool {
+	m, ok := n.q.Get(seq)
+	return ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq)
 }
 
 // giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve it, it fails the store instead and

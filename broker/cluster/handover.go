@@ -34,13 +34,17 @@ func (m *Member) handOver(node *raft.Raft, id raft.ServerID) error {
 }
 
 // handOverToAny transfers the leadership, if this member has it, to the best member that answers. It prefers those that are in sync
-// and have an intact store and free space.
-func (m *Member) handOverToAny(node *raft.Raft) error {
+// and have an intact store and free space. Unless this member is leaving, the successor must not be as damaged as it is, because it
+// would hand back at once.
+func (m *Member) handOverToAny(node *raft.Raft, leaving bool) error {
 	if node.State() != raft.Leader {
 		return nil
 	}
 	others := slices.DeleteFunc(m.Others(), func(s Status) bool { return !isVoter(node, raft.ServerID(s.Member)) })
-	answering := slices.DeleteFunc(slices.Clone(others), func(s Status) bool { return !m.isReplicatingTo(raft.ServerID(s.Member)) })
+	answering := slices.DeleteFunc(slices.Clone(others), func(s Status) bool {
+		handsBack := s.Unloadable || (s.Damaged && m.fsm.damaged.Load() && !m.fsm.unloadable.Load())
+		return !m.isReplicatingTo(raft.ServerID(s.Member)) || (handsBack && !leaving)
+	})
 	fit := slices.DeleteFunc(slices.Clone(answering), func(s Status) bool { return !s.InSync() || s.Full || s.Damaged })
 	if len(fit) == 0 {
 		fit = answering

@@ -53,6 +53,11 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		if m.fsm.unloadable.Load() && len(m.peers()) > 1 {
+			m.handOverToAny(node, false)
+			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
+			return
+		}
 		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
 		if m.noteRefusedEpoch(f.Error()); f.Error() != nil { // another member was elected, or is about to be
 			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
@@ -75,7 +80,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 		}))
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
-			m.handOverToAny(node)
+			m.handOverToAny(node, false)
 			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 		}
 	}()
@@ -104,8 +109,8 @@ func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
 // stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are other members, and reports whether it
-// does. It resyncs the member if the others form a quorum without it. Otherwise they need its vote, so it only hands over, and opens
-// its broker again if that fails.
+// does. It resyncs the member if the others form a quorum without it and have an intact store. Otherwise it only hands
+// over, and opens its broker again if that fails.
 func (m *Member) stepDownDamaged(node *raft.Raft, err error) bool {
 	if !errors.Is(err, store.ErrDamaged) || len(m.peers()) == 1 {
 		return false
@@ -113,15 +118,15 @@ func (m *Member) stepDownDamaged(node *raft.Raft, err error) bool {
 	m.logThrottled("damage", "its store is damaged: %v", err)
 	m.fsm.damaged.Store(true)
 	go func() {
-		voters := 0
+		voters, intact := 0, false
 		for _, s := range m.pollPeers() {
 			if s.Votes && s.State != Failed {
-				voters++
+				voters, intact = voters+1, intact || !s.Damaged
 			}
 		}
-		if voters > len(m.peers())/2 {
+		if voters > len(m.peers())/2 && intact {
 			m.fail(errStoreDiffers)
-		} else if m.handOverToAny(node) != nil {
+		} else if m.handOverToAny(node, false) != nil {
 			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 		}
 	}()

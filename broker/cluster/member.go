@@ -303,7 +303,7 @@ func (m *Member) Close() error {
 	m.stop()
 	m.running.Wait()
 	if node := m.raft.Load(); node != nil {
-		m.handOverToAny(node)
+		m.handOverToAny(node, true)
 	}
 	m.stopNet()
 	err := m.opt.Listener.Close()

@@ -40,7 +40,7 @@ func (m *Member) executeOffline(op offlineOp) {
 		if op.beforeStop != nil {
 			op.beforeStop(node)
 		} else {
-			m.handOverToAny(node) // best effort: there may be no successor
+			m.handOverToAny(node, true) // best effort: there may be no successor
 		}
 	}
 	err := m.stopRaft()

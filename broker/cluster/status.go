@@ -44,6 +44,7 @@ type Status struct {
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
 	Damaged    bool `json:",omitempty"` // it runs although its store is damaged
+	Unloadable bool `json:",omitempty"` // the damage keeps it from serving the queues
 	Intact     bool `json:",omitempty"` // its store has passed its checks; earlier releases report neither
 	Compacting bool `json:",omitempty"` // it compacts its store, or is about to
 
@@ -87,7 +88,7 @@ func (m *Member) Status() Status {
 	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Damaged, s.Compacting = m.fsm.damaged.Load(), m.compaction.isClaimed()
-	s.Intact = opened != nil && !s.Damaged
+	s.Intact, s.Unloadable = opened != nil && !s.Damaged, m.fsm.unloadable.Load()
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
@@ -109,6 +110,8 @@ func (m *Member) Status() Status {
 		switch {
 		case node.State() == raft.Leader && stalled:
 			s.State, s.Why, s.LastTerm = Stalled, whyCommitsStalled, lastTerm(node)
+		case node.State() == raft.Leader && s.Unloadable:
+			s.State, s.Why, s.LastTerm = Stalled, whyUnloadable, lastTerm(node)
 		case node.State() == raft.Leader:
 			s.State = Active
 		case leader == "":
@@ -250,6 +253,8 @@ func (m *Member) setWhy(why string) {
 	}
 	m.why = why
 }
+
+const whyUnloadable = "its store is damaged, and no intact member can take over: start one, or else stop the members and run qdcluster store --salvage"
 
 // whyStarting is the Status.Why of a member that has just opened its data.
 const whyStarting = "looking for the other members"

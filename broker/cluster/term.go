@@ -102,7 +102,9 @@ var errDamaged = errors.New("this member's store is damaged; another member take
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	err := t.Store.Load(apply)
 	damage := err
-	if err == nil && t.Skipped() > 0 {
+	if errors.Is(err, store.ErrDamaged) {
+		t.member.fsm.unloadable.Store(true)
+	} else if err == nil && t.Skipped() > 0 {
 		damage = fmt.Errorf("%w: %d messages cannot be read", store.ErrDamaged, t.Skipped())
 	}
 	if t.member.stepDownDamaged(t.raft, damage) {
