@@ -224,7 +224,7 @@ func TestADamagedMemberLosesNothing(t *testing.T) {
 		f.start(m.id)
 		until(t, m.id+" to lead with an intact store", func() bool {
 			s := m.Status()
-			return !s.Damaged && (s.State == cluster.Active || m.Transfer(m.id) == nil)
+			return s.Intact && (s.State == cluster.Active || m.Transfer(m.id) == nil)
 		})
 		f.startLoad(l, 0, 1)()
 		f.awaitHealthy()
@@ -292,6 +292,35 @@ func TestADamagedMemberKeepsAVoteThatIsNeeded(t *testing.T) {
 	f.start(intact)
 	until(t, "the damage to be found", func() bool { f.all[intact].Transfer(f.otherMember(intact)); return f.hasLogged("its store is damaged") })
 	f.startLoad(l, 0, 1)()
+}
+
+// A leader that cannot read a page hands over to a member that has only a damaged record, and that keeps the leadership.
+func TestTheLeadershipPassesToTheLesserDamage(t *testing.T) {
+	t.Parallel()
+	f, l := newTestCluster(t, 2), newLedger()
+	f.election = time.Second // the leader must stay
+	f.start()
+	f.put(&amqp.Message{Body: "find-me!" + strings.Repeat("y", 3000)})
+	for range 60 {
+		f.sendOne(l, 500)
+	}
+	f.awaitEqualDigests()
+	f.stop("n2")
+	path := filepath.Join(f.all["n2"].dir, "queues.db")
+	data, _ := os.ReadFile(path)
+	mustSucceed(t, os.WriteFile(path, bytes.ReplaceAll(data, []byte("find-me!"), []byte("find-me?")), 0o600))
+	f.start("n2")
+	until(t, "n1 to lead", func() bool { return f.awaitHealthy() == "n1" })
+	hideMessages(t, f.all["n1"].dir, strings.Repeat("x", 500))
+	until(t, "all messages", func() bool {
+		b := f.leader()
+		if b == nil {
+			return false
+		}
+		b.Declare(queue.Definition{Name: "to", Durable: true})
+		b.Move("q", "to", 0)
+		return depth(b, "q") == 0 && depth(b, "to") >= 60
+	})
 }
 
 // Members that cannot load their stores do not pass the leadership around. The leader says what to do.

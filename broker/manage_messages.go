@@ -114,6 +114,7 @@ func (n *node) checkTarget(k *core, target *node) error {
 func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.Seq, *queue.Message) (moved bool, err error)) (count int, err error) {
 	var next, last queue.Seq
 	for more := true; more && err == nil; {
+		var source *node
 		var missing []queue.Seq
 		more = false
 		err = b.executeOnQueue(from, func(k *core, n *node) error {
@@ -133,7 +134,7 @@ func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.S
 				}
 				left, size = left-1, size+int(m.Size)
 				if m.Payload == nil && m.Size > 0 {
-					missing = append(missing, seq)
+					source, missing = n, append(missing, seq)
 					continue
 				}
 				if len(missing) > 0 {
@@ -153,20 +154,17 @@ func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.S
 			return nil
 		})
 		if err == nil && len(missing) > 0 {
-			more, err = true, b.loadPayloads(from, missing)
+			more, err = true, b.loadPayloads(source, missing)
 		}
 	}
 	return count, err
 }
 
 // loadPayloads reads the payloads of messages from the store into memory, and removes the messages that are damaged or missing.
-func (b *Broker) loadPayloads(name string, seqs []queue.Seq) error {
+func (b *Broker) loadPayloads(n *node, seqs []queue.Seq) error {
 	k := b.lock()
-	n, s := k.nodes[name], k.store
+	s := k.store
 	k.unlock()
-	if n == nil {
-		return fmt.Errorf("there is no queue %q", name)
-	}
 	returned := map[queue.Seq]bool{}
 	err := s.Read(n.q.ID, seqs, func(seq queue.Seq, payload []byte) {
 		k := b.lock()

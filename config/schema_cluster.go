@@ -31,7 +31,7 @@ var clusterTypes = []EntityType{
 			{Name: "electionTimeout", Type: Integer, Unit: Milliseconds, Default: int64(500),
 				Description: "time without contact with the leader after which a new leader is elected, in milliseconds"},
 			{Name: "watchdogInterval", Type: Integer, Unit: Seconds, Default: int64(5),
-				Description: "maximum duration of a disk write, in seconds. After that this member stops responding, so that another can become the leader"},
+				Description: "maximum duration of a disk write, in seconds. After that this member stops responding, so that another can become the leader. A leader that cannot commit for this long steps down"},
 			{Name: "clusterName", Type: String,
 				Description: "name of the cluster. The attribute name is that of the Qpid C++ broker"},
 			{Name: "memberID", Type: String,

@@ -65,7 +65,7 @@ func startDamaged(t *testing.T, dir string, o store.Options, want [][]byte) (out
 		return "resyncs"
 	case status.State != Active:
 		t.Errorf("the member is %s: %s", status.State, status.Why)
-	case status.Damaged:
+	case status.Damage > 0:
 		return "has damaged records"
 	default:
 		if got := payloads(t, s.term(t)); !slices.EqualFunc(got, want, bytes.Equal) {
@@ -107,7 +107,10 @@ func TestEveryBitOfTheJSONFilesIsChecked(t *testing.T) {
 
 func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 	status := func(id, state string, damaged bool) *Status {
-		return &Status{Member: id, State: state, Damaged: damaged, Intact: !damaged}
+		if damaged {
+			return &Status{Member: id, State: state, Damage: damagedRecords}
+		}
+		return &Status{Member: id, State: state, Intact: true}
 	}
 	for name, tt := range map[string]struct {
 		others []*Status

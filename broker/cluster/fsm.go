@@ -34,8 +34,7 @@ type fsm struct {
 
 	copyMu     sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
 	copying    atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	damaged    atomic.Bool           // the store is known to be damaged
-	unloadable atomic.Bool           // the damage keeps a broker from loading it
+	damage     atomic.Int32          // the worst damageLevel that is known of the store
 	unusable   atomic.Pointer[error] // why a copy of the store has failed its check
 	snapshotMu sync.Mutex            // serializes changes of snapshot.json
 
@@ -71,8 +70,9 @@ func (s *fsm) openStore() error {
 		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
 	}
 	s.store.Store(opened)
-	s.damaged.Store(opened.DamagedAtOpen() > 0)
-	s.unloadable.Store(false)
+	if s.damage.Store(0); opened.DamagedAtOpen() > 0 {
+		s.noteDamage(damagedRecords)
+	}
 	s.unusable.Store(nil)
 	s.publishMark()
 	id := s.mark.Cluster

@@ -42,10 +42,10 @@ func (m *Member) handOverToAny(node *raft.Raft, leaving bool) error {
 	}
 	others := slices.DeleteFunc(m.Others(), func(s Status) bool { return !isVoter(node, raft.ServerID(s.Member)) })
 	answering := slices.DeleteFunc(slices.Clone(others), func(s Status) bool {
-		handsBack := s.Unloadable || (s.Damaged && m.fsm.damaged.Load() && !m.fsm.unloadable.Load())
+		handsBack := s.Damage >= cmp.Or(m.fsm.damageLevel(), damagedBeyondUse)
 		return !m.isReplicatingTo(raft.ServerID(s.Member)) || (handsBack && !leaving)
 	})
-	fit := slices.DeleteFunc(slices.Clone(answering), func(s Status) bool { return !s.InSync() || s.Full || s.Damaged })
+	fit := slices.DeleteFunc(slices.Clone(answering), func(s Status) bool { return !s.InSync() || s.Full || s.Damage > 0 })
 	if len(fit) == 0 {
 		fit = answering
 	}

@@ -53,8 +53,8 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if m.fsm.unloadable.Load() && len(m.peers()) > 1 {
-			m.handOverToAny(node, false)
+		if m.fsm.damageLevel() == damagedBeyondUse && len(m.peers()) > 1 {
+			m.noteRefusedEpoch(m.handOverToAny(node, false))
 			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 			return
 		}
@@ -111,17 +111,17 @@ func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 // stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are other members, and reports whether it
 // does. It resyncs the member if the others form a quorum without it and have an intact store. Otherwise it only hands
 // over, and opens its broker again if that fails.
-func (m *Member) stepDownDamaged(node *raft.Raft, err error) bool {
+func (m *Member) stepDownDamaged(node *raft.Raft, err error, level damageLevel) bool {
 	if !errors.Is(err, store.ErrDamaged) || len(m.peers()) == 1 {
 		return false
 	}
 	m.logThrottled("damage", "its store is damaged: %v", err)
-	m.fsm.damaged.Store(true)
+	m.fsm.noteDamage(level)
 	go func() {
 		voters, intact := 0, false
 		for _, s := range m.pollPeers() {
 			if s.Votes && s.State != Failed {
-				voters, intact = voters+1, intact || !s.Damaged
+				voters, intact = voters+1, intact || s.Damage == 0
 			}
 		}
 		if voters > len(m.peers())/2 && intact {

@@ -30,16 +30,35 @@ func needsResync(err error) bool {
 	return false
 }
 
+// A damageLevel says how badly the store of a running member is damaged; 0 = no damage is known. The leadership passes only to a lower
+// level, so that it comes to rest. The numbers are part of the protocol.
+type damageLevel int32
+
+const (
+	damagedRecords   damageLevel = 1 // single messages cannot be read
+	damagedStructure damageLevel = 2 // pages cannot be read, or have lost messages
+	damagedBeyondUse damageLevel = 3 // no broker can load it
+)
+
+func (s *fsm) damageLevel() damageLevel { return damageLevel(s.damage.Load()) }
+
+// noteDamage raises the store's level of damage.
+func (s *fsm) noteDamage(level damageLevel) {
+	for known := s.damage.Load(); known < int32(level) && !s.damage.CompareAndSwap(known, int32(level)); {
+		known = s.damage.Load()
+	}
+}
+
 // replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
-// the cluster can do without it. A leader first hands over to an intact member.
+// the cluster can do without it. A leader first hands over to a member with less damage.
 func (m *Member) replaceDamagedRecords(others []*Status) {
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
 	}
-	i := slices.IndexFunc(others, func(s *Status) bool { return s.State == Ready && !s.Damaged && !s.Full })
-	if self.Damaged && self.State == Active && i >= 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
-		m.opt.Logf("member %s: its store has damaged records, and that of %s does not", self.Member, others[i].Member)
+	i := slices.IndexFunc(others, func(s *Status) bool { return s.State == Ready && s.Damage < self.Damage && !s.Full })
+	if self.State == Active && i >= 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
+		m.opt.Logf("member %s: its store is damaged, and that of %s is in a better state", self.Member, others[i].Member)
 		m.Transfer(others[i].Member) // the leader logs the result
 	}
 }
@@ -49,7 +68,7 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {
-		if s.State == Ready && s.Damaged && s.Member < self.Member {
+		if s.State == Ready && s.Damage > 0 && s.Member < self.Member {
 			return false
 		}
 		if s.InSync() {
@@ -57,7 +76,7 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 		}
 		intactLeader = intactLeader || (s.State == Active && s.Intact)
 	}
-	return self.Damaged && self.State == Ready && intactLeader && inSync > members/2
+	return self.Damage > 0 && self.State == Ready && intactLeader && inSync > members/2
 }
 
 // discardData is replaceData for a member that is told to discard its data. If the member has a failure that needs a resync, that

@@ -129,11 +129,11 @@ func (s snapshotStore) copyChecked(f *os.File) (int64, error) {
 	if err != nil {
 		err = fmt.Errorf("queues.db: %w", err)
 		s.unusable.Store(&err)
-		s.damaged.Store(true) // the member must not fail: the follower that needs the snapshot may have no vote
+		s.noteDamage(damagedStructure) // the member must not fail: the follower that needs the snapshot may have no vote
 		return 0, err
 	}
 	if damaged > 0 {
-		s.damaged.Store(true)
+		s.noteDamage(damagedRecords)
 	}
 	_, err = f.Seek(0, io.SeekStart)
 	return size, err

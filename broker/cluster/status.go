@@ -43,10 +43,9 @@ type Status struct {
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
-	Damaged    bool `json:",omitempty"` // it runs although its store is damaged
-	Unloadable bool `json:",omitempty"` // the damage keeps it from serving the queues
-	Intact     bool `json:",omitempty"` // its store has passed its checks; earlier releases report neither
-	Compacting bool `json:",omitempty"` // it compacts its store, or is about to
+	Damage     damageLevel `json:",omitempty"` // of the store that it runs with
+	Intact     bool        `json:",omitempty"` // its store has passed its checks; earlier releases report neither
+	Compacting bool        `json:",omitempty"` // it compacts its store, or is about to
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
 	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
@@ -87,8 +86,8 @@ func (m *Member) Status() Status {
 	}
 	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
-	s.Damaged, s.Compacting = m.fsm.damaged.Load(), m.compaction.isClaimed()
-	s.Intact, s.Unloadable = opened != nil && !s.Damaged, m.fsm.unloadable.Load()
+	s.Damage, s.Compacting = m.fsm.damageLevel(), m.compaction.isClaimed()
+	s.Intact = opened != nil && s.Damage == 0
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
@@ -110,7 +109,7 @@ func (m *Member) Status() Status {
 		switch {
 		case node.State() == raft.Leader && stalled:
 			s.State, s.Why, s.LastTerm = Stalled, whyCommitsStalled, lastTerm(node)
-		case node.State() == raft.Leader && s.Unloadable:
+		case node.State() == raft.Leader && s.Damage == damagedBeyondUse:
 			s.State, s.Why, s.LastTerm = Stalled, whyUnloadable, lastTerm(node)
 		case node.State() == raft.Leader:
 			s.State = Active
@@ -133,7 +132,7 @@ func (m *Member) Status() Status {
 			s.Why = "its disk is nearly full"
 		case s.State == Active && m.space.full.Load():
 			s.Why = whyFollowersFull
-		case s.inService() && s.Damaged:
+		case s.inService() && s.Damage > 0:
 			s.Why = "its store is damaged; it can resync only while the other members are a majority and the leader is intact"
 		}
 	}

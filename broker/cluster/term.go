@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -101,13 +100,11 @@ var errDamaged = errors.New("this member's store is damaged; another member take
 // errDamaged.
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	err := t.Store.Load(apply)
-	damage := err
-	if errors.Is(err, store.ErrDamaged) {
-		t.member.fsm.unloadable.Store(true)
-	} else if err == nil && t.Skipped() > 0 {
-		damage = fmt.Errorf("%w: %d messages cannot be read", store.ErrDamaged, t.Skipped())
+	damage, level := err, damagedBeyondUse
+	if err == nil && t.Skipped() > 0 {
+		damage, level = fmt.Errorf("%w: %d messages cannot be read", store.ErrDamaged, t.Skipped()), damagedRecords
 	}
-	if t.member.stepDownDamaged(t.raft, damage) {
+	if t.member.stepDownDamaged(t.raft, damage, level) {
 		return errDamaged
 	}
 	return err
@@ -125,14 +122,17 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 			f(s, payload)
 		}
 	})
-	if t.member.stepDownDamaged(t.raft, cmp.Or(err, damage)) {
+	if t.StepDownDamaged(err) || t.member.stepDownDamaged(t.raft, damage, damagedRecords) {
 		return errDamaged
 	}
 	return err
 }
 
-// StepDownDamaged reports that the store lacks a message, and makes the leader step down. It returns false if there is no other member.
-func (t *Term) StepDownDamaged(damage error) bool { return t.member.stepDownDamaged(t.raft, damage) }
+// StepDownDamaged makes the leader step down because a page of its store is unreadable or lacks a message. It returns false if damage is
+// not [store.ErrDamaged], or there is no other member.
+func (t *Term) StepDownDamaged(damage error) bool {
+	return t.member.stepDownDamaged(t.raft, damage, damagedStructure)
+}
 
 // Fits reports whether the leader and a majority have disk space for size more bytes of messages, in the store and in the log.
 func (t *Term) Fits(size int64) bool {
