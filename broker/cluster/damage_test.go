@@ -129,3 +129,26 @@ func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 		}
 	}
 }
+
+func TestAMemberThatIsAloneAndCannotLoadItsStoreSaysSo(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := startSolo(t, dir, store.Options{})
+	term := s.term(t)
+	ops := []queue.Op{declareQueue}
+	for seq := range queue.Seq(100) {
+		ops = append(ops, enqueue(seq+1, fmt.Appendf(nil, "%200d.", seq)))
+	}
+	commit(t, term, ops...)
+	noError(t, term.Checkpoint())
+	file, err := os.OpenFile(filepath.Join(dir, "queues.db"), os.O_RDWR, 0)
+	noError(t, err)
+	defer file.Close()
+	data, _ := os.ReadFile(file.Name())
+	_, err = file.WriteAt([]byte{1}, int64(bytes.Index(data, []byte(" 50."))&^4095+10)) // the page's number of elements
+	noError(t, err)
+	err = term.Load(func([]queue.Op) error { return nil })
+	if got := s.Status(); err == nil || got.State != Stalled || got.Why != whyUnloadable {
+		t.Errorf("Load gives %v, and the member is %s: %s", err, got.State, got.Why)
+	}
+}

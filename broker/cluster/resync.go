@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -56,10 +57,11 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
 	}
-	i := slices.IndexFunc(others, func(s *Status) bool { return s.State == Ready && s.Damage < self.Damage && !s.Full })
-	if self.State == Active && i >= 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
-		m.opt.Logf("member %s: its store is damaged, and that of %s is in a better state", self.Member, others[i].Member)
-		m.Transfer(others[i].Member) // the leader logs the result
+	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
+	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
+		best := slices.MinFunc(better, func(a, b *Status) int { return cmp.Compare(a.Damage, b.Damage) })
+		m.opt.Logf("member %s: its store is damaged, and that of %s is in a better state", self.Member, best.Member)
+		m.Transfer(best.Member) // the leader logs the result
 	}
 }
 

@@ -101,7 +101,9 @@ var errDamaged = errors.New("this member's store is damaged; another member take
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	err := t.Store.Load(apply)
 	damage, level := err, damagedBeyondUse
-	if err == nil && t.Skipped() > 0 {
+	if errors.Is(err, store.ErrDamaged) {
+		t.member.fsm.noteDamage(level) // also in a cluster of one, whose status then says so
+	} else if err == nil && t.Skipped() > 0 {
 		damage, level = fmt.Errorf("%w: %d messages cannot be read", store.ErrDamaged, t.Skipped()), damagedRecords
 	}
 	if t.member.stepDownDamaged(t.raft, damage, level) {
