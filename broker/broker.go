@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -108,10 +109,11 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	return b
 }
 
-// Unavailable returns a placeholder for a broker whose store cannot be opened. It refuses every request with why. queues are those that
-// the store is known to have.
+// Unavailable returns a placeholder for a broker whose store is damaged. It refuses every request. Only [Broker.Info] and a
+// backup report why, which may name files. queues are those that the store is known to have.
 func Unavailable(name string, why error, queues []queue.Definition) *Broker {
-	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, why })
+	refusal := fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: the router's log has the details", name)
+	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, refusal })
 	b.unavailable, b.unavailableQueues = why, queues
 	return b
 }

@@ -306,11 +306,12 @@ func TestTheLeadershipPassesToTheLesserDamage(t *testing.T) {
 	}
 	f.awaitEqualDigests()
 	f.stop("n2")
-	path := filepath.Join(f.all["n2"].dir, "queues.db")
-	data, _ := os.ReadFile(path)
-	mustSucceed(t, os.WriteFile(path, bytes.ReplaceAll(data, []byte("find-me!"), []byte("find-me?")), 0o600))
+	f.corruptText("n2", "find-me!")
 	f.start("n2")
 	until(t, "n1 to lead", func() bool { return f.awaitHealthy() == "n1" })
+	if err := f.all["n1"].Transfer("n2"); !strings.Contains(fmt.Sprint(err), "its store is damaged") {
+		t.Errorf("a transfer to the damaged member gives %v", err)
+	}
 	hideMessages(t, f.all["n1"].dir, strings.Repeat("x", 500))
 	until(t, "all messages", func() bool {
 		b := f.leader()
@@ -435,4 +436,68 @@ func TestALeaderWaitsForAFollowerThatCatchesUp(t *testing.T) {
 		}
 	}
 	f.sendOne(l, 1)
+}
+
+// corruptText changes one bit of a text in the store of a stopped member.
+func (f *testCluster) corruptText(id, text string) {
+	f.t.Helper()
+	path := filepath.Join(f.all[id].dir, "queues.db")
+	data, _ := os.ReadFile(path)
+	wrong := []byte(text)
+	wrong[0] ^= 1
+	mustSucceed(f.t, os.WriteFile(path, bytes.ReplaceAll(data, []byte(text), wrong), 0o600))
+}
+
+// Both running members quarantine a message. They know that after a restart too, and resync from the member that still has it.
+func TestAMemberRemembersThatItLacksAMessage(t *testing.T) {
+	t.Parallel()
+	for _, intactReturns := range []bool{true, false} {
+		t.Run(fmt.Sprint("intactReturns=", intactReturns), func(t *testing.T) {
+			t.Parallel()
+			f := newTestCluster(t, 3)
+			f.start()
+			f.put(&amqp.Message{Body: "find-me!" + strings.Repeat("y", 3000)})
+			f.awaitEqualDigests()
+			for id := range f.all {
+				f.stop(id)
+			}
+			damaged := []string{"n1", "n2", "n3"}
+			if intactReturns {
+				damaged = damaged[:2]
+			}
+			for _, id := range damaged {
+				f.corruptText(id, "find-me!")
+			}
+			f.start(damaged...)
+			for _, id := range damaged {
+				until(t, id+" to quarantine the message", func() bool {
+					f.all[id].Transfer(id)
+					return f.all[id].StoreStats().Damaged > 0
+				})
+			}
+			for _, id := range damaged {
+				f.stop(id)
+				f.start(id)
+				if f.all[id].Status().Intact {
+					t.Fatalf("%s counts as intact after a restart", id)
+				}
+			}
+			want := int64(0)
+			if intactReturns {
+				f.start("n3")
+				want = 1
+			} else {
+				leader := f.awaitHealthy()
+				follower := f.otherMember(leader)
+				mustSucceed(t, f.all[leader].Stop(follower))
+				mustSucceed(t, f.all[leader].Add(follower, ""))
+			}
+			until(t, "three intact members", func() bool {
+				return !slices.ContainsFunc([]string{"n1", "n2", "n3"}, func(id string) bool { s := f.all[id].Status(); return !s.Intact || !s.InSync() })
+			})
+			if got := f.depth(); got != want {
+				t.Errorf("the queue has %d messages, want %d", got, want)
+			}
+		})
+	}
 }

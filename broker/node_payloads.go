@@ -71,7 +71,7 @@ func (n *node) awaitsPayload(seq queue.Seq) bool {
 func (n *node) giveUpOn(k *core, seq queue.Seq) bool {
 	err := fmt.Errorf("%w: the store lacks message %d of queue %q", store.ErrDamaged, seq, n.q.Definition.Name)
 	if replica, ok := k.store.(interface{ StepDownDamaged(error) bool }); ok && replica.StepDownDamaged(err) {
-		k.failStore(err)
+		k.failStore(store.ErrDamaged) // all clients see this error, so it names no queue
 		return false
 	}
 	k.opts.Logf("%v; the message is lost", err)

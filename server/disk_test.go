@@ -74,7 +74,7 @@ func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	if got := r.manage("read --type broker --name b1"); !strings.Contains(got, `"failed"`) || !strings.Contains(got, "--salvage") {
 		t.Errorf("the broker is %s", got)
 	}
-	if status, body, _ := r.get(browser(t, nil), "h", "http", "/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "damaged") {
+	if status, body, _ := r.get(browser(t, nil), "h", "http", "/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "damaged") || strings.Contains(body, dir) {
 		t.Errorf("/readyz answers %d: %s", status, body)
 	}
 	ctx := testContext(t)

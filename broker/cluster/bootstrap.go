@@ -96,7 +96,7 @@ func (m *Member) bootstrapOrJoin() error {
 		return nil
 	}
 	self := m.Status()
-	d, why := decideStartup(&self, m.pollPeers(), m.opt.Size)
+	d, why := decideStartup(&self, m.pollAddresses(), m.opt.Size)
 	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
 		m.setWhy(why)
 	}
@@ -129,7 +129,7 @@ const bootstrapSnapshotID = "founding"
 func (m *Member) bootstrap() error {
 	var c raft.Configuration
 	founders := map[string]string{}
-	for _, s := range m.pollPeers() {
+	for _, s := range m.pollAddresses() {
 		founders[s.Member] = s.Life
 	}
 	m.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"qdrouter/broker/queue"
@@ -150,5 +151,32 @@ func TestAMemberThatIsAloneAndCannotLoadItsStoreSaysSo(t *testing.T) {
 	err = term.Load(func([]queue.Op) error { return nil })
 	if got := s.Status(); err == nil || got.State != Stalled || got.Why != whyUnloadable {
 		t.Errorf("Load gives %v, and the member is %s: %s", err, got.State, got.Why)
+	}
+}
+
+func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
+	own, theirs := []storeDigest{{Index: 7, Digest: 1}}, []storeDigest{{Index: 7, Digest: 2}}
+	for level, want := range []bool{true, false} {
+		others := []*Status{{Notes: theirs}, {Notes: theirs, Damage: damageLevel(level)}}
+		if got := divergesFromMajority(own, others, 3); got != want {
+			t.Errorf("beside a member with damage of level %d: %v", level, got)
+		}
+	}
+}
+
+func TestADamagedLeaderLeavesSnapshotsToAnIntactMember(t *testing.T) {
+	t.Parallel()
+	m := openMember(t, t.TempDir())
+	m.opt.Members = append(m.opt.Members, Peer{ID: "other"})
+	m.fsm.noteDamage(damagedRecords)
+	for state, refused := range map[string]bool{Ready: true, CatchUp: false} {
+		m.rememberStatuses([]*Status{{Member: "other", Cluster: m.clusterID(), State: state, Intact: true}})
+		_, copied, err := snapshotStore{m.fsm}.Open("")
+		if err == nil {
+			copied.Close()
+		}
+		if strings.Contains(fmt.Sprint(err), "other will send the snapshot") != refused {
+			t.Errorf("beside an intact member that is %s: %v", state, err)
+		}
 	}
 }

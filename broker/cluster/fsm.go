@@ -31,6 +31,7 @@ type fsm struct {
 	onRestored      func() error // called when a snapshot has replaced the store
 	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
 	takeSnapshot    func()       // tries to advance snapshot.json to the store's position
+	checkSource     func() error // refuses to copy the store for another member
 
 	copyMu     sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
 	copying    atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
@@ -61,6 +62,7 @@ func (s *fsm) openStore() error {
 		if err := store.Install(s.dir, s.incomingPath()); err != nil {
 			return err
 		}
+		os.Remove(s.incompletePath()) // if it stays, the member only resyncs once more
 	}
 	opened, err := s.open()
 	if err != nil {
@@ -70,7 +72,7 @@ func (s *fsm) openStore() error {
 		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
 	}
 	s.store.Store(opened)
-	if s.damage.Store(0); opened.DamagedAtOpen() > 0 {
+	if s.damage.Store(0); opened.DamagedAtOpen() > 0 || s.isIncomplete() {
 		s.noteDamage(damagedRecords)
 	}
 	s.unusable.Store(nil)

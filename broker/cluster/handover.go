@@ -82,6 +82,8 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 		return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
 	case s.Leader != m.opt.Member || !s.inService() || s.NoRoom:
 		return fmt.Errorf("member %s cannot become the leader: it is %s: %s", id, s.State, cmp.Or(s.Why, "it follows another leader"))
+	case s.Damage > m.fsm.damageLevel():
+		return fmt.Errorf("member %s cannot become the leader before it has resynced: its store is damaged", id)
 	}
 	return nil
 }

@@ -128,7 +128,7 @@ func (o Operator) StopAll() error {
 		return err
 	}
 	var running []string
-	for _, s := range o.m.pollPeers() {
+	for _, s := range o.m.pollAddresses() {
 		if hasPeer(peers, s.Member) && s.State != Stopped && s.State != Failed {
 			running = append(running, s.Member)
 		}

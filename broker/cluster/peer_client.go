@@ -29,7 +29,7 @@ func (m *Member) dialPeer(ctx context.Context, address string, h hello) (net.Con
 	r := new(reply)
 	err = exchangeHello(c, h, r)
 	if err == nil && r.Error != "" {
-		err = refusal{why: r.Error, fromLeader: r.Leads, unlisted: r.Unlisted}
+		err = refusal{why: r.Error, fromLeader: r.Leads, unlisted: r.Unlisted, committed: r.Committed}
 	}
 	if err == nil {
 		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
@@ -69,8 +69,9 @@ func exchangeHello(c net.Conn, h hello, r *reply) error {
 // A refusal is an error that another member has replied with.
 type refusal struct {
 	why        string
-	fromLeader bool // see reply.Leads
-	unlisted   bool // see reply.Unlisted
+	fromLeader bool   // see reply.Leads
+	unlisted   bool   // see reply.Unlisted
+	committed  uint64 // see reply.Committed
 }
 
 func (r refusal) Error() string { return r.why }

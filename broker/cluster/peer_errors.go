@@ -56,6 +56,19 @@ func (p *peerErrors) reasonFor(id string) string {
 	return ""
 }
 
+// findRemoval returns the evidence, if a refusal has any, that this member was removed. The refusal of an earlier release is none, because
+// it may come from another cluster.
+func (p *peerErrors) findRemoval() (r removal, found bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, err := range p.byMember {
+		if refused, ok := errors.AsType[refusal](err); ok && refused.committed > r.committed {
+			r = removal{refused.why, refused.committed}
+		}
+	}
+	return r, r.committed > 0
+}
+
 // addToStatus appends the errors to s.Why, for a member that has no leader. If s is Stalled and a peer does not list this member,
 // it sets s to Removed instead, with that peer's reason.
 func (p *peerErrors) addToStatus(s *Status) {

@@ -38,10 +38,11 @@ const (
 
 // A reply answers a hello.
 type reply struct {
-	Error    string  `json:",omitempty"`
-	Leads    bool    `json:",omitempty"` // the replying member is the leader, so its refusal is final
-	Status   *Status `json:",omitempty"`
-	Unlisted bool    `json:",omitempty"` // the cluster works, and the caller is not one of its members
+	Error     string  `json:",omitempty"`
+	Leads     bool    `json:",omitempty"` // the replying member is the leader, so its refusal is final
+	Status    *Status `json:",omitempty"`
+	Unlisted  bool    `json:",omitempty"` // the cluster works, and the caller is not one of its members
+	Committed uint64  `json:",omitempty"` // with Unlisted: the commit index of the replying member, if that is a voter
 	versionRange
 }
 

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -92,5 +94,45 @@ func TestRemoveOfANonMemberFails(t *testing.T) {
 	m := startIdleLeader(t)
 	if err := m.Remove("n9"); !strings.Contains(fmt.Sprint(err), "nothing was removed") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestAMemberOfAnotherClusterIsNoPeer(t *testing.T) {
+	t.Parallel()
+	var answer atomic.Value
+	answer.Store(`{"Status":{"Member":"n1","Cluster":"theirs","State":"ACTIVE","Intact":true}}`)
+	asking := &Member{opt: optionsWithPeer(t, "", scriptedPeer(t, &answer)), ctx: t.Context(), fsm: new(fsm)}
+	for id, want := range map[string]int{"ours": 0, "theirs": 1} {
+		asking.fsm.id.Store(&id)
+		if got := asking.pollPeers(); len(got) != want {
+			t.Errorf("a member of the cluster %q has %d peers", id, len(got))
+		}
+	}
+}
+
+// Only a member's own cluster can tell it that it was removed.
+func TestARefusalOfAnotherClusterIsNoRemoval(t *testing.T) {
+	t.Parallel()
+	o := optionsWithPeer(t, t.TempDir(), "")
+	o.Members = o.Members[1:]
+	o.Authorize = func(context.Context, net.Conn, string) error {
+		return errors.New("the certificate is for another host")
+	}
+	o.Lead = func(ctx context.Context, term *Term) {
+		<-ctx.Done()
+		term.Close()
+	}
+	m := startMember(t, o)
+	defer m.Close()
+	eventually(t, "a commit", func() bool { s := m.Status(); return s.State == Active && s.Committed > 0 })
+	for cluster, want := range map[[2]string]bool{{"c", m.clusterID()}: true, {"c", "other"}: false, {"d", m.clusterID()}: false} {
+		var r reply
+		noError(t, json.Unmarshal([]byte(exchange(t, m, fmt.Sprintf(`{"Name":%q,"Cluster":%q,"Member":"n1","Want":"status"}`, cluster[0], cluster[1]))), &r))
+		refusals := peerErrors{byMember: map[string]error{
+			"n2": refusal{why: r.Error, unlisted: r.Unlisted, committed: r.Committed}, "older": refusal{unlisted: true},
+		}}
+		if _, removed := refusals.findRemoval(); removed != want || r.Unlisted != want {
+			t.Errorf("a caller of the cluster %q gets %+v", cluster, r)
+		}
 	}
 }

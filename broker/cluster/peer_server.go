@@ -72,12 +72,16 @@ func (m *Member) servePeer(c net.Conn) {
 		return
 	}
 	if err := m.authorize(c, &h); err != nil {
-		unlisted := errors.As(err, new(unlistedError))
-		if unlisted {
+		r := reply{Error: err.Error()}
+		if errors.As(err, new(unlistedError)) {
 			m.logRefusal(c, err)
+			self := m.Status()
+			r.Unlisted = self.inService() && h.Name == m.opt.Name && self.sameCluster(&Status{Cluster: h.Cluster})
+			if r.Unlisted && self.Votes {
+				r.Committed = self.Committed
+			}
 		}
-		self := m.Status()
-		writeJSONLine(c, reply{Error: err.Error(), Unlisted: unlisted && self.inService()})
+		writeJSONLine(c, r)
 		c.Close()
 		return
 	}
@@ -145,8 +149,9 @@ func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	return &reply{Leads: node.State() == raft.Leader}, err
 }
 
-// maxHandshakes limits the incoming connections that have not sent their hello yet.
-const maxHandshakes = 256
+// maxHandshakes limits the incoming connections that have not sent their hello yet. It leaves the store most of the file descriptors that
+// the router keeps for it.
+const maxHandshakes = 64
 
 // pendingHandshakes holds the incoming connections that have not sent their hello yet, oldest first. The oldest is closed at the
 // limit, so idle connections cannot lock members out.

@@ -51,9 +51,18 @@ func hasPeer(peers []Peer, id string) bool {
 	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
 }
 
-// pollPeers requests the status of all other members in parallel. It omits the members that do not answer, and records their
-// errors.
-func (m *Member) pollPeers() (list []*Status) {
+// pollPeers returns the statuses of the other members that answer.
+func (m *Member) pollPeers() []*Status { return m.ofOwnCluster(m.pollAddresses()) }
+
+// ofOwnCluster returns the statuses without those of another cluster that has the same name. They say nothing about this one.
+func (m *Member) ofOwnCluster(all []*Status) []*Status {
+	self := &Status{Cluster: m.clusterID()}
+	return slices.DeleteFunc(slices.Clone(all), func(s *Status) bool { return !s.sameCluster(self) })
+}
+
+// pollAddresses requests the status at the addresses of all other members in parallel, whatever cluster's data is there. It omits the
+// members that do not answer, and records their errors.
+func (m *Member) pollAddresses() (list []*Status) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	failures := map[string]error{}
@@ -94,25 +103,17 @@ func (m *Member) monitorPeers() {
 	lastWritable, service := time.Now(), serviceMonitor{m: m}
 	for {
 		claimed := m.compaction.isClaimed()
-		answers := m.pollPeers()
+		all := m.pollAddresses()
+		answers := m.ofOwnCluster(all)
 		m.compaction.update(m.opt.Member, claimed, answers)
-		m.learnVersions(answers)
+		m.learnVersions(all)
 		m.updateQuorumSpace(answers)
 		if !m.cannotWrite() || !new(m.Status()).inService() {
 			lastWritable = time.Now()
 		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.fsm.store.Load().Stats(), answers, len(m.peers())) {
 			m.fail(errNoSpaceForSnapshot)
 		}
-		m.mu.Lock()
-		for _, was := range m.peerStatuses {
-			if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
-				gone := *was
-				gone.State, gone.Why = Silent, ""
-				answers = append(answers, &gone)
-			}
-		}
-		m.peerStatuses = answers
-		m.mu.Unlock()
+		m.rememberStatuses(all)
 		if m.failure() == nil && divergesFromMajority(m.fsm.recentDigests(), answers, len(m.peers())) {
 			m.opt.Logf("member %s: its store differs from that of the majority", m.opt.Member)
 			m.fail(errStoreDiffers)
@@ -130,14 +131,28 @@ func (m *Member) monitorPeers() {
 	}
 }
 
+// rememberStatuses keeps the answers of a poll. A member that has not answered keeps its previous status, in the state Silent.
+func (m *Member) rememberStatuses(answers []*Status) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, was := range m.peerStatuses {
+		if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
+			gone := *was
+			gone.State, gone.Why = Silent, ""
+			answers = append(answers, &gone)
+		}
+	}
+	m.peerStatuses = answers
+}
+
 // divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the
-// same log index.
+// same log index. Damaged members do not count: they may all lack the same message.
 func divergesFromMajority(own []storeDigest, others []*Status, members int) bool {
 	for _, n := range own {
 		count := map[uint64]int{}
 		for _, s := range others {
 			for _, theirs := range s.Notes {
-				if theirs.Index == n.Index && s.State != Silent {
+				if theirs.Index == n.Index && s.Damage == 0 {
 					count[theirs.Digest]++
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/hashicorp/raft"
 )
@@ -14,7 +15,7 @@ import (
 // member's. It changes nothing if checkRecoverable refuses.
 func (m *Member) Recover() (index uint64, err error) {
 	s := m.Status()
-	if err := checkRecoverable(&s, m.pollPeers()); err != nil {
+	if err := checkRecoverable(&s, m.pollAddresses()); err != nil {
 		return 0, err
 	}
 	index = max(s.Last, s.Applied)
@@ -39,6 +40,9 @@ func (m *Member) Recover() (index uint64, err error) {
 			at.Index, at.Term = end.Index, end.Term
 		}
 		at.Cluster = rand.Text()
+		if os.Remove(m.fsm.incompletePath()) == nil { // its store is now the reference
+			m.fsm.damage.CompareAndSwap(int32(damagedRecords), 0)
+		}
 		return cmp.Or(m.fsm.setMark(at), m.setJoining(false))
 	})
 	if err == nil {

@@ -62,7 +62,7 @@ func (v *serviceMonitor) check(answers []*Status) {
 	self, failure := v.m.Status(), v.m.failure()
 	r, removed := findRemoval(&self, answers)
 	if !removed && self.State == Removed { // its peers refuse to talk to it
-		r, removed = removal{why: self.Why}, true
+		r, removed = v.m.peerErrors.findRemoval()
 	}
 	if removed = removed && self.Logged; removed && v.wasRemoved {
 		v.m.fail(r)

@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"qdrouter/broker/store"
 	"qdrouter/internal/diskio"
@@ -29,56 +27,6 @@ func needsResync(err error) bool {
 		}
 	}
 	return false
-}
-
-// A damageLevel says how badly the store of a running member is damaged; 0 = no damage is known. The leadership passes only to a lower
-// level, so that it comes to rest. The numbers are part of the protocol.
-type damageLevel int32
-
-const (
-	damagedRecords   damageLevel = 1 // single messages cannot be read
-	damagedStructure damageLevel = 2 // pages cannot be read, or have lost messages
-	damagedBeyondUse damageLevel = 3 // no broker can load it
-)
-
-func (s *fsm) damageLevel() damageLevel { return damageLevel(s.damage.Load()) }
-
-// noteDamage raises the store's level of damage.
-func (s *fsm) noteDamage(level damageLevel) {
-	for known := s.damage.Load(); known < int32(level) && !s.damage.CompareAndSwap(known, int32(level)); {
-		known = s.damage.Load()
-	}
-}
-
-// replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
-// the cluster can do without it. A leader first hands over to a member with less damage.
-func (m *Member) replaceDamagedRecords(others []*Status) {
-	self := m.Status()
-	if mayReplaceRecords(&self, others, len(m.peers())) {
-		m.fail(errStoreDiffers)
-	}
-	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
-	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
-		best := slices.MinFunc(better, func(a, b *Status) int { return cmp.Compare(a.Damage, b.Damage) })
-		m.opt.Logf("member %s: its store is damaged, and that of %s is in a better state", self.Member, best.Member)
-		m.Transfer(best.Member) // the leader logs the result
-	}
-}
-
-// mayReplaceRecords reports whether self is a follower with damaged records that should resync now: the leader is intact, the others
-// are a majority, and no follower with a lower id is about to resync.
-func mayReplaceRecords(self *Status, others []*Status, members int) bool {
-	inSync, intactLeader := 0, false
-	for _, s := range others {
-		if s.State == Ready && s.Damage > 0 && s.Member < self.Member {
-			return false
-		}
-		if s.InSync() {
-			inSync++
-		}
-		intactLeader = intactLeader || (s.State == Active && s.Intact)
-	}
-	return self.Damage > 0 && self.State == Ready && intactLeader && inSync > members/2
 }
 
 // discardData is replaceData for a member that is told to discard its data. If the member has a failure that needs a resync, that
@@ -130,7 +78,7 @@ func quarantine(dir string) (string, error) {
 		return "", err
 	}
 	// After a crash in between, the log without its store is a reason to resync again.
-	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
+	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", incompleteFile, raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(folder, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return folder, err
 		}

@@ -22,6 +22,8 @@ type committer struct {
 	synced uint64   // number of the last commit that was synced
 	buffer []byte   // reused for each commit
 
+	newNames []byte // entries of namesFile for the queues that this commit declares
+
 	spilled    int64  // bytes of this commit that are written already
 	spilledSum uint32 // checksum of their frames
 
@@ -164,6 +166,8 @@ func (c *committer) commit(batches []batch) error {
 	if c.failed != nil {
 		return c.failed
 	}
+	s.addNames(c.newNames)
+	c.newNames = nil
 	if err := c.raiseVersion(); err != nil {
 		return err
 	}
@@ -276,6 +280,7 @@ func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	}
 	switch op.Kind {
 	case queue.Declare:
+		c.newNames = appendName(c.newNames, op.Definition)
 		return c.trackAppended(b, appendQueue(b, op.Queue, &queueRecord{Definition: *op.Definition, Last: max(op.Seq, 1) - 1}))
 	case queue.Set:
 		now := *q

@@ -19,8 +19,17 @@ const (
 	compactRetry = time.Minute // the pause after a compaction that failed
 
 	// finishPause is how long a flush gives way to a copy that is complete, so that it can catch up with a busy store.
-	finishPause = 100 * time.Millisecond
+	finishPause       = 100 * time.Millisecond
+	maxFinishAttempts = 10
 )
+
+var errCopyTooSlow = errors.New("the store changes faster than the disk can copy it")
+
+// A finishAttempt is the last step of a compaction.
+type finishAttempt struct {
+	pause time.Duration // how long a flush waits for it
+	ended chan struct{}
+}
 
 // compactions runs one compaction at a time.
 type compactions struct {
@@ -88,10 +97,14 @@ func (s *Store) compact() error {
 		if err := s.checkCompaction(); err != nil {
 			return err
 		}
-		if !c.complete {
+		switch {
+		case !c.complete:
 			err = c.step()
-		} else if replaced, err = s.finishCopy(c); !replaced && !s.sleepUnlessClosing(finishPause) {
-			return ErrClosed
+		case s.isPinned():
+			err = c.step()
+			s.sleepUnlessClosing(finishPause)
+		default:
+			replaced, err = s.finishCopy(c)
 		}
 		if err != nil {
 			return err
@@ -117,11 +130,23 @@ func (s *Store) checkCompaction() error {
 	return s.opt.Fault(StepCompact)
 }
 
+// isPinned reports whether a long read keeps the file from being replaced.
+func (s *Store) isPinned() bool {
+	if !s.backups.pinned.TryLock() {
+		return true
+	}
+	s.backups.pinned.Unlock()
+	return false
+}
+
+// flushPause returns how long a flush waits for the next attempt to replace the file. It doubles with every second attempt.
+func (c *compactedCopy) flushPause() time.Duration { return finishPause << (c.overtaken / 2) }
+
 // finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read has intervened.
 func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
-	f, finishing := s.file, make(chan struct{})
-	f.finishing.Store(&finishing)
-	defer close(finishing)
+	f, attempt := s.file, &finishAttempt{c.flushPause(), make(chan struct{})}
+	f.finishing.Store(attempt)
+	defer close(attempt.ended)
 	defer f.finishing.Store(nil)
 	if err := c.step(); err != nil {
 		return false, err
@@ -129,6 +154,9 @@ func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	if len(f.changes.buckets) > 0 || !s.backups.pinned.TryLock() {
+		if c.overtaken++; c.overtaken == maxFinishAttempts {
+			return false, errCopyTooSlow
+		}
 		return false, nil
 	}
 	defer s.backups.pinned.Unlock()

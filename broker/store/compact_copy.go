@@ -13,9 +13,9 @@ import (
 const (
 	copySuffix = ".new"
 
-	copyStep       = 4 << 20   // the weight by which a step advances the copy
-	recordOverhead = 128       // what a record weighs besides its bytes
-	maxChanges     = 256 << 20 // the weight of the changes that may wait for a step, which holds them in memory
+	copyStep       = 4 << 20  // the weight by which a step advances the copy
+	recordOverhead = 128      // what a record weighs besides its bytes
+	maxChanges     = 64 << 20 // the weight of the changes that may wait for a step, which holds them in memory
 )
 
 // A changeSet lists what the transactions on the file have changed since the last step of a compaction. All methods that record a
@@ -61,7 +61,7 @@ func (b *changedBucket) touch(key []byte, size int) {
 	}
 	b.keys = append(b.keys, string(key))
 	if b.set.weight += size + recordOverhead; b.set.weight > maxChanges {
-		b.set.abandon(errors.New("the store changes faster than the disk can copy it"))
+		b.set.abandon(errCopyTooSlow)
 	}
 }
 
@@ -79,6 +79,7 @@ type compactedCopy struct {
 
 	bucket, key []byte // the position: the first record that is not copied; a nil key is the start of the bucket
 	complete    bool   // the position is beyond all records
+	overtaken   int    // attempts to replace the file that came too late
 }
 
 // beginCopy creates an empty copy, and starts to record the changes of the file. The caller must call end.

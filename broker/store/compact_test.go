@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/diskio"
@@ -147,5 +148,30 @@ func TestAnOpenStoreOpensNoFile(t *testing.T) {
 	wantMessages(t, s, 300)
 	if err := s.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// A flush overtakes every attempt to replace the file. Each gives way for longer, and the compaction ends at last.
+func TestACompactionThatIsAlwaysOvertakenEnds(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir(), Options{})
+	checkpointed(t, s, declare(1, "q", true), enqueue(1, 1, durable("m")))
+	c, err := s.file.beginCopy()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.end()
+	if err := c.step(); err != nil || !c.complete {
+		t.Fatalf("the copy is not complete: %v", err)
+	}
+	var pauses []time.Duration
+	for err == nil && len(pauses) <= maxFinishAttempts {
+		s.backups.pinned.RLock() // the attempt fails as after a flush
+		pauses = append(pauses, c.flushPause())
+		_, err = s.finishCopy(c)
+		s.backups.pinned.RUnlock()
+	}
+	if !errors.Is(err, errCopyTooSlow) || pauses[0] != finishPause || pauses[len(pauses)-1] < 10*finishPause {
+		t.Errorf("after pauses of %v: %v", pauses, err)
 	}
 }

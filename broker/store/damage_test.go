@@ -283,3 +283,21 @@ func TestADamagedVersionIsNotANewerOne(t *testing.T) {
 		t.Errorf("Open: %v; %d names, %v; Salvage: %v", refusal, len(names), err, salvage)
 	}
 }
+
+// Before the first flush, one frame of a journal is all that defines a queue.
+func TestTheNameOfANewQueueSurvivesDamage(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	checkpointed(t, s, declare(1, "early", true))
+	s.file.writing.Lock() // no flush completes
+	apply(t, s, declare(2, "latequeue", true))
+	apply(t, s, declare(3, "later", true), enqueue(2, 1, durable("m")))
+	f := filesOf(t, dir)
+	s.file.writing.Unlock()
+	for _, name := range journalNames {
+		f[name] = bytes.ReplaceAll(f[name], []byte("latequeue"), []byte("latequeud"))
+	}
+	if names, err := Addresses(f.writable(t)); len(names) != 3 || err != nil {
+		t.Errorf("%d of 3 names are known: %v", len(names), err)
+	}
+}

@@ -27,7 +27,7 @@ type dbFile struct {
 	sum       uint64                        // see seal.sum
 	changes   *changeSet                    // since the last step of the running compaction; nil = none is running
 	failed    error                         // no more transactions may be written
-	finishing atomic.Pointer[chan struct{}] // closed when a compaction's attempt to replace the file has ended
+	finishing atomic.Pointer[finishAttempt] // nil unless a compaction is about to replace the file
 
 	mu        sync.RWMutex // held for reading during a read transaction
 	reserving sync.Mutex   // held while reserved changes

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"qdrouter/broker/queue"
 )
@@ -18,7 +19,7 @@ import (
 //	for each name: 1 for a topic or else 0, role, length as a varint, name
 //	CRC-32C of the above 4   bytes, big-endian
 //
-// It is derived from the definitions, follows them with each flush, and is not synced.
+// It is derived from the definitions, and is not synced. A commit adds the names of new queues, and a flush rewrites it.
 const namesFile = "names"
 
 // hasAddress reports whether clients may know a queue by its name. The template that has created it may be gone from the configuration.
@@ -26,34 +27,78 @@ func hasAddress(d *queue.Definition) bool {
 	return (d.Role == queue.Live || d.Role.Elsewhere()) && d.Subscription == (queue.Definition{}).Subscription
 }
 
+// A nameList is the state of namesFile.
+type nameList struct {
+	mu      sync.Mutex
+	version uint64 // Store.declared + 1 when the file was written
+	end     int64  // the offset of its checksum
+	sum     uint32
+}
+
 // updateNames replaces the file if the definitions have changed. After an error, the next call tries again. It runs during Open and
 // before a flush.
 func (s *Store) updateNames() {
+	l := &s.names
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	version := s.declared.Load() + 1
-	if s.opt.Replica || version == s.namesVersion {
+	if s.opt.Replica || version == l.version {
 		return
 	}
+	var entries []byte
+	s.journalMu.RLock()
+	for _, q := range s.queues {
+		entries = appendName(entries, &q.Definition)
+	}
+	s.journalMu.RUnlock()
+	l.version, l.end, l.sum = version, 0, 0
 	path := filepath.Join(s.dir, namesFile)
-	if os.WriteFile(path+copySuffix, s.encodeNames(), 0o600) == nil && os.Rename(path+copySuffix, path) == nil {
-		s.namesVersion = version
-	} else {
-		os.Remove(path) // an outdated list would pass for a complete one
+	if os.WriteFile(path+copySuffix, l.extend(entries), 0o600) != nil || os.Rename(path+copySuffix, path) != nil {
+		l.discard(path)
 	}
 }
 
-func (s *Store) encodeNames() (b []byte) {
-	s.journalMu.RLock()
-	defer s.journalMu.RUnlock()
-	for _, q := range s.queues {
-		d, kind := &q.Definition, byte(0)
-		if d.Topic.Enabled {
-			kind = 1
-		}
-		if hasAddress(d) {
-			b = append(binary.AppendUvarint(append(b, kind, byte(d.Role)), uint64(len(d.Name))), d.Name...)
-		}
+// addNames appends the entries of new queues to the file, because until a flush only one journal frame has their definitions.
+func (s *Store) addNames(entries []byte) {
+	if s.opt.Replica || len(entries) == 0 {
+		return
 	}
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	l := &s.names
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	path, at := filepath.Join(s.dir, namesFile), l.end
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err == nil {
+		_, err = f.WriteAt(l.extend(entries), at)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		l.discard(path)
+	}
+}
+
+// extend counts entries as written at the end of the list, and returns them with the new checksum.
+func (l *nameList) extend(entries []byte) []byte {
+	l.end, l.sum = l.end+int64(len(entries)), crc32.Update(l.sum, castagnoli, entries)
+	return binary.BigEndian.AppendUint32(entries, l.sum)
+}
+
+// discard deletes a file that could not be updated. An outdated list would pass for a complete one.
+func (l *nameList) discard(path string) {
+	l.version = 0
+	os.Remove(path)
+}
+
+// appendName appends the entry of a queue, if that has an address.
+func appendName(b []byte, d *queue.Definition) []byte {
+	if !hasAddress(d) {
+		return b
+	}
+	kind := byte(0)
+	if d.Topic.Enabled {
+		kind = 1
+	}
+	return append(binary.AppendUvarint(append(b, kind, byte(d.Role)), uint64(len(d.Name))), d.Name...)
 }
 
 // readNames returns the contents of namesFile, by name. ok is false if it is missing or damaged.

@@ -39,6 +39,9 @@ type Options struct {
 	// true, and calls end when it has ended.
 	CompactionTurn func() (end func(), ok bool)
 
+	// BeforeQuarantine, if not nil, is called before a flush takes a damaged message out of its queue. No later Open finds that damage.
+	BeforeQuarantine func()
+
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
 
@@ -93,23 +96,23 @@ var ErrClosed = errors.New("the store is closed")
 
 // A Store holds a broker's durable queues on disk. Its methods are safe for concurrent use.
 type Store struct {
-	dir          string
-	opt          Options
-	lock         *os.File
-	dirFile      *os.File         // open, so that a sync needs no descriptor
-	watermark    diskio.Watermark // the last commit that was synced
-	file         *dbFile
-	backups      backups
-	compactions  compactions
-	namesVersion uint64        // declared + 1 when namesFile was written; owned by the goroutine that flushes
-	latent       int           // see DamagedAtOpen
-	declared     atomic.Uint64 // counts changes of queue definitions
-	skipped      atomic.Int64  // see Skipped
-	wake         chan struct{} // signalled when the committer has new work
-	quit         chan struct{} // closed by StopWaiting
-	quitOnce     sync.Once
-	stopped      chan struct{} // closed when the committer exits
-	closeErr     error         // the result of Close; set before stopped is closed
+	dir         string
+	opt         Options
+	lock        *os.File
+	dirFile     *os.File         // open, so that a sync needs no descriptor
+	watermark   diskio.Watermark // the last commit that was synced
+	file        *dbFile
+	backups     backups
+	compactions compactions
+	names       nameList
+	latent      int           // see DamagedAtOpen
+	declared    atomic.Uint64 // counts changes of queue definitions
+	skipped     atomic.Int64  // see Skipped
+	wake        chan struct{} // signalled when the committer has new work
+	quit        chan struct{} // closed by StopWaiting
+	quitOnce    sync.Once
+	stopped     chan struct{} // closed when the committer exits
+	closeErr    error         // the result of Close; set before stopped is closed
 
 	deleted      atomic.Bool  // one of its files is no longer in the directory
 	full         atomic.Bool  // set by checkSpace

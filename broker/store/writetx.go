@@ -22,10 +22,10 @@ type writeTx struct {
 // update runs a write transaction, seals it, and then measures the file. Only a temporary error (see diskio.IsTemporary) leaves the
 // file as it was.
 func (f *dbFile) update(write func(*writeTx) error) error {
-	if finishing := f.finishing.Load(); finishing != nil {
+	if attempt := f.finishing.Load(); attempt != nil {
 		select {
-		case <-*finishing:
-		case <-time.After(finishPause):
+		case <-attempt.ended:
+		case <-time.After(attempt.pause):
 		}
 	}
 	f.writing.Lock()
