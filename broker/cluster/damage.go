@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -37,7 +36,7 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
 	}
-	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return !s.isBetterThan(self.Damage) })
+	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
 	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
 		best := slices.MinFunc(better, func(a, b *Status) int { return cmp.Compare(a.Damage, b.Damage) })
 		m.opt.Logf("member %s: its store is damaged, and that of %s is in a better state", self.Member, best.Member)
@@ -45,8 +44,8 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 	}
 }
 
-// mayReplaceRecords reports whether self is a follower with damaged records that should resync now: the leader is intact, the others
-// are a majority, and no follower with a lower id is about to resync.
+// mayReplaceRecords reports whether self is a follower with damaged records that should resync now: the leader is intact and has disk
+// space, the others are a majority, and no follower with a lower id is about to resync.
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {
@@ -56,7 +55,7 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 		if s.InSync() {
 			inSync++
 		}
-		intactLeader = intactLeader || (s.State == Active && s.Intact)
+		intactLeader = intactLeader || (s.State == Active && s.Intact && !s.Full)
 	}
 	return self.Damage > 0 && self.State == Ready && intactLeader && inSync > members/2
 }
@@ -73,28 +72,36 @@ func (s *fsm) isIncomplete() bool {
 }
 
 // markIncomplete implements store.Options.BeforeQuarantine. A member that is alone has no better store to wait for.
-func (m *Member) markIncomplete() {
+func (m *Member) markIncomplete() error {
 	if len(m.peers()) == 1 || m.fsm.isIncomplete() {
-		return
+		return nil
 	}
 	m.fsm.noteDamage(damagedRecords)
-	if err := errors.Join(os.WriteFile(m.fsm.incompletePath(), nil, 0o600), diskio.SyncDir(m.opt.Dir)); err != nil {
-		m.logThrottled("incomplete", "cannot record that its store is damaged, so do not restart it before it has resynced: %v", err)
+	err := os.WriteFile(m.fsm.incompletePath(), nil, 0o600)
+	if err == nil {
+		err = diskio.SyncDir(m.opt.Dir)
 	}
+	if err != nil {
+		os.Remove(m.fsm.incompletePath()) // so that the next attempt syncs it
+	}
+	return err
 }
 
-// checkSnapshotSource returns an error if this leader is about to hand over to a member with less damage. A snapshot would make its
-// receiver lack the same messages, and count as intact.
+// checkSnapshotSource returns an error if this member is damaged, and a running member with less damage needs no snapshot itself. The
+// receiver of a snapshot would lack the same messages, count as intact, and help to outvote that member.
 func (m *Member) checkSnapshotSource() error {
-	for _, s := range m.Others() {
-		if s.isBetterThan(m.fsm.damageLevel()) && s.Cluster == m.clusterID() {
-			return fmt.Errorf("the store of member %s is damaged, so %s will send the snapshot", m.opt.Member, s.Member)
+	level := m.fsm.damageLevel()
+	if level == 0 {
+		return nil
+	}
+	first, err := m.segments.Load().FirstIndex()
+	if err != nil {
+		return err
+	}
+	for _, s := range m.pollPeers() {
+		if s.Logged && s.Damage < level && first > 0 && s.Applied >= first {
+			return fmt.Errorf("the store of member %s is damaged, so %s will send the snapshot when it has caught up and has disk space", m.opt.Member, s.Member)
 		}
 	}
 	return nil
-}
-
-// isBetterThan reports whether s can take over from a leader with that damage.
-func (s *Status) isBetterThan(level damageLevel) bool {
-	return s.State == Ready && s.Damage < level && !s.Full
 }

@@ -7,7 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -122,6 +125,7 @@ func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 		"a lower id comes first":    {[]*Status{status("A", Ready, true), status("C", Active, false)}, false},
 		"the leader is damaged":     {[]*Status{status("A", Ready, false), status("C", Active, true)}, false},
 		"the leader is older":       {[]*Status{{Member: "A", State: Active}, status("C", Ready, false)}, false},
+		"the leader is full":        {[]*Status{{Member: "A", State: Active, Intact: true, Full: true}, status("C", Ready, false)}, false},
 		"the majority needs it":     {[]*Status{status("A", Active, false), status("C", Silent, false)}, false},
 		"another member catches up": {[]*Status{status("A", Active, false), status("C", CatchUp, false)}, false},
 	} {
@@ -166,17 +170,24 @@ func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
 
 func TestADamagedLeaderLeavesSnapshotsToAnIntactMember(t *testing.T) {
 	t.Parallel()
-	m := openMember(t, t.TempDir())
-	m.opt.Members = append(m.opt.Members, Peer{ID: "other"})
+	var answer atomic.Value
+	m := startBesideScriptedPeer(t, &answer)
+	noError(t, m.segments.Load().StoreLog(&raft.Log{Index: 2, Term: 1}))
 	m.fsm.noteDamage(damagedRecords)
-	for state, refused := range map[string]bool{Ready: true, CatchUp: false} {
-		m.rememberStatuses([]*Status{{Member: "other", Cluster: m.clusterID(), State: state, Intact: true}})
+	for status, refused := range map[string]bool{
+		`"State":"READY","Applied":2`:             true,
+		`"State":"READY","Applied":2,"Full":true`: true,
+		`"State":"CATCH-UP","Applied":2`:          true,
+		`"State":"CATCH-UP","Applied":1`:          false, // it needs a snapshot itself
+		`"State":"READY","Applied":2,"Damage":1`:  false,
+	} {
+		answer.Store(`{"Status":{"Member":"n1","Logged":true,` + status + `}}`)
 		_, copied, err := snapshotStore{m.fsm}.Open("")
 		if err == nil {
 			copied.Close()
 		}
-		if strings.Contains(fmt.Sprint(err), "other will send the snapshot") != refused {
-			t.Errorf("beside an intact member that is %s: %v", state, err)
+		if strings.Contains(fmt.Sprint(err), "n1 will send the snapshot") != refused {
+			t.Errorf("beside a member with %s: %v", status, err)
 		}
 	}
 }

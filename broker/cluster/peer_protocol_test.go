@@ -97,17 +97,40 @@ func TestRemoveOfANonMemberFails(t *testing.T) {
 	}
 }
 
+// startBesideScriptedPeer starts a member n2 that has founded a cluster with n1, and has no leader because n1 does not vote.
+func startBesideScriptedPeer(t *testing.T, answer *atomic.Value) *Member {
+	t.Helper()
+	answer.Store(`{"Status":{"Member":"n9","State":"STARTING"}}`) // the lowest id founds the cluster
+	m := startMember(t, optionsWithPeer(t, t.TempDir(), scriptedPeer(t, answer)))
+	t.Cleanup(func() { m.Close() })
+	eventually(t, "Raft", func() bool { return m.Status().Logged })
+	return m
+}
+
 func TestAMemberOfAnotherClusterIsNoPeer(t *testing.T) {
 	t.Parallel()
 	var answer atomic.Value
-	answer.Store(`{"Status":{"Member":"n1","Cluster":"theirs","State":"ACTIVE","Intact":true}}`)
-	asking := &Member{opt: optionsWithPeer(t, "", scriptedPeer(t, &answer)), ctx: t.Context(), fsm: new(fsm)}
-	for id, want := range map[string]int{"ours": 0, "theirs": 1} {
-		asking.fsm.id.Store(&id)
-		if got := asking.pollPeers(); len(got) != want {
-			t.Errorf("a member of the cluster %q has %d peers", id, len(got))
-		}
+	m := startBesideScriptedPeer(t, &answer)
+	answer.Store(`{"Status":{"Member":"n1","Cluster":"theirs","State":"ACTIVE","Intact":true,"Compacting":true}}`)
+	if got := m.pollPeers(); len(got) != 0 {
+		t.Errorf("it has the peer %+v", got[0])
 	}
+	eventually(t, "the turn to compact", func() bool { _, ok := m.compaction.take(); return ok })
+}
+
+// The refusal of an earlier release may come from another cluster, so only the status shows it.
+func TestOnlyAConfirmedRefusalStopsAMember(t *testing.T) {
+	t.Parallel()
+	var answer atomic.Value
+	m := startBesideScriptedPeer(t, &answer)
+	answer.Store(`{"Error":"unknown","Unlisted":true}`)
+	eventually(t, "the state", func() bool { return m.Status().State == Removed })
+	monitor := serviceMonitor{m: m, wasRemoved: true}
+	if monitor.check(nil); m.failure() != nil {
+		t.Errorf("the member has stopped: %v", m.failure())
+	}
+	answer.Store(`{"Error":"unknown","Unlisted":true,"Committed":5}`)
+	eventually(t, "the end of Raft", func() bool { return !m.Status().Logged })
 }
 
 // Only a member's own cluster can tell it that it was removed.

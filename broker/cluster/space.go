@@ -96,7 +96,7 @@ func (m *Member) transferIfDiskFull(node *raft.Raft) {
 		return
 	}
 	for _, s := range m.Members() {
-		if s.State == Ready && !s.Full && s.Damage == 0 && m.isReplicatingTo(raft.ServerID(s.Member)) {
+		if s.State == Ready && !s.Full && s.Damage <= m.fsm.damageLevel() && m.isReplicatingTo(raft.ServerID(s.Member)) {
 			m.opt.Logf("member %s: its disk is nearly full, and that of %s is not", m.opt.Member, s.Member)
 			m.handOver(node, raft.ServerID(s.Member))
 			return

@@ -174,4 +174,17 @@ func TestACompactionThatIsAlwaysOvertakenEnds(t *testing.T) {
 	if !errors.Is(err, errCopyTooSlow) || pauses[0] != finishPause || pauses[len(pauses)-1] < 10*finishPause {
 		t.Errorf("after pauses of %v: %v", pauses, err)
 	}
+
+	attempt, flushed := &finishAttempt{time.Hour, make(chan struct{})}, make(chan error)
+	s.file.finishing.Store(attempt)
+	go func() { flushed <- s.file.update(func(*writeTx) error { return nil }) }()
+	select {
+	case <-flushed:
+		t.Fatal("a flush does not give way for as long as the attempt asks")
+	case <-time.After(5 * finishPause):
+	}
+	close(attempt.ended)
+	if err := <-flushed; err != nil {
+		t.Error(err)
+	}
 }

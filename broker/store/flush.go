@@ -353,7 +353,9 @@ func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 // quarantineRecord reports a damaged message and copies its record to the bucket "damaged".
 func (c *queueFlusher) quarantineRecord(seq queue.Seq, record []byte) error {
 	if notify := c.store.opt.BeforeQuarantine; notify != nil {
-		notify()
+		if err := notify(); err != nil {
+			return err
+		}
 	}
 	if c.queue == payloadQueue {
 		c.store.reportDamage("shared payload %d is damaged and was quarantined", seq)

@@ -40,7 +40,8 @@ type Options struct {
 	CompactionTurn func() (end func(), ok bool)
 
 	// BeforeQuarantine, if not nil, is called before a flush takes a damaged message out of its queue. No later Open finds that damage.
-	BeforeQuarantine func()
+	// The flush fails with its error.
+	BeforeQuarantine func() error
 
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
