@@ -69,8 +69,8 @@ func TestMembersRememberThatTheyLackAMessage(t *testing.T) {
 	f.wantIntactWith(1)
 }
 
-// The intact member cannot take over yet. The empty one must wait for it.
-func TestAnIncompleteStoreDoesNotSpread(t *testing.T) {
+// The intact member cannot take over yet, so the empty one gets its snapshot from an incomplete store.
+func TestASnapshotOfAnIncompleteStoreIsIncomplete(t *testing.T) {
 	t.Parallel()
 	f := newIncompleteCluster(t, "n1", "n2")
 	f.all["n2"].dir = t.TempDir()
@@ -78,23 +78,37 @@ func TestAnIncompleteStoreDoesNotSpread(t *testing.T) {
 	f.start("n1", "n3") // only n1 has the latest entries
 	f.awaitState("n1", cluster.Active)
 	f.start("n2")
-	until(t, "the refusal", func() bool { return f.hasLogged("n3 will send the snapshot") })
+	f.awaitState("n2", cluster.Ready)
+	f.stop("n3")
+	f.stop("n2")
+	f.start("n2")
+	if f.all["n2"].Status().Intact {
+		t.Fatal("the receiver of the snapshot counts as intact")
+	}
 	f.all["n3"].full.Store(false)
+	f.start("n3")
 	f.wantIntactWith(1)
+}
+
+func TestAnIncompleteLeaderWithAFullDiskHandsOver(t *testing.T) {
+	t.Parallel()
+	f := newIncompleteCluster(t, "n1", "n2")
+	f.all["n1"].full.Store(true)
+	f.start("n1", "n2")
+	until(t, "n1 to be elected", func() bool {
+		f.all["n1"].Transfer("n1")
+		return f.hasLogged("its disk is nearly full, and that of n2 is not")
+	})
+	f.awaitState("n2", cluster.Active)
 }
 
 func TestAClusterWhoseMembersAllLackAMessage(t *testing.T) {
 	t.Parallel()
-	f := newIncompleteCluster(t, "n1", "n2", "n3")
+	f := newIncompleteCluster(t, "n1", "n2")
+	f.corruptText("n3", "find-me!")
 	f.start()
-	full := f.awaitHealthy()
-	f.all[full].full.Store(true)
-	until(t, "a leader with disk space", func() bool { return f.awaitHealthy() != full })
-	f.all[full].full.Store(false)
-
-	leader := f.awaitHealthy()
-	follower := f.otherMember(leader)
-	mustSucceed(t, f.all[leader].Stop(follower))
-	mustSucceed(t, f.all[leader].Add(follower, ""))
 	f.wantIntactWith(0)
+	if !f.hasLogged("are given up") {
+		t.Error("the loss is not logged")
+	}
 }

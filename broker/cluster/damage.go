@@ -2,12 +2,7 @@ package cluster
 
 import (
 	"cmp"
-	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-
-	"qdrouter/internal/diskio"
 )
 
 // A damageLevel says how badly the store of a running member is damaged; 0 = no damage is known. The leadership passes only to a lower
@@ -20,7 +15,28 @@ const (
 	damagedBeyondUse damageLevel = 3 // no broker can load it
 )
 
-func (s *fsm) damageLevel() damageLevel { return damageLevel(s.damage.Load()) }
+// damageLevel returns the store's level of damage. A store that has quarantined a message passes every check, but must not count as
+// intact: it could then replace the stores that still have the message.
+func (s *fsm) damageLevel() damageLevel {
+	level := damageLevel(s.damage.Load())
+	if s.isIncomplete() {
+		return max(level, damagedRecords)
+	}
+	return level
+}
+
+func (s *fsm) isIncomplete() bool {
+	opened := s.store.Load()
+	return opened != nil && opened.Incomplete()
+}
+
+// acceptLosses makes a store that only lacks quarantined messages count as intact.
+func (s *fsm) acceptLosses() {
+	if s.isIncomplete() {
+		s.damage.CompareAndSwap(int32(damagedRecords), 0)
+		s.store.Load().MarkComplete()
+	}
+}
 
 // noteDamage raises the store's level of damage.
 func (s *fsm) noteDamage(level damageLevel) {
@@ -30,11 +46,15 @@ func (s *fsm) noteDamage(level damageLevel) {
 }
 
 // replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
-// the cluster can do without it. A leader first hands over to a member with less damage.
+// the cluster can do without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
 func (m *Member) replaceDamagedRecords(others []*Status) {
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
+	}
+	if m.fsm.isIncomplete() && hasBestStore(&self, others, len(m.peers())) {
+		m.logThrottled("losses", "no member has an intact store, so the messages that it has quarantined are given up")
+		m.fsm.acceptLosses()
 	}
 	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
 	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
@@ -60,48 +80,9 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	return self.Damage > 0 && self.State == Ready && intactLeader && inSync > members/2
 }
 
-// incompleteFile is an empty file that exists while the store lacks messages that it has quarantined. Such a store passes every check, so
-// after a restart it would count as intact, and could replace the stores that still have those messages.
-const incompleteFile = "incomplete"
-
-func (s *fsm) incompletePath() string { return filepath.Join(s.dir, incompleteFile) }
-
-func (s *fsm) isIncomplete() bool {
-	_, err := os.Stat(s.incompletePath())
-	return err == nil
-}
-
-// markIncomplete implements store.Options.BeforeQuarantine. A member that is alone has no better store to wait for.
-func (m *Member) markIncomplete() error {
-	if len(m.peers()) == 1 || m.fsm.isIncomplete() {
-		return nil
-	}
-	m.fsm.noteDamage(damagedRecords)
-	err := os.WriteFile(m.fsm.incompletePath(), nil, 0o600)
-	if err == nil {
-		err = diskio.SyncDir(m.opt.Dir)
-	}
-	if err != nil {
-		os.Remove(m.fsm.incompletePath()) // so that the next attempt syncs it
-	}
-	return err
-}
-
-// checkSnapshotSource returns an error if this member is damaged, and a running member with less damage needs no snapshot itself. The
-// receiver of a snapshot would lack the same messages, count as intact, and help to outvote that member.
-func (m *Member) checkSnapshotSource() error {
-	level := m.fsm.damageLevel()
-	if level == 0 {
-		return nil
-	}
-	first, err := m.segments.Load().FirstIndex()
-	if err != nil {
-		return err
-	}
-	for _, s := range m.pollPeers() {
-		if s.Logged && s.Damage < level && first > 0 && s.Applied >= first {
-			return fmt.Errorf("the store of member %s is damaged, so %s will send the snapshot when it has caught up and has disk space", m.opt.Member, s.Member)
-		}
-	}
-	return nil
+// hasBestStore reports whether self is a leader with damaged records, and every other member is known to be damaged too. One that does
+// not answer, or is catching up, may be intact.
+func hasBestStore(self *Status, others []*Status, members int) bool {
+	return self.State == Active && self.Damage == damagedRecords && len(others) == members-1 &&
+		!slices.ContainsFunc(others, func(s *Status) bool { return s.State != Ready || s.Damage == 0 })
 }

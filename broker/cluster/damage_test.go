@@ -6,11 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"sync/atomic"
 	"testing"
-
-	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -168,26 +164,22 @@ func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
 	}
 }
 
-func TestADamagedLeaderLeavesSnapshotsToAnIntactMember(t *testing.T) {
-	t.Parallel()
-	var answer atomic.Value
-	m := startBesideScriptedPeer(t, &answer)
-	noError(t, m.segments.Load().StoreLog(&raft.Log{Index: 2, Term: 1}))
-	m.fsm.noteDamage(damagedRecords)
-	for status, refused := range map[string]bool{
-		`"State":"READY","Applied":2`:             true,
-		`"State":"READY","Applied":2,"Full":true`: true,
-		`"State":"CATCH-UP","Applied":2`:          true,
-		`"State":"CATCH-UP","Applied":1`:          false, // it needs a snapshot itself
-		`"State":"READY","Applied":2,"Damage":1`:  false,
+func TestLossesAreAcceptedOnlyIfEveryMemberIsDamaged(t *testing.T) {
+	leader, damaged := &Status{State: Active, Damage: damagedRecords}, &Status{State: Ready, Damage: damagedRecords}
+	for name, tt := range map[string]struct {
+		self   *Status
+		others []*Status
+		want   bool
+	}{
+		"all are damaged":      {leader, []*Status{damaged, {State: Ready, Damage: damagedStructure}}, true},
+		"one is intact":        {leader, []*Status{damaged, {State: Ready, Full: true}}, false},
+		"one does not answer":  {leader, []*Status{damaged}, false},
+		"one is catching up":   {leader, []*Status{damaged, {State: CatchUp, Damage: damagedRecords}}, false},
+		"it is a follower":     {damaged, []*Status{damaged, damaged}, false},
+		"its pages are broken": {&Status{State: Active, Damage: damagedStructure}, []*Status{damaged, damaged}, false},
 	} {
-		answer.Store(`{"Status":{"Member":"n1","Logged":true,` + status + `}}`)
-		_, copied, err := snapshotStore{m.fsm}.Open("")
-		if err == nil {
-			copied.Close()
-		}
-		if strings.Contains(fmt.Sprint(err), "n1 will send the snapshot") != refused {
-			t.Errorf("beside a member with %s: %v", status, err)
+		if got := hasBestStore(tt.self, tt.others, 3); got != tt.want {
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 }

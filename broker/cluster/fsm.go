@@ -31,11 +31,10 @@ type fsm struct {
 	onRestored      func() error // called when a snapshot has replaced the store
 	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
 	takeSnapshot    func()       // tries to advance snapshot.json to the store's position
-	checkSource     func() error // refuses to copy the store for another member
 
 	copyMu     sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
 	copying    atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	damage     atomic.Int32          // the worst damageLevel that is known of the store
+	damage     atomic.Int32          // the worst damageLevel that was noted since the store was opened
 	unusable   atomic.Pointer[error] // why a copy of the store has failed its check
 	snapshotMu sync.Mutex            // serializes changes of snapshot.json
 
@@ -62,7 +61,6 @@ func (s *fsm) openStore() error {
 		if err := store.Install(s.dir, s.incomingPath()); err != nil {
 			return err
 		}
-		os.Remove(s.incompletePath()) // if it stays, the member only resyncs once more
 	}
 	opened, err := s.open()
 	if err != nil {
@@ -72,7 +70,7 @@ func (s *fsm) openStore() error {
 		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
 	}
 	s.store.Store(opened)
-	if s.damage.Store(0); opened.DamagedAtOpen() > 0 || s.isIncomplete() {
+	if s.damage.Store(0); opened.DamagedAtOpen() > 0 {
 		s.noteDamage(damagedRecords)
 	}
 	s.unusable.Store(nil)
@@ -317,8 +315,9 @@ func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot.
 func (p *fsmSnapshot) Release() {}
 
-// setMark durably sets the store's cluster id and log position. Raft must not be running.
+// setMark durably sets the store's cluster id and log position, and so makes it the reference of a new cluster. Raft must not be running.
 func (s *fsm) setMark(m mark) error {
+	s.acceptLosses()
 	s.mark = m
 	s.publishMark()
 	s.id.Store(&m.Cluster)

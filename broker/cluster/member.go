@@ -63,7 +63,7 @@ type Options struct {
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
 
-	Store store.Options // options of the member's store; Interval, Replica, CompactionTurn and BeforeQuarantine are ignored
+	Store store.Options // options of the member's store; Interval, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)
 }
 
@@ -155,7 +155,7 @@ func New(o Options) (*Member, error) {
 	m.netCtx, m.stopNet = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.netCtx)
 	m.raftConns = &raftConns{m: m, accepted: make(chan net.Conn), open: map[net.Conn]struct{}{}}
-	o.Store.CompactionTurn, o.Store.BeforeQuarantine = m.compaction.take, m.markIncomplete
+	o.Store.CompactionTurn = m.compaction.take
 	m.fsm = m.newFSM(func() (*store.Store, error) {
 		options := o.Store
 		options.Replica = HasLog(o.Dir) // the store of a single broker may be about to bootstrap a cluster
@@ -185,8 +185,7 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 		getLog:          func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
 		onQueuesChanged: func() { signal(m.queuesChanged) },
 		onRestored:      func() error { return nil },
-		takeSnapshot:    m.takeSnapshot,
-		checkSource:     m.checkSnapshotSource}
+		takeSnapshot:    m.takeSnapshot}
 }
 
 // openData opens the member's store and Raft log, and starts a new incarnation without any earlier failure. The caller must call

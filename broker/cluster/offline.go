@@ -103,7 +103,7 @@ func MarkClean(dir string) (r Report, err error) {
 		if r, err = m.report(contents); err != nil {
 			return err
 		}
-		for _, name := range []string{raftlog.HeaderFile, raftlog.SegmentDir, logReserveFile, incompleteFile, "snapshot.json"} {
+		for _, name := range []string{raftlog.HeaderFile, raftlog.SegmentDir, logReserveFile, "snapshot.json"} {
 			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 				return err
 			}

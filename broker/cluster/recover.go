@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/hashicorp/raft"
 )
@@ -40,9 +39,6 @@ func (m *Member) Recover() (index uint64, err error) {
 			at.Index, at.Term = end.Index, end.Term
 		}
 		at.Cluster = rand.Text()
-		if os.Remove(m.fsm.incompletePath()) == nil { // its store is now the reference
-			m.fsm.damage.CompareAndSwap(int32(damagedRecords), 0)
-		}
 		return cmp.Or(m.fsm.setMark(at), m.setJoining(false))
 	})
 	if err == nil {

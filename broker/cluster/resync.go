@@ -78,7 +78,7 @@ func quarantine(dir string) (string, error) {
 		return "", err
 	}
 	// After a crash in between, the log without its store is a reason to resync again.
-	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", incompleteFile, raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
+	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(folder, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return folder, err
 		}

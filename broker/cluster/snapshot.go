@@ -95,9 +95,6 @@ func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error
 	if damage := s.unusable.Load(); damage != nil {
 		return nil, nil, *damage
 	}
-	if err := s.checkSource(); err != nil {
-		return nil, nil, err
-	}
 	if err := s.store.Load().RoomForCopy(); err != nil { // a failed attempt would fill the disk that the Raft log needs
 		return nil, nil, fmt.Errorf("%w: free disk space, or transfer leadership to another member", err)
 	}

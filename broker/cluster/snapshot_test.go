@@ -11,7 +11,7 @@ import (
 func TestSnapshotNeedsDiskSpace(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
-	s := snapshotStore{&fsm{dir: t.TempDir(), takeSnapshot: func() {}, checkSource: func() error { return nil }}}
+	s := snapshotStore{&fsm{dir: t.TempDir(), takeSnapshot: func() {}}}
 	opened, err := store.Open(s.dir, store.Options{Free: func(string) (int64, error) { return free.Load(), nil }})
 	if err != nil {
 		t.Fatal(err)

@@ -133,7 +133,7 @@ func (m *Member) Status() Status {
 		case s.State == Active && m.space.full.Load():
 			s.Why = whyFollowersFull
 		case s.inService() && s.Damage > 0:
-			s.Why = "its store is damaged; it can resync only while the other members are a majority and the leader is intact"
+			s.Why = "its store is damaged; it can resync only while the other members are a majority and the leader is intact and has disk space"
 		}
 	}
 	if !s.inService() {

@@ -161,6 +161,9 @@ func (c *committer) commit(batches []batch) error {
 			qc := s.current.changes.forQueue(p.queue)
 			qc.damaged = append(qc.damaged, p.seq)
 		}
+		if batch.complete && s.incomplete.Swap(false) && c.dirtySince.IsZero() {
+			c.dirtySince = time.Now()
+		}
 	}
 	s.journalMu.Unlock()
 	if c.failed != nil {

@@ -227,6 +227,37 @@ func TestThePageIDOfAnInlineBucketIsChecked(t *testing.T) {
 	}
 }
 
+func TestAStoreRemembersThatItIsIncomplete(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, durable("find-me!")))
+	s.Close()
+	f := filesOf(t, dir)
+	f[fileName] = bytes.ReplaceAll(f[fileName], []byte("find-me!"), []byte("gind-me!"))
+	s = open(t, f.writable(t), Options{Memory: 1 << 20})
+	defer s.Close()
+	for _, step := range []struct {
+		do   func()
+		want bool
+	}{{func() {}, false}, {func() { loaded(t, s) }, true}, {s.MarkComplete, false}} {
+		step.do()
+		var copied bytes.Buffer
+		err := s.Checkpoint()
+		if err == nil {
+			_, err = s.Copy(&copied)
+		}
+		dir := t.TempDir()
+		if err := errors.Join(err, os.WriteFile(dir+"/copy", copied.Bytes(), 0o600), Install(dir, dir+"/copy")); err != nil {
+			t.Fatal(err)
+		}
+		installed := open(t, dir, Options{})
+		if s.Incomplete() != step.want || installed.Incomplete() != step.want {
+			t.Errorf("the store is incomplete: %v, and its copy: %v; want %v", s.Incomplete(), installed.Incomplete(), step.want)
+		}
+		installed.Close()
+	}
+}
+
 func TestAQuarantinedMessageLeavesNoDamagedPiece(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})

@@ -52,6 +52,7 @@ var (
 	keyJournal    = []byte("journal")
 	keySalt       = []byte("salt")
 	keyMark       = []byte("mark")
+	keyIncomplete = []byte("incomplete")
 )
 
 // openFile checks and opens the file at path, or creates it. It deletes the leftover of an interrupted compaction.

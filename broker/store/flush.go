@@ -63,7 +63,11 @@ func (s *Store) flushAtomically(j *journal, last uint64) error {
 				}
 			}
 			meta, number := tx.Bucket(bucketMeta), binary.BigEndian.AppendUint64(nil, last)
-			return errors.Join(meta.Put(keyJournal, number), meta.Put(keySummarized, number))
+			incomplete := []byte{0}
+			if s.Incomplete() {
+				incomplete[0] = 1
+			}
+			return errors.Join(meta.Put(keyJournal, number), meta.Put(keySummarized, number), meta.Put(keyIncomplete, incomplete))
 		})
 	})
 }
@@ -352,11 +356,7 @@ func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 
 // quarantineRecord reports a damaged message and copies its record to the bucket "damaged".
 func (c *queueFlusher) quarantineRecord(seq queue.Seq, record []byte) error {
-	if notify := c.store.opt.BeforeQuarantine; notify != nil {
-		if err := notify(); err != nil {
-			return err
-		}
-	}
+	c.store.incomplete.Store(true)
 	if c.queue == payloadQueue {
 		c.store.reportDamage("shared payload %d is damaged and was quarantined", seq)
 	} else {

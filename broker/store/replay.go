@@ -126,8 +126,8 @@ func (c *committer) replayCommit(j *journal, cm commit) error {
 	return nil
 }
 
-// readFile loads from the file the queue records, the format version, the mark, the store's identity and the number of the last
-// flushed commit.
+// readFile loads from the file the queue records, the format version, the mark, whether the store is incomplete, its identity and the
+// number of the last flushed commit.
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues
@@ -139,6 +139,7 @@ func (c *committer) readFile() error {
 		}
 		c.synced = c.number
 		c.store.mark = bytes.Clone(meta.Get(keyMark))
+		c.store.incomplete.Store(bytes.Equal(meta.Get(keyIncomplete), []byte{1}))
 		c.readIdentity(meta)
 		return tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
 			id := queue.ID(binary.BigEndian.Uint32(key))

@@ -182,6 +182,15 @@ func (s *Store) Mark() []byte {
 	return s.mark
 }
 
+// Incomplete reports whether the store has quarantined a message since the last [Store.MarkComplete]. The file records that in the same
+// transaction, so it also holds after a restart and for a [Store.Copy].
+func (s *Store) Incomplete() bool { return s.incomplete.Load() }
+
+// MarkComplete resets [Store.Incomplete]. It does not block; a later Checkpoint waits for it.
+func (s *Store) MarkComplete() {
+	s.enqueue(batch{complete: true, checkpoint: true, done: func(error) {}})
+}
+
 // Definitions returns the current definitions of the durable queues.
 func (s *Store) Definitions() []queue.Definition {
 	s.journalMu.RLock()

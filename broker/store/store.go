@@ -39,10 +39,6 @@ type Options struct {
 	// true, and calls end when it has ended.
 	CompactionTurn func() (end func(), ok bool)
 
-	// BeforeQuarantine, if not nil, is called before a flush takes a damaged message out of its queue. No later Open finds that damage.
-	// The flush fails with its error.
-	BeforeQuarantine func() error
-
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
 
@@ -109,6 +105,7 @@ type Store struct {
 	latent      int           // see DamagedAtOpen
 	declared    atomic.Uint64 // counts changes of queue definitions
 	skipped     atomic.Int64  // see Skipped
+	incomplete  atomic.Bool   // see Incomplete; each flush stores it
 	wake        chan struct{} // signalled when the committer has new work
 	quit        chan struct{} // closed by StopWaiting
 	quitOnce    sync.Once
@@ -136,8 +133,8 @@ type Store struct {
 	latency latencyHistogram
 }
 
-// A batch is one atomic unit of work for the committer: a call of Apply, Replicate or Checkpoint, or damaged messages to
-// quarantine.
+// A batch is one atomic unit of work for the committer: a call of Apply, Replicate, Checkpoint or MarkComplete, or damaged
+// messages to quarantine.
 type batch struct {
 	ops             []queue.Op
 	frames          iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
@@ -146,6 +143,7 @@ type batch struct {
 	mark            []byte
 	damaged         []messageRef
 	lazy            bool // see ApplyLazily
+	complete        bool // see MarkComplete
 	checkpoint      bool // done is called when this and all earlier batches are flushed to the file
 	awaitsFlush     bool // done is called when no flush is running; see AfterFlush
 	done            func(error)
