@@ -2,6 +2,8 @@ package broker_test
 
 import (
 	"bytes"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +12,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/backupfile"
 )
 
 // corruptText changes one bit of a text in the store of a stopped member.
@@ -27,6 +31,9 @@ func newIncompleteCluster(t *testing.T, damaged ...string) *testCluster {
 	f := newTestCluster(t, 3)
 	f.start()
 	f.put(&amqp.Message{Body: "find-me!" + strings.Repeat("y", 3000)})
+	q, _ := f.leader().Queue("q")
+	q.Definition.Lifetime = queue.WithoutLinksOrMessages // a leader that lacks the message must not delete the queue
+	mustSucceed(t, f.leader().Update(q.Definition))
 	f.awaitEqualDigests()
 	for id := range f.all {
 		f.stop(id)
@@ -47,26 +54,43 @@ func newIncompleteCluster(t *testing.T, damaged ...string) *testCluster {
 	return f
 }
 
-func (f *testCluster) wantIntactWith(messages int64) {
+func (f *testCluster) awaitIntact() {
 	f.t.Helper()
 	until(f.t, "three intact members", func() bool {
 		return !slices.ContainsFunc([]string{"n1", "n2", "n3"}, func(id string) bool { s := f.all[id].Status(); return !s.Intact || !s.InSync() })
 	})
-	if got := f.depth(); got != messages {
-		f.t.Errorf("the queue has %d messages, want %d", got, messages)
+}
+
+func (f *testCluster) wantMessageBack() {
+	f.t.Helper()
+	if f.awaitIntact(); f.depth() != 1 {
+		f.t.Errorf("the queue has %d messages", f.depth())
 	}
 }
 
 func TestMembersRememberThatTheyLackAMessage(t *testing.T) {
 	t.Parallel()
 	f := newIncompleteCluster(t, "n1", "n2")
+	for id, want := range map[string]bool{"n1": true, "n3": false} {
+		if r, err := cluster.Inspect(f.all[id].dir); err != nil || strings.Contains(r.String(), "incomplete") != want {
+			t.Errorf("the report on %s is %v, %v", id, r, err)
+		}
+	}
 	f.start("n1", "n2")
 	if f.all["n1"].Status().Intact || f.all["n2"].Status().Intact {
 		t.Fatal("a member counts as intact after a restart")
 	}
-	f.awaitState("n1", cluster.Active, cluster.Ready)
+	if f.depth() != 0 {
+		t.Fatal("the leader has the message")
+	}
+	if err := f.leader().Delete("q", true, false); !strings.Contains(fmt.Sprint(err), "cannot tell") {
+		t.Errorf("a deletion with ifEmpty gives %v", err)
+	}
+	if err := f.all["n1"].Backup(t.Context(), backupfile.Header{}, io.Discard); !strings.Contains(fmt.Sprint(err), "has quarantined") {
+		t.Errorf("a backup gives %v", err)
+	}
 	f.start("n3")
-	f.wantIntactWith(1)
+	f.wantMessageBack()
 }
 
 // The intact member cannot take over yet, so the empty one gets its snapshot from an incomplete store.
@@ -87,7 +111,7 @@ func TestASnapshotOfAnIncompleteStoreIsIncomplete(t *testing.T) {
 	}
 	f.all["n3"].full.Store(false)
 	f.start("n3")
-	f.wantIntactWith(1)
+	f.wantMessageBack()
 }
 
 func TestAnIncompleteLeaderWithAFullDiskHandsOver(t *testing.T) {
@@ -107,7 +131,7 @@ func TestAClusterWhoseMembersAllLackAMessage(t *testing.T) {
 	f := newIncompleteCluster(t, "n1", "n2")
 	f.corruptText("n3", "find-me!")
 	f.start()
-	f.wantIntactWith(0)
+	f.awaitIntact()
 	if !f.hasLogged("are given up") {
 		t.Error("the loss is not logged")
 	}

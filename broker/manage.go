@@ -280,6 +280,9 @@ func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, e
 // For a topic, ifEmpty requires empty subscriptions, and ifUnused that there are none.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
+		if ifEmpty && k.mayLackMessages(n.q) {
+			return fmt.Errorf("the leader's store is damaged, so it cannot tell whether %q is empty: try again when it has resynced", name)
+		}
 		if n.topic != nil {
 			for _, s := range n.topic.subscriptions {
 				if ifUnused {

@@ -66,6 +66,17 @@ func (n *node) awaitsPayload(seq queue.Seq) bool {
 	return ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq)
 }
 
+// mayLackMessages reports whether another cluster member may have messages of a queue that this one's damaged store lacks.
+func (k *core) mayLackMessages(q *queue.Queue) bool {
+	replica, ok := k.store.(interface{ MayLackMessages() bool })
+	return ok && q.Definition.Durable && replica.MayLackMessages()
+}
+
+// isKnownEmpty reports whether a queue can be deleted without the loss of a message.
+func (k *core) isKnownEmpty(q *queue.Queue) bool {
+	return q.Stats().Count == 0 && !k.mayLackMessages(q)
+}
+
 // giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve it, it fails the store instead and
 // returns false.
 func (n *node) giveUpOn(k *core, seq queue.Seq) bool {

@@ -241,12 +241,11 @@ func (n *node) applyLifetimePolicy(k *core) {
 	case queue.WithoutLinks:
 		over = links == 0
 	case queue.WithoutMessages:
-		s := n.q.Stats()
-		over = s.Count == 0 && (s.Enqueued > 0 || links == 0) // without links, no first message can arrive
+		over = k.isKnownEmpty(n.q) && (n.q.Stats().Enqueued > 0 || links == 0) // without links, no first message can arrive
 	case queue.WithoutLinksOrMessages:
-		over = links == 0 && n.q.Stats().Count == 0
+		over = links == 0 && k.isKnownEmpty(n.q)
 	}
-	if over || (links == 0 && n.isLeftover(k) && n.q.Stats().Count == 0 && n.pendingBatches == 0) {
+	if over || (links == 0 && n.isLeftover(k) && k.isKnownEmpty(n.q) && n.pendingBatches == 0) {
 		n.delete(k)
 	}
 }

@@ -18,14 +18,28 @@ const backupTimeout = 20 * time.Second
 
 // Backup writes a backup of this member's store, after the store has applied every entry that the cluster committed before the
 // call. It fails if that cannot be confirmed within backupTimeout. It sets the cluster's name in h. The member need not be the
-// leader.
+// leader, but its store must not lack messages that others may have.
 func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	s, err := m.awaitCurrentStore(ctx)
 	if err != nil {
 		return err
 	}
 	h.Cluster = m.opt.Name
-	return s.Backup(ctx, h, out)
+	return s.Backup(ctx, h, completeWriter{m, out})
+}
+
+// A completeWriter fails if the member's store is incomplete, which the backup would not show. An earlier check would miss a message that
+// the backup's own checkpoint quarantines.
+type completeWriter struct {
+	m   *Member
+	out io.Writer
+}
+
+func (w completeWriter) Write(p []byte) (int, error) {
+	if w.m.fsm.isIncomplete() && w.m.mayLackMessages() {
+		return 0, fmt.Errorf("member %s has quarantined damaged messages, and has not resynced yet: ask another member", w.m.opt.Member)
+	}
+	return w.out.Write(p)
 }
 
 // awaitCurrentStore returns the store once it has applied every entry that was committed before the call. It polls the other

@@ -30,6 +30,9 @@ func (s *fsm) isIncomplete() bool {
 	return opened != nil && opened.Incomplete()
 }
 
+// mayLackMessages reports whether other members may have messages that this one cannot read.
+func (m *Member) mayLackMessages() bool { return m.fsm.damageLevel() > 0 && len(m.peers()) > 1 }
+
 // acceptLosses makes a store that only lacks quarantined messages count as intact.
 func (s *fsm) acceptLosses() {
 	if s.isIncomplete() {

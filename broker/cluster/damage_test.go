@@ -183,3 +183,20 @@ func TestLossesAreAcceptedOnlyIfEveryMemberIsDamaged(t *testing.T) {
 		}
 	}
 }
+
+// Its request could reach a leader that has only just returned, and undo a removal.
+func TestADamagedMemberAsksToRejoinOnlyIfItIsStillAMember(t *testing.T) {
+	for name, tt := range map[string]struct {
+		others []*Status
+		want   bool
+	}{
+		"it is listed":      {[]*Status{{State: Active, Votes: true, Members: []string{"A", "C"}}}, true},
+		"it was removed":    {[]*Status{{State: Active, Votes: true, Members: []string{"A"}}}, false},
+		"no peer answers":   {nil, false},
+		"a peer is stalled": {[]*Status{{State: Stalled, Votes: true, Members: []string{"A"}}}, false},
+	} {
+		if got := isStillMember(&Status{Member: "C"}, tt.others); got != tt.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

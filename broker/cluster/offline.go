@@ -36,6 +36,8 @@ func (r Report) String() string {
 		line("Store Status", "empty")
 	case r.Cluster == "":
 		line("Store Status", "clean (it can bootstrap a cluster or serve a standalone router)")
+	case r.Incomplete:
+		line("Store Status", "incomplete (it has quarantined damaged messages, which other members may still have)")
 	case r.Shutdown == "":
 		line("Store Status", "dirty (other members may have later data)")
 	default:

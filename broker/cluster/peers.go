@@ -120,7 +120,7 @@ func (m *Member) monitorPeers() {
 		}
 		m.replaceDamagedRecords(answers)
 		service.check(answers)
-		if _, removed := findRemoval(new(m.Status()), answers); needsResync(m.failure()) && !removed { // its data may be the only copy, so it resyncs only if a quorum commits without it
+		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // its data may be the only copy, so it resyncs only if a quorum commits without it
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again
 		}
 		select {

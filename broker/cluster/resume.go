@@ -29,6 +29,12 @@ func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	return r, false
 }
 
+// isStillMember reports whether a peer is in service, and none has evidence of self's removal. Silent peers prove nothing.
+func isStillMember(self *Status, others []*Status) bool {
+	_, removed := findRemoval(self, others)
+	return !removed && slices.ContainsFunc(others, (*Status).inService)
+}
+
 // isRefutedBy reports whether a peer that knows at least as much as the source of r lists self. The removal was then never committed.
 func (r removal) isRefutedBy(self *Status, others []*Status) bool {
 	return slices.ContainsFunc(others, func(s *Status) bool {

@@ -130,6 +130,9 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	return err
 }
 
+// MayLackMessages reports whether the store is damaged, so that another member may have messages in a queue that is empty here.
+func (t *Term) MayLackMessages() bool { return t.member.mayLackMessages() }
+
 // StepDownDamaged makes the leader step down because a page of its store is unreadable or lacks a message. It returns false if damage is
 // not [store.ErrDamaged], or there is no other member.
 func (t *Term) StepDownDamaged(damage error) bool {

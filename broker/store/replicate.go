@@ -233,6 +233,7 @@ type Contents struct {
 	Queues, Messages int
 	Damaged          int    // records whose checksum is wrong
 	Digest           uint64 // see [Store.Digest]
+	Incomplete       bool   // see [Store.Incomplete]
 }
 
 // Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged messages.
@@ -256,7 +257,7 @@ func (s *Store) Verify() (c Contents, err error) {
 	if err := l.load(); err != nil {
 		return c, err
 	}
-	c.Damaged = len(l.damaged) + int(s.Stats().Damaged)
+	c.Damaged, c.Incomplete = len(l.damaged)+int(s.Stats().Damaged), s.Incomplete()
 	c.Digest, err = s.Digest()
 	return c, err
 }

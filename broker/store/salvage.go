@@ -76,7 +76,7 @@ func Inspect(dir string) (c Contents, mark []byte, err error) {
 				c.Digest += digest(id, seq)
 			}
 		}
-		c.Damaged, mark = s.damage, s.mark
+		c.Damaged, c.Incomplete, mark = s.damage, s.quarantined, s.mark
 		return nil
 	})
 	return c, mark, err
@@ -117,6 +117,7 @@ type scanner struct {
 	salt, mark  []byte
 	state       runState
 	lastFlushed uint64 // the last commit that the file contains
+	quarantined bool   // see Store.Incomplete
 
 	confirmed uint64 // the last commit that the watermark knows to be synced
 

@@ -42,6 +42,9 @@ func markClean(out io.Writer, dir string) error {
 		fmt.Fprintln(out, "The store is already clean: it does not belong to a cluster.")
 	default:
 		fmt.Fprintf(out, "The store is clean, with %d messages, up to log entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
+		if r.Incomplete {
+			fmt.Fprintln(out, "Warning: It has quarantined damaged messages. Keep the stores of the other members, which may still have them.")
+		}
 	}
 	return err
 }
