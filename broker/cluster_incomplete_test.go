@@ -132,7 +132,17 @@ func TestAClusterWhoseMembersAllLackAMessage(t *testing.T) {
 	f.corruptText("n3", "find-me!")
 	f.start()
 	f.awaitIntact()
-	if !f.hasLogged("are given up") {
+	if !f.hasLogged("quarantined messages are lost") {
 		t.Error("the loss is not logged")
+	}
+}
+
+func TestADetachedStoreIsTheReference(t *testing.T) {
+	t.Parallel()
+	dir := newIncompleteCluster(t, "n1", "n2").all["n1"].dir
+	before, err := cluster.MarkClean(dir)
+	mustSucceed(t, err)
+	if after, err := cluster.Inspect(dir); err != nil || !before.Incomplete || after.Incomplete {
+		t.Errorf("the store was incomplete: %v, and is now: %v, %v", before.Incomplete, after.Incomplete, err)
 	}
 }

@@ -45,7 +45,7 @@ func (k *core) replicaState(q *queue.Queue) ReplicaState {
 	}
 	b, ended := k.bridgeOf(q), d.Feed.Origin != "" && d.Feed.Queue == 0
 	switch {
-	case ended && d.Events == queue.AllEvents && k.isKnownEmpty(q):
+	case ended && d.Events == queue.AllEvents && q.Stats().Count == 0:
 		return ReplicaOrphaned
 	case ended || b == nil || d.Feed.Origin != b.n.q.Definition.Feed.Origin:
 		return ReplicaStale

@@ -36,7 +36,7 @@ type completeWriter struct {
 }
 
 func (w completeWriter) Write(p []byte) (int, error) {
-	if w.m.fsm.isIncomplete() && w.m.mayLackMessages() {
+	if w.m.mayLackMessages() {
 		return 0, fmt.Errorf("member %s has quarantined damaged messages, and has not resynced yet: ask another member", w.m.opt.Member)
 	}
 	return w.out.Write(p)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"slices"
 )
 
@@ -30,8 +31,21 @@ func (s *fsm) isIncomplete() bool {
 	return opened != nil && opened.Incomplete()
 }
 
-// mayLackMessages reports whether other members may have messages that this one cannot read.
-func (m *Member) mayLackMessages() bool { return m.fsm.damageLevel() > 0 && len(m.peers()) > 1 }
+// mayLackMessages reports whether other members may have messages that this one has quarantined.
+func (m *Member) mayLackMessages() bool { return m.fsm.isIncomplete() && len(m.peers()) > 1 }
+
+// publishedDigests returns recentDigests for the other members. A damaged store has random ones, because damaged members may all lack
+// the same message and must not outvote an intact one. Earlier releases would not heed Status.Damage.
+func (s *fsm) publishedDigests() []storeDigest {
+	digests := s.recentDigests()
+	if s.damageLevel() > 0 {
+		digests = slices.Clone(digests)
+		for i := range digests {
+			digests[i].Digest = rand.Uint64()
+		}
+	}
+	return digests
+}
 
 // acceptLosses makes a store that only lacks quarantined messages count as intact.
 func (s *fsm) acceptLosses() {
@@ -56,7 +70,7 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 		m.fail(errStoreDiffers)
 	}
 	if m.fsm.isIncomplete() && hasBestStore(&self, others, len(m.peers())) {
-		m.logThrottled("losses", "no member has an intact store, so the messages that it has quarantined are given up")
+		m.logThrottled("losses", "no member has an intact store, so the quarantined messages are lost")
 		m.fsm.acceptLosses()
 	}
 	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
@@ -84,8 +98,8 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 }
 
 // hasBestStore reports whether self is a leader with damaged records, and every other member is known to be damaged too. One that does
-// not answer, or is catching up, may be intact.
+// not answer, or is catching up, may be intact. A leader with a full disk must remain able to hand over to a damaged member.
 func hasBestStore(self *Status, others []*Status, members int) bool {
-	return self.State == Active && self.Damage == damagedRecords && len(others) == members-1 &&
+	return self.State == Active && !self.Full && self.Damage == damagedRecords && len(others) == members-1 &&
 		!slices.ContainsFunc(others, func(s *Status) bool { return s.State != Ready || s.Damage == 0 })
 }

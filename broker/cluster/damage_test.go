@@ -155,11 +155,14 @@ func TestAMemberThatIsAloneAndCannotLoadItsStoreSaysSo(t *testing.T) {
 }
 
 func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
-	own, theirs := []storeDigest{{Index: 7, Digest: 1}}, []storeDigest{{Index: 7, Digest: 2}}
+	m := startSolo(t, t.TempDir(), store.Options{})
+	m.term(t)
+	m.fsm.digests.Store(&[]storeDigest{{Index: 7, Digest: 2}})
 	for level, want := range []bool{true, false} {
-		others := []*Status{{Notes: theirs}, {Notes: theirs, Damage: damageLevel(level)}}
-		if got := divergesFromMajority(own, others, 3); got != want {
-			t.Errorf("beside a member with damage of level %d: %v", level, got)
+		m.fsm.noteDamage(damageLevel(level))
+		others := []*Status{{Notes: m.Status().Notes}, {Notes: m.Status().Notes}}
+		if got := divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, others, 3); got != want {
+			t.Errorf("beside members with damage of level %d: %v", level, got)
 		}
 	}
 }
@@ -176,6 +179,7 @@ func TestLossesAreAcceptedOnlyIfEveryMemberIsDamaged(t *testing.T) {
 		"one does not answer":  {leader, []*Status{damaged}, false},
 		"one is catching up":   {leader, []*Status{damaged, {State: CatchUp, Damage: damagedRecords}}, false},
 		"it is a follower":     {damaged, []*Status{damaged, damaged}, false},
+		"its disk is full":     {&Status{State: Active, Damage: damagedRecords, Full: true}, []*Status{damaged, damaged}, false},
 		"its pages are broken": {&Status{State: Active, Damage: damagedStructure}, []*Status{damaged, damaged}, false},
 	} {
 		if got := hasBestStore(tt.self, tt.others, 3); got != tt.want {
@@ -192,6 +196,7 @@ func TestADamagedMemberAsksToRejoinOnlyIfItIsStillAMember(t *testing.T) {
 	}{
 		"it is listed":      {[]*Status{{State: Active, Votes: true, Members: []string{"A", "C"}}}, true},
 		"it was removed":    {[]*Status{{State: Active, Votes: true, Members: []string{"A"}}}, false},
+		"a peer is joining": {[]*Status{{State: CatchUp, Members: []string{"A"}}}, false},
 		"no peer answers":   {nil, false},
 		"a peer is stalled": {[]*Status{{State: Stalled, Votes: true, Members: []string{"A"}}}, false},
 	} {

@@ -146,13 +146,13 @@ func (m *Member) rememberStatuses(answers []*Status) {
 }
 
 // divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the
-// same log index. Damaged members do not count: they may all lack the same message.
+// same log index.
 func divergesFromMajority(own []storeDigest, others []*Status, members int) bool {
 	for _, n := range own {
 		count := map[uint64]int{}
 		for _, s := range others {
 			for _, theirs := range s.Notes {
-				if theirs.Index == n.Index && s.Damage == 0 {
+				if theirs.Index == n.Index {
 					count[theirs.Digest]++
 				}
 			}

@@ -29,10 +29,10 @@ func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	return r, false
 }
 
-// isStillMember reports whether a peer is in service, and none has evidence of self's removal. Silent peers prove nothing.
+// isStillMember reports whether a voter is in service, and no peer has evidence of self's removal. Silent peers prove nothing.
 func isStillMember(self *Status, others []*Status) bool {
 	_, removed := findRemoval(self, others)
-	return !removed && slices.ContainsFunc(others, (*Status).inService)
+	return !removed && slices.ContainsFunc(others, func(s *Status) bool { return s.inService() && s.Votes })
 }
 
 // isRefutedBy reports whether a peer that knows at least as much as the source of r lists self. The removal was then never committed.

@@ -88,7 +88,7 @@ func (m *Member) Status() Status {
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Damage, s.Compacting = m.fsm.damageLevel(), m.compaction.isClaimed()
 	s.Intact = opened != nil && s.Damage == 0
-	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
+	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.publishedDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
 		at, leader := node.LeaderWithID()

@@ -130,7 +130,7 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	return err
 }
 
-// MayLackMessages reports whether the store is damaged, so that another member may have messages in a queue that is empty here.
+// MayLackMessages reports whether another member may have messages that this store has quarantined.
 func (t *Term) MayLackMessages() bool { return t.member.mayLackMessages() }
 
 // StepDownDamaged makes the leader step down because a page of its store is unreadable or lacks a message. It returns false if damage is

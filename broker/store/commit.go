@@ -158,6 +158,9 @@ func (c *committer) commit(batches []batch) error {
 			b = c.trackAppended(b, appendMark(b, batch.mark))
 		}
 		for _, p := range batch.damaged {
+			if p.queue != payloadQueue && c.queues[p.queue] == nil {
+				continue // the queue was deleted after the read
+			}
 			qc := s.current.changes.forQueue(p.queue)
 			qc.damaged = append(qc.damaged, p.seq)
 		}

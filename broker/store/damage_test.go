@@ -332,3 +332,15 @@ func TestTheNameOfANewQueueSurvivesDamage(t *testing.T) {
 		t.Errorf("%d of 3 names are known: %v", len(names), err)
 	}
 }
+
+// Read reports damage after its transaction has ended.
+func TestAQuarantineForADeletedQueueIsIgnored(t *testing.T) {
+	s := open(t, t.TempDir(), Options{})
+	defer s.Close()
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, durable("x")), queue.Op{Kind: queue.Delete, Queue: 1})
+	before := s.Checkpoint()
+	s.quarantine([]messageRef{{1, 1}})
+	if err := errors.Join(before, s.Checkpoint()); err != nil {
+		t.Error(err)
+	}
+}
