@@ -146,3 +146,25 @@ func TestADetachedStoreIsTheReference(t *testing.T) {
 		t.Errorf("the store was incomplete: %v, and is now: %v, %v", before.Incomplete, after.Incomplete, err)
 	}
 }
+
+// A member that still counted as damaged could not replace one that is damaged later.
+func TestMembersAreIntactOnceTheirCorruptMessageIsGone(t *testing.T) {
+	t.Parallel()
+	f := newTestCluster(t, 3)
+	f.start()
+	half := strings.Repeat("y", 1<<20) // no leader reads a message of this size when it starts
+	f.put(&amqp.Message{Body: half + "find-me!" + half})
+	f.awaitEqualDigests()
+	for id := range f.all {
+		f.stop(id)
+	}
+	for id := range f.all {
+		f.corruptText(id, "find-me!")
+	}
+	f.start()
+	if leader := f.awaitHealthy(); f.depth() != 1 || f.all[leader].Status().Intact {
+		t.Fatalf("the leader has the status %+v", f.all[leader].Status())
+	}
+	mustSucceed(t, f.leader().Delete("q", false, false))
+	f.awaitIntact()
+}

@@ -20,7 +20,7 @@ const (
 // intact: it could then replace the stores that still have the message.
 func (s *fsm) damageLevel() damageLevel {
 	level := damageLevel(s.damage.Load())
-	if s.isIncomplete() {
+	if opened := s.store.Load(); opened != nil && (opened.HasDamagedRecords() || opened.Incomplete()) { // a quarantine sets the second first
 		return max(level, damagedRecords)
 	}
 	return level

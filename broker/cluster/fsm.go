@@ -70,9 +70,7 @@ func (s *fsm) openStore() error {
 		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
 	}
 	s.store.Store(opened)
-	if s.damage.Store(0); opened.DamagedAtOpen() > 0 {
-		s.noteDamage(damagedRecords)
-	}
+	s.damage.Store(0)
 	s.unusable.Store(nil)
 	s.publishMark()
 	id := s.mark.Cluster

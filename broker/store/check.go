@@ -23,9 +23,9 @@ type fileCheck struct {
 	values  map[string][]byte // of the bucket "meta"
 	buckets []*bucketCheck
 	queues  map[queue.ID]bool
-	sum     uint64 // see seal.sum
-	damaged int    // records whose checksum is wrong
-	fault   error  // the first damage that is not confined to one record
+	sum     uint64      // see seal.sum
+	damaged []recordRef // records whose checksum is wrong
+	fault   error       // the first damage that is not confined to one record
 }
 
 // A bucketCheck is what a fileCheck has found in one bucket.
@@ -48,7 +48,7 @@ func CheckCopy(f *os.File) (mark []byte, damaged int, err error) {
 	if c.Meta, err = verifyOpen(f, c.visitBucket); err == nil {
 		err = c.finish()
 	}
-	return c.values[string(keyMark)], c.damaged, err
+	return c.values[string(keyMark)], len(c.damaged), err
 }
 
 // checkFile reads the whole file at path. A missing or empty file passes.
@@ -105,7 +105,7 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 		return func(key, record []byte) {
 			r, ok := verifyRecord(k, id, key, record)
 			if !ok {
-				c.damaged++
+				c.damaged = append(c.damaged, recordRef{string(b.name), string(key)})
 			}
 			if k == frameMessage {
 				b.digest += digest(id, r.seq)
@@ -160,7 +160,7 @@ func (c *fileCheck) finish() error {
 			c.noteFault("%v", errIncomplete(id))
 		}
 	}
-	if sealed && c.damaged == 0 && seal.sum != c.sum {
+	if sealed && len(c.damaged) == 0 && seal.sum != c.sum {
 		c.noteFault("records are missing or outdated")
 	}
 	return c.fault

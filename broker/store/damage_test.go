@@ -344,3 +344,26 @@ func TestAQuarantineForADeletedQueueIsIgnored(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestDamageEndsWithItsRecords(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, durable("find-me!")), enqueue(1, 2, durable("intact")), enqueue(1, 3, durable("find-me!")))
+	s.Close()
+	f := filesOf(t, dir)
+	f[fileName] = bytes.ReplaceAll(f[fileName], []byte("find-me!"), []byte("gind-me!"))
+	s = open(t, f.writable(t), Options{})
+	defer s.Close()
+	for _, seq := range []queue.Seq{3, 2, 1} {
+		if !s.HasDamagedRecords() {
+			t.Fatalf("the store counts as intact before the dequeue of message %d", seq)
+		}
+		apply(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: seq})
+		if err := s.Checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s.HasDamagedRecords() || s.Incomplete() {
+		t.Error("the empty store counts as damaged")
+	}
+}

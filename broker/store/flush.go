@@ -30,6 +30,7 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 	if err != nil {
 		return err
 	}
+	s.latent.prune(s.file)
 	s.backups.refuse(nil)
 	s.journalMu.Lock()
 	j.reset()

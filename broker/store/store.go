@@ -102,7 +102,7 @@ type Store struct {
 	backups     backups
 	compactions compactions
 	names       nameList
-	latent      int           // see DamagedAtOpen
+	latent      latentDamage
 	declared    atomic.Uint64 // counts changes of queue definitions
 	skipped     atomic.Int64  // see Skipped
 	incomplete  atomic.Bool   // see Incomplete; each flush stores it
@@ -193,8 +193,8 @@ func (s *Store) open() (c *committer, err error) {
 	if check.Fallback {
 		s.opt.Logf("%s: one of the two meta pages is damaged; the other is used", s.file.path)
 	}
-	if s.latent = check.damaged; s.latent > 0 {
-		s.opt.Logf("%s has %d damaged records", s.file.path, s.latent)
+	if s.latent.init(check.damaged); s.latent.found > 0 {
+		s.opt.Logf("%s has %d damaged records", s.file.path, s.latent.found)
 	}
 	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {
@@ -217,10 +217,6 @@ func (s *Store) open() (c *committer, err error) {
 	s.replenishReserves()
 	return c, nil
 }
-
-// DamagedAtOpen returns how many records of the file had a wrong checksum when the store was opened. A damaged message is quarantined
-// only when it is read.
-func (s *Store) DamagedAtOpen() int { return s.latent }
 
 // closeFiles closes the files that are open, and so unlocks the directory. Backups are refused from then on.
 func (s *Store) closeFiles() error {
