@@ -165,6 +165,9 @@ func TestMembersAreIntactOnceTheirCorruptMessageIsGone(t *testing.T) {
 	if leader := f.awaitHealthy(); f.depth() != 1 || f.all[leader].Status().Intact {
 		t.Fatalf("the leader has the status %+v", f.all[leader].Status())
 	}
+	if err := f.leader().Delete("q", true, false); !strings.Contains(fmt.Sprint(err), "has 1 message") {
+		t.Errorf("a leader that lacks no message answers %v", err)
+	}
 	mustSucceed(t, f.leader().Delete("q", false, false))
 	f.awaitIntact()
 }

@@ -47,7 +47,7 @@ func (s *fsm) publishedDigests() []storeDigest {
 	return digests
 }
 
-// acceptLosses makes a store that only lacks quarantined messages count as intact.
+// acceptLosses stops counting quarantined messages as damage.
 func (s *fsm) acceptLosses() {
 	if s.isIncomplete() {
 		s.damage.CompareAndSwap(int32(damagedRecords), 0)

@@ -164,6 +164,9 @@ func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
 		if got := divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, others, 3); got != want {
 			t.Errorf("beside members with damage of level %d: %v", level, got)
 		}
+		if divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, others[:1], 1) {
+			t.Error("a single member outvotes one that was removed")
+		}
 	}
 }
 

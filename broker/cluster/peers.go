@@ -158,7 +158,7 @@ func divergesFromMajority(own []storeDigest, others []*Status, members int) bool
 			}
 		}
 		for digest, times := range count {
-			if digest != n.Digest && times > members/2 {
+			if digest != n.Digest && times > max(1, members/2) { // a removed member may know of only one
 				return true
 			}
 		}

@@ -23,9 +23,16 @@ type fileCheck struct {
 	values  map[string][]byte // of the bucket "meta"
 	buckets []*bucketCheck
 	queues  map[queue.ID]bool
-	sum     uint64      // see seal.sum
-	damaged []recordRef // records whose checksum is wrong
-	fault   error       // the first damage that is not confined to one record
+	pieces  map[pieceRef]int // how often a piece is needed, minus how often it is there
+	sum     uint64           // see seal.sum
+	damaged []recordRef      // records whose checksum is wrong, and missing pieces
+	fault   error            // the first damage that is not confined to one record
+}
+
+// A pieceRef identifies a piece of a large message.
+type pieceRef struct {
+	messageRef
+	number uint32
 }
 
 // A bucketCheck is what a fileCheck has found in one bucket.
@@ -61,7 +68,7 @@ func checkFile(path string) (c *fileCheck, err error) {
 }
 
 func newFileCheck() *fileCheck {
-	return &fileCheck{values: map[string][]byte{}, queues: map[queue.ID]bool{}}
+	return &fileCheck{values: map[string][]byte{}, queues: map[queue.ID]bool{}, pieces: map[pieceRef]int{}}
 }
 
 func verifyPages(path string, visit boltpage.Visitor) (boltpage.Meta, error) {
@@ -107,6 +114,11 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 			if !ok {
 				c.damaged = append(c.damaged, recordRef{string(b.name), string(key)})
 			}
+			if k == framePiece {
+				c.pieces[pieceRef{messageRef{id, r.seq}, r.piece}]--
+			} else if k == frameMessage && ok {
+				c.expectPieces(messageRef{id, r.seq}, record)
+			}
 			if k == frameMessage {
 				b.digest += digest(id, r.seq)
 			} else {
@@ -121,6 +133,19 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 		c.noteFault("it has an unknown bucket %q", name)
 	}
 	return func(_, _ []byte) {}
+}
+
+// expectPieces notes the pieces that an intact message record needs.
+func (c *fileCheck) expectPieces(of messageRef, record []byte) {
+	if len(record) <= checksumSize || record[checksumSize]&inPieces == 0 {
+		return
+	}
+	var m queue.Message
+	if parseRecord(record, of.queue, of.seq, &m) == nil {
+		for i := 0; i*pieceSize < int(m.Size); i++ {
+			c.pieces[pieceRef{of, uint32(i)}]++
+		}
+	}
 }
 
 func (c *fileCheck) visitQueue(key, record []byte) {
@@ -162,6 +187,11 @@ func (c *fileCheck) finish() error {
 	}
 	if sealed && len(c.damaged) == 0 && seal.sum != c.sum {
 		c.noteFault("records are missing or outdated")
+	}
+	for p, missing := range c.pieces {
+		if name := bucketNameOf(framePiece, p.queue); missing > 0 { // a wrong bit in its key has let another message remove it
+			c.damaged = append(c.damaged, recordRef{string(name[:]), string(pieceKey(p.seq, p.number))})
+		}
 	}
 	return c.fault
 }

@@ -266,11 +266,12 @@ func TestAQuarantinedMessageLeavesNoDamagedPiece(t *testing.T) {
 	f := filesOf(t, dir)
 	f[fileName][bytes.Index(f[fileName], []byte("find-me!"))] ^= 1
 	dir = f.writable(t)
-	for _, want := range []int{1, 0} {
+	for _, want := range []bool{true, false} {
 		s = open(t, dir, Options{Memory: 1 << 20})
-		if loaded(t, s); s.DamagedAtOpen() != want {
-			t.Errorf("%d records are damaged, want %d", s.DamagedAtOpen(), want)
+		if s.HasDamagedRecords() != want {
+			t.Errorf("the store has damaged records: %v", !want)
 		}
+		loaded(t, s)
 		s.Close()
 	}
 }
@@ -365,5 +366,28 @@ func TestDamageEndsWithItsRecords(t *testing.T) {
 	}
 	if s.HasDamagedRecords() || s.Incomplete() {
 		t.Error("the empty store counts as damaged")
+	}
+}
+
+func TestAPieceUnderAnotherKeyIsMissed(t *testing.T) {
+	dir, large := t.TempDir(), durable(strings.Repeat("x", pieceSize)+"find-me!")
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true), enqueue(1, 1, large))
+	s.Close()
+	f := filesOf(t, dir)
+	data := f[fileName]
+	key := bytes.LastIndex(data[:bytes.Index(data, []byte("find-me!"))-4], pieceKey(1, 1))
+	data[key+7] ^= 2 // it is now a piece of message 3
+	dir = f.writable(t)
+	s = open(t, dir, Options{})
+	apply(t, s, enqueue(1, 3, large))
+	if err := s.Checkpoint(); err != nil || !s.HasDamagedRecords() {
+		t.Errorf("the store counts as intact, %v", err)
+	}
+	s.Close()
+	s = open(t, dir, Options{})
+	defer s.Close()
+	if !s.HasDamagedRecords() {
+		t.Error("the store counts as intact after a restart")
 	}
 }

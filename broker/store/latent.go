@@ -9,25 +9,24 @@ import (
 // A recordRef identifies a record of the file.
 type recordRef struct{ bucket, key string }
 
-// latentDamage tracks the records whose checksum was wrong when the store was opened, until they have been removed or replaced.
+// latentDamage tracks the records whose checksum was wrong when the store was opened, until they no longer matter.
 type latentDamage struct {
-	found   int
 	records []recordRef // only a flush changes it
 	remains atomic.Bool
 }
 
 func (d *latentDamage) init(records []recordRef) {
-	d.found, d.records = len(records), records
+	d.records = records
 	d.remains.Store(len(records) > 0)
 }
 
-// prune drops records from the list up to the first that is still damaged. After a read error that record counts as damaged.
+// prune drops records from the list up to the first that still matters, or that cannot be read.
 func (d *latentDamage) prune(f *dbFile) {
 	if len(d.records) == 0 {
 		return
 	}
 	f.view(func(tx *bbolt.Tx) error {
-		for len(d.records) > 0 && !d.records[0].isDamaged(tx) {
+		for len(d.records) > 0 && !d.records[0].matters(tx) {
 			d.records = d.records[1:]
 		}
 		return nil
@@ -35,21 +34,22 @@ func (d *latentDamage) prune(f *dbFile) {
 	d.remains.Store(len(d.records) > 0)
 }
 
-// isDamaged reports whether the record exists and has a wrong checksum.
-func (r recordRef) isDamaged(tx *bbolt.Tx) bool {
-	bucket := tx.Bucket([]byte(r.bucket))
+// matters reports whether the damaged record still exists, or may be missed. The digest of a bucket of messages proves that its keys are
+// right. Any other record may have the wrong bit in its key, and so belong to any message of its queue.
+func (r recordRef) matters(tx *bbolt.Tx) bool {
+	k, id, _ := parseBucketName([]byte(r.bucket))
+	if messages := bucketOf(tx, frameMessage, id); k != frameMessage && messages != nil && newCursor(messages).key != nil {
+		return true
+	}
+	bucket := bucketOf(tx, k, id)
 	if bucket == nil {
 		return false
 	}
 	record := bucket.Get([]byte(r.key))
-	k, id, _ := parseBucketName([]byte(r.bucket))
 	_, intact := verifyRecord(k, id, []byte(r.key), record)
 	return record != nil && !intact
 }
 
-// DamagedAtOpen returns how many records of the file had a wrong checksum when the store was opened. A damaged message is quarantined
-// only when it is read.
-func (s *Store) DamagedAtOpen() int { return s.latent.found }
-
-// HasDamagedRecords reports whether the file still contains one of the records that DamagedAtOpen counts.
+// HasDamagedRecords reports whether a record that was damaged when the store was opened may still be needed. A damaged message is
+// quarantined only when it is read.
 func (s *Store) HasDamagedRecords() bool { return s.latent.remains.Load() }

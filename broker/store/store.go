@@ -193,8 +193,8 @@ func (s *Store) open() (c *committer, err error) {
 	if check.Fallback {
 		s.opt.Logf("%s: one of the two meta pages is damaged; the other is used", s.file.path)
 	}
-	if s.latent.init(check.damaged); s.latent.found > 0 {
-		s.opt.Logf("%s has %d damaged records", s.file.path, s.latent.found)
+	if s.latent.init(check.damaged); len(check.damaged) > 0 {
+		s.opt.Logf("%s has %d damaged records", s.file.path, len(check.damaged))
 	}
 	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {
