@@ -96,7 +96,7 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 			if bytes.Equal(name, bucketMeta) && !bytes.Equal(key, keyFormat) {
 				return nil // the other keys tie the file to its journals and its cluster
 			}
-			countRecord(&summary, name, key, record, internal)
+			countRecord(&summary, b.tx, name, key, record, internal)
 			if mapped += len(record); mapped > backupReleaseEvery {
 				f.releaseMappedPages()
 				mapped = 0
@@ -120,7 +120,7 @@ func (b *backup) Write(chunk []byte) (int, error) {
 }
 
 // countRecord verifies a record and adds it to the summary. The messages of an internal bucket do not count.
-func countRecord(s *backupfile.Summary, bucket, key, record []byte, internal bool) {
+func countRecord(s *backupfile.Summary, tx *bbolt.Tx, bucket, key, record []byte, internal bool) {
 	if bytes.Equal(bucket, bucketQueues) {
 		if _, q, err := parseQueueRecord(key, record); err != nil {
 			s.Damaged++
@@ -128,12 +128,22 @@ func countRecord(s *backupfile.Summary, bucket, key, record []byte, internal boo
 			s.Queues++
 		}
 	} else if k, id, ok := parseBucketName(bucket); ok {
-		if _, ok := verifyRecord(k, id, key, record); !ok {
+		if r, ok := verifyRecord(k, id, key, record); !ok || (k == frameMessage && lacksPiece(tx, record, id, r.seq)) {
 			s.Damaged++
 		} else if k == frameMessage && id != payloadQueue && !internal {
 			s.Messages++
 		}
 	}
+}
+
+// lacksPiece reports whether the file lacks a piece of an intact message record.
+func lacksPiece(tx *bbolt.Tx, record []byte, q queue.ID, seq queue.Seq) bool {
+	for i := range piecesNeeded(record, q, seq) {
+		if pieceOf(tx, q, seq, i) == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the state of a bridge.

@@ -117,7 +117,9 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 			if k == framePiece {
 				c.pieces[pieceRef{messageRef{id, r.seq}, r.piece}]--
 			} else if k == frameMessage && ok {
-				c.expectPieces(messageRef{id, r.seq}, record)
+				for i := range piecesNeeded(record, id, r.seq) {
+					c.pieces[pieceRef{messageRef{id, r.seq}, i}]++
+				}
 			}
 			if k == frameMessage {
 				b.digest += digest(id, r.seq)
@@ -133,19 +135,6 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 		c.noteFault("it has an unknown bucket %q", name)
 	}
 	return func(_, _ []byte) {}
-}
-
-// expectPieces notes the pieces that an intact message record needs.
-func (c *fileCheck) expectPieces(of messageRef, record []byte) {
-	if len(record) <= checksumSize || record[checksumSize]&inPieces == 0 {
-		return
-	}
-	var m queue.Message
-	if parseRecord(record, of.queue, of.seq, &m) == nil {
-		for i := 0; i*pieceSize < int(m.Size); i++ {
-			c.pieces[pieceRef{of, uint32(i)}]++
-		}
-	}
 }
 
 func (c *fileCheck) visitQueue(key, record []byte) {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/backupfile"
 	"qdrouter/internal/boltpage"
 	"qdrouter/internal/damagetest"
 )
@@ -389,5 +390,39 @@ func TestAPieceUnderAnotherKeyIsMissed(t *testing.T) {
 	defer s.Close()
 	if !s.HasDamagedRecords() {
 		t.Error("the store counts as intact after a restart")
+	}
+	var backup bytes.Buffer
+	path := t.TempDir() + "/backup"
+	if err := errors.Join(s.Backup(t.Context(), backupfile.Header{}, &backup), os.WriteFile(path, backup.Bytes(), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, summary, err := Restore(path, t.TempDir()+"/new"); err != nil || summary.Damaged != 1 {
+		t.Errorf("its backup has the summary %+v, %v", summary, err)
+	}
+	apply(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: 1})
+	if err := s.Checkpoint(); err != nil || s.HasDamagedRecords() {
+		t.Errorf("the store counts as damaged without that message, %v", err)
+	}
+}
+
+func TestAChangeUnderAnotherKeyIsMissed(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	checkpointed(t, s, declare(1, "q", true), enqueue(1, 1, durable("a")), enqueue(1, 3, durable("b")))
+	checkpointed(t, s, queue.Op{Kind: queue.Redeliver, Queue: 1, Seq: 1, DeliveryCount: 4})
+	var change []byte
+	s.file.view(func(tx *bbolt.Tx) error {
+		change = bytes.Clone(bucketOf(tx, frameChange, 1).Get(keyOf(1)))
+		return nil
+	})
+	s.Close()
+	f := filesOf(t, dir)
+	f[fileName] = bytes.ReplaceAll(f[fileName], append(keyOf(1), change...), append(keyOf(3), change...))
+	s = open(t, f.writable(t), Options{})
+	defer s.Close()
+	for _, seq := range []queue.Seq{3, 1} {
+		if checkpointed(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: seq}); s.HasDamagedRecords() != (seq == 3) {
+			t.Errorf("after the dequeue of message %d, the store counts as damaged: %v", seq, seq != 3)
+		}
 	}
 }

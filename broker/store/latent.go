@@ -34,20 +34,23 @@ func (d *latentDamage) prune(f *dbFile) {
 	d.remains.Store(len(d.records) > 0)
 }
 
-// matters reports whether the damaged record still exists, or may be missed. The digest of a bucket of messages proves that its keys are
-// right. Any other record may have the wrong bit in its key, and so belong to any message of its queue.
+// matters reports whether the damaged record still exists, or may be missed.
 func (r recordRef) matters(tx *bbolt.Tx) bool {
 	k, id, _ := parseBucketName([]byte(r.bucket))
-	if messages := bucketOf(tx, frameMessage, id); k != frameMessage && messages != nil && newCursor(messages).key != nil {
+	key, messages := []byte(r.key), bucketOf(tx, frameMessage, id)
+	var record []byte
+	if bucket := bucketOf(tx, k, id); bucket != nil {
+		record = bucket.Get(key)
+	}
+	switch _, intact := verifyRecord(k, id, key, record); {
+	case record != nil && !intact:
 		return true
+	case k == framePiece: // a missing piece is listed under its own key
+		return record == nil && messages != nil && len(key) >= 8 && messages.Get(key[:8]) != nil
+	case k == frameChange || k == recordID: // the wrong bit may be in its key, so it may belong to any message
+		return newCursor(messages).key != nil
 	}
-	bucket := bucketOf(tx, k, id)
-	if bucket == nil {
-		return false
-	}
-	record := bucket.Get([]byte(r.key))
-	_, intact := verifyRecord(k, id, []byte(r.key), record)
-	return record != nil && !intact
+	return false
 }
 
 // HasDamagedRecords reports whether a record that was damaged when the store was opened may still be needed. A damaged message is

@@ -18,6 +18,18 @@ func parseRecord(record []byte, q queue.ID, seq queue.Seq, m *queue.Message) err
 	return parseMessage(b, m)
 }
 
+// piecesNeeded returns the number of pieces that belong to an intact message record.
+func piecesNeeded(record []byte, q queue.ID, seq queue.Seq) uint32 {
+	if len(record) <= checksumSize || record[checksumSize]&inPieces == 0 {
+		return 0
+	}
+	var m queue.Message
+	if parseRecord(record, q, seq, &m) != nil {
+		return 0
+	}
+	return (m.Size-1)/pieceSize + 1
+}
+
 // pieceOf returns the record of piece i of a large message, or nil if it is missing.
 func pieceOf(tx *bbolt.Tx, q queue.ID, seq queue.Seq, i uint32) []byte {
 	if pieces := bucketOf(tx, framePiece, q); pieces != nil {
