@@ -84,7 +84,7 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
 	}
-	var summary backupfile.Summary
+	counter := recordCounter{pieces: map[pieceRef]bool{}}
 	w, mapped := backupfile.NewWriter(b, h), 0
 	err = b.tx.ForEach(func(name []byte, bucket *bbolt.Bucket) error {
 		if isSummaryBucket(name) {
@@ -96,7 +96,7 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 			if bytes.Equal(name, bucketMeta) && !bytes.Equal(key, keyFormat) {
 				return nil // the other keys tie the file to its journals and its cluster
 			}
-			countRecord(&summary, b.tx, name, key, record, internal)
+			counter.count(name, key, record, internal)
 			if mapped += len(record); mapped > backupReleaseEvery {
 				f.releaseMappedPages()
 				mapped = 0
@@ -107,7 +107,7 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if err != nil {
 		return err
 	}
-	return w.Finish(summary)
+	return w.Finish(counter.Summary)
 }
 
 // Write writes a chunk to b.out, releasing b.mu meanwhile. It also fails if the backup was cancelled. After an error the caller
@@ -119,27 +119,37 @@ func (b *backup) Write(chunk []byte) (int, error) {
 	return n, errors.Join(err, b.cancelled)
 }
 
-// countRecord verifies a record and adds it to the summary. The messages of an internal bucket do not count.
-func countRecord(s *backupfile.Summary, tx *bbolt.Tx, bucket, key, record []byte, internal bool) {
+// A recordCounter builds the summary of a backup. It relies on the order of the buckets, in which pieces precede messages.
+type recordCounter struct {
+	backupfile.Summary
+	pieces map[pieceRef]bool
+}
+
+// count verifies a record and adds it to the summary. The messages of an internal bucket do not count.
+func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	if bytes.Equal(bucket, bucketQueues) {
 		if _, q, err := parseQueueRecord(key, record); err != nil {
-			s.Damaged++
+			c.Damaged++
 		} else if !isBookkeeping(&q.Definition) {
-			s.Queues++
+			c.Queues++
 		}
 	} else if k, id, ok := parseBucketName(bucket); ok {
-		if r, ok := verifyRecord(k, id, key, record); !ok || (k == frameMessage && lacksPiece(tx, record, id, r.seq)) {
-			s.Damaged++
+		r, ok := verifyRecord(k, id, key, record)
+		if k == framePiece {
+			c.pieces[pieceRef{messageRef{id, r.seq}, r.piece}] = true
+		}
+		if !ok || (k == frameMessage && c.lacksPiece(messageRef{id, r.seq}, record)) {
+			c.Damaged++
 		} else if k == frameMessage && id != payloadQueue && !internal {
-			s.Messages++
+			c.Messages++
 		}
 	}
 }
 
-// lacksPiece reports whether the file lacks a piece of an intact message record.
-func lacksPiece(tx *bbolt.Tx, record []byte, q queue.ID, seq queue.Seq) bool {
-	for i := range piecesNeeded(record, q, seq) {
-		if pieceOf(tx, q, seq, i) == nil {
+// lacksPiece reports whether a piece of an intact message record is missing.
+func (c *recordCounter) lacksPiece(m messageRef, record []byte) bool {
+	for i := range piecesNeeded(record, m.queue, m.seq) {
+		if !c.pieces[pieceRef{m, i}] {
 			return true
 		}
 	}

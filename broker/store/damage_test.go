@@ -426,3 +426,20 @@ func TestAChangeUnderAnotherKeyIsMissed(t *testing.T) {
 		}
 	}
 }
+
+// The kinds of ids and summaries differ in one bit, and a flush drops summaries that it does not need.
+func TestIDsUnderAnotherKindAreMissed(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	q, m := declare(1, "q", true), durable("a")
+	q.Definition.DuplicateWindow, m.Duplicate = 10, 7
+	checkpointed(t, s, q, enqueue(1, 1, m))
+	s.Close()
+	f, ids, summaries := filesOf(t, dir), bucketNameOf(recordID, 1), bucketNameOf(recordSummary, 1)
+	f[fileName] = bytes.ReplaceAll(f[fileName], ids[:], summaries[:])
+	s = open(t, f.writable(t), Options{})
+	defer s.Close()
+	if checkpointed(t, s, enqueue(1, 2, durable("b"))); !s.HasDamagedRecords() {
+		t.Error("the store counts as intact")
+	}
+}

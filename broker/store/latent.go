@@ -47,10 +47,9 @@ func (r recordRef) matters(tx *bbolt.Tx) bool {
 		return true
 	case k == framePiece: // a missing piece is listed under its own key
 		return record == nil && messages != nil && len(key) >= 8 && messages.Get(key[:8]) != nil
-	case k == frameChange || k == recordID: // the wrong bit may be in its key, so it may belong to any message
-		return newCursor(messages).key != nil
 	}
-	return false
+	// The digest proves the keys of messages. Any other record may have its wrong bit in its key or kind, and so belong to any message.
+	return k != frameMessage && newCursor(messages).key != nil
 }
 
 // HasDamagedRecords reports whether a record that was damaged when the store was opened may still be needed. A damaged message is

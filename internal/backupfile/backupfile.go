@@ -55,7 +55,7 @@ type Header struct {
 // A Summary says what a backup contains.
 type Summary struct {
 	Queues, Messages int
-	Damaged          int // records that already had a wrong checksum in the store
+	Damaged          int // records that already had a wrong checksum or lacked a piece in the store
 }
 
 // A Writer encodes a backup.
