@@ -20,7 +20,8 @@ const (
 // intact: it could then replace the stores that still have the message.
 func (s *fsm) damageLevel() damageLevel {
 	level := damageLevel(s.damage.Load())
-	if opened := s.store.Load(); opened != nil && (opened.HasDamagedRecords() || opened.Incomplete()) { // a quarantine sets the second first
+	opened := s.store.Load()
+	if s.awaitsResync.Load() || (opened != nil && (opened.HasDamagedRecords() || opened.Incomplete())) { // a quarantine sets the last first
 		return max(level, damagedRecords)
 	}
 	return level
@@ -65,6 +66,9 @@ func (s *fsm) noteDamage(level damageLevel) {
 // replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
 // the cluster can do without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
 func (m *Member) replaceDamagedRecords(others []*Status) {
+	if slices.ContainsFunc(append(slices.Clone(others), new(m.Status())), func(s *Status) bool { return s.State == Active && s.Damage > 0 }) {
+		m.fsm.awaitsResync.Store(false) // there is no store to resync from, and this one may be the best once its corrupt records are gone
+	}
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)

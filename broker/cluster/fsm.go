@@ -32,11 +32,12 @@ type fsm struct {
 	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
 	takeSnapshot    func()       // tries to advance snapshot.json to the store's position
 
-	copyMu     sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
-	copying    atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	damage     atomic.Int32          // the worst damageLevel that was noted since the store was opened
-	unusable   atomic.Pointer[error] // why a copy of the store has failed its check
-	snapshotMu sync.Mutex            // serializes changes of snapshot.json
+	copyMu       sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
+	copying      atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
+	awaitsResync atomic.Bool           // the store had corrupt records when it was opened, and counts as damaged even if they are gone
+	damage       atomic.Int32          // the worst damageLevel that was noted since the store was opened
+	unusable     atomic.Pointer[error] // why a copy of the store has failed its check
+	snapshotMu   sync.Mutex            // serializes changes of snapshot.json
 
 	store         atomic.Pointer[store.Store] // nil if it could never be opened
 	mark          mark
@@ -71,6 +72,7 @@ func (s *fsm) openStore() error {
 	}
 	s.store.Store(opened)
 	s.damage.Store(0)
+	s.awaitsResync.Store(opened.HasDamagedRecords())
 	s.unusable.Store(nil)
 	s.publishMark()
 	id := s.mark.Cluster
