@@ -20,8 +20,7 @@ const (
 // intact: it could then replace the stores that still have the message.
 func (s *fsm) damageLevel() damageLevel {
 	level := damageLevel(s.damage.Load())
-	opened := s.store.Load()
-	if s.awaitsResync.Load() || (opened != nil && (opened.HasDamagedRecords() || opened.Incomplete())) { // a quarantine sets the last first
+	if opened := s.store.Load(); opened != nil && (opened.HasDamagedRecords() || opened.Incomplete()) { // a quarantine sets the second first
 		return max(level, damagedRecords)
 	}
 	return level
@@ -66,9 +65,6 @@ func (s *fsm) noteDamage(level damageLevel) {
 // replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
 // the cluster can do without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
 func (m *Member) replaceDamagedRecords(others []*Status) {
-	if slices.ContainsFunc(append(slices.Clone(others), new(m.Status())), func(s *Status) bool { return s.State == Active && s.Damage > 0 }) {
-		m.fsm.awaitsResync.Store(false) // there is no store to resync from, and this one may be the best once its corrupt records are gone
-	}
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
@@ -85,12 +81,12 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 	}
 }
 
-// mayReplaceRecords reports whether self is a follower with damaged records that should resync now: the leader is intact and has disk
+// mayReplaceRecords reports whether self is a follower that should resync now: the leader is intact and has disk
 // space, the others are a majority, and no follower with a lower id is about to resync.
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {
-		if s.State == Ready && s.Damage > 0 && s.Member < self.Member {
+		if s.wantsResync() && s.Member < self.Member {
 			return false
 		}
 		if s.InSync() {
@@ -98,8 +94,11 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 		}
 		intactLeader = intactLeader || (s.State == Active && s.Intact && !s.Full)
 	}
-	return self.Damage > 0 && self.State == Ready && intactLeader && inSync > members/2
+	return self.wantsResync() && intactLeader && inSync > members/2
 }
+
+// wantsResync reports whether s is a follower whose store has or had damage.
+func (s *Status) wantsResync() bool { return s.State == Ready && (s.Damage > 0 || s.AwaitsResync) }
 
 // hasBestStore reports whether self is a leader with damaged records, and every other member is known to be damaged too. One that does
 // not answer, or is catching up, may be intact. A leader with a full disk must remain able to hand over to a damaged member.

@@ -119,6 +119,7 @@ func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 		"the others are intact":     {[]*Status{status("A", Active, false), status("C", Ready, false)}, true},
 		"a higher id waits":         {[]*Status{status("A", Active, false), status("C", Ready, true)}, true},
 		"a lower id comes first":    {[]*Status{status("A", Ready, true), status("C", Active, false)}, false},
+		"a lower id had damage":     {[]*Status{{Member: "A", State: Ready, Intact: true, AwaitsResync: true}, status("C", Active, false)}, false},
 		"the leader is damaged":     {[]*Status{status("A", Ready, false), status("C", Active, true)}, false},
 		"the leader is older":       {[]*Status{{Member: "A", State: Active}, status("C", Ready, false)}, false},
 		"the leader is full":        {[]*Status{{Member: "A", State: Active, Intact: true, Full: true}, status("C", Ready, false)}, false},

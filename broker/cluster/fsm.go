@@ -34,7 +34,7 @@ type fsm struct {
 
 	copyMu       sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
 	copying      atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	awaitsResync atomic.Bool           // the store had corrupt records when it was opened, and counts as damaged even if they are gone
+	awaitsResync atomic.Bool           // see Status.AwaitsResync
 	damage       atomic.Int32          // the worst damageLevel that was noted since the store was opened
 	unusable     atomic.Pointer[error] // why a copy of the store has failed its check
 	snapshotMu   sync.Mutex            // serializes changes of snapshot.json

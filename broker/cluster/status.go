@@ -43,9 +43,10 @@ type Status struct {
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
-	Damage     damageLevel `json:",omitempty"` // of the store that it runs with
-	Intact     bool        `json:",omitempty"` // its store has passed its checks; earlier releases report neither
-	Compacting bool        `json:",omitempty"` // it compacts its store, or is about to
+	Damage       damageLevel `json:",omitempty"` // of the store that it runs with
+	AwaitsResync bool        `json:",omitempty"` // its store had corrupt records when it was opened, which may be gone by now
+	Intact       bool        `json:",omitempty"` // its store has passed its checks; earlier releases report neither
+	Compacting   bool        `json:",omitempty"` // it compacts its store, or is about to
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
 	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
@@ -87,7 +88,7 @@ func (m *Member) Status() Status {
 	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Damage, s.Compacting = m.fsm.damageLevel(), m.compaction.isClaimed()
-	s.Intact = opened != nil && s.Damage == 0
+	s.Intact, s.AwaitsResync = opened != nil && s.Damage == 0, m.fsm.awaitsResync.Load()
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.publishedDigests()
 	if node := m.raft.Load(); node != nil {
 		s.Logged, s.Last = true, node.LastIndex()
