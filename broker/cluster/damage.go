@@ -82,11 +82,11 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 }
 
 // mayReplaceRecords reports whether self is a follower that should resync now: the leader is intact and has disk
-// space, the others are a majority, and no follower with a lower id is about to resync.
+// space, the others are a majority, and no other follower comes first.
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {
-		if s.wantsResync() && s.Member < self.Member {
+		if s.wantsResync() && s.resyncsBefore(self) {
 			return false
 		}
 		if s.InSync() {
@@ -95,6 +95,14 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 		intactLeader = intactLeader || (s.State == Active && s.Intact && !s.Full)
 	}
 	return self.wantsResync() && intactLeader && inSync > members/2
+}
+
+// resyncsBefore orders two followers that want to resync. One whose damage is gone comes last, because it may have the only good store.
+func (s *Status) resyncsBefore(other *Status) bool {
+	if (s.Damage > 0) != (other.Damage > 0) {
+		return s.Damage > 0
+	}
+	return s.Member < other.Member
 }
 
 // wantsResync reports whether s is a follower whose store has or had damage.

@@ -119,7 +119,6 @@ func TestOneMemberReplacesDamagedRecordsAtATime(t *testing.T) {
 		"the others are intact":     {[]*Status{status("A", Active, false), status("C", Ready, false)}, true},
 		"a higher id waits":         {[]*Status{status("A", Active, false), status("C", Ready, true)}, true},
 		"a lower id comes first":    {[]*Status{status("A", Ready, true), status("C", Active, false)}, false},
-		"a lower id had damage":     {[]*Status{{Member: "A", State: Ready, Intact: true, AwaitsResync: true}, status("C", Active, false)}, false},
 		"the leader is damaged":     {[]*Status{status("A", Ready, false), status("C", Active, true)}, false},
 		"the leader is older":       {[]*Status{{Member: "A", State: Active}, status("C", Ready, false)}, false},
 		"the leader is full":        {[]*Status{{Member: "A", State: Active, Intact: true, Full: true}, status("C", Ready, false)}, false},
@@ -206,6 +205,18 @@ func TestADamagedMemberAsksToRejoinOnlyIfItIsStillAMember(t *testing.T) {
 	} {
 		if got := isStillMember(&Status{Member: "C"}, tt.others); got != tt.want {
 			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+func TestAMemberWhoseDamageIsGoneResyncsLast(t *testing.T) {
+	leader := &Status{Member: "L", State: Active, Intact: true}
+	healed := func(id string) *Status { return &Status{Member: id, State: Ready, Intact: true, AwaitsResync: true} }
+	damaged := &Status{Member: "C", State: Ready, Damage: damagedRecords}
+	for _, pair := range [][2]*Status{{damaged, healed("A")}, {healed("A"), healed("B")}, {healed("B"), {Member: "A", State: Ready, Intact: true}}} {
+		first, second := pair[0], pair[1]
+		if !mayReplaceRecords(first, []*Status{leader, second}, 3) || mayReplaceRecords(second, []*Status{leader, first}, 3) {
+			t.Errorf("%+v does not resync before %+v", first, second)
 		}
 	}
 }
