@@ -5,10 +5,10 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// creatorWait holds the links that ask for a temporary node during a failover. They would otherwise get an address that stores nothing
-// (QUEUE 8.1). Their bindings have no name yet.
+// creatorWait holds the links that ask for a temporary node while a broker starts or fails over. They would otherwise get an address that
+// stores nothing (QUEUE 8.1). Their bindings have no name yet.
 type creatorWait struct {
-	expectsHost bool // one is online, or was within hostPatience
+	expectsHost bool // one is online, or was online or announced by expectHost within hostPatience
 	timeout     *Timer
 }
 
@@ -24,6 +24,19 @@ func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach, p permit) bool {
 	return true
 }
 
+// expectHost makes the links wait from now on, for a broker that is about to come online.
+func (d *queueDirectory) expectHost() {
+	d.creators.reset(true)
+	d.reviewCreators()
+}
+
+func (h *creatorWait) reset(expectsHost bool) {
+	if h.timeout != nil {
+		h.timeout.Stop()
+	}
+	h.expectsHost, h.timeout = expectsHost, nil
+}
+
 // reviewCreators releases the links if a host is online, and otherwise limits their wait.
 func (d *queueDirectory) reviewCreators() {
 	switch h := &d.creators; {
@@ -35,11 +48,7 @@ func (d *queueDirectory) reviewCreators() {
 }
 
 func (d *queueDirectory) releaseCreators(hasHost bool) {
-	h := &d.creators
-	if h.timeout != nil {
-		h.timeout.Stop()
-	}
-	h.expectsHost, h.timeout = hasHost, nil
+	d.creators.reset(hasHost)
 	for b := range d.bindings[""] {
 		if b.State == bindstate.Held && b.isSender() {
 			b.attachAgain()

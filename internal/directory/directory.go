@@ -311,6 +311,17 @@ func (d *Directory) KnowsBroker() bool {
 	return false
 }
 
+// KnowsRemoteAuthor reports whether it has a list that another router's broker has stated itself, and that clients wait for. Such a broker
+// is neither of an earlier release nor sponsored.
+func (d *Directory) KnowsRemoteAuthor() bool {
+	for _, l := range d.lists {
+		if !l.forgotten && l.Author == ByBroker && !l.Dispensable && !d.isLocal(l.Host) {
+			return true
+		}
+	}
+	return false
+}
+
 // KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a
 // broker is online.
 func (d *Directory) KnowsOtherBroker() (known, online bool) {

@@ -157,3 +157,39 @@ func TestConsumerOfATemporaryQueueOutlastsAChangeOfPath(t *testing.T) {
 		consumer.fetch("reply")
 	})
 }
+
+// QUEUE 8.1
+func TestTemporaryQueueFromAStartStoresMessages(t *testing.T) {
+	t.Parallel()
+	cases := map[string]func(*simulation) (started *router, missing []*router){
+		"a member before the first election": func(t *simulation) (*router, []*router) {
+			c := newCluster(t, nil)
+			start(c.members[0])
+			return c.members[0], c.members[1:]
+		},
+		"a router that remembers a broker": func(t *simulation) (*router, []*router) {
+			host, access := startHostAndAccess(t, nil)
+			access.process.Terminate(t)
+			killAndWait(host)
+			start(access)
+			return access, []*router{host}
+		},
+	}
+	for name, begin := range cases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, time.Millisecond, func(t *simulation) {
+				started, missing := begin(t)
+				s, a := started.connect(t), senderAttach()
+				a.Target.Dynamic, a.Target.Capabilities = true, symbols("temporary-queue")
+				creator := locked(s.conn, func() *link { return s.sendAttach("a temporary queue", a) })
+				time.Sleep(time.Second)
+				start(missing...)
+				creator.await("the peer's attach", func() bool { return creator.answer != nil })
+				address := creator.answer.Target.Address.V
+				s.sender(anonymous, address).put(text("reply"))
+				s.receiver(address).fetch("reply")
+			})
+		})
+	}
+}
