@@ -160,6 +160,7 @@ func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
 		return false, nil
 	}
 	defer s.backups.pinned.Unlock()
+	f.unlinked.Store(diskio.AllocatedAt(f.path))
 	if err := os.Rename(f.path+copySuffix, f.path); err != nil {
 		return false, err
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"go.etcd.io/bbolt"
+
+	"qdrouter/internal/diskio"
 )
 
 const (
@@ -103,8 +105,10 @@ func (c *compactedCopy) end() {
 	c.source.writing.Lock()
 	c.source.changes = nil
 	c.source.writing.Unlock()
+	c.source.unlinked.Add(diskio.AllocatedAt(c.source.path + copySuffix))
 	os.Remove(c.source.path + copySuffix) // Open deletes it too
 	c.db.Close()                          // it holds nothing that is needed
+	c.source.unlinked.Store(0)
 }
 
 // step repeats the latest changes of the file in the copy, and copies some more records. It returns when they are durable.

@@ -35,6 +35,7 @@ type dbFile struct {
 
 	end, live atomic.Int64 // bytes up to the last page, and in pages that are in use
 	reserved  atomic.Int64 // disk space is allocated up to this offset
+	unlinked  atomic.Int64 // the disk space of a file that a compaction has unlinked, and not yet closed
 }
 
 // A boltFile is an open bbolt database.
@@ -199,6 +200,12 @@ func (f *dbFile) measure() {
 
 // usage returns how many bytes the pages of the file take, and how many of them are in use.
 func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
+
+// allocated returns the disk space of the file, including what a compaction holds until its end. It may count a file twice while that is
+// being renamed, but misses none.
+func (f *dbFile) allocated() int64 {
+	return diskio.AllocatedAt(f.path+copySuffix) + diskio.AllocatedAt(f.path) + f.unlinked.Load()
+}
 
 // reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
 // of the free pages count, because a large record needs adjacent ones.

@@ -116,13 +116,12 @@ func (s *Store) checkPresence() {
 // of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
 	s.checkPresence()
+	reusable := s.reusableBytes() // a compaction may return these bytes just after the disk is measured
 	available, err := s.opt.Free(s.dir)
 	if err != nil {
 		return // the next write reports the fault
 	}
-	_, live := s.file.usage()
-	owned := diskio.AllocatedAt(s.file.path) + diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
-	usable := available + max(0, owned-live-s.fileReserve()-2*s.journalReserve())
+	usable := available + max(reusable, s.reusableBytes())
 	reserve := s.opt.Reserve
 	s.available.Store(available)
 	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use its free pages.
@@ -137,6 +136,12 @@ func (s *Store) checkSpace() {
 	} else {
 		s.opt.Logf("%s: the disk has space again: durable messages are accepted", s.dir)
 	}
+}
+
+// reusableBytes returns the disk space that the store holds beyond its records and reserves.
+func (s *Store) reusableBytes() int64 {
+	journals := diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
+	return max(0, s.file.allocated()+journals-s.file.live.Load()-s.fileReserve()-2*s.journalReserve())
 }
 
 // reserve preallocates the space for a commit of batches in the current journal and in the file. If the disk lacks it, the error

@@ -92,6 +92,48 @@ func TestConsumingABacklogEndsFull(t *testing.T) {
 	})
 }
 
+// The disk has less than the reserve, and the rest is in the free pages of the file.
+func TestACompactionDoesNotFillTheDisk(t *testing.T) {
+	t.Parallel()
+	if !smalldisk.Enter(t) {
+		return
+	}
+	disk, options := smalldisk.New(t, 64*mib), smallReserve
+	options.CompactionTurn = func() (func(), bool) { return nil, false }
+	s := open(t, filepath.Join(disk.Dir, "data"), options)
+	defer s.Close()
+	apply(t, s, declare(1, "q", true))
+	for i := range queue.Seq(12) {
+		checkpointed(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
+	}
+	checkpointed(t, s, dequeues(1, 600, 1)...)
+	disk.Fill(15 * mib)
+	wantSpace := func(when string) {
+		t.Helper()
+		checkpointed(t, s, declare(1, "q", true)) // a flush measures the disk
+		if s.Full() {
+			t.Errorf("the store is full %s", when)
+		}
+	}
+	wantSpace("before the compaction")
+
+	c, err := s.file.beginCopy()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.end()
+	for !c.complete {
+		if err := c.step(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantSpace("beside the copy")
+	if replaced, err := s.finishCopy(c); !replaced {
+		t.Fatalf("the file was not replaced: %v", err)
+	}
+	wantSpace("while the former file is open")
+}
+
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		const n = 20_000
