@@ -72,10 +72,8 @@ func (k *core) mayLackMessages(q *queue.Queue) bool {
 	return ok && q.Definition.Durable && replica.MayLackMessages()
 }
 
-// isKnownEmpty reports whether a queue can be deleted without the loss of a message.
-func (k *core) isKnownEmpty(q *queue.Queue) bool {
-	return q.Stats().Count == 0 && !k.mayLackMessages(q)
-}
+// isKnownEmpty reports whether the queue can be deleted without the loss of a message.
+func (n *node) isKnownEmpty(k *core) bool { return n.isEmpty() && !k.mayLackMessages(n.q) }
 
 // giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve it, it fails the store instead and
 // returns false.

@@ -241,11 +241,11 @@ func (n *node) applyLifetimePolicy(k *core) {
 	case queue.WithoutLinks:
 		over = links == 0
 	case queue.WithoutMessages:
-		over = k.isKnownEmpty(n.q) && (n.q.Stats().Enqueued > 0 || links == 0) // without links, no first message can arrive
+		over = n.isKnownEmpty(k) && (n.q.Stats().Enqueued > 0 || links == 0) // without links, no first message can arrive
 	case queue.WithoutLinksOrMessages:
-		over = links == 0 && k.isKnownEmpty(n.q)
+		over = links == 0 && n.isKnownEmpty(k)
 	}
-	if over || (links == 0 && n.isLeftover(k) && k.isKnownEmpty(n.q) && n.pendingBatches == 0) {
+	if over || (links == 0 && n.isLeftover(k) && n.isKnownEmpty(k) && n.pendingBatches == 0) {
 		n.delete(k)
 	}
 }

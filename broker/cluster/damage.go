@@ -62,9 +62,9 @@ func (s *fsm) noteDamage(level damageLevel) {
 	}
 }
 
-// replaceDamagedRecords resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until
-// the cluster can do without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
-func (m *Member) replaceDamagedRecords(others []*Status) {
+// reviewDamage resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until the cluster can do
+// without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
+func (m *Member) reviewDamage(others []*Status) {
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
 		m.fail(errStoreDiffers)
@@ -73,6 +73,11 @@ func (m *Member) replaceDamagedRecords(others []*Status) {
 		m.logThrottled("losses", "no member has an intact store, so the quarantined messages are lost")
 		m.fsm.acceptLosses()
 	}
+	m.yieldToBetterStore(&self, others)
+}
+
+// yieldToBetterStore transfers the leadership to the member with the least damage, if that has less than this one.
+func (m *Member) yieldToBetterStore(self *Status, others []*Status) {
 	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
 	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
 		best := slices.MinFunc(better, func(a, b *Status) int { return cmp.Compare(a.Damage, b.Damage) })

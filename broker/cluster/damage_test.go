@@ -164,9 +164,15 @@ func TestDamagedMembersDoNotOutvoteAnIntactOne(t *testing.T) {
 		if got := divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, others, 3); got != want {
 			t.Errorf("beside members with damage of level %d: %v", level, got)
 		}
-		if divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, others[:1], 1) {
-			t.Error("a single member outvotes one that was removed")
-		}
+	}
+}
+
+func TestASingleMemberDoesNotOutvoteARemovedOne(t *testing.T) {
+	m := startSolo(t, t.TempDir(), store.Options{})
+	m.term(t)
+	m.fsm.digests.Store(&[]storeDigest{{Index: 7, Digest: 2}})
+	if divergesFromMajority([]storeDigest{{Index: 7, Digest: 1}}, []*Status{{Notes: m.Status().Notes}}, 1) {
+		t.Error("the removed member counts as diverged")
 	}
 }
 

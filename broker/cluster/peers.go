@@ -118,7 +118,7 @@ func (m *Member) monitorPeers() {
 			m.opt.Logf("member %s: its store differs from that of the majority", m.opt.Member)
 			m.fail(errStoreDiffers)
 		}
-		m.replaceDamagedRecords(answers)
+		m.reviewDamage(answers)
 		service.check(answers)
 		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // its data may be the only copy, so it resyncs only if a quorum commits without it
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again

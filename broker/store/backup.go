@@ -84,7 +84,7 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
 	}
-	counter := recordCounter{pieces: map[pieceRef]bool{}}
+	counter := recordCounter{pieces: pieceBalance{}}
 	w, mapped := backupfile.NewWriter(b, h), 0
 	err = b.tx.ForEach(func(name []byte, bucket *bbolt.Bucket) error {
 		if isSummaryBucket(name) {
@@ -122,7 +122,7 @@ func (b *backup) Write(chunk []byte) (int, error) {
 // A recordCounter builds the summary of a backup. It relies on the order of the buckets, in which pieces precede messages.
 type recordCounter struct {
 	backupfile.Summary
-	pieces map[pieceRef]bool
+	pieces pieceBalance
 }
 
 // count verifies a record and adds it to the summary. The messages of an internal bucket do not count.
@@ -136,24 +136,14 @@ func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	} else if k, id, ok := parseBucketName(bucket); ok {
 		r, ok := verifyRecord(k, id, key, record)
 		if k == framePiece {
-			c.pieces[pieceRef{messageRef{id, r.seq}, r.piece}] = true
+			c.pieces.found(messageRef{id, r.seq}, r.piece)
 		}
-		if !ok || (k == frameMessage && c.lacksPiece(messageRef{id, r.seq}, record)) {
+		if !ok || (k == frameMessage && c.pieces.need(messageRef{id, r.seq}, record)) {
 			c.Damaged++
 		} else if k == frameMessage && id != payloadQueue && !internal {
 			c.Messages++
 		}
 	}
-}
-
-// lacksPiece reports whether a piece of an intact message record is missing.
-func (c *recordCounter) lacksPiece(m messageRef, record []byte) bool {
-	for i := range piecesNeeded(record, m.queue, m.seq) {
-		if !c.pieces[pieceRef{m, i}] {
-			return true
-		}
-	}
-	return false
 }
 
 // isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the state of a bridge.

@@ -23,16 +23,30 @@ type fileCheck struct {
 	values  map[string][]byte // of the bucket "meta"
 	buckets []*bucketCheck
 	queues  map[queue.ID]bool
-	pieces  map[pieceRef]int // how often a piece is needed, minus how often it is there
-	sum     uint64           // see seal.sum
-	damaged []recordRef      // records whose checksum is wrong, and missing pieces
-	fault   error            // the first damage that is not confined to one record
+	pieces  pieceBalance
+	sum     uint64      // see seal.sum
+	damaged []recordRef // records whose checksum is wrong, and missing pieces
+	fault   error       // the first damage that is not confined to one record
 }
 
 // A pieceRef identifies a piece of a large message.
 type pieceRef struct {
 	messageRef
 	number uint32
+}
+
+// A pieceBalance counts how often each piece is needed, minus how often it is there.
+type pieceBalance map[pieceRef]int
+
+func (b pieceBalance) found(m messageRef, number uint32) { b[pieceRef{m, number}]-- }
+
+// need counts the pieces of an intact message record, and reports whether one of them has not been found yet.
+func (b pieceBalance) need(m messageRef, record []byte) (missing bool) {
+	for i := range piecesNeeded(record, m.queue, m.seq) {
+		b[pieceRef{m, i}]++
+		missing = missing || b[pieceRef{m, i}] > 0
+	}
+	return missing
 }
 
 // A bucketCheck is what a fileCheck has found in one bucket.
@@ -68,7 +82,7 @@ func checkFile(path string) (c *fileCheck, err error) {
 }
 
 func newFileCheck() *fileCheck {
-	return &fileCheck{values: map[string][]byte{}, queues: map[queue.ID]bool{}, pieces: map[pieceRef]int{}}
+	return &fileCheck{values: map[string][]byte{}, queues: map[queue.ID]bool{}, pieces: pieceBalance{}}
 }
 
 func verifyPages(path string, visit boltpage.Visitor) (boltpage.Meta, error) {
@@ -115,11 +129,9 @@ func (c *fileCheck) visitBucket(name []byte, sequence uint64) func(key, record [
 				c.damaged = append(c.damaged, recordRef{string(b.name), string(key)})
 			}
 			if k == framePiece {
-				c.pieces[pieceRef{messageRef{id, r.seq}, r.piece}]--
+				c.pieces.found(messageRef{id, r.seq}, r.piece)
 			} else if k == frameMessage && ok {
-				for i := range piecesNeeded(record, id, r.seq) {
-					c.pieces[pieceRef{messageRef{id, r.seq}, i}]++
-				}
+				c.pieces.need(messageRef{id, r.seq}, record)
 			}
 			if k == frameMessage {
 				b.digest += digest(id, r.seq)

@@ -56,6 +56,9 @@ var (
 	keyIncomplete = []byte("incomplete")
 )
 
+// saysIncomplete decodes the value of keyIncomplete, which may be missing.
+func saysIncomplete(value []byte) bool { return len(value) == 1 && value[0] == 1 }
+
 // openFile checks and opens the file at path, or creates it. It deletes the leftover of an interrupted compaction.
 func openFile(path string) (*dbFile, *fileCheck, error) {
 	if err := os.RemoveAll(path + copySuffix); err != nil {

@@ -139,7 +139,7 @@ func (c *committer) readFile() error {
 		}
 		c.synced = c.number
 		c.store.mark = bytes.Clone(meta.Get(keyMark))
-		c.store.incomplete.Store(bytes.Equal(meta.Get(keyIncomplete), []byte{1}))
+		c.store.incomplete.Store(saysIncomplete(meta.Get(keyIncomplete)))
 		c.readIdentity(meta)
 		return tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
 			id := queue.ID(binary.BigEndian.Uint32(key))

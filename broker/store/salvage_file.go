@@ -75,7 +75,7 @@ func (s *scanner) readFile() {
 	s.damage += root.holes
 	s.rootMissing = root.holes > 0 || !root.hasMeta()
 	s.salt, s.mark, s.lastFlushed = root.meta[string(keySalt)], root.meta[string(keyMark)], root.lastFlushed()
-	s.quarantined = bytes.Equal(root.meta[string(keyIncomplete)], []byte{1})
+	s.quarantined = saysIncomplete(root.meta[string(keyIncomplete)])
 	if state, ok := bytes.CutPrefix(root.meta[string(keyState)], s.salt); ok && len(state) == 1 {
 		s.state = runState(state[0])
 	}
