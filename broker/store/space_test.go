@@ -106,7 +106,7 @@ func TestACompactionDoesNotFillTheDisk(t *testing.T) {
 	for i := range queue.Seq(12) {
 		checkpointed(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
 	}
-	checkpointed(t, s, dequeues(1, 600, 1)...)
+	checkpointed(t, s, dequeues(1, 450, 1)...)
 	disk.Fill(15 * mib)
 	wantSpace := func(when string) {
 		t.Helper()
