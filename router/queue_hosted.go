@@ -72,7 +72,7 @@ func (d *queueDirectory) describe(b *hostedBroker, h directory.Header, states bo
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, nil, &e)
 		}
-		d.expectHost()
+		d.creators.restart()
 	}
 	d.announceHosted()
 	d.updateInUse()
@@ -201,10 +201,8 @@ func (r *Router) BrokersLoaded() {
 	r.callCore(func(r *core) {
 		d := &r.queues
 		d.change(d.names.Start)
+		d.creators.restart() // the time for opening the stores does not count
 		d.reconcile()
-		if len(d.hosted) > 0 || d.names.KnowsRemoteAuthor() { // the time for opening the stores does not count
-			d.expectHost()
-		}
 		for _, known := range d.names.Brokers() {
 			owner, name := known.Host.Names()
 			if b := d.hosted[name]; owner == r.opts.ID && known.Awaited > 0 && (b == nil || (b.states && b.ID != known.ID)) {

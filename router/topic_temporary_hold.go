@@ -8,13 +8,29 @@ import (
 // creatorWait holds the links that ask for a temporary node while a broker starts or fails over. They would otherwise get an address that
 // stores nothing (QUEUE 8.1). Their bindings have no name yet.
 type creatorWait struct {
-	expectsHost bool // one is online, or was online or announced by expectHost within hostPatience
-	timeout     *Timer
+	hadHost bool // one has been online since the router's start
+	expired bool // none has come online within hostPatience
+	timeout *Timer
+}
+
+// restart gives the next host the whole of hostPatience.
+func (h *creatorWait) restart() {
+	if h.timeout != nil {
+		h.timeout.Stop()
+	}
+	h.expired, h.timeout = false, nil
+}
+
+// expectsHost reports whether a broker that creates temporary nodes is worth waiting for. Another router's broker shows only while it is
+// online whether it creates them.
+func (d *queueDirectory) expectsHost() bool {
+	configured := len(d.hosted) > 0 || (d.brokered.Load() > 0 && !d.names.KnowsBroker())
+	return !d.creators.expired && (d.creators.hadHost || configured || d.names.KnowsOfflineBroker())
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
 func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach, p permit) bool {
-	if !d.creators.expectsHost {
+	if !d.expectsHost() {
 		return false
 	}
 	b := d.r.newClientBinding(bindstate.Sender, l, a, permit{})
@@ -24,34 +40,34 @@ func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach, p permit) bool {
 	return true
 }
 
-// expectHost makes the links wait from now on, for a broker that is about to come online.
-func (d *queueDirectory) expectHost() {
-	d.creators.reset(true)
-	d.reviewCreators()
-}
-
-func (h *creatorWait) reset(expectsHost bool) {
-	if h.timeout != nil {
-		h.timeout.Stop()
-	}
-	h.expectsHost, h.timeout = expectsHost, nil
-}
-
-// reviewCreators releases the links if a host is online, and otherwise limits their wait.
+// reviewCreators releases the links if a host is online or none is expected, and otherwise limits their wait.
 func (d *queueDirectory) reviewCreators() {
 	switch h := &d.creators; {
 	case d.nearestHost() != "":
-		d.releaseCreators(true)
-	case h.expectsHost && h.timeout == nil:
-		h.timeout = d.r.after(hostPatience, func() { d.releaseCreators(false) })
+		h.hadHost = true
+		h.restart()
+		d.releaseCreators()
+	case h.expired:
+	case !d.expectsHost():
+		h.restart()
+		d.releaseCreators()
+	case h.timeout == nil:
+		h.timeout = d.r.after(hostPatience, func() {
+			h.expired = true
+			if d.releaseCreators() {
+				d.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", hostPatience)
+			}
+		})
 	}
 }
 
-func (d *queueDirectory) releaseCreators(hasHost bool) {
-	d.creators.reset(hasHost)
+// releaseCreators handles the held attaches again, and reports whether there were any.
+func (d *queueDirectory) releaseCreators() (released bool) {
 	for b := range d.bindings[""] {
 		if b.State == bindstate.Held && b.isSender() {
 			b.attachAgain()
+			released = true
 		}
 	}
+	return released
 }

@@ -311,11 +311,10 @@ func (d *Directory) KnowsBroker() bool {
 	return false
 }
 
-// KnowsRemoteAuthor reports whether it has a list that another router's broker has stated itself, and that clients wait for. Such a broker
-// is neither of an earlier release nor sponsored.
-func (d *Directory) KnowsRemoteAuthor() bool {
+// KnowsOfflineBroker reports whether it has the list of another router's broker that is offline. Sponsored ones do not count.
+func (d *Directory) KnowsOfflineBroker() bool {
 	for _, l := range d.lists {
-		if !l.forgotten && l.Author == ByBroker && !l.Dispensable && !d.isLocal(l.Host) {
+		if !l.forgotten && l.Author != BySponsor && !d.isLocal(l.Host) && !d.isOnline(l.ID) {
 			return true
 		}
 	}

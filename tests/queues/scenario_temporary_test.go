@@ -158,6 +158,13 @@ func TestConsumerOfATemporaryQueueOutlastsAChangeOfPath(t *testing.T) {
 	})
 }
 
+// beginTemporaryQueue asks for a temporary queue, and does not wait for the answer.
+func (s *session) beginTemporaryQueue() *link {
+	a := senderAttach()
+	a.Target.Dynamic, a.Target.Capabilities = true, symbols("temporary-queue")
+	return locked(s.conn, func() *link { return s.sendAttach("a temporary queue", a) })
+}
+
 // QUEUE 8.1
 func TestTemporaryQueueFromAStartStoresMessages(t *testing.T) {
 	t.Parallel()
@@ -174,15 +181,39 @@ func TestTemporaryQueueFromAStartStoresMessages(t *testing.T) {
 			start(access)
 			return access, []*router{host}
 		},
+		"a router that remembers an in-memory broker": func(t *simulation) (*router, []*router) {
+			host := interior(t, "A", queueSection("q"))
+			access := interior(t, "X").join(host)
+			start(host, access)
+			awaitQueue(t, access.clients, "q")
+			host.process.Terminate(t)
+			access.process.Terminate(t)
+			start(access)
+			return access, []*router{host}
+		},
+		"a new router during an outage": func(t *simulation) (*router, []*router) {
+			hub := interior(t, "H")
+			host, access := interior(t, "A", storeSection(t), queueSection("q")).join(hub), edge(t, "E").join(hub)
+			start(hub, host)
+			awaitQueue(t, hub.clients, "q")
+			killAndWait(host)
+			start(access)
+			return access, []*router{host}
+		},
+		"a router with a brokered address": func(t *simulation) (*router, []*router) {
+			access := interior(t, "X", section("address", attributes{"prefix": "q", "brokered": "yes"}))
+			host := interior(t, "A", queueSection("q")).join(access)
+			start(access)
+			return access, []*router{host}
+		},
 	}
 	for name, begin := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			simulate(t, time.Millisecond, func(t *simulation) {
 				started, missing := begin(t)
-				s, a := started.connect(t), senderAttach()
-				a.Target.Dynamic, a.Target.Capabilities = true, symbols("temporary-queue")
-				creator := locked(s.conn, func() *link { return s.sendAttach("a temporary queue", a) })
+				s := started.connect(t)
+				creator := s.beginTemporaryQueue()
 				time.Sleep(time.Second)
 				start(missing...)
 				creator.await("the peer's attach", func() bool { return creator.answer != nil })
@@ -192,4 +223,39 @@ func TestTemporaryQueueFromAStartStoresMessages(t *testing.T) {
 			})
 		})
 	}
+}
+
+// QUEUE 8.1
+func TestTemporaryQueueWaitsForNoUselessBroker(t *testing.T) {
+	t.Parallel()
+	expectAnswer := func(t *simulation, creator *link) {
+		if !creator.within(time.Second, func() bool { return creator.answer != nil }) {
+			t.Error("the request for a temporary queue waits")
+		}
+	}
+	simulated(t, "it is forgotten", func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		access.process.Terminate(t)
+		killAndWait(host)
+		start(access)
+		creator := access.connect(t).beginTemporaryQueue()
+		time.Sleep(time.Second)
+		if locked(creator.conn, func() bool { return creator.answer != nil }) {
+			t.Fatal("the request does not wait for a broker that is offline")
+		}
+		access.agent(t).must("FORGET", "knownBroker", "A:broker", nil)
+		expectAnswer(t, creator)
+	})
+	simulated(t, "it is at an edge router under a policy", func(t *simulation) {
+		const all = `"sources": "*", "targets": "*"`
+		hub := interior(t, "H", section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", all), routerVhost("sites", all))
+		site := edge(t, "E", storeSection(t), queueSection("q"))
+		site.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "sites"}))
+		start(hub, site)
+		awaitQueue(t, hub.clients, "q")
+		hub.process.Terminate(t)
+		start(hub)
+		hub.publish("q", "the broker is online")
+		expectAnswer(t, hub.connect(t).beginTemporaryQueue())
+	})
 }
