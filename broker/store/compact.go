@@ -47,12 +47,21 @@ func (s *Store) compactionDue() bool {
 		return false
 	}
 	available, err := s.opt.Free(s.dir)
+	if err != nil || s.crowdsOutSenders(available) {
+		return false
+	}
 	if s.copyIsSmall() {
 		available += max(0, s.file.reserved.Load()-end) // see compact
 	} else {
 		available -= s.fileReserve() // commits and a Raft log continue meanwhile
 	}
-	return err == nil && available >= compactedSize(live)
+	return available >= compactedSize(live)
+}
+
+// crowdsOutSenders reports whether the rest of a copy would take the free space that keeps the store from being full.
+func (s *Store) crowdsOutSenders(available int64) bool {
+	rest := max(0, compactedSize(s.file.live.Load())-s.file.borrowed())
+	return !s.full.Load() && !s.copyIsSmall() && available-rest < s.minFree()
 }
 
 // copyIsSmall reports whether a compacted copy fits into a part of the space that the file has reserved.
@@ -124,7 +133,7 @@ func (s *Store) checkCompaction() error {
 	if s.backups.active() {
 		return errors.New("a backup has started")
 	}
-	if available, err := s.opt.Free(s.dir); err == nil && available < s.fileReserve()/2 && !s.copyIsSmall() {
+	if available, err := s.opt.Free(s.dir); err == nil && (s.crowdsOutSenders(available) || (available < s.fileReserve()/2 && !s.copyIsSmall())) {
 		return errors.New("the store needs the remaining disk space")
 	}
 	return s.opt.Fault(StepCompact)

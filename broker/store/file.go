@@ -204,11 +204,8 @@ func (f *dbFile) measure() {
 // usage returns how many bytes the pages of the file take, and how many of them are in use.
 func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
 
-// allocated returns the disk space of the file, including what a compaction holds until its end. It may count a file twice while that is
-// being renamed, but misses none.
-func (f *dbFile) allocated() int64 {
-	return diskio.AllocatedAt(f.path+copySuffix) + diskio.AllocatedAt(f.path) + f.unlinked.Load()
-}
+// borrowed returns the disk space that a compaction holds until its end: that of its copy, and then that of the former file.
+func (f *dbFile) borrowed() int64 { return diskio.AllocatedAt(f.path+copySuffix) + f.unlinked.Load() }
 
 // reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
 // of the free pages count, because a large record needs adjacent ones.

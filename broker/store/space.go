@@ -20,6 +20,9 @@ import (
 func (s *Store) journalReserve() int64 { return s.fileReserve() / 4 }
 func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, defaultReserve)/8, 2<<20) }
 
+// minFree returns the free space below which the store is full, however much its own files can reuse. A Raft log needs it.
+func (s *Store) minFree() int64 { return s.opt.Reserve / 4 }
+
 const (
 	checkEvery = time.Second            // how often the free space is measured
 	retryEvery = 100 * time.Millisecond // how often a write that lacks space is tried again, at most
@@ -113,20 +116,28 @@ func (s *Store) checkPresence() {
 }
 
 // checkSpace calls checkPresence, measures the disk, and updates the store's free space, capacity and full flag. It logs a change
-// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
+// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has minFree.
 func (s *Store) checkSpace() {
 	s.checkPresence()
-	reusable := s.reusableBytes() // a compaction may return these bytes just after the disk is measured
+	// In this order, the bytes of a compaction that ends meanwhile count twice rather than not at all.
+	_, live := s.file.usage()
+	owned := diskio.AllocatedAt(s.file.path) + diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
+	borrowed := s.file.borrowed()
 	available, err := s.opt.Free(s.dir)
 	if err != nil {
 		return // the next write reports the fault
 	}
-	usable := available + max(reusable, s.reusableBytes())
+	borrowed = max(borrowed, s.file.borrowed()) // the copy may have grown
+	usable := available + max(0, owned+borrowed-live-s.fileReserve()-2*s.journalReserve())
 	reserve := s.opt.Reserve
 	s.available.Store(available)
 	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use its free pages.
 	s.capacity.Store(min((usable-reserve/2)/3, (available-reserve/8)/2))
-	full := usable < reserve || available < reserve/4
+	free := available
+	if !s.full.Load() { // a compaction then gives way instead; see crowdsOutSenders
+		free += borrowed
+	}
+	full := usable < reserve || free < s.minFree()
 	if s.full.Swap(full) == full {
 		return
 	}
@@ -136,12 +147,6 @@ func (s *Store) checkSpace() {
 	} else {
 		s.opt.Logf("%s: the disk has space again: durable messages are accepted", s.dir)
 	}
-}
-
-// reusableBytes returns the disk space that the store holds beyond its records and reserves.
-func (s *Store) reusableBytes() int64 {
-	journals := diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
-	return max(0, s.file.allocated()+journals-s.file.live.Load()-s.fileReserve()-2*s.journalReserve())
 }
 
 // reserve preallocates the space for a commit of batches in the current journal and in the file. If the disk lacks it, the error
@@ -294,7 +299,7 @@ func (c *committer) maintainSpace(now time.Time) {
 	s := c.store
 	idle := now.Sub(c.lastCommit) >= trimAfter
 	journalKeep := int64(maxJournalSize + 2*maxCommitBytes) // what a busy journal reaches without a large batch
-	if idle || s.available.Load() < s.opt.Reserve/4 {
+	if idle || s.available.Load() < s.minFree() {
 		journalKeep = s.journalReserve()
 	}
 	err := errors.Join(s.current.trim(journalKeep), s.other.trim(journalKeep))

@@ -92,31 +92,37 @@ func TestConsumingABacklogEndsFull(t *testing.T) {
 	})
 }
 
-// The disk has less than the reserve, and the rest is in the free pages of the file.
-func TestACompactionDoesNotFillTheDisk(t *testing.T) {
+// openWithFreePages returns a store that starts no compaction. It has 7.5 MB of messages, and 22.5 MB of free pages.
+func openWithFreePages(t *testing.T, dir string, o Options) *Store {
+	o.CompactionTurn = func() (func(), bool) { return nil, false }
+	s := open(t, dir, o)
+	apply(t, s, declare(1, "q", true))
+	for i := range queue.Seq(30) {
+		checkpointed(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
+	}
+	checkpointed(t, s, dequeues(1, 2250, 1)...)
+	return s
+}
+
+// wantFull has the store measure the disk, which a flush does.
+func wantFull(t *testing.T, s *Store, want bool, when string) {
+	t.Helper()
+	checkpointed(t, s, declare(1, "q", true))
+	if s.Full() != want {
+		t.Errorf("%s, the store is full: %v", when, !want)
+	}
+}
+
+func TestTheSpaceOfACompactionCountsAsFree(t *testing.T) {
 	t.Parallel()
 	if !smalldisk.Enter(t) {
 		return
 	}
-	disk, options := smalldisk.New(t, 64*mib), smallReserve
-	options.CompactionTurn = func() (func(), bool) { return nil, false }
-	s := open(t, filepath.Join(disk.Dir, "data"), options)
+	disk := smalldisk.New(t, 96*mib)
+	s := openWithFreePages(t, filepath.Join(disk.Dir, "data"), smallReserve)
 	defer s.Close()
-	apply(t, s, declare(1, "q", true))
-	for i := range queue.Seq(12) {
-		checkpointed(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
-	}
-	checkpointed(t, s, dequeues(1, 450, 1)...)
-	disk.Fill(15 * mib)
-	wantSpace := func(when string) {
-		t.Helper()
-		checkpointed(t, s, declare(1, "q", true)) // a flush measures the disk
-		if s.Full() {
-			t.Errorf("the store is full %s", when)
-		}
-	}
-	wantSpace("before the compaction")
-
+	disk.Fill(11 * mib)
+	wantFull(t, s, false, "before the compaction")
 	c, err := s.file.beginCopy()
 	if err != nil {
 		t.Fatal(err)
@@ -127,11 +133,34 @@ func TestACompactionDoesNotFillTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantSpace("beside the copy")
+	wantFull(t, s, false, "beside the copy")
 	if replaced, err := s.finishCopy(c); !replaced {
 		t.Fatalf("the file was not replaced: %v", err)
 	}
-	wantSpace("while the former file is open")
+	wantFull(t, s, false, "while the former file is open")
+}
+
+func TestACompactionGivesWayToSenders(t *testing.T) {
+	t.Parallel()
+	var free atomic.Int64
+	free.Store(15 * mib)
+	options := smallReserve
+	options.Free = func(string) (int64, error) { return free.Load(), nil }
+	s := openWithFreePages(t, t.TempDir(), options)
+	defer s.Close()
+	check := func(full, compacts bool, when string) {
+		t.Helper()
+		wantFull(t, s, full, when)
+		if due, err := s.compactionDue(), s.checkCompaction(); due != compacts || (err == nil) != compacts {
+			t.Errorf("%s, a compaction is due: %v; it ends with %v", when, due, err)
+		}
+	}
+	check(false, true, "with space for the copy")
+	checkpointed(t, s, enqueues(3001, 3300, 10_000)...)
+	check(false, false, "after more messages")
+	checkpointed(t, s, dequeues(2251, 3200, 1)...)
+	free.Store(s.minFree() - 1)
+	check(true, true, "with too little space for senders")
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
