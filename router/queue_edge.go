@@ -29,7 +29,7 @@ type pendingRecords map[queuelink.Record]struct{}
 func sendingOrder(rec queuelink.Record, added bool) int {
 	qualifies := rec.Kind.Qualifies()
 	switch {
-	case added && qualifies, !added && rec.Kind.OfHost():
+	case added && (qualifies || rec.Kind == queuelink.Temporaries), !added && rec.Kind.OfHost():
 		return 0
 	case qualifies, rec.Kind.OfHost():
 		return 2

@@ -24,8 +24,12 @@ func (h *creatorWait) restart() {
 // expectsHost reports whether a broker that creates temporary nodes is worth waiting for. Another router's broker shows only while it is
 // online whether it creates them.
 func (d *queueDirectory) expectsHost() bool {
-	configured := len(d.hosted) > 0 || (d.brokered.Load() > 0 && !d.names.KnowsBroker())
-	return !d.creators.expired && (d.creators.hadHost || configured || d.names.KnowsOfflineBroker())
+	if d.creators.expired {
+		return false
+	}
+	online, offline := d.names.CountRemoteBrokers()
+	remote := !d.waypointsOnly && (offline > 0 || (online == 0 && d.brokered.Load() > 0))
+	return d.creators.hadHost || len(d.hosted) > 0 || remote
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
@@ -47,9 +51,7 @@ func (d *queueDirectory) reviewCreators() {
 		h.hadHost = true
 		h.restart()
 		d.releaseCreators()
-	case h.expired:
-	case !d.expectsHost():
-		h.restart()
+	case !d.expectsHost(): // the timeout runs on, so that a broker without temporary nodes causes only one wait
 		d.releaseCreators()
 	case h.timeout == nil:
 		h.timeout = d.r.after(hostPatience, func() {

@@ -311,14 +311,18 @@ func (d *Directory) KnowsBroker() bool {
 	return false
 }
 
-// KnowsOfflineBroker reports whether it has the list of another router's broker that is offline. Sponsored ones do not count.
-func (d *Directory) KnowsOfflineBroker() bool {
+// CountRemoteBrokers counts the lists of other routers' brokers. Sponsored ones do not count.
+func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	for _, l := range d.lists {
-		if !l.forgotten && l.Author != BySponsor && !d.isLocal(l.Host) && !d.isOnline(l.ID) {
-			return true
+		switch {
+		case l.forgotten || l.Author == BySponsor || d.isLocal(l.Host):
+		case d.isOnline(l.ID):
+			online++
+		default:
+			offline++
 		}
 	}
-	return false
+	return online, offline
 }
 
 // KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a

@@ -200,11 +200,13 @@ func TestTemporaryQueueFromAStartStoresMessages(t *testing.T) {
 			start(access)
 			return access, []*router{host}
 		},
-		"a router with a brokered address": func(t *simulation) (*router, []*router) {
-			access := interior(t, "X", section("address", attributes{"prefix": "q", "brokered": "yes"}))
-			host := interior(t, "A", queueSection("q")).join(access)
-			start(access)
-			return access, []*router{host}
+		"a router with a brokered address, beside a restricted edge router": func(t *simulation) (*router, []*router) {
+			hub, port := restrictingHub(t, section("address", attributes{"prefix": "q", "brokered": "yes"}))
+			host, site := interior(t, "A", queueSection("q")).join(hub), edge(t, "E", queueSection("site/jobs"))
+			site.connectTo(port)
+			start(hub, site)
+			awaitQueue(t, hub.clients, "site/jobs")
+			return hub, []*router{host}
 		},
 	}
 	for name, begin := range cases {
@@ -256,6 +258,10 @@ func TestTemporaryQueueWaitsForNoUselessBroker(t *testing.T) {
 		hub.process.Terminate(t)
 		start(hub)
 		hub.publish("q", "the broker is online")
+		expectAnswer(t, hub.connect(t).beginTemporaryQueue())
+
+		time.Sleep(hostPatience)
+		killAndWait(site)
 		expectAnswer(t, hub.connect(t).beginTemporaryQueue())
 	})
 }
