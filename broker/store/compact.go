@@ -21,9 +21,14 @@ const (
 	// finishPause is how long a flush gives way to a copy that is complete, so that it can catch up with a busy store.
 	finishPause       = 100 * time.Millisecond
 	maxFinishAttempts = 10
+
+	quietChecks = 3 // after so many calls of compactIfDue without a new message, the store counts as having no senders
 )
 
-var errCopyTooSlow = errors.New("the store changes faster than the disk can copy it")
+var (
+	errCopyTooSlow = errors.New("the store changes faster than the disk can copy it")
+	errYielded     = errors.New("new messages need the disk space")
+)
 
 // A finishAttempt is the last step of a compaction.
 type finishAttempt struct {
@@ -36,7 +41,11 @@ type compactions struct {
 	running atomic.Bool
 	done    sync.WaitGroup
 	after   time.Time // no compaction starts before this; owned by the compaction while running is set
+
+	yields atomic.Int32 // for how many more checks a compaction yields to senders; only the committer changes it
 }
+
+func (all *compactions) noteArrival() { all.yields.Store(quietChecks) }
 
 // compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
 // backup.
@@ -58,10 +67,11 @@ func (s *Store) compactionDue() bool {
 	return available >= compactedSize(live)
 }
 
-// crowdsOutSenders reports whether the rest of a copy would take the free space that keeps the store from being full.
+// crowdsOutSenders reports whether the rest of a copy would leave less than half of the reserve free, while messages arrive. The senders
+// would then soon be paused, here or by a cluster's leader. Once they are paused for any reason, the copy may take that space.
 func (s *Store) crowdsOutSenders(available int64) bool {
 	rest := max(0, compactedSize(s.file.live.Load())-s.file.borrowed())
-	return !s.full.Load() && !s.copyIsSmall() && available-rest < s.minFree()
+	return s.compactions.yields.Load() > 0 && !s.Full() && !s.copyIsSmall() && available-rest < s.opt.Reserve/2
 }
 
 // copyIsSmall reports whether a compacted copy fits into a part of the space that the file has reserved.
@@ -70,9 +80,10 @@ func (s *Store) copyIsSmall() bool { return s.file.live.Load() <= s.fileReserve(
 // compactedSize is an upper estimate of the space that a copy of live bytes needs while it is written.
 func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 
-// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. Only the committer calls it.
+// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. The committer calls it every checkEvery.
 func (s *Store) compactIfDue() {
 	all := &s.compactions
+	all.yields.Store(max(0, all.yields.Load()-1))
 	if all.running.Load() || time.Now().Before(all.after) || !s.compactionDue() {
 		return
 	}
@@ -84,7 +95,7 @@ func (s *Store) compactIfDue() {
 	all.done.Go(func() {
 		defer all.running.Store(false)
 		defer endTurn()
-		if err := s.compact(); err != nil && !errors.Is(err, ErrClosed) {
+		if err := s.compact(); err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, errYielded) {
 			all.after = time.Now().Add(compactRetry)
 			s.opt.Logf("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
 		}
@@ -102,7 +113,7 @@ func (s *Store) compact() error {
 		return err
 	}
 	defer c.end()
-	for replaced := false; !replaced; {
+	for !c.replaced {
 		if err := s.checkCompaction(); err != nil {
 			return err
 		}
@@ -113,7 +124,7 @@ func (s *Store) compact() error {
 			err = c.step()
 			s.sleepUnlessClosing(finishPause)
 		default:
-			replaced, err = s.finishCopy(c)
+			err = s.finishCopy(c)
 		}
 		if err != nil {
 			return err
@@ -133,7 +144,11 @@ func (s *Store) checkCompaction() error {
 	if s.backups.active() {
 		return errors.New("a backup has started")
 	}
-	if available, err := s.opt.Free(s.dir); err == nil && (s.crowdsOutSenders(available) || (available < s.fileReserve()/2 && !s.copyIsSmall())) {
+	switch available, err := s.opt.Free(s.dir); {
+	case err != nil:
+	case s.crowdsOutSenders(available):
+		return errYielded
+	case available < s.fileReserve()/2 && !s.copyIsSmall():
 		return errors.New("the store needs the remaining disk space")
 	}
 	return s.opt.Fault(StepCompact)
@@ -152,33 +167,33 @@ func (s *Store) isPinned() bool {
 func (c *compactedCopy) flushPause() time.Duration { return finishPause << (c.overtaken / 2) }
 
 // finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read has intervened.
-func (s *Store) finishCopy(c *compactedCopy) (replaced bool, err error) {
+func (s *Store) finishCopy(c *compactedCopy) error {
 	f, attempt := s.file, &finishAttempt{c.flushPause(), make(chan struct{})}
 	f.finishing.Store(attempt)
 	defer close(attempt.ended)
 	defer f.finishing.Store(nil)
 	if err := c.step(); err != nil {
-		return false, err
+		return err
 	}
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	if len(f.changes.buckets) > 0 || !s.backups.pinned.TryLock() {
 		if c.overtaken++; c.overtaken == maxFinishAttempts {
-			return false, errCopyTooSlow
+			return errCopyTooSlow
 		}
-		return false, nil
+		return nil
 	}
 	defer s.backups.pinned.Unlock()
 	f.unlinked.Store(diskio.AllocatedAt(f.path))
 	if err := os.Rename(f.path+copySuffix, f.path); err != nil {
-		return false, err
+		return err
 	}
-	c.boltFile = f.swap(c.boltFile)
+	c.boltFile, c.replaced, f.changes = f.swap(c.boltFile), true, nil
 	// Until the rename is durable, a power failure would bring back the old file, without the flushes that follow.
 	if err := diskio.Sync(s.dirFile); err != nil {
 		f.failed = fmt.Errorf("after compaction: %w", err)
 	}
-	return true, nil
+	return nil
 }
 
 // swap makes next the file, which has no reserved space yet, and returns the previous one. The caller holds f.writing.

@@ -81,6 +81,7 @@ type compactedCopy struct {
 
 	bucket, key []byte // the position: the first record that is not copied; a nil key is the start of the bucket
 	complete    bool   // the position is beyond all records
+	replaced    bool   // the copy has become the file, and boltFile is the former one
 	overtaken   int    // attempts to replace the file that came too late
 }
 
@@ -102,13 +103,16 @@ func (f *dbFile) beginCopy() (*compactedCopy, error) {
 
 // end deletes the copy or, if that has replaced it, the former file.
 func (c *compactedCopy) end() {
-	c.source.writing.Lock()
-	c.source.changes = nil
-	c.source.writing.Unlock()
-	c.source.unlinked.Add(diskio.AllocatedAt(c.source.path + copySuffix))
-	os.Remove(c.source.path + copySuffix) // Open deletes it too
-	c.db.Close()                          // it holds nothing that is needed
-	c.source.unlinked.Store(0)
+	f := c.source
+	if !c.replaced { // else no flush may delay the return of the space, because the new file has no free pages
+		f.writing.Lock()
+		f.changes = nil
+		f.writing.Unlock()
+		f.unlinked.Store(diskio.AllocatedAt(f.path + copySuffix))
+		os.Remove(f.path + copySuffix) // Open deletes it too
+	}
+	c.db.Close() // it holds nothing that is needed
+	f.unlinked.Store(0)
 }
 
 // step repeats the latest changes of the file in the copy, and copies some more records. It returns when they are durable.

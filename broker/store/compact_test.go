@@ -168,7 +168,7 @@ func TestACompactionThatIsAlwaysOvertakenEnds(t *testing.T) {
 	for err == nil && len(pauses) <= maxFinishAttempts {
 		s.backups.pinned.RLock() // the attempt fails as after a flush
 		pauses = append(pauses, c.flushPause())
-		_, err = s.finishCopy(c)
+		err = s.finishCopy(c)
 		s.backups.pinned.RUnlock()
 	}
 	if !errors.Is(err, errCopyTooSlow) || pauses[0] != finishPause || pauses[len(pauses)-1] < 10*finishPause {

@@ -20,9 +20,6 @@ import (
 func (s *Store) journalReserve() int64 { return s.fileReserve() / 4 }
 func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, defaultReserve)/8, 2<<20) }
 
-// minFree returns the free space below which the store is full, however much its own files can reuse. A Raft log needs it.
-func (s *Store) minFree() int64 { return s.opt.Reserve / 4 }
-
 const (
 	checkEvery = time.Second            // how often the free space is measured
 	retryEvery = 100 * time.Millisecond // how often a write that lacks space is tried again, at most
@@ -36,12 +33,16 @@ func shrink(f *os.File, length int64) error {
 }
 
 // A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
-type spaceDemand struct{ journal, file int64 }
+type spaceDemand struct {
+	journal, file int64
+	hasMessages   bool
+}
 
 // add counts a frame of size bytes. The estimate for the file is higher, because bbolt may leave part of a page unused after each
 // record.
 func (d *spaceDemand) add(k kind, size int) {
 	d.journal += int64(size)
+	d.hasMessages = d.hasMessages || k == frameMessage
 	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
 		d.file += int64(size + min(size, 2*pageSize) + size/32)
 	}
@@ -116,7 +117,7 @@ func (s *Store) checkPresence() {
 }
 
 // checkSpace calls checkPresence, measures the disk, and updates the store's free space, capacity and full flag. It logs a change
-// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has minFree.
+// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
 	s.checkPresence()
 	// In this order, the bytes of a compaction that ends meanwhile count twice rather than not at all.
@@ -133,11 +134,7 @@ func (s *Store) checkSpace() {
 	s.available.Store(available)
 	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use its free pages.
 	s.capacity.Store(min((usable-reserve/2)/3, (available-reserve/8)/2))
-	free := available
-	if !s.full.Load() { // a compaction then gives way instead; see crowdsOutSenders
-		free += borrowed
-	}
-	full := usable < reserve || free < s.minFree()
+	full := usable < reserve || available < reserve/4
 	if s.full.Swap(full) == full {
 		return
 	}
@@ -157,6 +154,7 @@ func (c *committer) reserve(batches []batch) error {
 	for i := range batches {
 		d.journal += batches[i].demand.journal + int64(len(batches[i].mark))
 		d.file += batches[i].demand.file
+		d.hasMessages = d.hasMessages || batches[i].demand.hasMessages
 	}
 	if d.journal == 0 {
 		return nil
@@ -179,6 +177,9 @@ func (c *committer) reserve(batches []batch) error {
 	}
 	if err == nil {
 		s.current.fileGrowth.Add(d.file)
+		if d.hasMessages {
+			s.compactions.noteArrival()
+		}
 	}
 	return err
 }
@@ -299,7 +300,7 @@ func (c *committer) maintainSpace(now time.Time) {
 	s := c.store
 	idle := now.Sub(c.lastCommit) >= trimAfter
 	journalKeep := int64(maxJournalSize + 2*maxCommitBytes) // what a busy journal reaches without a large batch
-	if idle || s.available.Load() < s.minFree() {
+	if idle || s.available.Load() < s.opt.Reserve/4 {
 		journalKeep = s.journalReserve()
 	}
 	err := errors.Join(s.current.trim(journalKeep), s.other.trim(journalKeep))

@@ -92,25 +92,16 @@ func TestConsumingABacklogEndsFull(t *testing.T) {
 	})
 }
 
-// openWithFreePages returns a store that starts no compaction. It has 7.5 MB of messages, and 22.5 MB of free pages.
-func openWithFreePages(t *testing.T, dir string, o Options) *Store {
+// openWithFreePages returns a store that starts no compaction. It has 7.5 MB of messages, which follow some that were consumed.
+func openWithFreePages(t *testing.T, dir string, o Options, consumed queue.Seq) *Store {
 	o.CompactionTurn = func() (func(), bool) { return nil, false }
 	s := open(t, dir, o)
 	apply(t, s, declare(1, "q", true))
-	for i := range queue.Seq(30) {
-		checkpointed(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
+	for last := queue.Seq(0); last < consumed+750; last += 50 {
+		checkpointed(t, s, enqueues(last+1, last+50, 10_000)...)
 	}
-	checkpointed(t, s, dequeues(1, 2250, 1)...)
+	checkpointed(t, s, dequeues(1, consumed, 1)...)
 	return s
-}
-
-// wantFull has the store measure the disk, which a flush does.
-func wantFull(t *testing.T, s *Store, want bool, when string) {
-	t.Helper()
-	checkpointed(t, s, declare(1, "q", true))
-	if s.Full() != want {
-		t.Errorf("%s, the store is full: %v", when, !want)
-	}
 }
 
 func TestTheSpaceOfACompactionCountsAsFree(t *testing.T) {
@@ -119,10 +110,17 @@ func TestTheSpaceOfACompactionCountsAsFree(t *testing.T) {
 		return
 	}
 	disk := smalldisk.New(t, 96*mib)
-	s := openWithFreePages(t, filepath.Join(disk.Dir, "data"), smallReserve)
+	s := openWithFreePages(t, filepath.Join(disk.Dir, "data"), smallReserve, 450)
 	defer s.Close()
-	disk.Fill(11 * mib)
-	wantFull(t, s, false, "before the compaction")
+	disk.Fill(15 * mib)
+	wantSpace := func(when string) {
+		t.Helper()
+		checkpointed(t, s, declare(1, "q", true)) // a flush measures the disk
+		if s.Full() {
+			t.Errorf("the store is full %s", when)
+		}
+	}
+	wantSpace("before the compaction")
 	c, err := s.file.beginCopy()
 	if err != nil {
 		t.Fatal(err)
@@ -133,34 +131,47 @@ func TestTheSpaceOfACompactionCountsAsFree(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantFull(t, s, false, "beside the copy")
-	if replaced, err := s.finishCopy(c); !replaced {
+	wantSpace("beside the copy")
+	if err := s.finishCopy(c); !c.replaced {
 		t.Fatalf("the file was not replaced: %v", err)
 	}
-	wantFull(t, s, false, "while the former file is open")
+	wantSpace("while the former file is open")
 }
 
-func TestACompactionGivesWayToSenders(t *testing.T) {
+// The copy fits on the disk, but would leave less than half of the reserve.
+func TestACompactionYieldsOnlyToSendersThatCanSend(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
-	free.Store(15 * mib)
+	free.Store(14 * mib)
 	options := smallReserve
 	options.Free = func(string) (int64, error) { return free.Load(), nil }
-	s := openWithFreePages(t, t.TempDir(), options)
+	s := openWithFreePages(t, t.TempDir(), options, 3250)
 	defer s.Close()
-	check := func(full, compacts bool, when string) {
-		t.Helper()
-		wantFull(t, s, full, when)
-		if due, err := s.compactionDue(), s.checkCompaction(); due != compacts || (err == nil) != compacts {
-			t.Errorf("%s, a compaction is due: %v; it ends with %v", when, due, err)
-		}
+	last := queue.Seq(4000)
+	send := func() {
+		last++
+		apply(t, s, enqueues(last, last, 10)...)
 	}
-	check(false, true, "with space for the copy")
-	checkpointed(t, s, enqueues(3001, 3300, 10_000)...)
-	check(false, false, "after more messages")
-	checkpointed(t, s, dequeues(2251, 3200, 1)...)
-	free.Store(s.minFree() - 1)
-	check(true, true, "with too little space for senders")
+	await(t, "the compaction to yield", func() bool {
+		send()
+		return !s.compactionDue() && errors.Is(s.checkCompaction(), errYielded)
+	})
+
+	resume := s.beginSpaceWait(syscall.ENOSPC)
+	if send(); !s.compactionDue() {
+		t.Error("no compaction is due while a write waits for space")
+	}
+	resume()
+
+	await(t, "the compaction to be due beside a consumer", func() bool {
+		apply(t, s, queue.Op{Kind: queue.Redeliver, Queue: 1, Seq: last})
+		return s.compactionDue() && s.checkCompaction() == nil
+	})
+
+	free.Store(20 * mib)
+	if send(); !s.compactionDue() {
+		t.Error("no compaction is due although the disk has space for it and the senders")
+	}
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
