@@ -15,19 +15,18 @@ import (
 // its own, while flushes continue; see compact_copy.go. No commit or flush waits for the copy's disk writes.
 
 const (
-	compactAbove = 32 << 20    // a smaller file is compacted only when the disk has less than the reserve
-	compactRetry = time.Minute // the pause after a compaction that failed
+	compactAbove = 32 << 20         // a smaller file is compacted only when the disk has less than the reserve
+	compactRetry = time.Minute      // the pause after a compaction that failed
+	maxYield     = 10 * time.Second // see Store.yields
 
 	// finishPause is how long a flush gives way to a copy that is complete, so that it can catch up with a busy store.
 	finishPause       = 100 * time.Millisecond
 	maxFinishAttempts = 10
-
-	quietChecks = 3 // after so many calls of compactIfDue without a new message, the store counts as having no senders
 )
 
 var (
 	errCopyTooSlow = errors.New("the store changes faster than the disk can copy it")
-	errYielded     = errors.New("new messages need the disk space")
+	errYielded     = errors.New("senders may need the disk space")
 )
 
 // A finishAttempt is the last step of a compaction.
@@ -42,21 +41,22 @@ type compactions struct {
 	done    sync.WaitGroup
 	after   time.Time // no compaction starts before this; owned by the compaction while running is set
 
-	yields atomic.Int32 // for how many more checks a compaction yields to senders; only the committer changes it
+	yieldingSince atomic.Pointer[time.Time] // nil until a worthwhile compaction first yields
 }
-
-func (all *compactions) noteArrival() { all.yields.Store(quietChecks) }
 
 // compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
 // backup.
 func (s *Store) compactionDue() bool {
 	end, live := s.file.usage()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
+	if !worthwhile {
+		s.compactions.yieldingSince.Store(nil)
+	}
 	if !worthwhile || s.backups.active() {
 		return false
 	}
 	available, err := s.opt.Free(s.dir)
-	if err != nil || s.crowdsOutSenders(available) {
+	if err != nil || s.yields(available) {
 		return false
 	}
 	if s.copyIsSmall() {
@@ -67,11 +67,19 @@ func (s *Store) compactionDue() bool {
 	return available >= compactedSize(live)
 }
 
-// crowdsOutSenders reports whether the rest of a copy would leave less than half of the reserve free, while messages arrive. The senders
-// would then soon be paused, here or by a cluster's leader. Once they are paused for any reason, the copy may take that space.
-func (s *Store) crowdsOutSenders(available int64) bool {
+// yields reports whether a compaction should wait, because the rest of its copy would leave less than half of the reserve free, and so
+// pause the senders. Meanwhile they may refill the file, or consumers may empty it. The wait ends after maxYield, because a snapshot or a
+// large message may need the space of the free pages.
+func (s *Store) yields(available int64) bool {
 	rest := max(0, compactedSize(s.file.live.Load())-s.file.borrowed())
-	return s.compactions.yields.Load() > 0 && !s.Full() && !s.copyIsSmall() && available-rest < s.opt.Reserve/2
+	if s.Full() || s.copyIsSmall() || available-rest >= s.opt.Reserve/2 {
+		return false
+	}
+	if since := s.compactions.yieldingSince.Load(); since != nil {
+		return time.Since(*since) < maxYield
+	}
+	s.compactions.yieldingSince.Store(new(time.Now()))
+	return true
 }
 
 // copyIsSmall reports whether a compacted copy fits into a part of the space that the file has reserved.
@@ -80,10 +88,9 @@ func (s *Store) copyIsSmall() bool { return s.file.live.Load() <= s.fileReserve(
 // compactedSize is an upper estimate of the space that a copy of live bytes needs while it is written.
 func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 
-// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. The committer calls it every checkEvery.
+// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. Only the committer calls it.
 func (s *Store) compactIfDue() {
 	all := &s.compactions
-	all.yields.Store(max(0, all.yields.Load()-1))
 	if all.running.Load() || time.Now().Before(all.after) || !s.compactionDue() {
 		return
 	}
@@ -146,7 +153,7 @@ func (s *Store) checkCompaction() error {
 	}
 	switch available, err := s.opt.Free(s.dir); {
 	case err != nil:
-	case s.crowdsOutSenders(available):
+	case s.yields(available):
 		return errYielded
 	case available < s.fileReserve()/2 && !s.copyIsSmall():
 		return errors.New("the store needs the remaining disk space")

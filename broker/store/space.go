@@ -33,16 +33,12 @@ func shrink(f *os.File, length int64) error {
 }
 
 // A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
-type spaceDemand struct {
-	journal, file int64
-	hasMessages   bool
-}
+type spaceDemand struct{ journal, file int64 }
 
 // add counts a frame of size bytes. The estimate for the file is higher, because bbolt may leave part of a page unused after each
 // record.
 func (d *spaceDemand) add(k kind, size int) {
 	d.journal += int64(size)
-	d.hasMessages = d.hasMessages || k == frameMessage
 	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
 		d.file += int64(size + min(size, 2*pageSize) + size/32)
 	}
@@ -154,7 +150,6 @@ func (c *committer) reserve(batches []batch) error {
 	for i := range batches {
 		d.journal += batches[i].demand.journal + int64(len(batches[i].mark))
 		d.file += batches[i].demand.file
-		d.hasMessages = d.hasMessages || batches[i].demand.hasMessages
 	}
 	if d.journal == 0 {
 		return nil
@@ -177,9 +172,6 @@ func (c *committer) reserve(batches []batch) error {
 	}
 	if err == nil {
 		s.current.fileGrowth.Add(d.file)
-		if d.hasMessages {
-			s.compactions.noteArrival()
-		}
 	}
 	return err
 }

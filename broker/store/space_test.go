@@ -139,39 +139,35 @@ func TestTheSpaceOfACompactionCountsAsFree(t *testing.T) {
 }
 
 // The copy fits on the disk, but would leave less than half of the reserve.
-func TestACompactionYieldsOnlyToSendersThatCanSend(t *testing.T) {
+func TestACompactionYieldsToSendersForALimitedTime(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
-	free.Store(14 * mib)
+	free.Store(20 * mib)
 	options := smallReserve
 	options.Free = func(string) (int64, error) { return free.Load(), nil }
 	s := openWithFreePages(t, t.TempDir(), options, 3250)
 	defer s.Close()
-	last := queue.Seq(4000)
-	send := func() {
-		last++
-		apply(t, s, enqueues(last, last, 10)...)
+	proceeds := func() bool { return s.compactionDue() && s.checkCompaction() == nil }
+	if !proceeds() {
+		t.Error("the compaction waits, although the disk has space for it and the senders")
 	}
-	await(t, "the compaction to yield", func() bool {
-		send()
-		return !s.compactionDue() && errors.Is(s.checkCompaction(), errYielded)
-	})
 
+	free.Store(14 * mib)
+	if due, err := s.compactionDue(), s.checkCompaction(); due || !errors.Is(err, errYielded) {
+		t.Errorf("the compaction is due: %v; it ends with %v", due, err)
+	}
 	resume := s.beginSpaceWait(syscall.ENOSPC)
-	if send(); !s.compactionDue() {
-		t.Error("no compaction is due while a write waits for space")
+	if !proceeds() {
+		t.Error("the compaction yields while a write waits for space")
 	}
 	resume()
-
-	await(t, "the compaction to be due beside a consumer", func() bool {
-		apply(t, s, queue.Op{Kind: queue.Redeliver, Queue: 1, Seq: last})
-		return s.compactionDue() && s.checkCompaction() == nil
-	})
-
-	free.Store(20 * mib)
-	if send(); !s.compactionDue() {
-		t.Error("no compaction is due although the disk has space for it and the senders")
+	s.compactions.yieldingSince.Store(new(time.Now().Add(-maxYield)))
+	if !proceeds() {
+		t.Error("the compaction yields without a limit")
 	}
+
+	checkpointed(t, s, enqueues(4001, 5500, 10_000)...)
+	await(t, "the next compaction to get its own time", func() bool { return s.compactions.yieldingSince.Load() == nil })
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
