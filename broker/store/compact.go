@@ -41,35 +41,30 @@ type compactions struct {
 	done    sync.WaitGroup
 	after   time.Time // no compaction starts before this; owned by the compaction while running is set
 
-	yieldingSince atomic.Pointer[time.Time] // nil until a worthwhile compaction first yields
+	yieldingSince atomic.Pointer[time.Time] // when a compaction first yielded since the file was last replaced; nil = none has
 }
 
 // compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
-// backup.
+// backup, and while the compaction yields.
 func (s *Store) compactionDue() bool {
 	end, live := s.file.usage()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
-	if !worthwhile {
-		s.compactions.yieldingSince.Store(nil)
-	}
 	if !worthwhile || s.backups.active() {
 		return false
 	}
-	available, err := s.opt.Free(s.dir)
-	if err != nil || s.yields(available) {
-		return false
-	}
+	free, err := s.opt.Free(s.dir)
+	available := free
 	if s.copyIsSmall() {
 		available += max(0, s.file.reserved.Load()-end) // see compact
 	} else {
 		available -= s.fileReserve() // commits and a Raft log continue meanwhile
 	}
-	return available >= compactedSize(live)
+	return err == nil && available >= compactedSize(live) && !s.yields(free)
 }
 
-// yields reports whether a compaction should wait, because the rest of its copy would leave less than half of the reserve free, and so
-// pause the senders. Meanwhile they may refill the file, or consumers may empty it. The wait ends after maxYield, because a snapshot or a
-// large message may need the space of the free pages.
+// yields reports whether a compaction should be put off, and its copy discarded, because the rest of that would leave less than half of
+// the reserve free and may pause the senders. Meanwhile they may refill the file, or consumers may empty it. The first yield starts maxYield,
+// which only a compaction renews, because a snapshot or a large message may need the space of the free pages.
 func (s *Store) yields(available int64) bool {
 	rest := max(0, compactedSize(s.file.live.Load())-s.file.borrowed())
 	if s.Full() || s.copyIsSmall() || available-rest >= s.opt.Reserve/2 {
@@ -137,6 +132,7 @@ func (s *Store) compact() error {
 			return err
 		}
 	}
+	s.compactions.yieldingSince.Store(nil)
 	s.opt.Logf("%s: compacted queues.db from %d MiB to %d MiB", s.dir, before>>20, f.end.Load()>>20)
 	return nil
 }

@@ -152,6 +152,11 @@ func TestACompactionYieldsToSendersForALimitedTime(t *testing.T) {
 		t.Error("the compaction waits, although the disk has space for it and the senders")
 	}
 
+	free.Store(8 * mib)
+	if s.compactionDue() || s.compactions.yieldingSince.Load() != nil {
+		t.Error("the compaction is due or yields, although its copy does not fit")
+	}
+
 	free.Store(14 * mib)
 	if due, err := s.compactionDue(), s.checkCompaction(); due || !errors.Is(err, errYielded) {
 		t.Errorf("the compaction is due: %v; it ends with %v", due, err)
@@ -162,12 +167,17 @@ func TestACompactionYieldsToSendersForALimitedTime(t *testing.T) {
 	}
 	resume()
 	s.compactions.yieldingSince.Store(new(time.Now().Add(-maxYield)))
+	checkpointed(t, s, enqueues(4001, 5500, 10_000)...)
+	if s.compactionDue() {
+		t.Error("a compaction is due although most of the file is in use")
+	}
+	checkpointed(t, s, dequeues(4001, 5500, 1)...)
 	if !proceeds() {
 		t.Error("the compaction yields without a limit")
 	}
-
-	checkpointed(t, s, enqueues(4001, 5500, 10_000)...)
-	await(t, "the next compaction to get its own time", func() bool { return s.compactions.yieldingSince.Load() == nil })
+	if err := s.compact(); err != nil || s.compactions.yieldingSince.Load() != nil {
+		t.Errorf("the next compaction may not yield; this one ended with %v", err)
+	}
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
