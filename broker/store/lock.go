@@ -16,7 +16,7 @@ import (
 // lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.
 const lockWait = 2 * time.Second
 
-// lockDir locks dir until the returned file is closed, and writes this process's id to the lock file. If another process holds the
+// lockDir locks dir until unlockDir, and writes this process's id to the lock file. If another process holds the
 // lock for longer than lockWait, it returns an error that names that process.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
@@ -42,6 +42,12 @@ func lockDir(dir string) (*os.File, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// unlockDir unlocks and closes a lock file. Closing alone would keep the lock while a child process that is starting shares the descriptor.
+func unlockDir(f *os.File) error {
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // if this fails, closing unlocks
+	return f.Close()
 }
 
 // writeLockHolder writes this process's id and name to the lock file.

@@ -117,7 +117,7 @@ func buildStore(dir string, fill func(*builder) error) (err error) {
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
+	defer unlockDir(lock)
 	if err := checkEmpty(dir); err != nil {
 		return err
 	}

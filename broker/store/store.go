@@ -230,10 +230,11 @@ func (s *Store) closeFiles() error {
 	if s.file != nil {
 		errs = append(errs, s.file.close())
 	}
-	for _, f := range []*os.File{s.dirFile, s.lock} {
-		if f != nil {
-			errs = append(errs, f.Close())
-		}
+	if s.dirFile != nil {
+		errs = append(errs, s.dirFile.Close())
+	}
+	if s.lock != nil {
+		errs = append(errs, unlockDir(s.lock))
 	}
 	return errors.Join(errs...)
 }
