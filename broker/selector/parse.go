@@ -403,7 +403,7 @@ func (p *parser) resolveIdentifier() int {
 	if !known && !quoted && (strings.HasPrefix(text, "amqp.") || (strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX"))) {
 		p.fail(p.tok.at, "%s is not a message field", text)
 	}
-	n.text = text
+	n.text = strings.Clone(text) // an index may keep it longer than the selector's text
 	need := amqp.DepthHeader
 	switch n.section {
 	case application:
@@ -412,9 +412,6 @@ func (p *parser) resolveIdentifier() int {
 		need = amqp.DepthProperties
 	}
 	p.s.depth = max(p.s.depth, need)
-	p.s.identifiers = append(p.s.identifiers, n)
-	if n.section != application {
-		p.s.fields = append(p.s.fields, index)
-	}
+	p.s.identifiers, p.s.values = append(p.s.identifiers, n), append(p.s.values, value{})
 	return index
 }

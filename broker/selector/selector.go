@@ -23,23 +23,20 @@ const (
 type Selector struct {
 	root        *node
 	identifiers []identifier
-	depth       amqp.Depth // how many message sections it has to read
-	size        int        // see Size
-
-	// Indices in identifiers.
-	properties map[string]int // application properties, by name
-	fields     []int          // all other identifiers
+	values      []value        // of the identifiers, in the message being matched
+	properties  map[string]int // the indexes of the application properties in identifiers, by name
+	depth       amqp.Depth     // how many message sections it has to read
+	size        int            // see Size
 
 	steps, budget int // of the latest match
 }
 
-// An identifier is the message field or property that a name refers to, with its value in the message being matched.
+// An identifier is the message field or property that a name refers to.
 type identifier struct {
 	text       string
 	section    section
 	field      int // index in the section's list
 	conversion conversion
-	value      value
 }
 
 type section uint8
@@ -101,88 +98,33 @@ func (s *Selector) MatchQueuedWithin(message []byte, deliveryCount uint32, expir
 	return s.match(message, deliveryCount, amqp.Some(expires), maxSteps)
 }
 
-// match implements Match and, if expires is set, MatchQueued. It overwrites the identifiers' values and the step count.
+// match implements Match and, if expires is set, MatchQueued.
 func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64], maxSteps int) bool {
-	sections, err := amqp.WalkMessage(message, s.depth, true)
-	s.steps, s.budget = len(s.identifiers), min(baseSteps+sections.End, maxSteps)
-	if err != nil {
+	m := Message{deliveryCount: deliveryCount, expires: expires}
+	m.read(message, s.depth, s.properties, maxSteps)
+	return s.test(&m, m.steps, maxSteps)
+}
+
+// MatchRead is MatchQueuedWithin for a message that [Index.Read] has read while the index had the selector.
+func (s *Selector) MatchRead(m *Message, maxSteps int) bool { return s.test(m, 0, maxSteps) }
+
+// test evaluates the selector, of whose budget some steps are already spent.
+func (s *Selector) test(m *Message, spent, maxSteps int) bool {
+	s.steps, s.budget = spent+len(s.identifiers), min(baseSteps+m.ends[s.depth], maxSteps)
+	if s.depth >= m.valid {
 		return false
 	}
-	for i := range s.identifiers {
-		n := &s.identifiers[i]
-		n.value = value{}
-		switch {
-		case n.section == delivery:
-			n.value = n.conversion.apply(number(int64(deliveryCount)))
-		case n.section == header && n.field == 0:
-			n.value = n.conversion.apply(boolean(false))
-		case n.section == header && n.field == 1:
-			n.value = number(4)
-		case n.conversion == asTimeOrZero:
-			n.value = number(0)
-		}
-	}
-	s.readFields(header, sections.Header, message)
-	s.readFields(properties, sections.Properties, message)
-	if expires.Set {
-		s.setExpiry(expires.V)
-	}
-	if sections.ApplicationProperties.Present() {
-		it, err := amqp.IterMap(sections.ApplicationProperties.Value(message))
-		if err != nil {
-			return false
-		}
-		for k, v, ok := it.Next(); ok; k, v, ok = it.Next() {
-			text, _ := k.Text()
-			if !s.spend(1 + len(text)/bytesPerStep) {
-				return false
-			}
-			if i, wanted := s.properties[string(text)]; wanted {
-				s.identifiers[i].value = decode(v)
-			}
-		}
-	}
+	s.load(m)
 	v := s.eval(s.root)
+	clear(s.values) // they would keep the message in memory
 	return v.kind == kindBool && v.truth && s.steps <= s.budget
 }
 
-// setExpiry adjusts the expiry identifiers to the queued message's expiry, in Unix milliseconds. With 0 it clears them; otherwise
-// it only fills in a missing JMSExpiration.
-func (s *Selector) setExpiry(expires int64) {
-	for _, i := range s.fields {
-		switch n := &s.identifiers[i]; n.text {
-		case "JMSExpiration":
-			if expires == 0 || n.value.integer == 0 {
-				n.value = number(expires)
-			}
-		case "amqp.ttl", "amqp.absolute_expiry_time":
-			if expires == 0 && n.value.integer > 0 {
-				n.value = value{}
-			}
-		}
-	}
-}
-
-// lastField is the highest list index in fields.
-const lastField = 12
-
-// readFields sets the values of the identifiers that refer to the header or properties section.
-func (s *Selector) readFields(of section, r amqp.Range, message []byte) {
-	if !r.Present() {
-		return
-	}
-	it, err := amqp.IterList(r.Value(message))
-	if err != nil {
-		return
-	}
-	field := 0
-	for v, ok := it.Next(); ok && field <= lastField; v, ok = it.Next() {
-		for _, i := range s.fields {
-			if n := &s.identifiers[i]; n.section == of && n.field == field && !v.IsNull() {
-				s.spend(len(v) / bytesPerStep)
-				n.value = n.conversion.decodeField(v)
-			}
-		}
-		field++
+// load sets the values of the identifiers.
+func (s *Selector) load(m *Message) {
+	for i := 0; i < len(s.identifiers) && s.steps <= s.budget; i++ {
+		v, steps := m.valueOf(&s.identifiers[i])
+		s.values[i] = v
+		s.steps += steps
 	}
 }

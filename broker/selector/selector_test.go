@@ -1,6 +1,7 @@
 package selector
 
 import (
+	"math"
 	"strings"
 	"testing"
 
@@ -48,6 +49,9 @@ func TestSelectorsAreTrueFalseOrUnknown(t *testing.T) {
 			continue
 		}
 		taken := s.Match(m, 2)
+		read := Message{deliveryCount: 2}
+		read.read(m, s.depth, s.properties, math.MaxInt)
+		s.load(&read)
 		got := "unknown"
 		if v := s.eval(s.root); v.kind == kindBool {
 			got = map[bool]string{true: "true", false: "false"}[v.truth]

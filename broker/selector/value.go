@@ -160,7 +160,7 @@ func (s *Selector) eval(n *node) value {
 	case "":
 		return n.value
 	case "name":
-		return s.identifiers[n.name].value
+		return s.values[n.name]
 	case "AND", "OR":
 		// A false operand decides AND, and a true one decides OR. Otherwise, an unknown operand makes the result unknown.
 		l := s.eval(n.args[0])

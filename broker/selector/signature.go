@@ -1,0 +1,117 @@
+package selector
+
+import (
+	"math"
+	"slices"
+
+	"qdrouter/internal/termindex"
+)
+
+const (
+	maxSigned   = 4  // identifiers in a signature; with more, too many messages would seem to match
+	bitsPerTerm = 8  // at most
+	maxMasks    = 16 // of one selector
+
+	maxSignedName = 256 // bytes; a name outlives its selector, whose memory is no longer charged to anybody
+)
+
+// A Signer summarizes a message in 64 bits, a Bloom filter of its values for a few identifiers. A queue keeps this signature, so that a
+// selector that requires other values can skip the message without reading it again. The zero value has no identifiers.
+type Signer struct {
+	names  vocabulary
+	signed []signedIdentifier // least recently requested first
+}
+
+type signedIdentifier struct {
+	identifier
+	users int // selectors whose masks rely on it
+}
+
+// Sign returns the signature of a queued message, and the steps that this has taken. The arguments are as for [Selector.MatchQueued].
+func (g *Signer) Sign(payload []byte, expires int64) (signature uint64, steps int) {
+	var m Message
+	var terms [maxSigned]termindex.Term
+	for _, t := range g.names.read(terms[:0], &m, payload, 0, expires, math.MaxInt) {
+		signature |= maskOf(t)
+	}
+	return signature, m.steps
+}
+
+func maskOf(t termindex.Term) (mask uint64) {
+	for i := range bitsPerTerm {
+		mask |= 1 << (t >> (6 * i) & 63)
+	}
+	return mask
+}
+
+// Add returns masks for a selector: it can match a message only if the signature has all the bits of one of them. There are none if
+// signatures tell nothing about the selector. The masks are valid until release is called. changed reports that earlier signatures are no
+// longer valid, because they lack an identifier. Identifiers are kept after their release, for the next selector of the same form.
+func (g *Signer) Add(s *Selector) (masks []uint64, release func(), changed bool) {
+	var used []string
+	for _, clause := range s.clauses(s.root) {
+		if len(clause)*max(len(masks), 1) > maxMasks {
+			continue
+		}
+		usable := true
+		for _, e := range clause {
+			if name := e.identifier.text; usable && !slices.Contains(used, name) {
+				var added bool
+				if usable, added = g.use(e.identifier); usable {
+					used, changed = append(used, name), changed || added
+				}
+			}
+		}
+		if usable {
+			masks = withClause(masks, clause)
+		}
+	}
+	return masks, func() {
+		for _, name := range used {
+			g.signed[g.find(name)].users--
+		}
+	}, changed
+}
+
+// withClause returns the masks for a condition with the given masks and one more clause.
+func withClause(masks []uint64, clause []equality) (result []uint64) {
+	if masks == nil {
+		masks = []uint64{0}
+	}
+	for _, m := range masks {
+		for _, e := range clause {
+			result = append(result, m|maskOf(e.term))
+		}
+	}
+	return result
+}
+
+func (g *Signer) find(name string) int {
+	return slices.IndexFunc(g.signed, func(s signedIdentifier) bool { return s.text == name })
+}
+
+// use counts a user of an identifier. It adds a new one, in place of an unused one if necessary, and fails if all are in use.
+func (g *Signer) use(n *identifier) (ok, added bool) {
+	if len(n.text) > maxSignedName {
+		return false, false
+	}
+	s := signedIdentifier{identifier: *n}
+	i := g.find(n.text)
+	if added = i < 0; !added {
+		s = g.signed[i]
+	} else if len(g.signed) == maxSigned {
+		if i = slices.IndexFunc(g.signed, func(s signedIdentifier) bool { return s.users == 0 }); i < 0 {
+			return false, false
+		}
+		g.names.count(&g.signed[i].identifier, -1)
+	}
+	if i >= 0 {
+		g.signed = slices.Delete(g.signed, i, i+1)
+	}
+	if added {
+		g.names.count(n, 1)
+	}
+	s.users++
+	g.signed = append(g.signed, s)
+	return true, added
+}

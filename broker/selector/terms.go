@@ -1,0 +1,131 @@
+package selector
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/termindex"
+)
+
+// An equality is a comparison of an identifier with a literal.
+type equality struct {
+	identifier *identifier
+	term       termindex.Term
+}
+
+// clauses returns the equalities that a condition requires: it is true only if one equality of each clause is.
+func (s *Selector) clauses(n *node) [][]equality {
+	switch n.op {
+	case "name":
+		return s.equalities(n, &node{value: boolean(true)})
+	case "=":
+		return append(s.equalities(n.args[0], n.args[1]), s.equalities(n.args[1], n.args[0])...)
+	case "IN":
+		return s.equalities(n.args[0], n.args[1:]...)
+	case "AND":
+		return append(s.clauses(n.args[0]), s.clauses(n.args[1])...)
+	case "OR":
+		left, right := s.clauses(n.args[0]), s.clauses(n.args[1])
+		if len(left) > 0 && len(right) > 0 { // the last condition is usually the most specific
+			return [][]equality{append(left[len(left)-1], right[len(right)-1]...)}
+		}
+	}
+	return nil
+}
+
+// equalities returns the clause for "name equals one of the literals". It returns none if the operands are of another kind, or if the
+// identifier's value changes while the message is queued.
+func (s *Selector) equalities(name *node, literals ...*node) [][]equality {
+	if name.op != "name" || s.identifiers[name.name].section == delivery {
+		return nil
+	}
+	n, clause := &s.identifiers[name.name], make([]equality, len(literals))
+	for i, l := range literals {
+		if l.op != "" {
+			return nil
+		}
+		clause[i] = equality{n, termOf(n.text, l.value)}
+	}
+	return [][]equality{clause}
+}
+
+// termOf returns the term of an identifier's value. Values that compare as equal have the same term.
+func termOf(name string, v value) termindex.Term {
+	var b [8]byte
+	switch v.kind {
+	case kindText:
+		text := v.text
+		for wire := wireID(text); len(wire) < len(text); wire = wireID(text) { // an id has several spellings
+			text = wire
+		}
+		return termindex.NewTerm(name, text[:min(len(text), maxLength)])
+	case kindInt, kindFloat:
+		if f := v.float(); f != 0 { // -0 equals 0
+			binary.BigEndian.PutUint64(b[:], math.Float64bits(f))
+		}
+	case kindBool:
+		if v.truth {
+			b[0] = 1
+		}
+	}
+	return termindex.NewTerm(name, b[:])
+}
+
+// A vocabulary counts the uses of identifiers, by name.
+type vocabulary struct {
+	properties map[string]int // application properties
+	fields     []fieldUses
+}
+
+type fieldUses struct {
+	identifier
+	uses int
+}
+
+// count adds n to the uses of an identifier, and forgets one that has none.
+func (w *vocabulary) count(id *identifier, n int) {
+	if id.section == application {
+		if w.properties == nil {
+			w.properties = map[string]int{}
+		}
+		if w.properties[id.text] += n; w.properties[id.text] == 0 {
+			delete(w.properties, id.text)
+		}
+		return
+	}
+	i := slices.IndexFunc(w.fields, func(f fieldUses) bool { return f.text == id.text })
+	if i < 0 {
+		i, w.fields = len(w.fields), append(w.fields, fieldUses{identifier: *id})
+	}
+	if w.fields[i].uses += n; w.fields[i].uses == 0 {
+		w.fields = slices.Delete(w.fields, i, i+1)
+	}
+}
+
+// read reads a queued message into m, and appends the terms that it has for the vocabulary's identifiers.
+func (w *vocabulary) read(terms []termindex.Term, m *Message, payload []byte, deliveryCount uint32, expires int64, maxSteps int) []termindex.Term {
+	*m = Message{deliveryCount: deliveryCount, expires: amqp.Some(expires)}
+	depth := amqp.DepthProperties
+	if len(w.properties) > 0 {
+		depth = amqp.DepthApplicationProperties
+	}
+	m.read(payload, depth, w.properties, maxSteps)
+	add := func(name string, v value) {
+		if m.steps += len(v.text) / bytesPerStep; m.steps <= maxSteps && v.kind != kindUnknown {
+			terms = append(terms, termOf(name, v))
+		}
+	}
+	for i := 0; i < len(w.fields) && m.steps <= maxSteps; i++ {
+		v, _ := m.valueOf(&w.fields[i].identifier)
+		add(w.fields[i].text, v)
+	}
+	for _, p := range m.few[:m.count] {
+		add(string(p.name), decode(p.value))
+	}
+	for name, raw := range m.more {
+		add(name, decode(raw))
+	}
+	return terms
+}
