@@ -42,7 +42,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 		q.returnToGroup(&b.entries[i], s, c != nil && notHere)
 	}
 	q.makeAvailable(b, i, s)
-	q.returnLog.add(q, s)
+	q.returnLog.add(q, visit{seq: s})
 	q.maybeEvict(b, i)
 }
 

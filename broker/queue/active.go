@@ -4,7 +4,7 @@ package queue
 // the previous one still has unsettled messages, which the next must get first if they return. Browsers are never on standby.
 func (c *Consumer) Standby() bool {
 	q := c.queue
-	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || q.active == c {
+	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || c.watches || q.active == c {
 		return false
 	}
 	return q.stats.Acquired > q.settling || (q.active != nil && !q.active.Relay)

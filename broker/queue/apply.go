@@ -62,11 +62,11 @@ func (q *Queue) applyEnqueue(s Seq, m *Message) {
 	q.stats.EnqueuedSize += uint64(m.Size)
 	q.makeAvailable(b, i, s)
 	if s < q.lastApplied {
-		q.returnLog.add(q, s) // consumers may already have passed its position
+		q.returnLog.add(q, visit{seq: s}) // consumers may already have passed its position
 	}
 	q.lastApplied = max(q.lastApplied, s)
 	if q.count > maxCachedDepth && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
-		q.setPayload(b, i, nil)
+		q.evict(b, i)
 	}
 	q.maybeEvict(b, i)
 }
@@ -111,5 +111,6 @@ func (q *Queue) withdrawDequeue(s Seq) {
 		q.count++
 		q.size += int64(e.size)
 		q.makeAvailable(b, i, s)
+		q.returnLog.add(q, visit{seq: s})
 	}
 }

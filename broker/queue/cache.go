@@ -32,8 +32,14 @@ func (q *Queue) setPayload(b *block, i int, payload []byte) {
 func (q *Queue) maybeEvict(b *block, i int) {
 	most := q.state.Memory
 	if most > 0 && q.cached > most-q.state.cached && b.entries[i].state&durable != 0 && q.Definition.Durable {
-		q.setPayload(b, i, nil)
+		q.evict(b, i)
 	}
+}
+
+// evict drops a stored payload from memory. It reads the message's group first, so that consumers can skip it without the store.
+func (q *Queue) evict(b *block, i int) {
+	q.readGroup(b, i)
+	q.setPayload(b, i, nil)
 }
 
 // Ease evicts the payload of a message that was read from the store and is no longer needed, if the cache is over its limit.

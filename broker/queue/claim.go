@@ -13,7 +13,12 @@ func (q *Queue) AddSuspect(s Seq) {
 }
 
 // GroupOf returns the hash of an acquired message's group, or 0 if it has none.
-func (q *Queue) GroupOf(s Seq) uint64 { return q.groups.idOf(s) }
+func (q *Queue) GroupOf(s Seq) uint64 {
+	if b, i := q.index.find(s); b != nil {
+		return b.knownGroup(i)
+	}
+	return 0
+}
 
 // IsActive reports whether c is the single active consumer of its queue.
 func (c *Consumer) IsActive() bool { return c.queue != nil && c.queue.active == c }
@@ -66,33 +71,33 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	if b == nil || !b.entries[i].available() || b.entries[i].arrived() != claim.Arrived {
 		return Message{}, false
 	}
-	g := c.claimedGroup(b, i, claim)
+	id := q.claimedGroup(b, i, claim)
+	g := q.groups.find(id)
 	hasRival := (q.active != nil && q.active != c && q.active.roleRank.isFinal()) || (g != nil && g.owner != nil && g.owner != c && g.rank.isFinal())
 	if hasRival && !claim.Consumed {
 		return Message{}, false
 	}
+	if id != 0 && !hasRival {
+		g = q.countUnsettled(s, id)
+	}
 	if !hasRival && !claim.Leaving {
 		c.contest(g, rank{seq: s})
-	}
-	if g != nil && !hasRival {
-		q.countUnsettled(g, s)
 	}
 	b.entries[i].setSuspect(claim.Suspect)
 	return q.acquire(b, i, s), true
 }
 
-// claimedGroup returns the group of a claimed message, which is entry i of b, or nil. The claim tells what is not stored: that the message
+// claimedGroup returns the group of a claimed message, which is entry i of b, or 0. The claim tells what is not stored: that the message
 // has left its group.
-func (c *Consumer) claimedGroup(b *block, i int, claim Claim) *group {
+func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	e := &b.entries[i]
-	if claim.Group == 0 && c.queue.groups.idOf(claim.Seq) == 0 {
+	if claim.Group == 0 && b.knownGroup(i) == 0 {
 		e.state |= noGroup
 	}
-	g := c.findGroup(b, i, claim.Seq)
-	if g == nil && e.state&noGroup == 0 { // the payload is not in memory
-		g = c.queue.joinGroup(claim.Seq, claim.Group)
+	if q.readGroup(b, i) == 0 && e.state&noGroup == 0 { // the payload is not in memory
+		q.index.ensureLabel(b, i).group = claim.Group
 	}
-	return g
+	return b.knownGroup(i)
 }
 
 // contest gives c the active role, if the queue has one, and the group g, unless a claim of a higher rank has them. g may be nil.
@@ -141,7 +146,7 @@ func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 		return
 	}
 	q.own(c, g)
-	if g.rank = r; g.members == 0 {
+	if g.rank = r; !g.hasMembers() {
 		q.makeIdle(g)
 	}
 }

@@ -84,7 +84,7 @@ func (q *Queue) endDelay(b *block, i int, s Seq) {
 	q.forgetDelay(b, s)
 	b.entries[i].state &^= delayed
 	q.makeAvailable(b, i, s)
-	q.returnLog.add(q, s)
+	q.returnLog.add(q, visit{seq: s})
 	if q.groups != nil {
 		q.unblockGroup(s)
 	}

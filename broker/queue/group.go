@@ -1,31 +1,30 @@
 package queue
 
-import "slices"
+// A message's group is read from its payload when a consumer first reaches it, or when the payload leaves memory, so groups need no stored
+// state, and a message that is known to have none costs nothing. A consumer skips the messages of a group that does not admit it, as if
+// its selector did not match. The group keeps only the range of those messages. When it opens again, the range goes into the return log,
+// so its messages are seen before the later ones.
 
-// A message's group is read from its payload when a consumer first reaches it, so groups need no stored state, and a message that
-// is known to have none costs nothing. A consumer skips the messages of a group that does not admit it, as if its selector did not
-// match. When the group opens again, those messages go into the return log, so they are seen before the later ones.
-
-// MaxIdleGroups is how many groups without messages keep their consumer. Beyond that, the least recently used is forgotten.
+// MaxIdleGroups is how many groups without unsettled messages keep their consumer. Beyond that, the least recently used is forgotten.
 const MaxIdleGroups = 10_000
 
-// A group is the messages with one group-id.
+// A group is the state of a group-id that does not admit every consumer: it has an owner, or members.
 type group struct {
 	id        uint64
 	owner     *Consumer // nil = none
 	rank      rank      // of the owner's claim
-	members   int       // messages in groupTable.members
 	unsettled int       // members that the owner, or a previous one, has acquired
 	blocking  int       // members that wait for redelivery, which the later ones must not overtake
-	skipped   []Seq     // members that a consumer has skipped since the group last opened; may include dequeued ones
+
+	firstSkipped, lastSkipped Seq // of the messages that a consumer has skipped since the group last opened; 0 = none
 
 	older, newer *group // in the ring of idle groups; nil while it has members
 }
 
-// A member is the state of a message in its group.
+// A member is a message that counts in one or both of its group's fields of these names.
 type member struct {
-	group                        *group
-	unsettled, blocking, skipped bool // the group's fields of these names include the message
+	group               *group
+	unsettled, blocking bool
 }
 
 // A groupTable holds the groups of a queue. Each has a member, or is one of the idle groups.
@@ -40,17 +39,27 @@ type groupTable struct {
 func (q *Queue) HasGroups() bool { return q.groups != nil }
 
 // admits reports whether c may get the group's next message. A group has no new owner until the previous one's unsettled messages
-// have returned or are dequeued.
+// have returned or are dequeued. g may be nil.
 func (g *group) admits(c *Consumer) bool {
-	return g.blocking == 0 && (g.owner == c || (g.owner == nil && g.unsettled == 0))
+	return g == nil || (g.blocking == 0 && (g.owner == c || (g.owner == nil && g.unsettled == 0)))
 }
 
-// idOf returns the id of a message's group, or 0 if none is known. t may be nil.
-func (t *groupTable) idOf(s Seq) uint64 {
-	if t == nil || t.members[s].group == nil {
-		return 0
+func (g *group) hasMembers() bool { return g.unsettled > 0 || g.blocking > 0 }
+
+// noteSkipped records that a consumer skips the group's messages from first to last.
+func (g *group) noteSkipped(first, last Seq) {
+	if g.firstSkipped == 0 || first < g.firstSkipped {
+		g.firstSkipped = first
 	}
-	return t.members[s].group.id
+	g.lastSkipped = max(g.lastSkipped, last)
+}
+
+// find returns a group, or nil if it admits every consumer. t may be nil, and id 0.
+func (t *groupTable) find(id uint64) *group {
+	if t == nil || id == 0 {
+		return nil
+	}
+	return t.byID[id]
 }
 
 // blockedBy returns the id of the group that waits for a message's delay, or 0. t may be nil.
@@ -58,44 +67,7 @@ func (t *groupTable) blockedBy(s Seq) uint64 {
 	if t == nil || !t.members[s].blocking {
 		return 0
 	}
-	return t.idOf(s)
-}
-
-// findGroup returns the group that decides whether c gets message s, which is entry i of b; see readGroup. It returns nil if c is a
-// browser, if the message has no group, and if the payload has to be loaded first.
-func (c *Consumer) findGroup(b *block, i int, s Seq) *group {
-	if b.entries[i].state&noGroup != 0 || c.Browse {
-		return nil
-	}
-	return c.queue.readGroup(b, i, s)
-}
-
-// readGroup returns the group of a message, or nil if it has none or its payload is not in memory. On first use it reads the
-// group-id from the payload, and either adds the message to that group or marks it as having none.
-func (q *Queue) readGroup(b *block, i int, s Seq) *group {
-	if q.groups != nil {
-		if m, ok := q.groups.members[s]; ok {
-			return m.group
-		}
-	}
-	if q.state.GroupOf == nil || b.payload(i) == nil {
-		return nil
-	}
-	id := q.state.GroupOf(b.payload(i))
-	if id == 0 {
-		b.entries[i].state |= noGroup
-		return nil
-	}
-	return q.joinGroup(s, id)
-}
-
-// joinGroup makes a message a member of a group, which it creates if needed.
-func (q *Queue) joinGroup(s Seq, id uint64) *group {
-	g := q.ensureGroup(id)
-	q.groups.removeIdle(g)
-	g.members++
-	q.groups.members[s] = member{group: g}
-	return g
+	return t.members[s].group.id
 }
 
 // ensureGroup returns a group, which it creates if needed. The caller must give a new one a member or an owner.
@@ -113,37 +85,42 @@ func (q *Queue) ensureGroup(id uint64) *group {
 	return g
 }
 
-// leaveGroup takes a message out of its group, if it has one. q.groups must not be nil, and may be nil afterwards.
-func (q *Queue) leaveGroup(s Seq) {
-	t := q.groups
-	m, ok := t.members[s]
-	if !ok {
-		return
+// memberOf returns the state of a message of the group id, which the caller is about to make a member.
+func (q *Queue) memberOf(s Seq, id uint64) member {
+	if q.groups != nil {
+		if m, ok := q.groups.members[s]; ok {
+			return m
+		}
 	}
-	g := m.group
-	q.settleMember(s, m)
-	if m.blocking {
-		q.unblockGroup(s)
-	}
-	delete(t.members, s)
-	g.members--
-	switch {
-	case g.members > 0:
-	case g.owner == nil:
-		q.forgetGroup(g)
-	default:
-		q.makeIdle(g)
-	}
+	g := q.ensureGroup(id)
+	q.groups.removeIdle(g)
+	return member{group: g}
 }
 
-// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one beyond MaxIdleGroups.
-func (q *Queue) makeIdle(g *group) {
-	t := q.groups
-	g.skipped = nil
-	t.addIdle(g)
-	if t.idlers > MaxIdleGroups {
-		q.disown(t.idle.newer)
+// countUnsettled records that a consumer acquires message s of the group id, and returns the group.
+func (q *Queue) countUnsettled(s Seq, id uint64) *group {
+	m := q.memberOf(s, id)
+	m.unsettled = true
+	m.group.unsettled++
+	q.groups.members[s] = m
+	return m.group
+}
+
+// blockGroup holds back the group id until the delay of its message s ends.
+func (q *Queue) blockGroup(s Seq, id uint64) {
+	m := q.memberOf(s, id)
+	m.blocking = true
+	m.group.blocking++
+	q.groups.members[s] = m
+}
+
+// assignGroup records that c acquires message s of the group id, and so owns the group.
+func (q *Queue) assignGroup(c *Consumer, s Seq, id uint64) {
+	g := q.countUnsettled(s, id)
+	if g.owner == nil {
+		q.own(c, g)
 	}
+	g.rank = rank{}
 }
 
 // own gives a group without an owner to c.
@@ -155,109 +132,88 @@ func (q *Queue) own(c *Consumer, g *group) {
 	q.stats.Groups++
 }
 
-// assignGroup records that c acquires a message of g, and so owns the group.
-func (q *Queue) assignGroup(c *Consumer, g *group, s Seq) {
-	if g.owner == nil {
-		q.own(c, g)
-	}
-	g.rank = rank{}
-	q.countUnsettled(g, s)
-}
-
-// countUnsettled records that a consumer acquires the message s of g.
-func (q *Queue) countUnsettled(g *group, s Seq) {
-	m := q.groups.members[s]
-	m.unsettled = true
-	q.groups.members[s] = m
-	g.unsettled++
-}
-
-// passOver records that c skips a message because g does not admit it.
-func (q *Queue) passOver(c *Consumer, g *group, s Seq) {
-	if c.cursors == nil {
-		c.resetCursors()
-	}
-	members := q.groups.members
-	m := members[s]
-	if m.skipped {
-		return
-	}
-	m.skipped = true
-	members[s] = m
-	if len(g.skipped) > 2*g.members+8 {
-		g.skipped = slices.DeleteFunc(g.skipped, func(old Seq) bool { return members[old].group != g })
-	}
-	g.skipped = append(g.skipped, s)
-}
-
 // returnToGroup updates the group of a message that its consumer has released. If refused is set, the message leaves its group
 // permanently: the group's owner will not take it again, and no other consumer could get it. q.groups must not be nil.
 func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
-	m, ok := q.groups.members[s]
-	switch {
-	case !ok:
-	case refused:
+	if _, ok := q.groups.members[s]; ok && refused {
 		e.state |= noGroup
-		q.leaveGroup(s)
-	default:
-		q.settleMember(s, m)
 	}
+	q.uncountMember(s, true, refused)
 }
 
-// settleMember records that no consumer has the message any more. After the group's last unsettled message, a group without an
-// owner reopens, and one that a relay owns is disowned.
-func (q *Queue) settleMember(s Seq, m member) {
-	if !m.unsettled {
+// unblockGroup undoes blockGroup for message s. q.groups must not be nil.
+func (q *Queue) unblockGroup(s Seq) { q.uncountMember(s, false, true) }
+
+// leaveGroup takes a message out of its group, if it is a member. q.groups must not be nil.
+func (q *Queue) leaveGroup(s Seq) { q.uncountMember(s, true, true) }
+
+// uncountMember records that message s is no longer unsettled, no longer blocks its group, or both. After the group's last unsettled
+// message, one that a relay owns is disowned. q.groups must not be nil, and may be nil afterwards.
+func (q *Queue) uncountMember(s Seq, settled, unblocked bool) {
+	t := q.groups
+	m := t.members[s]
+	g := m.group
+	settled, unblocked = settled && m.unsettled, unblocked && m.blocking
+	if !settled && !unblocked {
 		return
 	}
-	m.unsettled = false
-	q.groups.members[s] = m
-	g := m.group
-	g.unsettled--
-	switch {
-	case g.unsettled > 0:
-	case g.owner == nil:
-		q.reopen(g)
-	case g.owner.Relay:
-		q.disown(g)
+	if settled {
+		m.unsettled = false
+		g.unsettled--
 	}
-}
-
-// blockGroup holds back a group until the delay of its message s ends.
-func (q *Queue) blockGroup(s Seq, id uint64) {
-	if q.groups.idOf(s) == 0 {
-		q.joinGroup(s, id)
-	}
-	m := q.groups.members[s]
-	m.blocking = true
-	q.groups.members[s] = m
-	m.group.blocking++
-}
-
-// unblockGroup undoes blockGroup for message s, and reopens the group if nothing else blocks it. q.groups must not be nil.
-func (q *Queue) unblockGroup(s Seq) {
-	if m := q.groups.members[s]; m.blocking {
+	if unblocked {
 		m.blocking = false
-		q.groups.members[s] = m
-		m.group.blocking--
-		q.reopen(m.group)
+		g.blocking--
+	}
+	if m.unsettled || m.blocking {
+		t.members[s] = m
+	} else {
+		delete(t.members, s)
+	}
+	switch {
+	case g.owner == nil:
+		q.reopenToAll(g)
+	case g.owner.Relay && g.unsettled == 0:
+		q.disown(g)
+	default:
+		if unblocked {
+			q.reopen(g)
+		}
+		if !g.hasMembers() {
+			q.makeIdle(g)
+		}
+	}
+}
+
+// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one beyond MaxIdleGroups.
+func (q *Queue) makeIdle(g *group) {
+	t := q.groups
+	t.addIdle(g)
+	if t.idlers > MaxIdleGroups {
+		q.disown(t.idle.newer)
 	}
 }
 
 // reopen puts the skipped messages of g into the return log, so that consumers see them again. It does nothing while g admits no
 // consumer.
 func (q *Queue) reopen(g *group) {
-	if !g.admits(g.owner) {
+	if g.firstSkipped != 0 && g.admits(g.owner) {
+		q.returnLog.add(q, visit{seq: g.firstSkipped, last: g.lastSkipped, group: g.id})
+		g.firstSkipped, g.lastSkipped = 0, 0
+	}
+}
+
+// reopenToAll reopens and forgets a group without an owner, unless it has members.
+func (q *Queue) reopenToAll(g *group) {
+	if g.hasMembers() {
 		return
 	}
-	for _, s := range g.skipped {
-		if m := q.groups.members[s]; m.group == g {
-			m.skipped = false
-			q.groups.members[s] = m
-			q.returnLog.add(q, s)
-		}
+	q.reopen(g)
+	q.groups.removeIdle(g)
+	delete(q.groups.byID, g.id)
+	if len(q.groups.byID) == 0 {
+		q.groups = nil // maps do not shrink
 	}
-	g.skipped = nil
 }
 
 // disownGroups frees the groups of c for other consumers.
@@ -268,24 +224,12 @@ func (q *Queue) disownGroups(c *Consumer) {
 	c.groups = nil
 }
 
-// disown takes g from its owner, which must exist. It forgets the group if it has no messages, and otherwise reopens it.
+// disown takes g from its owner, which must exist.
 func (q *Queue) disown(g *group) {
 	delete(g.owner.groups, g)
 	g.owner, g.rank = nil, rank{}
 	q.stats.Groups--
-	if g.members == 0 {
-		q.forgetGroup(g)
-		return
-	}
-	q.reopen(g)
-}
-
-func (q *Queue) forgetGroup(g *group) {
-	q.groups.removeIdle(g)
-	delete(q.groups.byID, g.id)
-	if len(q.groups.byID) == 0 {
-		q.groups = nil // maps do not shrink
-	}
+	q.reopenToAll(g)
 }
 
 // addIdle adds g to the ring as the most recently used group. The least recently used is idle.newer.

@@ -3,6 +3,7 @@ package queue
 import (
 	"math"
 	"math/bits"
+	"slices"
 )
 
 // An index holds the messages of a queue by sequence number. It is a radix tree of blocks with 64 slots each: the slots of a leaf
@@ -14,7 +15,8 @@ type index struct {
 	root        *block
 	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
 	leaves      int
-	compactFrom Seq // where compactNextLeaf continues
+	labels      int64 // in all leaves
+	compactFrom Seq   // where compactNextLeaf continues
 	pool        *blockPool
 }
 
@@ -75,6 +77,7 @@ type block struct {
 	parent   *block
 	first    Seq                    // the lowest sequence number that the block covers
 	shift    uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
+	signed   uint32                 // the signer's generation of the signatures in labels
 	has      [priorities + 2]uint64 // bitmaps of the slots with available messages, by priority, with any message, and with delayed ones
 	soonest  int64                  // no available message in the block expires earlier
 	nextWake int64                  // no delayed message in the block needs waking earlier
@@ -85,6 +88,7 @@ type block struct {
 	allocated uint64
 	entries   []entry
 	payloads  [][]byte // nil if no payload is in memory
+	labels    []label  // of the first entries; the others have the zero label
 	loaded    int      // number of payloads that are not nil
 	due       []int64  // one element for each bit that is set in has[delayedSet]
 }
@@ -242,11 +246,14 @@ func (x *index) insert(s Seq, e entry) (*block, int) {
 		b.allocated |= 1 << slot
 	}
 	b.entries[i] = e
+	if i < len(b.labels) {
+		b.labels[i] = label{}
+	}
 	b.add(anyState, s)
 	return b, i
 }
 
-// insertGap makes space at index i of a leaf's entries and payloads.
+// insertGap makes space at index i of a leaf's entries, payloads and labels.
 func (x *index) insertGap(b *block, i int) {
 	n := len(b.entries)
 	if n == cap(b.entries) {
@@ -264,6 +271,10 @@ func (x *index) insertGap(b *block, i int) {
 		b.payloads = append(b.payloads, nil)
 		copy(b.payloads[i+1:], b.payloads[i:])
 		b.payloads[i] = nil
+	}
+	if i < len(b.labels) {
+		b.labels = slices.Insert(b.labels, i, label{})
+		x.labels++
 	}
 }
 
@@ -298,6 +309,9 @@ func (b *block) payload(i int) []byte {
 	return b.payloads[i]
 }
 
+// lacksPayload reports whether the payload of a leaf's entry i has to be read from the store.
+func (b *block) lacksPayload(i int) bool { return b.payload(i) == nil && b.entries[i].size > 0 }
+
 // delete removes a message, and the blocks that become empty. The message must be unavailable and have no payload.
 func (x *index) delete(b *block, s Seq) {
 	b.remove(anyState, s)
@@ -305,6 +319,7 @@ func (x *index) delete(b *block, s Seq) {
 		return
 	}
 	x.leaves--
+	x.labels -= int64(len(b.labels))
 	if x.recent == b {
 		x.recent = nil
 	}
@@ -391,14 +406,19 @@ func (x *index) compactNextLeaf() {
 	if b.payloads != nil {
 		payloads = make([][]byte, 0, n)
 	}
+	var labels []label
 	for there := b.has[anyState]; there != 0; there &= there - 1 {
 		i := b.entryIndex(bits.TrailingZeros64(there))
 		entries = append(entries, b.entries[i])
+		if i < len(b.labels) {
+			labels = append(labels, b.labels[i])
+		}
 		if payloads != nil {
 			payloads = append(payloads, b.payloads[i])
 		}
 	}
-	b.allocated, b.entries, b.payloads = b.has[anyState], entries, payloads
+	x.labels += int64(len(labels) - len(b.labels))
+	b.allocated, b.entries, b.payloads, b.labels = b.has[anyState], entries, payloads, labels
 }
 
 // A blockPool holds freed blocks for reuse by all queues, so that a queue with a steady depth allocates nothing.
@@ -435,7 +455,7 @@ func (p *blockPool) put(b *block) {
 	b.parent = nil
 	to := &p.inner
 	if b.shift == 0 {
-		b.allocated, b.entries, b.payloads = 0, b.entries[:0], b.payloads[:0]
+		b.allocated, b.entries, b.payloads, b.labels = 0, b.entries[:0], b.payloads[:0], b.labels[:0]
 		to = &p.leaves
 	}
 	if len(*to) < maxPooled {

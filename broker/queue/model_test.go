@@ -86,6 +86,8 @@ type plainConsumer struct {
 	want byte            // the first payload byte that it matches; 0 matches all
 	at   [priorities]Seq // a browser's position
 	has  []Seq
+
+	asleep bool // it was exhausted, and the watcher has seen no message for it since
 }
 
 func (p *plainQueue) depth() (count, size int64) {
@@ -158,6 +160,7 @@ type modelRun struct {
 	consumers []*plainConsumer
 	pending   [][]Op // proposed, not applied
 	log       []Op   // applied
+	watcher   *Watcher
 	steps     int
 }
 
@@ -268,17 +271,53 @@ func (t *modelRun) put() {
 	t.propose(b)
 }
 
-func (t *modelRun) next(c *plainConsumer) {
-	s, m, ok := c.Next()
-	for !ok {
-		missing := c.Missing(nil, 1+t.r.IntN(5))
-		if len(missing) == 0 {
+// unblock renews the work budget or loads payloads, and reports whether either was needed.
+func (t *modelRun) unblock(missing func([]Seq, int) []Seq) bool {
+	tired := t.s.Tired()
+	var seqs []Seq
+	if !tired {
+		seqs = missing(nil, 1+t.r.IntN(5))
+	}
+	for _, s := range seqs {
+		t.q.Load(s, t.plain.find(s).m.Payload)
+	}
+	t.s.Refresh()
+	return tired || len(seqs) > 0
+}
+
+// watch lets the watcher catch up, and checks that it has woken every consumer for which there is a message.
+func (t *modelRun) watch() {
+	for t.watcher != nil {
+		m, owner, ok := t.watcher.Next(true)
+		if !ok && t.watcher.Exhausted() {
 			break
 		}
-		for _, s := range missing {
-			t.q.Load(s, t.plain.find(s).m.Payload)
+		if !ok && !t.unblock(t.watcher.Missing) {
+			t.fail("the watcher is stuck")
 		}
+		for _, c := range t.consumers {
+			wanted := ok && (owner == &c.Consumer || (owner == nil && (c.want == 0 || c.want == m.Payload[0])))
+			c.asleep = c.asleep && !wanted
+		}
+	}
+	for _, c := range t.consumers {
+		if c.asleep && !t.plain.d.SingleActiveConsumer && t.plain.next(c) != nil {
+			t.fail("a consumer of %q sleeps, and could have %+v", c.want, t.plain.next(c))
+		}
+	}
+}
+
+// firstByteBit is the model's signature, in which some payloads collide.
+func firstByteBit(b byte) uint64 { return 1 << (b % 4) }
+
+func (t *modelRun) next(c *plainConsumer) {
+	t.s.Refresh()
+	s, m, ok := c.Next()
+	for !ok && !c.Exhausted() && t.unblock(c.Missing) {
 		s, m, ok = c.Next()
+	}
+	if c.asleep = c.Exhausted() && !c.Browse; c.asleep && t.watcher == nil {
+		t.watcher = t.q.Watch()
 	}
 	want := t.plain.next(c)
 	var annotations []byte
@@ -434,6 +473,12 @@ func (t *modelRun) attach() {
 	case 1:
 		c.want = "abcdez"[t.r.IntN(6)]
 		c.Match = func(m *Message) bool { return m.Payload[0] == c.want }
+		if t.r.IntN(3) > 0 {
+			c.Masks = []uint64{firstByteBit(c.want)}
+		}
+		if t.q.signer == nil || t.r.IntN(10) == 0 {
+			t.q.SetSigner(func(m *Message) uint64 { return firstByteBit(m.Payload[0]) })
+		}
 	}
 	t.q.Attach(&c.Consumer)
 	t.consumers = append(t.consumers, c)
@@ -466,14 +511,14 @@ func (t *modelRun) restart() {
 	if t.r.IntN(2) == 0 {
 		log = t.stored()
 	}
-	s := &State{Memory: t.s.Memory, GroupOf: groupOf}
+	s := &State{Memory: t.s.Memory, GroupOf: groupOf, Patience: t.r.IntN(4)}
 	s.Apply(log)
 	t.wake()
 	s.Queue("q").Wake(t.now(), math.MaxInt)
 	if was, is := digest(t.s), digest(s); was != is {
 		t.fail("after a restart\n%s\nand before\n%s", is, was)
 	}
-	t.s, t.q, t.log = s, s.Queue("q"), t.stored()
+	t.s, t.q, t.log, t.watcher = s, s.Queue("q"), t.stored(), nil
 }
 
 // stored returns the state as the operations that a store would load.
@@ -558,6 +603,8 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 			x.remove(x.plain.messages[x.r.IntN(len(x.plain.messages))].seq, Purged)
 		case k < 60:
 			x.wake()
+		case k < 120:
+			x.watch()
 		case k < 400 || busy && k < 500:
 			x.put()
 		case k < 750 && len(x.consumers) > 0:
@@ -588,7 +635,7 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 	for len(x.consumers) > 0 {
 		x.detach(x.consumers[0])
 	}
-	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || x.q.AnnotationSize() != 0 || x.q.Stored() != 0 {
+	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || i.labels != 0 || x.q.AnnotationSize() != 0 || x.q.Stored() != 0 {
 		t.Errorf("an empty queue keeps %d bytes, %+v, %v", x.s.cached, i, x.q.extras)
 	}
 }

@@ -81,24 +81,24 @@ func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaits, c.propose
 // Offer appends to b the offers of the next count messages that c may take, without advancing c. It may stop early: after examining
 // MostOffered messages, at a payload that it needs and that is not in memory, or when the state is Tired.
 func (c *Consumer) Offer(b []Op, count int) []Op {
-	q, ahead := c.queue, *c
-	ahead.cursors = &[priorities]cursor{}
+	q, ahead := c.queue, &cursors{}
 	if c.cursors != nil {
 		for p, k := range c.cursors { // a prefix of a heap is a heap
-			ahead.cursors[p] = cursor{k.next, slices.Clone(k.revisit[:min(len(k.revisit), MostOffered)])}
+			ahead[p] = cursor{k.next, slices.Clone(k.revisit[:min(len(k.revisit), MostOffered)])}
 		}
 	}
 	for looked := 0; count > 0 && looked < MostOffered; looked++ {
-		s, priority, ok := ahead.candidate()
-		if !ok {
+		s, priority, result := c.candidate(ahead)
+		if result != found {
 			break
 		}
 		blk, i := q.index.find(s)
-		if (c.Match != nil || q.HasGroups()) && blk.payload(i) == nil && blk.entries[i].size > 0 {
+		if (c.Match != nil || q.HasGroups()) && blk.lacksPayload(i) {
 			break
 		}
-		ahead.cursors[priority].markSeen(s)
-		if g := c.findGroup(blk, i, s); (g == nil || g.admits(c)) && c.matches(blk, i, s) {
+		refusing := c.refusingGroup(q.readGroup(blk, i))
+		ahead[priority].markSeen(s, refusing)
+		if refusing == nil && c.matches(blk, i, s) {
 			b = q.offer(b, &blk.entries[i], s)
 			count--
 		} else {

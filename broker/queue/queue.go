@@ -40,6 +40,7 @@ type Queue struct {
 	active    *Consumer   // see Definition.SingleActiveConsumer; nil = none yet
 	groups    *groupTable // nil until a message has a group
 	returnLog *returnLog  // nil until a consumer has cursors
+	signer    *signer     // nil until a consumer has masks
 	heldFrom  Seq         // see Hold
 	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
 }
@@ -274,7 +275,7 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 		q.setAnnotations(s, added)
 	}
 	if backoff := q.Definition.Backoff; failed && now != 0 && backoff.Delay > 0 {
-		annotations = Delay{now + backoff.after(count), q.groups.idOf(s)}.Annotate(annotations)
+		annotations = Delay{now + backoff.after(count), blk.knownGroup(i)}.Annotate(annotations)
 	}
 	op := Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: blk.entries[i].suspect(), Annotations: annotations}
 	return append(b, op), false

@@ -7,7 +7,8 @@ const (
 	idOverhead      = 48  // for each id in the duplicate window
 	delayOverhead   = 16  // for each delayed message
 	groupOverhead   = 192 // for each message group
-	memberOverhead  = 80  // for each message whose group is known
+	memberOverhead  = 80  // for each message of a group that is unsettled or waits for redelivery
+	labelOverhead   = 16  // for each message whose group or signature is known
 
 	annotationOverhead = 64 // for each message with added annotations
 )
@@ -18,7 +19,7 @@ const storedOverhead = 64
 // Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
 // bounds.
 func (q *Queue) Resident() int64 {
-	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled
+	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled + labelOverhead*q.index.labels
 	if t := q.groups; t != nil {
 		n += groupOverhead*int64(len(t.byID)) + memberOverhead*int64(len(t.members))
 	}

@@ -1,0 +1,254 @@
+package queue
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+)
+
+// A cursor is a consumer's position among the messages of one priority. The consumer has seen all messages before next, except
+// those in revisit.
+type cursor struct {
+	next    Seq
+	revisit visitHeap
+}
+
+// cursors has a cursor for each priority.
+type cursors [priorities]cursor
+
+// A visit names messages that consumers must see again: the message seq or, with a group, its messages from seq to last.
+type visit struct {
+	seq, last Seq
+	group     uint64
+}
+
+// resetCursors gives c cursors that point at the start of the queue.
+func (c *Consumer) resetCursors() {
+	if c.queue.returnLog == nil {
+		c.queue.returnLog = &returnLog{}
+	}
+	if c.cursors == nil && !c.Browse {
+		c.queue.returnLog.readers++
+	}
+	c.cursors = &cursors{}
+	c.returnsRead = c.queue.returnLog.end()
+}
+
+// candidate returns the first available message, in delivery order, that the cursors have not seen. It moves them past the messages whose
+// labels show that c cannot have them. at may be nil.
+func (c *Consumer) candidate(at *cursors) (s Seq, priority int, result searchResult) {
+	root := c.queue.index.root
+	if root == nil {
+		return 0, 0, notFound
+	}
+	low, high := c.queue.Definition.priorityRange()
+	for p := priorities - 1; p >= 0; p-- {
+		if result == found && min(max(p, low), high) != min(max(priority, low), high) {
+			break
+		}
+		if root.has[p] == 0 {
+			continue
+		}
+		switch first, r := c.firstUnseen(at, p); {
+		case r == paused:
+			return 0, 0, paused
+		case r == found && (result != found || first < s):
+			s, priority, result = first, p, found
+		}
+	}
+	return s, priority, result
+}
+
+// firstUnseen is candidate for one priority, which has an available message.
+func (c *Consumer) firstUnseen(at *cursors, priority int) (s Seq, result searchResult) {
+	q := c.queue
+	if at == nil {
+		s, _ = q.index.next(priority, 0)
+		return s, found
+	}
+	k := &at[priority]
+	if s, result = k.firstRevisit(q, priority); result != notFound {
+		return s, result
+	}
+	var refusing *group // of the previous message
+	s, result = q.search(priority, k.next, math.MaxUint64, func(b *block, i int, s Seq) bool {
+		if !c.isRuledOut(b, i) {
+			if id := b.knownGroup(i); refusing == nil || refusing.id != id {
+				refusing = c.refusingGroup(id)
+			}
+			if refusing == nil || c.watches {
+				return true
+			}
+			refusing.noteSkipped(s, s)
+		}
+		if b.loaded > 0 {
+			q.maybeEvict(b, i)
+		}
+		k.next = s + 1
+		return false
+	})
+	return s, result
+}
+
+// firstRevisit returns the first available message that k has to see again.
+func (k *cursor) firstRevisit(q *Queue, priority int) (Seq, searchResult) {
+	for len(k.revisit) > 0 {
+		v := k.revisit[0]
+		inGroup := func(b *block, i int, _ Seq) bool { return b.knownGroup(i) == v.group }
+		if b, i := q.index.find(v.seq); b != nil && b.entries[i].available() && b.entries[i].priority() == priority && (v.group == 0 || inGroup(b, i, 0)) {
+			return v.seq, found
+		}
+		k.revisit.pop()
+		if v.group == 0 {
+			continue
+		}
+		s, result := q.search(priority, v.seq, v.last, inGroup)
+		if result != notFound && s <= v.last {
+			k.revisit.push(visit{s, v.last, v.group})
+		}
+		if result == paused {
+			return 0, paused
+		}
+	}
+	return 0, notFound
+}
+
+// markSeen moves the cursor past s, which firstUnseen has returned. refusing is the group that keeps the message from the consumer, or nil.
+// The rest of a visit to that group is left until it opens again.
+func (k *cursor) markSeen(s Seq, refusing *group) {
+	if refusing != nil {
+		refusing.noteSkipped(s, s)
+	}
+	if len(k.revisit) == 0 {
+		k.next = s + 1
+		return
+	}
+	var rest visit // visits to one group merge where they meet
+	for len(k.revisit) > 0 && k.revisit[0].seq == s {
+		v := k.revisit[0]
+		k.revisit.pop()
+		switch {
+		case v.last <= s:
+		case refusing != nil && refusing.id == v.group:
+			refusing.noteSkipped(s, v.last)
+		case rest.group == 0 || rest.group == v.group:
+			rest = visit{s + 1, max(rest.last, v.last), v.group}
+		default:
+			k.revisit.push(visit{s + 1, v.last, v.group})
+		}
+	}
+	if rest.group != 0 {
+		k.revisit.push(rest)
+	}
+}
+
+// A returnLog lists the messages that became available again, for the consumers whose cursors have passed them.
+type returnLog struct {
+	readers int       // consumers that read the log, with watcher
+	watcher *Consumer // that of the queue's Watcher; nil = none
+	from    uint64    // position of visits[0] in the log
+	visits  []visit
+}
+
+func (r *returnLog) end() uint64 { return r.from + uint64(len(r.visits)) }
+
+// add records that messages are available again. The log is trimmed to about twice the queue's depth; a consumer that falls further
+// behind restarts from the head of the queue.
+func (r *returnLog) add(q *Queue, v visit) {
+	if r == nil || r.readers == 0 {
+		return
+	}
+	if len(r.visits) == cap(r.visits) && len(r.visits) >= max(64, len(q.consumers)) {
+		known := r.end()
+		for _, c := range q.consumers {
+			if c.cursors != nil && !c.Browse {
+				known = min(known, c.returnsRead)
+			}
+		}
+		if r.watcher != nil {
+			known = min(known, r.watcher.returnsRead)
+		}
+		if most := max(1024, 2*int(q.count)); r.end()-known > uint64(most) {
+			known = r.end() - uint64(most)/2
+		}
+		if known > r.from {
+			n := copy(r.visits, r.visits[known-r.from:])
+			r.from, r.visits = known, slices.Grow(r.visits[:n], n) // or the next one could trim it again
+		}
+	}
+	r.visits = append(r.visits, v)
+}
+
+// catchUp reads the return log, and queues the returned messages that c has passed for another visit.
+func (c *Consumer) catchUp() {
+	q, r := c.queue, c.queue.returnLog
+	if c.cursors == nil || c.Browse || c.returnsRead == r.end() {
+		return
+	}
+	if c.returnsRead < r.from {
+		c.resetCursors()
+		return
+	}
+	for _, v := range r.visits[c.returnsRead-r.from:] {
+		for set := q.prioritiesOf(v); set != 0; set &= set - 1 {
+			k := &c.cursors[bits.TrailingZeros16(set)]
+			if v.seq >= k.next {
+				continue
+			}
+			if len(k.revisit) > 2*int(q.count)+64 {
+				c.resetCursors()
+				return
+			}
+			k.revisit.push(visit{v.seq, min(v.last, k.next-1), v.group})
+		}
+	}
+	c.returnsRead = r.end()
+}
+
+// prioritiesOf returns a bitmap of the priorities that the messages of a visit may have.
+func (q *Queue) prioritiesOf(v visit) (set uint16) {
+	if v.group == 0 {
+		if b, i := q.index.find(v.seq); b != nil {
+			return 1 << b.entries[i].priority()
+		}
+		return 0
+	}
+	for p := range priorities {
+		if q.index.root != nil && q.index.root.has[p] != 0 {
+			set |= 1 << p
+		}
+	}
+	return set
+}
+
+// visitHeap is a min-heap by seq.
+type visitHeap []visit
+
+func (h *visitHeap) push(v visit) {
+	a := append(*h, v)
+	i := len(a) - 1
+	for ; i > 0 && a[(i-1)/2].seq > v.seq; i = (i - 1) / 2 {
+		a[i] = a[(i-1)/2]
+	}
+	a[i] = v
+	*h = a
+}
+
+func (h *visitHeap) pop() {
+	a := *h
+	v := a[len(a)-1]
+	a = a[:len(a)-1]
+	for i := 0; len(a) > 0; {
+		child := 2*i + 1
+		if child+1 < len(a) && a[child+1].seq < a[child].seq {
+			child++
+		}
+		if child >= len(a) || a[child].seq >= v.seq {
+			a[i] = v
+			break
+		}
+		a[i] = a[child]
+		i = child
+	}
+	*h = a
+}

@@ -1,0 +1,105 @@
+package queue
+
+import (
+	"encoding/binary"
+	"testing"
+)
+
+// A storedQueue is a deep queue whose payloads are only in the store. Each is the message's group and its key, as two numbers.
+type storedQueue struct {
+	*Queue
+	payloads [][]byte // by sequence number
+	loads    int
+}
+
+func newStoredQueue(tb testing.TB, depth int, groupOf func(i int) uint64) *storedQueue {
+	tb.Helper()
+	s := &State{Memory: 1, GroupOf: binary.BigEndian.Uint64}
+	ops, q, err := s.Declare(nil, &Definition{Name: "q", Durable: true, Backoff: Backoff{Delay: 1, Multiplier: 1, Max: 1}})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	s.Apply(ops)
+	x := &storedQueue{Queue: q, payloads: [][]byte{nil}}
+	for i := range depth {
+		payload := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, groupOf(i)), uint64(i))
+		x.payloads = append(x.payloads, payload)
+		ops, _ = q.Propose(ops[:0], &Message{Payload: payload, Size: 16, Durable: true})
+		s.Apply(ops)
+	}
+	return x
+}
+
+func (q *storedQueue) consumer() *Consumer {
+	c := &Consumer{}
+	q.Attach(c)
+	return c
+}
+
+// next is Next with the payloads that it needs. It returns 0 if there is no message.
+func (q *storedQueue) next(c *Consumer) Seq {
+	for {
+		if s, _, ok := c.Next(); ok || c.Exhausted() {
+			return s
+		}
+		for _, s := range c.Missing(nil, 1) {
+			q.Load(s, q.payloads[s])
+			q.loads++
+		}
+	}
+}
+
+func TestNewConsumerSkipsOwnedGroupsWithoutPayloadsOrMemory(t *testing.T) {
+	const depth, groups = 100_000, 100
+	q := newStoredQueue(t, depth+1, func(i int) uint64 { return uint64(1 + i%groups + i/depth*groups) })
+	owner := q.consumer()
+	for range groups {
+		q.next(owner)
+	}
+	q.loads = 0
+	before := q.Resident()
+	if got := q.next(q.consumer()); got != depth+1 || q.loads != 1 || q.Resident() > before+1000 {
+		t.Errorf("got message %d after %d loads, with %d more bytes; want the free group's, behind the backlog", got, q.loads, q.Resident()-before)
+	}
+}
+
+func TestRetryInAGroupDoesNotVisitItsBacklog(t *testing.T) {
+	q := newStoredQueue(t, 100_000, func(int) uint64 { return 1 })
+	c, other := q.consumer(), q.consumer()
+	for round := range int64(10) {
+		q.state.Refresh()
+		s := q.next(c)
+		ops, _ := q.ModifyAt(nil, s, true, nil, 1+2*round)
+		q.state.Apply(ops)
+		q.Release(s, c, false)
+		if s != 1 || q.next(c) != 0 || q.next(other) != 0 {
+			t.Fatalf("round %d: got message %d, or a later one during its delay", round, s)
+		}
+		q.Wake(2+2*round, 1)
+		if logged := q.returnLog.end(); round > 0 && (q.state.skipped > 10 || logged > 50) {
+			t.Errorf("round %d has skipped %d messages, and the return log has had %d entries", round, q.state.skipped, logged)
+		}
+	}
+}
+
+func TestSignaturesSpareTheNextConsumerThePayloads(t *testing.T) {
+	const depth = 20_000
+	q := newStoredQueue(t, depth, func(int) uint64 { return 0 })
+	keyOf := func(m *Message) uint64 { return binary.BigEndian.Uint64(m.Payload[8:]) }
+	sign := func(key uint64) uint64 { return key<<32 | ^key&(1<<32-1) }
+	q.SetSigner(func(m *Message) uint64 { return sign(keyOf(m)) })
+	receive := func(key uint64, wantLoads int) {
+		t.Helper()
+		c := &Consumer{Match: func(m *Message) bool { return keyOf(m) == key }, Masks: []uint64{sign(key)}}
+		q.Attach(c)
+		defer q.Detach(c)
+		q.loads = 0
+		if got := q.next(c); got != Seq(key+1) || q.loads != wantLoads {
+			t.Errorf("got message %d after %d loads, want %d after %d", got, q.loads, key+1, wantLoads)
+		}
+	}
+	receive(depth-1, depth)
+	receive(depth-2, 1)
+	q.SetSigner(func(m *Message) uint64 { return sign(keyOf(m)) })
+	receive(depth-3, depth-2)
+}

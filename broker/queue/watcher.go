@@ -1,0 +1,63 @@
+package queue
+
+// A Watcher sees each message that becomes available, on behalf of consumers that are [Consumer.Exhausted] and are not asked again until
+// there may be a message for them. A queue has at most one.
+type Watcher struct{ c Consumer }
+
+// Watch returns a watcher for the messages that become available from now on. The caller must close it.
+func (q *Queue) Watch() *Watcher {
+	w := &Watcher{Consumer{queue: q, watches: true}}
+	w.c.resetCursors()
+	for p := range w.c.cursors {
+		w.c.cursors[p].next = q.lastApplied + 1
+	}
+	q.returnLog.watcher = &w.c
+	return w
+}
+
+// Close ends the watch.
+func (w *Watcher) Close() {
+	r := w.c.queue.returnLog
+	r.watcher = nil
+	r.readers--
+}
+
+// Next returns the next message, or else the consumer that owns its group. It skips a message whose group admits nobody, and returns it
+// when that has changed. The message has its payload if needsPayload is set. ok is false if there is no message, if the state is Tired, or
+// if a payload is missing (see Missing).
+func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) {
+	c, q := &w.c, w.c.queue
+	if c.exhausted = q.gone; q.gone {
+		return Message{}, nil, false
+	}
+	c.catchUp()
+	for !q.state.Tired() {
+		s, priority, result := c.candidate(c.cursors)
+		if c.exhausted = result == notFound; result != found {
+			break
+		}
+		b, i := q.index.find(s)
+		id := q.readGroup(b, i)
+		g := q.groups.find(id)
+		if known := id != 0 || b.entries[i].state&noGroup != 0; g == nil && (needsPayload || !known) && b.lacksPayload(i) {
+			break
+		}
+		c.cursors[priority].markSeen(s, g)
+		m = q.messageAt(b, i, s)
+		q.maybeEvict(b, i)
+		switch {
+		case g == nil:
+			return m, nil, true
+		case g.owner != nil && g.admits(g.owner):
+			return Message{}, g.owner, true
+		}
+		q.state.skipped++
+	}
+	return Message{}, nil, false
+}
+
+// Exhausted is [Consumer.Exhausted] for the watcher.
+func (w *Watcher) Exhausted() bool { return w.c.exhausted }
+
+// Missing is [Consumer.Missing] for the watcher.
+func (w *Watcher) Missing(b []Seq, most int) []Seq { return w.c.Missing(b, most) }
