@@ -259,7 +259,7 @@ bench: build ## benchmark the router; BENCH selects scenarios or adds other rout
 
 # Runs each benchmark at a typical size and at ten times that (CONTRIBUTING.md).
 bench-limits: ## show how time and memory grow below the limits
-	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker/selector
+	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker ./broker/selector
 
 bench-turns: ## measure how long a send waits beside another user's costly publishes and selectors
 	$(GO) test -run '^$$' -bench BesideCostlyClient -benchtime 1000x ./server

@@ -25,7 +25,7 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	}
 	n.unpark(k)
 	switch {
-	case a.mayWait && (n.mustPark() || n.awaitsSubscriber(k, &a.m)):
+	case a.mayWait && (n.mustPark() || n.awaitsSubscriber(&a.m)):
 	case n.hasEarlierMessages():
 		if !a.mayWait && n.room() == 0 {
 			return errFull(n, queue.FullCount)

@@ -1,6 +1,12 @@
 package broker
 
-import "sync"
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"qdrouter/broker/queue"
+)
 
 // AtRest reports whether no queue has deferred work.
 func (b *Broker) AtRest() bool {
@@ -62,6 +68,58 @@ func (b *Broker) CachedPayloads(name string) (count int) {
 	for _, m := range k.nodes[name].q.Waiting(0) {
 		if m.Payload != nil {
 			count++
+		}
+	}
+	return count
+}
+
+// Starved describes a link that has credit and could get a message of the queue, or "". atRest is false, and nothing is tested,
+// while the queue has work in progress. Such a link loses its message.
+func (b *Broker) Starved(name string) (link string, atRest bool) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	if n.deferred || n.pendingBatches > 0 || n.loading || k.interrupted > 0 || (n.ready != nil && n.ready.loading) {
+		return "", false
+	}
+	for l := range n.receivers {
+		if l.e.Credit() == 0 || l.consumer.Standby() {
+			continue
+		}
+		for again := true; again; again = !l.consumer.Exhausted() {
+			k.state.Refresh()
+			_, _, ok := l.consumer.Next()
+			tired, missing := k.state.Tired(), l.consumer.Missing(nil, 10)
+			if ok || (!l.consumer.Exhausted() && !tired && missing == nil) {
+				return fmt.Sprintf("%s %+v", l.e.Name, l.seat), true
+			}
+			if missing != nil && k.store.Read(n.q.ID, missing, n.q.Load) != nil {
+				return "", false
+			}
+		}
+	}
+	return "", true
+}
+
+// WaitingConsumers returns how many consumers the next dispatch of a queue will ask.
+func (b *Broker) WaitingConsumers(name string) int {
+	k := b.lock()
+	defer k.unlock()
+	r := k.nodes[name].ready
+	return len(r.awake) + len(r.waiting)
+}
+
+// CountTests counts how often the consumers that a queue has now apply their selectors.
+func (b *Broker) CountTests(name string) *atomic.Int64 {
+	k := b.lock()
+	defer k.unlock()
+	count := new(atomic.Int64)
+	for l := range k.nodes[name].receivers {
+		if match := l.consumer.Match; match != nil {
+			l.consumer.Match = func(m *queue.Message) bool {
+				count.Add(1)
+				return match(m)
+			}
 		}
 	}
 	return count

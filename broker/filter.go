@@ -12,7 +12,10 @@ import (
 
 // A filter applies a consumer's selector.
 type filter struct {
+	text     string
 	selector *selector.Selector
+	pool     *selectorPool // nil until it is attached, and for a browser
+	detach   func()        // undoes attach
 	state    *queue.State
 	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
 	costly   bool        // a message has taken it more than a work quantum, so it runs only in turns
@@ -32,7 +35,31 @@ func newFilter(state *queue.State, filters amqp.Raw) (*filter, *amqp.Error) {
 	if err != nil {
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return &filter{selector: s, state: state}, nil
+	return &filter{text: text, selector: s, state: state}, nil
+}
+
+// attach makes a consumer of n apply the filter. It must precede [queue.Queue.Attach].
+func (f *filter) attach(n *node, c *queue.Consumer) {
+	if n.signer == nil {
+		n.signer = &selector.Signer{}
+	}
+	masks, release, changed := n.signer.Add(f.selector)
+	if state := f.state; changed {
+		n.q.SetSigner(func(m *queue.Message) uint64 {
+			signature, steps := n.signer.Sign(m.Payload, m.Expires)
+			state.Spend(steps / stepsPerMessage)
+			return signature
+		})
+	}
+	c.Match, c.Masks, f.detach = f.match, masks, release
+	if !c.Browse {
+		w := &n.consumers().watch
+		w.join(f)
+		f.detach = func() {
+			release()
+			w.leave(f)
+		}
+	}
 }
 
 // match reports whether the selector accepts a message. If the test exceeds its step budget, match sets f.failure and matches

@@ -141,6 +141,7 @@ func (a *audit) checkConn(c *conn) {
 		a.links[l.n]++
 		_, registered := l.n.receivers[l]
 		a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
+		a.require(l.place != nil || l.e.Credit() == 0 || l.outputBlocked || c.quiesced, "the link %q has credit, and is not ready", l.e.Name)
 		a.require(l.unsettled == unsettled[l], "the link %q counts %d unsettled deliveries and has %d", l.e.Name, l.unsettled, unsettled[l])
 	})
 }
@@ -239,8 +240,36 @@ func (a *audit) checkNode(name string, n *node) {
 		}
 		d.countInTemplate(a.templates, 1)
 	}
+	if n.ready != nil {
+		a.checkReadyConsumers(name, n)
+	}
 	if a.k.interrupted == 0 {
 		a.checkNodeTotals(name, n)
+	}
+}
+
+// checkReadyConsumers recounts a queue's ready consumers, and checks that something will wake each that is asleep.
+func (a *audit) checkReadyConsumers(name string, n *node) {
+	r, ready, sleepers, selecting := n.ready, 0, 0, 0
+	answers := map[*pool]bool{}
+	for l := range n.receivers {
+		if l.place == nil {
+			continue
+		}
+		ready++
+		a.require((*l.place)[l.position] == l, "the link %q is misplaced among the ready consumers", l.e.Name)
+		answers[l.pool] = answers[l.pool] || l.place == &r.awake || l.place == &r.waiting
+		if l.watched {
+			sleepers++
+		}
+		if l.watched && l.filter != nil {
+			selecting++
+		}
+	}
+	a.require(r.count == ready && r.sleepers == sleepers && r.selecting == selecting && (sleepers == 0 || r.watcher != nil),
+		"the queue %q counts %d ready consumers and %+v, and has %d, %d and %d", name, r.count, r.watch, ready, sleepers, selecting)
+	for _, p := range []*pool{&r.plain, &r.standby} {
+		a.require(len(p.asleep) == 0 || answers[p], "the queue %q has sleeping consumers that nothing will wake", name)
 	}
 }
 
@@ -272,6 +301,7 @@ func (a *audit) checkTopic(name string, t *topic) {
 		if n.subscription.stopped {
 			stopped++
 		}
+		a.require(n.subscription.room >= t.subscriptions[0].subscription.room, "the topic %q does not have its fullest subscription first", name)
 		a.require(!n.subscription.short || n.timed, "the subscription %q is short of memory, and is not polled", d.Name)
 	}
 	a.require(!t.hasJob || len(a.k.turns.jobs) > 0, "the topic %q waits for a job, and none runs", name)

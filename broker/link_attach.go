@@ -226,9 +226,6 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.filter, err = newFilter(&k.state, src.Filter); err != nil {
 		return err
 	}
-	if l.filter != nil {
-		l.consumer.Match = l.filter.match
-	}
 	bound, err := s.c.requestedBinding(k, a)
 	if err != nil {
 		return err
@@ -271,7 +268,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		}
 		address := src.Address
 		src = queuelink.TopicSourceInForce(a.Source)
-		src.Address, l.filter, l.consumer.Match, l.createdQueue = address, nil, nil, false // the topic applies the selector
+		src.Address, l.filter, l.createdQueue = address, nil, false // the topic applies the selector
 	}
 	r.Source = src
 	if l.waypoint {
@@ -280,6 +277,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	bound.resumes = bound.resumes && !l.consumer.Browse && k.offerResumption(el, r, l.n)
 	el.Owner = l
 	el.Attach(r)
+	if l.consumer.Owner = l; l.filter != nil {
+		l.filter.attach(l.n, &l.consumer)
+	}
 	l.n.q.Attach(&l.consumer)
 	l.resume(k, &bound)
 	if !l.consumer.Browse {

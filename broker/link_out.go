@@ -21,7 +21,6 @@ type outLink struct {
 	presettled      bool        // deliveries are sent settled
 	unsettled       int         // its deliveries in s.unsettled; 0 once it is detached
 	oldestUnsettled amqp.Serial // no unsettled delivery of the link has a lower id
-	ready           bool        // in node.readyConsumers
 	outputBlocked   bool        // waits for space in the connection's output or the session's window
 	newCredit       bool        // a flow has arrived since messages were last offered to the link
 	detached        bool
@@ -34,6 +33,7 @@ type outLink struct {
 
 	reach *reach // of n; nil if it has none, or the link browses
 	consumerResumption
+	seat
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
@@ -46,11 +46,13 @@ type outLink struct {
 	currentDelivery delivery
 }
 
-// markReady adds the link to its queue's ready consumers if it can send, and schedules the queue.
+// markReady wakes the link among its queue's ready consumers if it can send, and schedules the queue.
 func (l *outLink) markReady(k *core) {
-	if !l.ready && !l.outputBlocked && !l.detached && (l.e.Credit() > 0 || l.sending) {
-		l.ready = true
-		l.n.readyConsumers = append(l.n.readyConsumers, l)
+	switch {
+	case !l.outputBlocked && !l.detached && (l.e.Credit() > 0 || l.sending):
+		l.n.consumers().wake(l)
+	case l.place != nil:
+		l.n.ready.remove(l)
 	}
 	l.n.schedule(k)
 }
@@ -60,7 +62,8 @@ type deliverResult uint8
 
 const (
 	deliverSent      deliverResult = iota
-	deliverNoMessage               // no message is available for this consumer
+	deliverExhausted               // no message is available for this consumer
+	deliverLater                   // the consumer has to wait, for example for a commit or a payload
 	deliverBlocked                 // the consumer has no credit, or no space in its output
 	deliverDeferred                // the work budget is used up; try again after yielding the lock
 )
@@ -98,11 +101,11 @@ func (l *outLink) deliver(k *core) deliverResult {
 		return l.answerClaim(k)
 	}
 	if l.leaving || (len(l.follows) > 0 && l.awaitsPredecessor(k)) {
-		return deliverNoMessage
+		return deliverLater
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
 		if k.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
-			return deliverNoMessage
+			return deliverLater
 		}
 		return l.completeDrain(k)
 	}
@@ -112,13 +115,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 			l.detachWithError(k, l.filter.failure)
 			return deliverBlocked
 		}
-		if k.state.Tired() {
-			return deliverDeferred
-		}
-		if l.proposeOffers(k) || l.awaitsLedger(k) || l.n.q.Held() || l.n.prefetch(k, l) {
-			return deliverNoMessage
-		}
-		return l.completeDrain(k)
+		return l.awaitMessage(k)
 	}
 	k.work++
 	switch {
@@ -130,7 +127,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	default:
 		l.n.discard(k, seq, &m, causeExpired)
 		if l.n.discards.backlogged(k) {
-			return deliverNoMessage
+			return deliverLater
 		}
 		return deliverSent
 	}
@@ -160,10 +157,25 @@ func (l *outLink) deliver(k *core) deliverResult {
 	return l.continueDelivery(k)
 }
 
+// awaitMessage starts what the consumer waits for after Next has given it no message, or completes its drain.
+func (l *outLink) awaitMessage(k *core) deliverResult {
+	switch n := l.n; {
+	case l.consumer.Exhausted() && !l.e.Drain:
+		return deliverExhausted
+	case l.proposeOffers(k) || l.awaitsLedger(k):
+		return deliverLater
+	case k.state.Tired():
+		return deliverDeferred
+	case n.q.Held() || n.prefetch(k, l.consumer.Missing, &n.loading):
+		return deliverLater
+	}
+	return l.completeDrain(k)
+}
+
 // completeDrain answers the drain of a consumer for which no message is available, if it has asked for one.
 func (l *outLink) completeDrain(k *core) deliverResult {
 	if !l.e.Drain {
-		return deliverNoMessage
+		return deliverLater
 	}
 	l.s.c.markDirty(k)
 	l.e.Drained()
@@ -273,7 +285,12 @@ func (l *outLink) detachConsumer(k *core) {
 	if l.waypoint {
 		n.waypoints.consumers--
 	}
-	n.hasDetachedConsumers = n.hasDetachedConsumers || l.ready
+	if l.place != nil {
+		n.ready.remove(l)
+	}
+	if l.filter != nil {
+		l.filter.detach()
+	}
 	n.hasUnclaimedOffers = n.q.Offers()
 	if l.sending && l.presettled {
 		l.currentDelivery.applyOutcome(k, l.currentDelivery.abandonedOutcome(), nil)

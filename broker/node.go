@@ -1,6 +1,9 @@
 package broker
 
-import "qdrouter/broker/queue"
+import (
+	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
+)
 
 // A node is a queue together with its links and delivery state.
 type node struct {
@@ -8,21 +11,20 @@ type node struct {
 	lastBatch *batch // the latest store batch that involves this queue, while it is pending
 
 	// The small fields are together because an idle queue may take 2 KB in all.
-	pendingBatches       int32      // uncommitted store batches that involve this queue
-	transactions         int32      // open transactions that use the queue; they keep it from deleting itself
-	suspended            int32      // operations in progress whose partial effect consumers must not see
-	role                 queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	scheduled            bool       // in core.scheduledNodes
-	timed                bool       // in core.timedNodes
-	deferred             bool       // in core.deferredNodes
-	loading              bool       // payloads are being read for consumers
-	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	isAnchor             bool       // it stands for a replicated template
-	listing              listingState
-	atHardLimit          bool // as last reported to limitWatchers
-	flowStopped          bool // flow control has stopped the senders
-	hasDetachedConsumers bool // readyConsumers may contain detached links
-	hasUnclaimedOffers   bool // a consumer has detached or was paused, so offered messages may have no consumer
+	pendingBatches     int32      // uncommitted store batches that involve this queue
+	transactions       int32      // open transactions that use the queue; they keep it from deleting itself
+	suspended          int32      // operations in progress whose partial effect consumers must not see
+	role               queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
+	scheduled          bool       // in core.scheduledNodes
+	timed              bool       // in core.timedNodes
+	deferred           bool       // in core.deferredNodes
+	loading            bool       // payloads are being read for consumers
+	unclassified       bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	isAnchor           bool       // it stands for a replicated template
+	listing            listingState
+	atHardLimit        bool // as last reported to limitWatchers
+	flowStopped        bool // flow control has stopped the senders
+	hasUnclaimedOffers bool // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
@@ -49,9 +51,9 @@ type node struct {
 	undeliverable         uint64 // messages lost because the dead-letter or expiry queue refused them
 	undeliverableLoggedAt int64  // core.elapsed when such a loss was last logged
 
-	receivers      map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
-	readyConsumers []*outLink            // consumers with credit and space in their connection's output
-	nextConsumer   int                   // round-robin index into readyConsumers
+	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
+	ready     *readyConsumers       // nil without receivers, and until one needs it
+	signer    *selector.Signer      // nil until a consumer has a selector
 
 	wake *wakeTimer // nil until a message is delayed
 

@@ -1,7 +1,5 @@
 package broker
 
-import "slices"
-
 // suspend stops dispatch to the queue's consumers until resume is called, once and with the lock held. Suspensions nest.
 func (n *node) suspend(k *core) (resume func()) {
 	n.suspended++
@@ -18,53 +16,82 @@ const (
 	maxRun       = 32
 )
 
-// runLength is how many messages each consumer may get in its turn of the next round.
-func (n *node) runLength() int {
-	if len(n.readyConsumers) <= fewConsumers {
+// runLength is how many messages each of so many consumers may get in its turn of the next round.
+func (n *node) runLength(consumers int) int {
+	if consumers <= fewConsumers {
 		return 1
 	}
-	return int(min(max(n.q.Available()/int64(len(n.readyConsumers)), 1), maxRun))
+	return int(min(max(n.q.Available()/int64(consumers), 1), maxRun))
 }
 
-// dispatch delivers messages to the ready consumers round-robin, until no messages are left, no consumer can take one, or the rest
-// of the work is deferred. Blocked consumers leave the ready list. It does nothing during a handover or a suspension.
+// dispatch delivers messages to the ready consumers in turn, until no messages are left, no consumer can take one, or the rest of the work
+// is deferred. It asks only the consumers that are awake or waiting. It does nothing during a handover or a suspension.
 func (n *node) dispatch(k *core) {
-	if n.handoverDeadline != 0 || n.suspended > 0 || !n.wakeDelayed(k) {
+	if n.handoverDeadline != 0 || n.suspended > 0 || !n.wakeDelayed(k) || n.ready == nil {
 		return
 	}
-	if n.hasDetachedConsumers {
-		n.hasDetachedConsumers = false
-		n.readyConsumers = slices.DeleteFunc(n.readyConsumers, func(l *outLink) bool { return l.detached })
-	}
-	run, turns := 1, 0 // turns counts down the current round
-	for idle := 0; len(n.readyConsumers) > 0 && idle < len(n.readyConsumers); turns-- {
-		if turns == 0 {
-			run, turns = n.runLength(), len(n.readyConsumers)
-		}
-		if n.nextConsumer >= len(n.readyConsumers) {
-			n.nextConsumer = 0
-		}
-		l := n.readyConsumers[n.nextConsumer]
-		result := deliverSent
-		for i := 0; i < run && result == deliverSent; i++ {
-			if result = l.deliver(k); result == deliverSent {
-				k.work += idle / 16 // polling many consumers with selectors counts as work
-				idle = 0
+	r := n.ready
+	if single := n.q.Definition.SingleActiveConsumer; single != r.single { // that changes who can answer for whom
+		r.single = single
+		for l := range n.receivers {
+			if l.place != nil {
+				r.wake(l)
 			}
+		}
+	}
+	for len(r.waiting) > 0 {
+		r.wake(r.waiting[len(r.waiting)-1])
+	}
+	if !n.serveAwake(k, r) {
+		n.deferService(k)
+	}
+	if r.endIfUnused(); len(n.receivers) == 0 {
+		n.ready = nil
+	}
+}
+
+// serveAwake gives turns to the consumers until none is awake. It reports false if the work budget is used up first. The watch takes a step
+// after each turn with a message, so that sleepers get their share.
+func (n *node) serveAwake(k *core, r *readyConsumers) (done bool) {
+	run, turns := 1, 0 // turns counts down the current round
+	for watches := true; ; {
+		if watches || len(r.awake) == 0 {
+			more := n.watchNext(k, r)
+			if len(r.awake) == 0 && (!more || k.work >= k.maxDispatchWork() || k.state.Tired()) {
+				return !more
+			}
+		}
+		if len(r.awake) == 0 {
+			continue
+		}
+		if turns == 0 {
+			run, turns = n.runLength(r.count), r.count
+		}
+		l, sent := r.awake[0], 0
+		result := l.deliver(k)
+		for result == deliverSent {
+			if sent++; sent == run {
+				break
+			}
+			result = l.deliver(k)
+		}
+		if watches = sent > 0; watches {
+			turns--
+		}
+		if l.detached {
+			continue
+		}
+		if sent > 0 || result == deliverDeferred {
+			r.endTurn(l)
 		}
 		switch result {
 		case deliverSent:
-			n.nextConsumer++
-		case deliverNoMessage:
-			idle++
-			n.nextConsumer++
-		case deliverDeferred:
-			n.nextConsumer++
-			n.deferService(k)
-			return
+		case deliverExhausted, deliverLater:
+			r.rest(l, result == deliverExhausted)
 		case deliverBlocked:
-			l.ready = false
-			n.readyConsumers = slices.Delete(n.readyConsumers, n.nextConsumer, n.nextConsumer+1)
+			r.remove(l)
+		case deliverDeferred:
+			return false
 		}
 	}
 }

@@ -191,7 +191,7 @@ func (n *node) unparkOldest(k *core) (done bool, wait *amqp.Error) {
 	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
 		return false, nil
 	}
-	if enqueues && a.mayWait && (n.room() == 0 || n.awaitsSubscriber(k, &a.m)) {
+	if enqueues && a.mayWait && (n.room() == 0 || n.awaitsSubscriber(&a.m)) {
 		return false, nil
 	}
 	size := int64(a.m.Size) + parkOverhead

@@ -102,20 +102,21 @@ func (n *node) limitReadAhead(seqs []queue.Seq) []queue.Seq {
 	return seqs
 }
 
-// prefetch starts to read the payloads that the consumer needs next. It reports whether a read is in flight.
-func (n *node) prefetch(k *core, l *outLink) (coming bool) {
+// prefetch starts to read the payloads that a consumer needs next, unless loading is set; that stays set until they are read. missing is
+// [queue.Consumer.Missing]. It reports whether a read is in flight.
+func (n *node) prefetch(k *core, missing func([]queue.Seq, int) []queue.Seq, loading *bool) (coming bool) {
 	if k.store == nil {
 		return false
 	}
-	if n.loading {
+	if *loading {
 		return true
 	}
-	seqs := n.limitReadAhead(l.consumer.Missing(nil, 256))
+	seqs := n.limitReadAhead(missing(nil, 256))
 	if len(seqs) == 0 {
 		return false
 	}
-	n.loading = true
-	n.readPayloads(k, seqs, n.restorePayload, func() { n.loading = false })
+	*loading = true
+	n.readPayloads(k, seqs, n.restorePayload, func() { *loading = false })
 	return true
 }
 

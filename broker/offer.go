@@ -2,17 +2,20 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// offerCredit returns the total credit of the ready consumers that can take any message, up to queue.MostOffered.
-func (n *node) offerCredit() (sum int) {
-	for _, l := range n.readyConsumers {
-		if !l.detached && !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
-			if sum += l.offerCredit(); sum >= queue.MostOffered {
+// offerCredit returns the total credit of the ready consumers that can take any message, up to most.
+func (n *node) offerCredit(most int) (sum int) {
+	for l := range n.ready.withoutSleepingSelectors() {
+		if !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
+			if sum += l.offerCredit(); sum >= most {
 				break
 			}
 		}
 	}
-	return min(sum, queue.MostOffered)
+	return min(sum, most)
 }
+
+// mostOffers returns how many of the queue's messages can be offered at once.
+func (n *node) mostOffers() int { return int(min(n.q.Stats().Count, queue.MostOffered)) }
 
 // offerCredit returns the link's credit, up to queue.MostOffered.
 func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
@@ -25,7 +28,7 @@ func (l *outLink) proposeOffers(k *core) bool {
 		l.newCredit = false
 		count := l.offerCredit()
 		if l.consumer.Match == nil && !l.n.q.HasGroups() {
-			count = l.n.offerCredit()
+			count = l.n.offerCredit(l.n.mostOffers())
 		}
 		before := len(k.storeBatch.ops)
 		if k.storeBatch.ops = l.consumer.Offer(k.storeBatch.ops, count); len(k.storeBatch.ops) > before {
@@ -40,7 +43,7 @@ func (l *outLink) proposeOffers(k *core) bool {
 func (b *batch) offerNewMessages() {
 	for _, n := range b.nodes {
 		if n.q.Offers() {
-			b.ops = n.q.OfferComing(b.ops, n.offerCredit())
+			b.ops = n.q.OfferComing(b.ops, n.offerCredit(n.mostOffers()))
 		}
 	}
 }

@@ -23,14 +23,14 @@ func scale(short, full int) int {
 
 // peer is a client that a test scripts frame by frame.
 type peer struct {
-	t     *testing.T
+	t     testing.TB
 	nc    net.Conn
 	in    *bufio.Reader
 	limit uint32 // the delivery-count up to which the last flow of a link lets the peer send
 }
 
 // connect connects and sends nothing.
-func connect(t *testing.T, addr string) *peer {
+func connect(t testing.TB, addr string) *peer {
 	t.Helper()
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -42,7 +42,7 @@ func connect(t *testing.T, addr string) *peer {
 }
 
 // open connects, opens the connection and begins a session on channel 0.
-func open(t *testing.T, addr string) *peer {
+func open(t testing.TB, addr string) *peer {
 	t.Helper()
 	p := connect(t, addr)
 	p.nc.Write(amqp.HeaderAMQP[:])
@@ -175,7 +175,7 @@ func (p *peer) settle(tr *amqp.Transfer, state amqp.Raw) {
 }
 
 // text returns the body and the delivery-count of a message.
-func text(t *testing.T, payload []byte) (body any, count uint32) {
+func text(t testing.TB, payload []byte) (body any, count uint32) {
 	t.Helper()
 	m, err := amqp.DecodeMessage(payload)
 	if err != nil {

@@ -125,7 +125,7 @@ func wantLimit(t *testing.T, e *amqp.Error, name string) {
 	}
 }
 
-func wantNone(t *testing.T, e *amqp.Error) {
+func wantNone(t testing.TB, e *amqp.Error) {
 	t.Helper()
 	if e != nil {
 		t.Fatalf("refused: %v", e)

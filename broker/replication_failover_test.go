@@ -16,7 +16,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-func mustSucceed(t *testing.T, err error) {
+func mustSucceed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

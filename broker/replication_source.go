@@ -36,7 +36,7 @@ func (n *node) dispatchEvents(k *core) {
 		return
 	}
 	n.dispatch(k)
-	backlog := len(n.readyConsumers) == 0 || n.loading || n.deferred
+	backlog := n.ready == nil || n.ready.count == 0 || n.loading || n.deferred
 	if g.lingering || backlog || n.q.Stats().Acquires == before.Acquires {
 		return
 	}

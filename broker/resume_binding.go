@@ -229,18 +229,24 @@ func (b *binding) startTimers(k *core) {
 	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(queuelink.ConsumerGrace), k.ticks+ticksIn(queuelink.NodeGrace)
 }
 
+func (n *node) countAwaited(change int32) {
+	if n.awaited += change; n.subscription != nil {
+		n.subscription.topic.awaited += change
+	}
+}
+
 // await holds back the deliveries of the binding's queue until stopAwaiting.
 func (b *binding) await() {
 	if !b.awaited {
 		b.awaited = true
-		b.n.awaited++
+		b.n.countAwaited(1)
 	}
 }
 
 func (b *binding) stopAwaiting(k *core) {
 	if b.awaited {
 		b.awaited = false
-		b.n.awaited--
+		b.n.countAwaited(-1)
 		b.n.schedule(k)
 	}
 	if b.link != nil {
@@ -300,8 +306,8 @@ func (n *node) isAbandoned() bool {
 
 // awaitsSubscriber reports whether n is a topic with a non-durable subscription that is too full for m and waits for its consumer. That
 // consumer may never return, so the message must not be refused yet.
-func (n *node) awaitsSubscriber(k *core, m *queue.Message) bool {
-	return len(k.waiting) > 0 && n.topic != nil && !n.q.Definition.Topic.Drop && slices.ContainsFunc(n.topic.subscriptions, func(s *node) bool {
+func (n *node) awaitsSubscriber(m *queue.Message) bool {
+	return n.topic != nil && n.topic.awaited > 0 && !n.q.Definition.Topic.Drop && slices.ContainsFunc(n.topic.subscriptions, func(s *node) bool {
 		return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
 	})
 }

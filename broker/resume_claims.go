@@ -204,7 +204,7 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 // if the message is gone or another consumer has it. A settled one names the group only if another consumer has that.
 func (l *outLink) answerClaim(k *core) deliverResult {
 	if len(l.claims) == 0 {
-		return deliverNoMessage
+		return deliverLater
 	}
 	k.work++
 	var mark queuelink.Mark
@@ -222,6 +222,7 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 		mark.Group = 0
 	}
 	mark.Stamp |= queuelink.Claimed
+	l.n.schedule(k) // the claim may have freed a group or the active role for another consumer
 	l.s.c.markDirty(k)
 	id := l.e.Send(&amqp.OutDelivery{RawTag: l.tagOf(k, mark), Settled: !ok}, queuelink.EmptyMessage, nil, nil)
 	if ok {

@@ -47,7 +47,7 @@ func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	if r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval {
 		r.step = min(2*r.step, maxReachStep)
 	} else {
-		r.step = queue.Seq(max(credit, r.n.offerCredit()) + reachMargin)
+		r.step = queue.Seq(max(credit, r.n.offerCredit(queue.MostOffered)) + reachMargin)
 	}
 	r.extendedAt = k.elapsed
 	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
@@ -96,21 +96,32 @@ func (k *core) extendReaches() {
 		if r == nil || r.proposed >= n.q.Last() {
 			continue
 		}
-		credit := int64(0)
-		for _, l := range n.readyConsumers {
-			switch {
-			case l.detached || l.reach == nil || l.consumer.Standby():
-			case l.consumer.Match != nil: // it may skip any number of messages
-				credit += math.MaxInt32
-			default:
-				credit += int64(l.e.Credit())
-			}
-		}
+		credit := n.reachCredit()
 		beyond := queue.Seq(max(0, n.q.Available()-credit-reachMargin))
 		if credit > 0 && n.q.Last() > r.proposed+beyond {
 			r.propose(k, n.q.Last()-beyond)
 		}
 	}
+}
+
+// reachCredit returns how many of the queue's messages the ready consumers could pass. It stops counting at the queue's depth.
+func (n *node) reachCredit() (credit int64) {
+	const all = math.MaxInt32 // a consumer with a selector may skip any number of messages
+	if n.ready != nil && n.ready.selecting > 0 {
+		return all
+	}
+	for l := range n.ready.withoutSleepingSelectors() {
+		switch {
+		case l.reach == nil || l.consumer.Standby():
+		case l.filter != nil:
+			return all
+		default:
+			if credit += int64(l.e.Credit()); credit > n.q.Available() {
+				return credit
+			}
+		}
+	}
+	return credit
 }
 
 func (r *reach) appendEntry(b []byte) []byte {

@@ -1,8 +1,8 @@
 package broker
 
 import (
+	"container/heap"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -18,15 +18,17 @@ import (
 type topic struct {
 	name          string
 	node          *node // nil = none
-	subscriptions []*node
-	stopped       int    // subscriptions whose flow control has stopped publishers
-	published     uint64 // messages
-	subscribed    bool   // it has had a subscription since the broker was opened
-	selectors     int    // subscriptions that have one
-	recentSize    int64  // of the larger among the latest messages, in bytes; 0 = there was none
-	hasJob        bool   // a job publishes the oldest parked message
-	proposing     bool   // a message is neither parked nor in all its subscriptions yet; see proposeCopies
-	retryAt       int64  // in ticks; before then, a message that waits for memory is not tried again
+	subscriptions roomHeap
+	index         selector.Index[*node] // of the subscriptions
+	lastSerial    uint64                // see subscription.serial
+	stopped       int                   // subscriptions whose flow control has stopped publishers
+	published     uint64                // messages
+	subscribed    bool                  // it has had a subscription since the broker was opened
+	recentSize    int64                 // of the larger among the latest messages, in bytes; 0 = there was none
+	awaited       int32                 // the sum of node.awaited over its subscriptions
+	hasJob        bool                  // a job publishes the oldest parked message
+	proposing     bool                  // a message is neither parked nor in all its subscriptions yet; see proposeCopies
+	retryAt       int64                 // in ticks; before then, a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which these are logged again
 }
@@ -35,6 +37,9 @@ type topic struct {
 type subscription struct {
 	topic     *topic
 	index     int                // in topic.subscriptions; -1 once it is removed
+	room      int64              // orders topic.subscriptions; see updateRoom
+	serial    uint64             // a later subscription to the topic has a higher one
+	unindex   func()             // removes it from topic.index
 	selector  *selector.Selector // nil = every message matches
 	stopped   bool               // counted in topic.stopped
 	storing   bool               // its declaration is not committed yet
@@ -92,13 +97,15 @@ func (x *topicIndex) add(n *node) {
 	}
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
-		n.subscription = &subscription{topic: t, index: len(t.subscriptions)}
-		t.subscriptions, t.subscribed = append(t.subscriptions, n), true
+		t.lastSerial++
+		n.subscription = &subscription{topic: t, room: n.q.Room(), serial: t.lastSerial}
+		heap.Push(&t.subscriptions, n)
+		t.subscribed = true
 		if s.Selector != "" {
 			n.subscription.selector, _ = selector.Parse(s.Selector) // it was checked when the client subscribed
 			n.subscription.payer = unknownPayer(s)
-			t.selectors++
 		}
+		n.subscription.unindex = t.index.Add(n, n.subscription.selector)
 		if s.Name != "" {
 			x.named[keyOf(s)] = n
 		}
@@ -114,13 +121,8 @@ func (x *topicIndex) remove(k *core, n *node) {
 	}
 	if s := n.subscription; s != nil && s.index >= 0 {
 		t = s.topic
-		last := len(t.subscriptions) - 1
-		t.subscriptions[s.index] = t.subscriptions[last]
-		t.subscriptions[s.index].subscription.index = s.index
-		t.subscriptions[last], t.subscriptions, s.index = nil, t.subscriptions[:last], -1
-		if n.q.Definition.Subscription.Selector != "" {
-			t.selectors--
-		}
+		heap.Remove(&t.subscriptions, s.index)
+		s.unindex()
 		s.setStopped(false)
 		s.stopExpiry()
 		if key := keyOf(&n.q.Definition.Subscription); x.named[key] == n {
@@ -172,11 +174,7 @@ func (n *node) serviceSubscription(k *core) {
 		s.topic.retryAt = 0
 	}
 	stopped := (n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()
-	switch {
-	case t == nil:
-	case stopped == s.stopped && t.hasCountLimit() && len(s.topic.subscriptions) > k.workQuantum:
-		t.deferService(k) // its space depends on all subscriptions, so it follows those that are deferred
-	case stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0:
+	if n.updateRoom(); t != nil && (stopped != s.stopped || t.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)
@@ -214,29 +212,6 @@ func (n *node) serviceAfter(k *core, delay time.Duration) {
 			n.schedule(k)
 		}
 	})
-}
-
-// hasCountLimit reports whether the topic's publishers must wait while a subscription is at maxCount.
-func (n *node) hasCountLimit() bool {
-	d := n.q.Definition
-	return d.MaxCount > 0 && !d.Ring && !d.Topic.Drop
-}
-
-// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription.
-func (n *node) room() int64 {
-	if n.topic == nil {
-		return n.q.Room()
-	}
-	if !n.hasCountLimit() {
-		return math.MaxInt64
-	}
-	room := n.q.Room()
-	for _, s := range n.topic.subscriptions {
-		if s.role == queue.Live && !s.isAbandoned() {
-			room = min(room, s.q.Room())
-		}
-	}
-	return room
 }
 
 // deleteSubscriptions deletes the subscriptions of a topic that is being deleted.

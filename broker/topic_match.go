@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
 )
 
 // The selectors of one user's subscriptions to a topic share a budget for each message. Once it is spent, each of the user's remaining
@@ -19,9 +20,10 @@ const (
 // A match finds the subscriptions that want one message.
 type match struct {
 	m         queue.Message
-	publisher string         // the sender's container id
-	untested  []*node        // the subscriptions that are still to be tested
-	spent     map[string]int // steps, by subscription.payer
+	publisher string           // the sender's container id
+	read      selector.Message // m, for the selectors
+	untested  []*node          // the candidates that are still to be tested
+	spent     map[string]int   // steps, by subscription.payer
 	matched   []*node
 	missed    []miss
 
@@ -44,19 +46,26 @@ func (n *node) isOffered(publisher string) bool {
 // matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that
 // takes more than a work quantum, or if the lock's holder has done its share of work: the message must then wait for a turn.
 func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matched []*node, ok bool) {
-	if len(n.topic.subscriptions) > k.workQuantum || k.work >= k.maxDispatchWork() {
+	if k.work >= k.maxDispatchWork() {
 		return nil, false
 	}
-	matched, left := k.topics.matched[:0], k.workQuantum*stepsPerMessage
-	for _, s := range n.topic.subscriptions {
+	read, left := new(selector.Message), k.workQuantum*stepsPerMessage
+	count, ok := n.topic.index.Read(read, m.Payload, m.DeliveryCount, m.Expires, left)
+	k.work += read.Cost() / stepsPerMessage
+	if left -= read.Cost(); !ok || count > k.workQuantum {
+		return nil, false
+	}
+	candidates := n.topic.index.Candidates(k.topics.matched[:0])
+	k.topics.matched, matched = candidates, candidates[:0]
+	for _, s := range candidates {
 		k.work++
 		wanted := s.isOffered(publisher)
 		if selector := s.subscription.selector; wanted && selector != nil {
-			wanted = selector.MatchQueuedWithin(m.Payload, m.DeliveryCount, m.Expires, left)
+			wanted = selector.MatchRead(read, left)
 			steps, budget := selector.Cost()
 			k.work += steps / stepsPerMessage
 			if left -= steps; steps > budget {
-				clear(matched)
+				clear(candidates)
 				return nil, false
 			}
 		}
@@ -64,8 +73,17 @@ func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matche
 			matched = append(matched, s)
 		}
 	}
-	k.topics.matched = matched
+	clear(candidates[len(matched):])
 	return matched, true
+}
+
+// newMatch reads a message to the topic, and finds the subscriptions that are to be tested.
+func (t *topic) newMatch(k *core, m *queue.Message, publisher string) *match {
+	x := &match{m: *m, publisher: publisher}
+	t.index.Read(&x.read, m.Payload, m.DeliveryCount, m.Expires, math.MaxInt)
+	k.work += x.read.Cost() / stepsPerMessage
+	x.untested = t.index.Candidates(nil)
+	return x
 }
 
 // run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several goroutines may run the same match.
@@ -89,7 +107,7 @@ func (x *match) selects(k *core, n *node) bool {
 	if x.spent[s.payer] >= userSelectorSteps {
 		limit = simpleSelectorSteps
 	}
-	matches := s.selector.MatchQueuedWithin(x.m.Payload, x.m.DeliveryCount, x.m.Expires, limit)
+	matches := s.selector.MatchRead(&x.read, limit)
 	steps, budget := s.selector.Cost()
 	k.work += steps / stepsPerMessage
 	if x.spent == nil {

@@ -87,6 +87,7 @@ func (n *node) proposeCopy(k *core, b *batch, original *queue.Message) {
 	if b.ops, v = n.q.Propose(b.ops, m); v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
 		b.ops = n.q.Place(b.ops, n.q.Next(), m)
 	}
+	n.updateRoom()
 	n.schedule(k)
 }
 
@@ -205,8 +206,8 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	}
 	sent, charged := t.messages, int64(0)
 	t.messages = make([]*txnMessage, 0, len(sent))
-	precharged := map[string]int64{}     // bytes by user; a yield would undo precharge
-	subscriptions := map[*node][]*node{} // by topic; one that is created during a yield must not get a part of the messages
+	precharged := map[string]int64{} // bytes by user; a yield would undo precharge
+	lastSerial := map[*node]uint64{} // by topic; a subscription that is created during a yield must not get a part of the messages
 	defer func() {
 		t.payer.charge(k, -charged)
 		for user, size := range precharged {
@@ -219,10 +220,13 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 			continue
 		}
 		y.yieldIfDue()
-		if _, known := subscriptions[p.n]; !known {
-			subscriptions[p.n] = slices.Clone(p.n.topic.subscriptions)
+		last, known := lastSerial[p.n]
+		if !known {
+			last = p.n.topic.lastSerial
+			lastSerial[p.n] = last
 		}
-		x := match{m: p.m, publisher: p.from.container, untested: subscriptions[p.n]}
+		x := p.n.topic.newMatch(k, &p.m, p.from.container)
+		x.untested = slices.DeleteFunc(x.untested, func(s *node) bool { return s.subscription.serial > last })
 		if !x.run(k, y) {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
 		}

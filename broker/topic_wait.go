@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"math"
-	"slices"
 
 	"qdrouter/amqp"
 )
@@ -68,7 +67,7 @@ func (n *node) publishOldest(k *core, y yielder) bool {
 	}
 	a := &p.messages[0]
 	if a.match == nil {
-		a.match = &match{m: a.m, publisher: a.l.container, untested: slices.Clone(n.topic.subscriptions)}
+		a.match = n.topic.newMatch(k, &a.m, a.l.container)
 	}
 	x := a.match
 	if !x.run(k, y) {
@@ -112,7 +111,7 @@ func (t *topic) noteSize(size uint32) {
 // sixteenth of the smallest quota. A message within credit should not be refused for lack of memory to wait in.
 func (n *node) roomToWait(k *core) int64 {
 	t, waiting := n.topic, int64(len(n.parked.messages))
-	if waiting == 0 && n.q.Definition.Topic.Drop && t.selectors == 0 && len(t.subscriptions) <= k.workQuantum {
+	if waiting == 0 && n.q.Definition.Topic.Drop && t.index.Selectors() == 0 && len(t.subscriptions) <= k.workQuantum {
 		return math.MaxInt64
 	}
 	room := (k.quotas.smallest()/16 - n.parked.size) / cmp.Or(t.recentSize, assumedSize)

@@ -258,6 +258,7 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 			err.Condition = queuelink.Rollback
 			return err
 		}
+		p.n.updateRoom()
 		p.n.schedule(k)
 	}
 	return nil
@@ -277,6 +278,7 @@ func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *b
 		s.reserved = !n.q.Definition.Ring
 		if s.reserved {
 			n.q.Reserve(s.count, s.size)
+			n.updateRoom()
 		}
 	}
 	for _, p := range t.messages {

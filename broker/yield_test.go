@@ -224,7 +224,7 @@ func TestSelectorOverLongQueue(t *testing.T) {
 	p.flow(func(f *amqp.Flow) bool { return f.Handle == amqp.Some[uint32](1) && f.LinkCredit.V == 0 })
 }
 
-// Thousands of idle consumers cost nothing while the queue is empty, and each gets a message when they arrive.
+// Thousands of idle consumers leave the broker at rest, and each gets a message when they arrive.
 func TestManyIdleConsumers(t *testing.T) {
 	t.Parallel()
 	const n = 6000
@@ -263,6 +263,7 @@ func TestSmallWorkQuantum(t *testing.T) {
 		TestMaxDeliveryAttempts,
 		TestTimeToLive,
 		TestSelector,
+		TestNoConsumerOversleeps,
 		TestDynamicNodes,
 		TestOrderlyCloseIsNotAFailedDelivery,
 		TestRollbackCountsDespiteOrderlyClose,

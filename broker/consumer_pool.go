@@ -1,0 +1,187 @@
+package broker
+
+import (
+	"container/heap"
+	"iter"
+)
+
+// A ready consumer has credit, and space in its connection's output. It is in one of three places:
+//
+//   - awake: dispatch asks it for a message, in the order of the turns.
+//   - waiting: it has got nothing, and the next dispatch asks it again.
+//   - asleep in a pool: it costs nothing until it is woken.
+//
+// The consumers of a pool can take the same messages, apart from those of their own groups, so one answer stands for all of them. A woken
+// consumer that gets a message, or leaves the pool, wakes the next. The first is woken by the watcher (node_watch.go), or is the pool's
+// sentinel, which waits instead of sleeping.
+
+// readyConsumers are the ready consumers of a queue.
+type readyConsumers struct {
+	count          int
+	lastTurn       uint64
+	awake, waiting turnHeap
+	plain          pool // consumers without a selector
+	standby        pool // see [queue.Consumer.Standby]
+	single         bool // the queue had a single active consumer at the last dispatch
+	watch
+}
+
+// A pool is the resting consumers that can take the same messages.
+type pool struct {
+	asleep   turnHeap
+	sentinel *outLink // nil = none
+}
+
+// A seat is a link's place among the ready consumers.
+type seat struct {
+	place    *turnHeap // nil unless the link is ready
+	position int       // in place
+	turn     uint64    // the lowest goes first
+	pool     *pool     // in which it has last rested; nil once it has woken the next
+	watched  bool      // it is asleep, and counted in watch.sleepers
+}
+
+// consumers returns the queue's ready consumers, which it allocates on first use.
+func (n *node) consumers() *readyConsumers {
+	if n.ready == nil {
+		n.ready = &readyConsumers{}
+	}
+	return n.ready
+}
+
+// withoutSleepingSelectors yields the ready consumers, except those that are asleep with a selector or on standby. r may be nil.
+func (r *readyConsumers) withoutSleepingSelectors() iter.Seq[*outLink] {
+	return func(yield func(*outLink) bool) {
+		if r == nil {
+			return
+		}
+		for _, links := range [...]turnHeap{r.awake, r.waiting, r.plain.asleep} {
+			for _, l := range links {
+				if !yield(l) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// move puts a link in a place. With nil, the link is no longer ready.
+func (r *readyConsumers) move(l *outLink, to *turnHeap) {
+	if l.place != nil {
+		heap.Remove(l.place, l.position)
+		r.count--
+	}
+	r.setWatched(l, false)
+	if l.place = to; to != nil {
+		heap.Push(to, l)
+		r.count++
+	}
+}
+
+// wake has dispatch ask a link. One that was not ready goes behind the others.
+func (r *readyConsumers) wake(l *outLink) {
+	if l.place == nil {
+		r.lastTurn++
+		l.turn = r.lastTurn
+	}
+	if l.place != &r.awake {
+		r.move(l, &r.awake)
+	}
+}
+
+// wakeFirst wakes the sleeper of a pool whose turn is next, if there is one.
+func (r *readyConsumers) wakeFirst(p *pool) {
+	if len(p.asleep) > 0 {
+		r.wake(p.asleep[0])
+	}
+}
+
+// endTurn puts a link that is awake behind the others.
+func (r *readyConsumers) endTurn(l *outLink) {
+	r.lastTurn++
+	l.turn = r.lastTurn
+	heap.Fix(l.place, l.position)
+	r.leavePool(l)
+}
+
+// remove takes a link out of the ready consumers, if it is one of them.
+func (r *readyConsumers) remove(l *outLink) {
+	if l.place != nil {
+		r.move(l, nil)
+		r.leavePool(l)
+	}
+}
+
+// leavePool ends a link's part in answering for its pool, and wakes the next consumer for that.
+func (r *readyConsumers) leavePool(l *outLink) {
+	if p := l.pool; p != nil {
+		if l.pool = nil; p.sentinel == l {
+			p.sentinel = nil
+		}
+		r.wakeFirst(p)
+	}
+}
+
+// rest puts aside a link that is awake and has got no message. exhausted says that there is none for it. Otherwise it waits for something
+// that the watcher does not see, such as a commit or a payload.
+func (r *readyConsumers) rest(l *outLink, exhausted bool) {
+	p := r.poolOf(l)
+	if l.pool != p {
+		r.leavePool(l)
+		l.pool = p
+	}
+	if p == nil {
+		r.move(l, &r.waiting)
+		return
+	}
+	selects := p != &r.plain && p != &r.standby
+	if needsSentinel := !selects || !exhausted; needsSentinel && p.sentinel == nil {
+		p.sentinel = l
+	} else if !needsSentinel && p.sentinel == l {
+		p.sentinel = nil
+	}
+	ownsGroups := l.consumer.HasGroups() && p != &r.standby
+	if p.sentinel == l || l.e.Drain || (ownsGroups && !exhausted) {
+		r.move(l, &r.waiting)
+		return
+	}
+	r.move(l, &p.asleep)
+	r.setWatched(l, selects || ownsGroups)
+}
+
+// poolOf returns the pool in which a link may rest, or nil if no other consumer can answer for it.
+func (r *readyConsumers) poolOf(l *outLink) *pool {
+	c := &l.consumer
+	switch {
+	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil:
+		return nil
+	case c.Standby():
+		return &r.standby
+	case l.filter != nil:
+		return &l.filter.pool.pool
+	}
+	return &r.plain
+}
+
+// A turnHeap is a [heap.Interface] of links by their turns.
+type turnHeap []*outLink
+
+func (h *turnHeap) Len() int           { return len(*h) }
+func (h *turnHeap) Less(i, j int) bool { return (*h)[i].turn < (*h)[j].turn }
+
+func (h *turnHeap) Swap(i, j int) {
+	a := *h
+	a[i], a[j] = a[j], a[i]
+	a[i].position, a[j].position = i, j
+}
+
+func (h *turnHeap) Push(x any) {
+	l, _ := x.(*outLink)
+	l.position, *h = len(*h), append(*h, l)
+}
+
+func (h *turnHeap) Pop() any {
+	last := len(*h) - 1
+	(*h)[last], *h = nil, (*h)[:last]
+	return nil
+}

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"container/heap"
+	"math"
+
+	"qdrouter/broker/queue"
+)
+
+// hasCountLimit reports whether the topic's publishers must wait while a subscription is at maxCount.
+func (n *node) hasCountLimit() bool {
+	d := n.q.Definition
+	return d.MaxCount > 0 && !d.Ring && !d.Topic.Drop
+}
+
+// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription.
+func (n *node) room() int64 {
+	switch {
+	case n.topic == nil:
+		return n.q.Room()
+	case !n.hasCountLimit():
+		return math.MaxInt64
+	case len(n.topic.subscriptions) == 0:
+		return n.q.Room()
+	}
+	return min(n.q.Room(), n.topic.subscriptions[0].subscription.room)
+}
+
+// updateRoom moves n, if it is a subscription, to its place in its topic's heap. Code that adds messages calls it at once, because the next
+// publish may come before n is serviced.
+func (n *node) updateRoom() {
+	s, room := n.subscription, int64(math.MaxInt64)
+	if s == nil || s.index < 0 {
+		return
+	}
+	if n.role == queue.Live && !n.isAbandoned() {
+		room = n.q.Room()
+	}
+	if room != s.room {
+		s.room = room
+		heap.Fix(&s.topic.subscriptions, s.index)
+	}
+}
+
+// A roomHeap is a [heap.Interface] of a topic's subscriptions, with the fullest first. Their order changes whenever one is serviced.
+type roomHeap []*node
+
+func (h *roomHeap) Len() int { return len(*h) }
+
+func (h *roomHeap) Less(i, j int) bool { return (*h)[i].subscription.room < (*h)[j].subscription.room }
+
+func (h *roomHeap) Swap(i, j int) {
+	a := *h
+	a[i], a[j] = a[j], a[i]
+	a[i].subscription.index, a[j].subscription.index = i, j
+}
+
+func (h *roomHeap) Push(x any) {
+	n, _ := x.(*node)
+	n.subscription.index, *h = len(*h), append(*h, n)
+}
+
+func (h *roomHeap) Pop() any {
+	last := len(*h) - 1
+	(*h)[last].subscription.index = -1
+	(*h)[last], *h = nil, (*h)[:last]
+	return nil
+}
