@@ -54,7 +54,7 @@ func (f *filter) attach(n *node, c *queue.Consumer) {
 	c.Match, c.Masks, f.detach = f.match, masks, release
 	if !c.Browse {
 		w := &n.consumers().watch
-		w.join(f)
+		w.join(f, masks != nil)
 		f.detach = func() {
 			release()
 			w.leave(f)

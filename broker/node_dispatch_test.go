@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
 )
 
 // A crowd is a peer with one sender, on handle 0, and many receivers.
@@ -211,9 +212,14 @@ func TestNoConsumerOversleeps(t *testing.T) {
 	for seed := range uint64(scale(6, 200)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, o := rand.New(rand.NewPCG(seed, 0)), broker.Options{}
-			d := queue.Definition{Name: "q", Durable: seed%3 == 0, Priorities: 1 + r.IntN(3), Backoff: queue.Backoff{Delay: r.Uint32N(3)}}
-			if d.Durable {
+			d := queue.Definition{Name: "q", Durable: seed%3 > 0, Priorities: 1 + r.IntN(3), Backoff: queue.Backoff{Delay: r.Uint32N(3)}}
+			switch seed % 3 {
+			case 1:
 				o.Dir, o.Memory = t.TempDir(), 1
+			case 2: // with offers, as in a cluster
+				s, err := store.Open(t.TempDir(), store.Options{})
+				mustSucceed(t, err)
+				o.Store = s
 			}
 			b, addr := start(t, o, d)
 			c := newCrowd(t, addr, "q")

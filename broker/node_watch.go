@@ -22,6 +22,7 @@ type selectorPools struct {
 	index    selector.Index[*selectorPool]
 	message  selector.Message // the one that the watcher has seen last
 	untested []*selectorPool  // its candidates that are still to be tested
+	seen     int              // messages, since wakeLaggards was last called
 }
 
 // A selectorPool is the pool of the consumers that have one selector.
@@ -30,15 +31,26 @@ type selectorPool struct {
 	selector *selector.Selector
 	members  int    // attached consumers
 	unindex  func() // removes it from the index
-	declined int    // messages that it was tested for and has not wanted
+	hasMasks bool   // see [queue.Consumer.Masks]
+	declined bool   // it was tested for a message and has not wanted it, since wakeLaggards was last called
 }
 
-// wakeInterval is after how many unwanted messages a pool is woken all the same. Those that stay in the queue are then skipped while their
-// payloads are in memory, and do not delay the next wanted one.
-const wakeInterval = 1024
+// laggardInterval is the number of messages between two calls of wakeLaggards.
+const laggardInterval = 1024
+
+// wakeLaggards wakes the pools that may have to read unwanted messages in order to skip them. They do so while the payloads are in memory,
+// and not when a wanted message has arrived.
+func (r *readyConsumers) wakeLaggards() {
+	for _, p := range r.selectors.byText {
+		if p.declined || !p.hasMasks {
+			p.declined = false
+			r.wakeFirst(&p.pool)
+		}
+	}
+}
 
 // join adds a consumer's filter to the pool of its selector.
-func (w *watch) join(f *filter) {
+func (w *watch) join(f *filter, hasMasks bool) {
 	if w.selectors == nil {
 		w.selectors = &selectorPools{byText: map[string]*selectorPool{}}
 	}
@@ -48,6 +60,7 @@ func (w *watch) join(f *filter) {
 		f.pool.unindex, x.byText[f.text] = x.index.Add(f.pool, f.selector), f.pool
 	}
 	f.pool.members++
+	f.pool.hasMasks = hasMasks
 }
 
 // leave undoes join.
@@ -111,6 +124,10 @@ func (n *node) watchNext(k *core, r *readyConsumers) (more bool) {
 		if owner != nil || r.selecting == 0 {
 			return true
 		}
+		if x.seen++; x.seen == laggardInterval {
+			x.seen = 0
+			r.wakeLaggards()
+		}
 		x.index.Read(&x.message, m.Payload, shownDeliveryCount(&m), m.Expires, math.MaxInt)
 		x.untested = x.index.Candidates(x.untested)
 		k.work += x.message.Cost() / stepsPerMessage
@@ -135,9 +152,10 @@ func (r *readyConsumers) testCandidates(k *core) {
 		wanted := p.selector.MatchRead(&x.message, simpleSelectorSteps)
 		steps, budget := p.selector.Cost()
 		spent += steps
-		if p.declined++; wanted || steps > budget || p.declined == wakeInterval {
-			p.declined = 0
+		if wanted || steps > budget {
 			r.wakeFirst(&p.pool)
+		} else {
+			p.declined = true
 		}
 	}
 	k.work += spent / stepsPerMessage

@@ -31,10 +31,11 @@ type Consumer struct {
 	groups      map[*group]struct{} // the message groups that it owns
 	roleRank    rank                // of its claim, while it is the active consumer
 
-	watches          bool // it belongs to a Watcher
-	exhausted        bool // see Exhausted
-	awaits, proposed bool // see Awaits
-	beyond           Seq  // see Beyond
+	watches   bool // it belongs to a Watcher
+	exhausted bool // see Exhausted
+	proposed  bool // see Awaits
+	awaited   Seq  // the message that must be offered first; 0 = none
+	beyond    Seq  // see Beyond
 }
 
 // Attach adds a consumer to the queue.
@@ -98,7 +99,7 @@ func (c *Consumer) Exhausted() bool { return c.exhausted }
 // (see Awaits) or is beyond Reach (see Beyond), or the work budget is used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
-	c.exhausted, c.awaits, c.beyond = false, false, 0
+	c.exhausted, c.awaited, c.beyond = false, 0, 0
 	if q == nil || q.gone || (q.Definition.SingleActiveConsumer && !c.activate()) {
 		return 0, Message{}, false
 	}
@@ -117,7 +118,7 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 		}
 		takes = takes && c.matches(b, i, s)
 		if st := b.entries[i].state; takes && q.Offers() && st&offered == 0 && !c.Browse {
-			c.awaits, c.proposed = true, st&offering != 0
+			c.awaited, c.proposed = s, st&offering != 0
 			return 0, Message{}, false
 		}
 		if takes && c.Reach != nil && s > *c.Reach && b.entries[i].state&durable != 0 {

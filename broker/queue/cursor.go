@@ -10,8 +10,12 @@ import (
 // those in revisit.
 type cursor struct {
 	next    Seq
-	revisit visitHeap
+	revisit []visit // a min-heap by seq
+	groups  int     // visits to groups in revisit
 }
+
+// maxGroupVisits bounds cursor.groups. Each such visit searches its whole range, so beyond this one pass over all messages is cheaper.
+const maxGroupVisits = 128
 
 // cursors has a cursor for each priority.
 type cursors [priorities]cursor
@@ -98,13 +102,13 @@ func (k *cursor) firstRevisit(q *Queue, priority int) (Seq, searchResult) {
 		if b, i := q.index.find(v.seq); b != nil && b.entries[i].available() && b.entries[i].priority() == priority && (v.group == 0 || inGroup(b, i, 0)) {
 			return v.seq, found
 		}
-		k.revisit.pop()
+		k.pop()
 		if v.group == 0 {
 			continue
 		}
 		s, result := q.search(priority, v.seq, v.last, inGroup)
 		if result != notFound && s <= v.last {
-			k.revisit.push(visit{s, v.last, v.group})
+			k.push(visit{s, v.last, v.group})
 		}
 		if result == paused {
 			return 0, paused
@@ -126,7 +130,7 @@ func (k *cursor) markSeen(s Seq, refusing *group) {
 	var rest visit // visits to one group merge where they meet
 	for len(k.revisit) > 0 && k.revisit[0].seq == s {
 		v := k.revisit[0]
-		k.revisit.pop()
+		k.pop()
 		switch {
 		case v.last <= s:
 		case refusing != nil && refusing.id == v.group:
@@ -134,11 +138,11 @@ func (k *cursor) markSeen(s Seq, refusing *group) {
 		case rest.group == 0 || rest.group == v.group:
 			rest = visit{s + 1, max(rest.last, v.last), v.group}
 		default:
-			k.revisit.push(visit{s + 1, v.last, v.group})
+			k.push(visit{s + 1, v.last, v.group})
 		}
 	}
 	if rest.group != 0 {
-		k.revisit.push(rest)
+		k.push(rest)
 	}
 }
 
@@ -195,11 +199,10 @@ func (c *Consumer) catchUp() {
 			if v.seq >= k.next {
 				continue
 			}
-			if len(k.revisit) > 2*int(q.count)+64 {
-				c.resetCursors()
-				return
+			k.push(visit{v.seq, min(v.last, k.next-1), v.group})
+			if k.groups > maxGroupVisits || len(k.revisit) > 2*int(q.count)+64 {
+				*k = cursor{next: k.revisit[0].seq}
 			}
-			k.revisit.push(visit{v.seq, min(v.last, k.next-1), v.group})
 		}
 	}
 	c.returnsRead = r.end()
@@ -221,21 +224,24 @@ func (q *Queue) prioritiesOf(v visit) (set uint16) {
 	return set
 }
 
-// visitHeap is a min-heap by seq.
-type visitHeap []visit
-
-func (h *visitHeap) push(v visit) {
-	a := append(*h, v)
+func (k *cursor) push(v visit) {
+	if v.group != 0 {
+		k.groups++
+	}
+	a := append(k.revisit, v)
 	i := len(a) - 1
 	for ; i > 0 && a[(i-1)/2].seq > v.seq; i = (i - 1) / 2 {
 		a[i] = a[(i-1)/2]
 	}
 	a[i] = v
-	*h = a
+	k.revisit = a
 }
 
-func (h *visitHeap) pop() {
-	a := *h
+func (k *cursor) pop() {
+	a := k.revisit
+	if a[0].group != 0 {
+		k.groups--
+	}
 	v := a[len(a)-1]
 	a = a[:len(a)-1]
 	for i := 0; len(a) > 0; {
@@ -250,5 +256,5 @@ func (h *visitHeap) pop() {
 		a[i] = a[child]
 		i = child
 	}
-	*h = a
+	k.revisit = a
 }

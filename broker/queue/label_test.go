@@ -22,12 +22,16 @@ func newStoredQueue(tb testing.TB, depth int, groupOf func(i int) uint64) *store
 	s.Apply(ops)
 	x := &storedQueue{Queue: q, payloads: [][]byte{nil}}
 	for i := range depth {
-		payload := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, groupOf(i)), uint64(i))
-		x.payloads = append(x.payloads, payload)
-		ops, _ = q.Propose(ops[:0], &Message{Payload: payload, Size: 16, Durable: true})
-		s.Apply(ops)
+		x.put(groupOf(i), uint64(i))
 	}
 	return x
+}
+
+func (q *storedQueue) put(group, key uint64) {
+	payload := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, group), key)
+	q.payloads = append(q.payloads, payload)
+	ops, _ := q.Propose(nil, &Message{Payload: payload, Size: 16, Durable: true})
+	q.state.Apply(ops)
 }
 
 func (q *storedQueue) consumer() *Consumer {
@@ -102,4 +106,64 @@ func TestSignaturesSpareTheNextConsumerThePayloads(t *testing.T) {
 	receive(depth-2, 1)
 	q.SetSigner(func(m *Message) uint64 { return sign(keyOf(m)) })
 	receive(depth-3, depth-2)
+}
+
+func TestSleeperSkipsWhatTheWatcherHasRead(t *testing.T) {
+	const depth = 1000
+	q := newStoredQueue(t, 0, nil)
+	q.SetSigner(func(m *Message) uint64 { return uint64(m.Payload[15]) })
+	c := &Consumer{Match: func(m *Message) bool { return m.Payload[15] == 1 }, Masks: []uint64{1}}
+	q.Attach(c)
+	w := q.Watch()
+	for i := range depth {
+		q.put(0, uint64(2-(i+1)/depth))
+		q.Load(q.Last(), q.payloads[q.Last()])
+		w.Next(true)
+	}
+	if got := q.next(c); got != depth || q.loads != 1 {
+		t.Errorf("got message %d after %d loads, want the last after one", got, q.loads)
+	}
+}
+
+func TestManyReopenedGroupsTakeOnePass(t *testing.T) {
+	const depth, groups = 50_000, 5000
+	q := newStoredQueue(t, depth, func(i int) uint64 { return uint64(1 + i%groups) })
+	owner, other := q.consumer(), q.consumer()
+	for range groups {
+		q.next(owner)
+	}
+	q.next(other)
+	q.Detach(owner)
+	for s := range Seq(groups) {
+		q.Release(s+1, nil, false)
+	}
+	q.state.Refresh()
+	for want := Seq(1); want <= depth; want++ {
+		if got := q.next(other); got != want {
+			t.Fatalf("got message %d, want %d", got, want)
+		}
+	}
+	if q.state.skipped > depth {
+		t.Errorf("the searches have passed %d leaves", q.state.skipped)
+	}
+}
+
+func TestFoundMessageIsOfferedAlthoughTheLookAheadPauses(t *testing.T) {
+	q := newStoredQueue(t, 0, nil)
+	ops, _ := q.Propose(nil, &Message{Payload: make([]byte, 16), Size: 16, Priority: 5})
+	q.state.Apply(ops)
+	q.payloads = append(q.payloads, nil)
+	owner := q.consumer()
+	q.next(owner)
+	for range 1000 {
+		q.put(1, 0)
+	}
+	q.next(owner)
+	q.Release(1, nil, false)
+	q.state.Offers, q.state.Patience = true, 2
+	c := q.consumer()
+	c.Next()
+	if offers := c.Offer(nil, 10); len(offers) != 1 || offers[0].Seq != 1 {
+		t.Errorf("got %+v, want an offer of the first message", offers)
+	}
 }

@@ -76,19 +76,26 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 }
 
 // Awaits reports whether the last Next found a message that must be offered first, and whether that offer is already proposed.
-func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaits, c.proposed }
+func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaited != 0, c.proposed }
 
 // Offer appends to b the offers of the next count messages that c may take, without advancing c. It may stop early: after examining
-// MostOffered messages, at a payload that it needs and that is not in memory, or when the state is Tired.
+// MostOffered messages, at a payload that it needs and that is not in memory, or when the state is Tired. It always offers the
+// message that the last Next has found.
 func (c *Consumer) Offer(b []Op, count int) []Op {
 	q, ahead := c.queue, &cursors{}
 	if c.cursors != nil {
 		for p, k := range c.cursors { // a prefix of a heap is a heap
-			ahead[p] = cursor{k.next, slices.Clone(k.revisit[:min(len(k.revisit), MostOffered)])}
+			ahead[p] = cursor{next: k.next, revisit: slices.Clone(k.revisit[:min(len(k.revisit), MostOffered)])}
 		}
+	}
+	if blk, i := q.index.find(c.awaited); blk != nil && blk.entries[i].available() {
+		b = q.offer(b, &blk.entries[i], c.awaited)
 	}
 	for looked := 0; count > 0 && looked < MostOffered; looked++ {
 		s, priority, result := c.candidate(ahead)
+		if result == paused && c.cursors == nil {
+			c.resetCursors() // Next will then pass the other groups' messages, once
+		}
 		if result != found {
 			break
 		}

@@ -43,7 +43,9 @@ func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) 
 			break
 		}
 		c.cursors[priority].markSeen(s, g)
-		m = q.messageAt(b, i, s)
+		if m = q.messageAt(b, i, s); needsPayload && q.signer != nil && m.Payload != nil {
+			q.sign(b, i, s) // if it stays, the sleepers can skip it when they wake
+		}
 		q.maybeEvict(b, i)
 		switch {
 		case g == nil:
