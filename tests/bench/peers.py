@@ -1,14 +1,13 @@
 """Compare the embedded queues with RabbitMQ 4, ActiveMQ Artemis and NATS JetStream.
 
-These are the parts "compare" and "fanout" of queues.py. They install the peers in bin/peers
+These are the parts "compare", "replicated" and "fanout" of queues.py. They install the peers in bin/peers
 on first use. "compare" leaves out those that cannot be installed. docs/performance.md describes the method.
 """
 
-import base64
-import hashlib
 import json
 import os
 import re
+import secrets
 import shutil
 import signal
 import socket
@@ -54,6 +53,7 @@ class Broker:
     kinds: tuple[str, ...] = KINDS
     warm_ups: int = 1  # unmeasured runs of each case; a JVM needs several
     copies: int = 1  # deliveries of each message
+    groups: tuple[int, ...] = ()  # the process groups of its nodes
 
 
 @dataclass(frozen=True)
@@ -63,11 +63,13 @@ class Case:
     size: int
 
 
-def run(*command: str | Path) -> str:
+def run(*command: str | Path, env: dict[str, str] | None = None) -> str:
     """Run a command to its end and return its output."""
     if not shutil.which(command[0]):
         raise PeerError(f"{command[0]} is not installed")
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    result = subprocess.run(
+        command, capture_output=True, text=True, check=False, env=env
+    )
     if result.returncode != 0:
         reason = " ".join((result.stderr or result.stdout).split())[-300:]
         raise PeerError(f"{Path(command[0]).name} failed: {reason}")
@@ -115,6 +117,11 @@ class Host:
     folder: Path
     cleanup: ExitStack
 
+    def node(self, name: str) -> "Host":
+        """Return the host of one node of the broker."""
+        (self.folder / name).mkdir()
+        return Host(self.folder / name, self.cleanup)
+
     def write(self, name: str, text: str) -> Path:
         path = self.folder / name
         path.write_text(text)
@@ -122,8 +129,8 @@ class Host:
 
     def serve(
         self, port: int, *command: str | Path, env: dict[str, str] | None = None
-    ) -> None:
-        """Start a server and wait until it listens on the port."""
+    ) -> int:
+        """Start a server, wait until it listens on the port, and return its process group."""
         name = Path(command[0]).name
         if not shutil.which(command[0]):
             raise PeerError(f"{command[0]} is not installed")
@@ -142,56 +149,91 @@ class Host:
         deadline = time.monotonic() + 180
         while process.poll() is None and time.monotonic() < deadline:
             with suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
-                return
+                return process.pid
             time.sleep(0.1)
         raise PeerError(f"{name} did not start: {log.read_text()[-1000:]}")
 
 
-def start_qdrouter(host: Host) -> Broker:
+Section = tuple[str, dict[str, object]]
+
+
+def serve_qdrouter(
+    host: Host, program: Path, name: str, more: list[Section]
+) -> tuple[int, int]:
+    """Start a router with a broker, and return its port and process group."""
     port = free_port()
-    sections: list[tuple[str, dict[str, object]]] = [
-        ("router", {"mode": "standalone", "id": "bench"}),
+    sections: list[Section] = [
+        ("router", {"mode": "interior" if more else "standalone", "id": name}),
         (
             "listener",
             {"host": "127.0.0.1", "port": port, "saslMechanisms": "ANONYMOUS"},
         ),
         ("log", {"module": "DEFAULT", "enable": "warning+"}),
         ("broker", {"name": "b", "dataDir": host.folder / "data"}),
+        ("topic", {"name": TOPIC_PREFIX + "durable", "maxSize": 0}),
+        *(("queue", {"name": queue, "maxSize": 0}) for queue in (*KINDS, "other")),
+        *more,
     ]
-    sections += [("queue", {"name": kind, "maxSize": 0}) for kind in KINDS]
-    sections.append(("topic", {"name": TOPIC_PREFIX + "durable", "maxSize": 0}))
     text = "".join(
-        name + " {\n" + "".join(f"  {k}: {v}\n" for k, v in values.items()) + "}\n"
-        for name, values in sections
+        kind + " {\n" + "".join(f"  {k}: {v}\n" for k, v in values.items()) + "}\n"
+        for kind, values in sections
     )
-    host.serve(port, BIN / "qdrouterd", "-c", host.write("qdrouterd.conf", text))
-    return Broker("qdrouter", "yes", port)
+    return port, host.serve(port, program, "-c", host.write("qdrouterd.conf", text))
+
+
+def cluster_status(port: int) -> str:
+    query = "query", "--type", "brokerCluster"
+    rows = json.loads(run(BIN / "qdmanage", "-b", f"127.0.0.1:{port}", *query))
+    return str(rows[0]["status"])
+
+
+def start_qdrouter(
+    host: Host, nodes: int = 1, program: Path = BIN / "qdrouterd"
+) -> Broker:
+    """Start one broker, or a cluster whose clients are at a follower."""
+    name = "qdrouter" if program == BIN / "qdrouterd" else "other qdrouter"
+    if nodes == 1:
+        port, group = serve_qdrouter(host, program, "bench", [])
+        return Broker(name, "yes", port, groups=(group,))
+    members = ",".join(f"n{i}=127.0.0.1:{free_port()}" for i in range(nodes))
+    ends: list[dict[str, object]] = [
+        {"host": "127.0.0.1", "port": free_port(), "role": "inter-router"}
+        for _ in range(nodes)
+    ]
+    groups: dict[int, int] = {}  # by port
+    for i in range(nodes):
+        more: list[Section] = [
+            ("brokerCluster", {"name": "c", "members": members}),
+            ("listener", ends[i]),
+            *(("connector", end) for end in ends[:i]),
+        ]
+        port, group = serve_qdrouter(host.node(f"n{i}"), program, f"n{i}", more)
+        groups[port] = group
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        followers = [port for port in groups if cluster_status(port) == "READY"]
+        if len(followers) == nodes - 1:
+            return Broker(name, "yes", followers[0], groups=tuple(groups.values()))
+        time.sleep(0.2)
+    raise PeerError("the cluster has elected no leader")
 
 
 def rabbitmq_definitions() -> str:
-    """Return the user that anonymous clients log in as, and the queues."""
-    salt = b"salt"
-    password = base64.b64encode(salt + hashlib.sha256(salt + b"guest").digest())
-    rights = dict.fromkeys(("configure", "write", "read"), ".*")
+    """Return the queues. Anonymous clients log in as the default user."""
     queue = {"vhost": "/", "durable": True, "auto_delete": False}
+    # By default, a quorum queue drops a message that was released 20 times.
+    unlimited = {"x-queue-type": "quorum", "x-delivery-limit": -1}
     # A quorum queue writes every message to disk, so transient messages use a classic queue.
     queues = [
         {"name": "durable", "arguments": {"x-queue-type": "quorum"}, **queue},
+        {"name": "other", "arguments": unlimited, **queue},
         {"name": "transient", "arguments": {"x-queue-type": "classic"}, **queue},
     ]
-    return json.dumps(
-        {
-            "vhosts": [{"name": "/"}],
-            "users": [
-                {"name": "guest", "tags": "", "password_hash": password.decode()}
-            ],
-            "permissions": [{"user": "guest", "vhost": "/", **rights}],
-            "queues": queues,
-        }
-    )
+    return json.dumps({"queues": queues})
 
 
-def start_rabbitmq(host: Host) -> Broker:
+def start_rabbitmq(host: Host, nodes: int = 1) -> Broker:
+    """Start the nodes. The last declares the queues and leads them, and clients are at the first."""
     prefix = INSTALLED / f"rabbitmq-{RABBITMQ_VERSION}-erlang-{ERLANG_VERSION}"
     packages = f"rabbitmq-server={RABBITMQ_VERSION}", f"erlang={ERLANG_VERSION}"
     install(
@@ -208,14 +250,38 @@ def start_rabbitmq(host: Host) -> Broker:
 
     epmd = free_port()
     host.serve(epmd, prefix / "bin/epmd", "-port", str(epmd), "-address", "127.0.0.1")
+    cookie = secrets.token_hex()
+    started = [
+        serve_rabbitmq(host.node(f"r{i}"), prefix, epmd, cookie, i, i == nodes - 1)
+        for i in range(nodes)
+    ]
+    return Broker(
+        f"RabbitMQ {RABBITMQ_VERSION}",
+        "yes (quorum queue)",
+        started[0][0],
+        prefix="/queues/",
+        groups=tuple(group for _, group in started),
+    )
+
+
+def serve_rabbitmq(
+    host: Host, prefix: Path, epmd: int, cookie: str, number: int, last: bool
+) -> tuple[int, int]:
+    """Start a node that joins those with lower numbers, and return its port and process group."""
     port = free_port()
     config = (
         f"listeners.tcp.1 = 127.0.0.1:{port}\n"
-        f"load_definitions = {host.write('definitions.json', rabbitmq_definitions())}\n"
         "log.file = false\nlog.console = true\nlog.console.level = warning\n"
+    ) + "".join(
+        f"cluster_formation.classic_config.nodes.{i + 1} = r{i}@localhost\n"
+        for i in range(number + 1)
     )
     # By default, RabbitMQ grants a sender less credit than UNSETTLED.
     advanced = f"[{{rabbit, [{{max_link_credit, {UNSETTLED}}}]}}]."
+    # Busy-waiting would count as CPU time, and take it from the other nodes.
+    erlang = "+sbwt none +sbwtdcpu none +sbwtdio none"
+    loopback = "-kernel inet_dist_use_interface {127,0,0,1}"
+    host.write(".erlang.cookie", cookie).chmod(0o400)
     env = {
         "PATH": f"{prefix / 'bin'}:{os.environ['PATH']}",
         "LANG": "C.UTF-8",
@@ -223,21 +289,29 @@ def start_rabbitmq(host: Host) -> Broker:
         "ERL_EPMD_ADDRESS": "127.0.0.1",
         "ERL_EPMD_PORT": epmd,
         "RABBITMQ_DIST_PORT": free_port(),
-        "RABBITMQ_NODENAME": "bench@localhost",
+        "RABBITMQ_NODENAME": f"r{number}@localhost",
         "RABBITMQ_MNESIA_BASE": host.folder / "data",
         "RABBITMQ_LOG_BASE": host.folder / "logs",
         "RABBITMQ_CONF_ENV_FILE": host.write("env.conf", ""),
         "RABBITMQ_CONFIG_FILE": host.write("rabbitmq.conf", config),
         "RABBITMQ_ADVANCED_CONFIG_FILE": host.write("advanced.config", advanced),
         "RABBITMQ_ENABLED_PLUGINS_FILE": host.write("plugins", "[]."),
-        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"{loopback} {erlang}",
+        "RABBITMQ_CTL_ERL_ARGS": loopback,
     }
-    host.serve(
-        port, prefix / "bin/rabbitmq-server", env={k: str(v) for k, v in env.items()}
-    )
-    return Broker(
-        f"RabbitMQ {RABBITMQ_VERSION}", "yes (quorum queue)", port, prefix="/queues/"
-    )
+    variables = {k: str(v) for k, v in env.items()}
+    group = host.serve(port, prefix / "bin/rabbitmq-server", env=variables)
+    if last:
+        control = prefix / "bin/rabbitmqctl"
+        definitions = host.write("definitions.json", rabbitmq_definitions())
+        run(control, "await_startup", env=variables)
+        run(control, "import_definitions", definitions, env=variables)
+        # The import continues in the background. Each queue must have its leader.
+        deadline = time.monotonic() + 60
+        while run(control, "list_queues", "state", env=variables).count("running") < 3:
+            if time.monotonic() > deadline:
+                raise PeerError("its queues have not started")
+    return port, group
 
 
 def start_artemis(host: Host) -> Broker:
@@ -401,6 +475,45 @@ def compare(runs: int, scale: float) -> None:
         ]
         rates = measure_all(cases, runs, seconds)
     report(ours, rates)
+    if len(rates) < len(cases):
+        raise SystemExit("Some runs did not complete; see above.")
+
+
+def start_rivals(
+    cleanup: ExitStack, nodes: int, other: str
+) -> tuple[list[Broker], Path]:
+    """Start qdrouter, the other build if there is one, and RabbitMQ. Return them and their folder."""
+    root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="peers")))
+
+    def new_host() -> Host:
+        return Host(Path(tempfile.mkdtemp(dir=root)), cleanup)
+
+    brokers = [start_qdrouter(new_host(), nodes)]
+    if other:
+        brokers.append(start_qdrouter(new_host(), nodes, Path(other).resolve()))
+    try:
+        brokers.append(start_rabbitmq(new_host(), nodes))
+    except PeerError as error:
+        print(f"RabbitMQ is left out: {error}", flush=True)
+    return brokers, root
+
+
+def replicated(runs: int, scale: float, other: str) -> None:
+    """Measure pipelined durable messages through three nodes, beside RabbitMQ."""
+    if runs < 1 or scale <= 0:
+        raise SystemExit("--runs and --scale must be positive")
+    seconds = RUN_SECONDS * scale
+    with ExitStack() as cleanup:
+        brokers, root = start_rivals(cleanup, 3, other)
+        print(
+            "Three nodes, with the clients at a follower.\n"
+            f"Medians of {runs} alternating runs of about {seconds:g} s each. "
+            f"fdatasync takes {sync_seconds(root) * 1e3:.2f} ms in {root.parent}.",
+            flush=True,
+        )
+        cases = [Case(broker, "durable", size) for size in SIZES for broker in brokers]
+        rates = measure_all(cases, runs, seconds)
+    report(brokers[0], rates)
     if len(rates) < len(cases):
         raise SystemExit("Some runs did not complete; see above.")
 

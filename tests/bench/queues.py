@@ -1,16 +1,17 @@
 #!/usr/bin/python3
 """Measure the router's own queues and print the results.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [fanout] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
+usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replicated] [patterns] [fanout] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
 
-"make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, and fanout a topic; see peers.py.
+"make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, replicated three nodes beside
+RabbitMQ, and fanout a topic; see peers.py. The part patterns measures what applications do; see applications.py.
 Then the router alone: one message at a time; a million waiting messages, a restart with
 them, 10,000 queues; a cluster of three, a change of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take. Without the name of a part, all are measured.
 """
 import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
 
-import peers
+import applications, peers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BIN = os.path.join(HERE, '../../bin')
@@ -121,6 +122,14 @@ def resident(p, field='VmRSS'):
 
 def compare(a):
     peers.compare(a.runs, a.scale)
+
+
+def replicated(a):
+    peers.replicated(a.runs, a.scale, a.other)
+
+
+def patterns(a):
+    applications.compare(a.runs, a.scale, a.other)
 
 
 def fanout(a):
@@ -319,11 +328,11 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, fanout, latency, alone, network, cluster, failover, joining, sites, size)}
+    parts = {part.__name__: part for part in (compare, replicated, patterns, fanout, latency, alone, network, cluster, failover, joining, sites, size)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
-    p.add_argument('--other', default='', help='another qdrouterd, which the part network measures in alternating runs')
+    p.add_argument('--other', default='', help='another qdrouterd, which the parts network, replicated and patterns measure in alternating runs')
     p.add_argument('parts', nargs='*', default=list(parts))
     a = p.parse_args()
     try:

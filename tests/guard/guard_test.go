@@ -96,6 +96,7 @@ var rules = []rule{
 	{folder: "server", imports: []string{"address", "amqp", "broker", "broker/cluster", "broker/queue", "broker/store", "config", "internal/directory", "internal/queuelink", "linkroute", "logging", "management", "policy", "router", "router/linkstate", "security", "security/certs", "tracing", "transport", "web", "web/console", "internal/access"}},
 	{folder: "cmd", imports: []string{"broker/cluster", "broker/store", "config", "logging", "server", "internal/tools"}, modules: []string{"github.com/spf13/cobra"}},
 	{folder: "examples", modules: []string{"github.com/Azure/go-amqp"}},
+	{folder: "tests/bench/appload", imports: []string{"amqp", "internal/queuelink", "internal/rawpeer"}},
 	{folder: "tests", imports: []string{"internal/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 
