@@ -52,7 +52,7 @@ func (m *Member) raftConfig() (*raft.Config, error) {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(m.opt.Member)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.opt.ElectionTimeout, m.opt.ElectionTimeout, m.opt.ElectionTimeout/2
-	c.CommitTimeout = 10 * time.Millisecond
+	c.CommitTimeout = commitInterval
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
 	c.NoSnapshotRestoreOnStart, c.ShutdownOnRemove = true, false

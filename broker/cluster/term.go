@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -18,6 +19,9 @@ const (
 	// maxInFlight is how many entries wait for a quorum at once; operations that arrive meanwhile share the next entry. It is below
 	// maxAppend, because a pipeline sends the entries that do not fit into one request only after Raft's CommitTimeout.
 	maxInFlight = 12
+
+	// lazyDelay is how long operations that no client waits for may wait for others to share an entry with.
+	lazyDelay = 5 * time.Millisecond
 )
 
 // A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of [store.Store], but an operation
@@ -31,6 +35,7 @@ type Term struct {
 	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
 	wake     chan struct{} // signalled when waiting or closing has changed
+	lazy     *time.Timer   // signals wake; it runs while only lazy changes are waiting
 	inFlight chan proposal
 	drained  chan struct{} // closed when every change has been completed
 
@@ -56,6 +61,7 @@ type proposal struct {
 // fails.
 func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
 	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
+	t.lazy = time.AfterFunc(lazyDelay, func() { signal(t.wake) })
 	go t.proposeLoop()
 	go t.completeLoop()
 	return t
@@ -63,24 +69,30 @@ func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended fun
 
 // Apply is like [store.Store.Apply], but replicates ops through the Raft log.
 func (t *Term) Apply(ops []queue.Op, done func(error)) {
-	ops = store.SharePayloads(ops) // so that the sizes below count a shared payload once
-	t.mu.Lock()
-	closing := t.closing
-	if !closing {
-		size := durableSize(ops)
-		t.member.space.pending.Add(size)
-		t.waiting = append(t.waiting, change{ops, done, size})
-	}
-	t.mu.Unlock()
-	if closing {
-		go done(store.ErrClosed)
-		return
-	}
+	t.add(ops, done, false)
 	signal(t.wake)
 }
 
-// ApplyLazily is the same as Apply, because the Raft log has no cheaper kind of write.
-func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.Apply(ops, done) }
+// ApplyLazily is Apply for operations whose durability is not promised to a client. They go into the entry of the next Apply, or get
+// their own after lazyDelay. An entry costs every member a sync, whatever its size.
+func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.add(ops, done, true) }
+
+// add queues a change for proposeLoop.
+func (t *Term) add(ops []queue.Op, done func(error), lazy bool) {
+	ops = store.SharePayloads(ops) // so that the sizes below count a shared payload once
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closing {
+		go done(store.ErrClosed)
+		return
+	}
+	if lazy && len(t.waiting) == 0 {
+		t.lazy.Reset(lazyDelay)
+	}
+	size := durableSize(ops)
+	t.member.space.pending.Add(size)
+	t.waiting = append(t.waiting, change{ops, done, size})
+}
 
 // Close waits until all operations passed to Apply have completed; later ones fail with [store.ErrClosed]. The member's store stays
 // open. It always returns nil.
@@ -167,6 +179,7 @@ func (t *Term) proposeLoop() {
 		t.mu.Lock()
 		waiting, closing := t.waiting, t.closing
 		t.waiting = nil
+		t.lazy.Stop()
 		t.mu.Unlock()
 		for len(waiting) > 0 {
 			ops = ops[:0]

@@ -18,6 +18,9 @@ const (
 	// rpcTimeout limits one request, other than a snapshot.
 	rpcTimeout = 10 * time.Second
 
+	// commitInterval is how often a follower is told of new commits. It applies them together, with one write to its store.
+	commitInterval = 10 * time.Millisecond
+
 	// idleRepeat is how often an idle leader repeats its commit index, which a restarted follower needs.
 	idleRepeat = 200 * time.Millisecond
 
@@ -155,7 +158,8 @@ type pipeline struct {
 	closed     chan struct{}
 	forwarding sync.WaitGroup
 
-	commit  uint64 // in the last request
+	commit  uint64    // in the last request
+	raised  time.Time // when commit last changed
 	sent    time.Time
 	omitted int // requests since then
 }
@@ -187,9 +191,14 @@ func (p *pipeline) forward() {
 	}
 }
 
-// AppendEntries implements raft.AppendPipeline. It leaves out most requests that carry no news, which Raft makes every CommitTimeout.
-// Raft does not use the future.
+// AppendEntries implements raft.AppendPipeline. It leaves out most requests that carry no news, which Raft makes every CommitTimeout,
+// and raises the commit index only every commitInterval. Raft does not use the future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if time.Since(p.raised) < commitInterval {
+		req.LeaderCommitIndex = p.commit
+	} else if req.LeaderCommitIndex != p.commit {
+		p.raised = time.Now()
+	}
 	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.commit && time.Since(p.sent) < idleRepeat {
 		p.omitted++
 		if p.omitted > idleRequests {
