@@ -29,6 +29,9 @@ func AppliedSectionsIn(stored []queue.Definition) string {
 	return ""
 }
 
+// IsAppliedSections reports whether name is that of the definition which [AppliedSectionsIn] reads.
+func IsAppliedSections(name string) bool { return name == appliedName }
+
 // SetAppliedSections stores the caller's record of the configuration that it has applied, and waits for the commit. The broker does
 // not interpret the record. A broker without a store keeps none.
 func (b *Broker) SetAppliedSections(record string) error {

@@ -59,10 +59,9 @@ func createAddressConfig(a *Agent, k *entityKind, req *Request) (any, error) {
 	}
 	wanted.Name = name
 	if !req.forQueue {
-		stored := followerQueues{}
 		for broker, names := range a.directory.RequestWaypointsUnder(wanted) {
 			for _, queue := range names {
-				a.applyRoleChange(roleChange{broker, queue}, stored)
+				a.applyRoleChange(roleChange{broker, queue})
 			}
 		}
 	}

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/broker"
 	"qdrouter/broker/cluster"
-	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
 
@@ -201,6 +198,7 @@ const memberOpWait = 1500 * time.Millisecond
 func (a *Agent) BrokerOpened(name string) {
 	a.followBrokers(func() {
 		a.stepSince.Store(nil) // this work grows with the broker's data
+		a.listOf(name).followed = followedStore{}
 		if err := a.reconfigureBroker(name); err != nil {
 			a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 		}
@@ -212,44 +210,4 @@ func (a *Agent) BrokerOpened(name string) {
 // queuesInFile returns the broker's queue and topic sections in the configuration that was loaded last.
 func (a *Agent) queuesInFile(broker string) []*config.Entity {
 	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("queue"), a.currentConfig.Of("topic")), func(e *config.Entity) bool { return e.Str("broker") != broker })
-}
-
-// BrokerFollows updates the waypoints of a clustered broker whose queues are on another member, so that this router's clients can
-// reach them.
-func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
-	a.followBrokers(func() {
-		if a.server.Broker(name).Where() != nil { // otherwise this member has become the leader in the meantime
-			a.followCluster(name, queues)
-		}
-	})
-}
-
-// followCluster is the step of BrokerFollows.
-func (a *Agent) followCluster(name string, queues []queue.Definition) {
-	a.noteLostLeadership(name)
-	a.describeBroker(name) // the cluster's id may be new
-	needed, applied := map[string]bool{}, parseAppliedSections(broker.AppliedSectionsIn(queues))
-	for _, e := range a.queuesInFile(name) { // a durable queue that was applied and is not in the store was deleted by a request
-		d, err := a.definitionOf(e)
-		needed[e.Str("name")] = e.Bool("waypoint") && !(err == nil && d.Durable && applied.Digests[d.Name] == digestOf(*d))
-	}
-	for _, d := range queues {
-		needed[d.Name] = servesAddress(&d)
-		if !servesAddress(&d) {
-			continue
-		}
-		if err := a.addWaypoint(name, &d); err != nil {
-			a.errorf("Cannot create the waypoint of queue %s/%s: %s", name, d.Name, oneLine(err))
-		}
-	}
-	for queue, w := range a.waypoints {
-		if w.autoLinks[name] != nil && !needed[queue] {
-			a.deleteWaypoint(name, queue)
-		}
-	}
-	keys := maps.Clone(a.listOf(name).fromTemplate)
-	for queue, listed := range needed {
-		keys[nameKey(queue)] = listed
-	}
-	a.directory.KeepNames(name, keys)
 }

@@ -72,6 +72,7 @@ type brokerList struct {
 	opened       *broker.Broker         // the instance whose queues were restored; a cluster's leader has a new one for each term
 	fromTemplate map[directory.Key]bool // the listed templates, and their queues that are listed by name
 	outdated     bool                   // its header or templates may have changed
+	followed     followedStore          // while it is a cluster's follower
 }
 
 func (a *Agent) listOf(broker string) *brokerList {

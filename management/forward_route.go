@@ -192,7 +192,7 @@ func (a *Agent) ownBrokerOf(name string, selects func(broker string) bool, hosts
 		case !selects(b):
 		case has:
 			return b
-		case listed || a.isInFile(b, name) || a.followerHas(b, func(d queue.Definition) bool { return d.Name == name }):
+		case listed || a.isInFile(b, name) || a.followerHas(b, name):
 			own = b
 		}
 	}
@@ -216,18 +216,22 @@ func (a *Agent) isInFile(broker, name string) bool {
 	return a.fileIndex.names[[2]string{broker, name}]
 }
 
-// followerHas reports whether a broker is a follower whose store has a definition that f accepts.
-func (a *Agent) followerHas(broker string, f func(queue.Definition) bool) bool {
-	return a.isFollower(broker) && slices.ContainsFunc(a.server.Cluster(broker).Definitions(), f)
+// followerHas reports whether a broker is a follower whose store has a queue of that name.
+func (a *Agent) followerHas(broker, name string) (has bool) {
+	if a.isFollower(broker) {
+		_, has = a.server.Cluster(broker).Definition(name)
+	}
+	return has
 }
 
 // meansOwnCopy reports whether a name that only other routers have still means a queue of this router. That is so for a replicated
 // queue at any of its sites.
 func (a *Agent) meansOwnCopy(hosts []directory.Location) bool {
-	replicates := func(d queue.Definition) bool { return d.Role == queue.Log || d.Role == queue.Bridging }
+	replicates := func(r queue.Role) bool { return r == queue.Log || r == queue.Bridging }
 	isSite := func(e *config.Entity) bool {
-		b := a.server.Broker(e.Str("name"))
-		return len(b.Bridges()) > 0 || a.followerHas(e.Str("name"), replicates) || (b.Where() == nil && len(b.ListHeader().Logs) > 0)
+		name := e.Str("name")
+		b := a.server.Broker(name)
+		return len(b.Bridges()) > 0 || (a.isFollower(name) && a.server.Cluster(name).HasRole(replicates)) || (b.Where() == nil && len(b.ListHeader().Logs) > 0)
 	}
 	replicated := slices.ContainsFunc(hosts, func(at directory.Location) bool { return at.Replicated })
 	return replicated && (len(a.currentConfig.Of("replicationBridge")) > 0 || slices.ContainsFunc(a.brokers(), isSite))

@@ -10,7 +10,6 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
-	"qdrouter/internal/directory"
 	"qdrouter/linkroute"
 )
 
@@ -388,12 +387,11 @@ func (a *Agent) followRoleChanges() {
 			return
 		case m := <-a.roleChanges:
 			a.followBrokers(func() {
-				stored := followerQueues{} // read once for all pending changes
-				a.applyRoleChange(m, stored)
+				a.applyRoleChange(m)
 				for range len(a.roleChanges) {
 					select {
 					case m = <-a.roleChanges:
-						a.applyRoleChange(m, stored)
+						a.applyRoleChange(m)
 					default:
 					}
 				}
@@ -402,24 +400,8 @@ func (a *Agent) followRoleChanges() {
 	}
 }
 
-// followerQueues has the stored queues of followers that serve an address, by broker and name.
-type followerQueues map[string]map[directory.Key]*queue.Definition
-
-func (f followerQueues) find(a *Agent, broker, name string) *queue.Definition {
-	if f[broker] == nil {
-		all := a.server.Cluster(broker).Definitions()
-		f[broker] = make(map[directory.Key]*queue.Definition, len(all))
-		for i := range all {
-			if servesAddress(&all[i]) {
-				f[broker][nameKey(all[i].Name)] = &all[i]
-			}
-		}
-	}
-	return f[broker][nameKey(name)]
-}
-
 // applyRoleChange updates the waypoint and directory entry of the queue or template that m names, or of all.
-func (a *Agent) applyRoleChange(m roleChange, stored followerQueues) {
+func (a *Agent) applyRoleChange(m roleChange) {
 	b := a.server.Broker(m.broker)
 	switch {
 	case m.queue == "":
@@ -443,7 +425,7 @@ func (a *Agent) applyRoleChange(m roleChange, stored followerQueues) {
 	case broker.IsTemplateAnchor(m.queue):
 		a.listOf(m.broker).outdated = true
 	case a.isFollower(m.broker):
-		if d := stored.find(a, m.broker, m.queue); d != nil {
+		if d := a.followedQueueAt(m.broker, m.queue); d != nil {
 			a.syncWaypoint(m.broker, d)
 		}
 	default:

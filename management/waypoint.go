@@ -96,7 +96,7 @@ func (a *Agent) syncWaypoint(broker string, d *queue.Definition) {
 // exists. It is for use after a request to the broker that may have failed, with or without taking effect.
 func (a *Agent) followBroker(broker, name string) (exists bool) {
 	b := a.server.Broker(broker)
-	if b.Where() != nil { // the leadership was lost meanwhile, and BrokerFollows takes over
+	if b.Where() != nil { // the leadership was lost meanwhile, and FollowStore takes over
 		return true
 	}
 	q, exists := b.Queue(name)

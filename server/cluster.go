@@ -103,7 +103,7 @@ func (s *Server) watchCluster(m *cluster.Member, name string) {
 			if !open {
 				return
 			}
-			s.agent.BrokerFollows(name, m.Definitions())
+			s.agent.FollowStore(name)
 		case <-tick.C:
 			var older []string
 			for _, other := range m.Others() {
@@ -185,7 +185,7 @@ func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: no longer the cluster leader, stopped serving its queues", o.Name)
-	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
+	s.agent.FollowStore(o.Name)
 }
 
 // prepareTransfer disconnects a leader's broker from the router, and has it store what the next leader needs to resume its links. The

@@ -56,8 +56,8 @@ type Status struct {
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
 }
 
-// isUserData reports whether a definition is more than one of the broker's own records.
-func isUserData(d queue.Definition) bool { return d.Role != queue.Counting }
+// isUserData reports whether a queue with that role is more than one of the broker's own records.
+func isUserData(r queue.Role) bool { return r != queue.Counting }
 
 // Values of Status.State.
 const (
@@ -85,7 +85,7 @@ func (m *Member) Status() Status {
 	if opened != nil {
 		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
 	}
-	s.Stored = opened == nil || slices.ContainsFunc(opened.Definitions(), isUserData) // a store that cannot be opened may have queues
+	s.Stored = opened == nil || opened.HasRole(isUserData) // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Damage, s.Compacting = m.fsm.damageLevel(), m.compaction.isClaimed()
 	s.Intact, s.AwaitsResync = opened != nil && s.Damage == 0, m.fsm.awaitsResync.Load()

@@ -331,11 +331,16 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 		if err != nil {
 			return err
 		}
-		if before := c.queues[id]; before != nil {
+		before := c.queues[id]
+		if before != nil {
 			q.Last = max(q.Last, before.Last)
 		}
-		if before := c.queues[id]; before == nil || before.Definition != q.Definition {
-			c.store.declared.Add(1)
+		if before == nil || before.Definition != q.Definition {
+			if before != nil {
+				c.store.definitions.remove(id, &before.Definition)
+			}
+			c.store.definitions.add(id, &q.Definition)
+			c.store.noteChange(q.Definition.Name)
 		}
 		c.queues[id] = q
 		j.changes.forQueue(id)
@@ -352,7 +357,8 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 	qc := j.changes.forQueue(id)
 	switch f.kind() {
 	case frameDelete:
-		c.store.declared.Add(1)
+		c.store.definitions.remove(id, &q.Definition)
+		c.store.noteChange(q.Definition.Name)
 		delete(c.queues, id)
 		*qc = queueChanges{deleted: true}
 	case frameMessage:

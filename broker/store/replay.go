@@ -131,6 +131,7 @@ func (c *committer) replayCommit(j *journal, cm commit) error {
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues
+	c.store.definitions = definitionIndex{byName: map[string]queue.ID{}, roles: map[queue.Role]int{}}
 	return c.store.file.view(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
 		c.fileVersion, _ = fileVersion(meta.Get(keyFormat)) // openFile has checked it
@@ -147,7 +148,9 @@ func (c *committer) readFile() error {
 			if err != nil {
 				return fmt.Errorf("queue %d: %w", id, err)
 			}
-			c.queues[id], err = parseQueue(b)
+			if c.queues[id], err = parseQueue(b); err == nil {
+				c.store.definitions.add(id, &c.queues[id].Definition)
+			}
 			return err
 		})
 	})

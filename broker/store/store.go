@@ -119,11 +119,13 @@ type Store struct {
 	capacity     atomic.Int64 // bytes of messages that the disk can take; see Fits
 	queued       atomic.Int64 // bytes of the batches that are not committed yet
 
-	journalMu sync.RWMutex              // guards current, other, their changes, queues and mark against readers
+	journalMu sync.RWMutex              // guards current, other, their changes, queues, definitions and mark against readers
 	current   *journal                  // receives the commits
 	other     *journal                  // is being flushed, or is empty
 	queues    map[queue.ID]*queueRecord // current state of the durable queues; only the committer writes it
 	mark      []byte                    // the last mark that was applied
+
+	definitions definitionIndex // of queues
 
 	mu      sync.Mutex // guards the fields below
 	waiting []batch
