@@ -1,6 +1,9 @@
 package address
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // separators delimit tokens. They are ignored at both ends of a text.
 const separators = "./"
@@ -49,6 +52,21 @@ func splitTokens(s string) []string {
 }
 
 func (p Pattern) normalTokens() []string { return normalPattern(splitTokens(string(p))) }
+
+// SortKey returns a distinct key for an address, which starts with the [Pattern.KeyPrefix] of every pattern that matches it.
+func SortKey(address string) string { return joinTokens(splitTokens(address)) + "." + address }
+
+// KeyPrefix returns the part of a [SortKey] that the pattern's tokens before its first wildcard determine.
+func (p Pattern) KeyPrefix() string {
+	tokens := splitTokens(string(p))
+	if i := slices.IndexFunc(tokens, func(t string) bool { return t == "*" || t == "#" }); i >= 0 {
+		tokens = tokens[:i]
+	}
+	return joinTokens(tokens)
+}
+
+// joinTokens ends each token with a slash.
+func joinTokens(tokens []string) string { return strings.Join(append(tokens, ""), "/") }
 
 // normalPattern puts wildcards into their normal order: "#.*" becomes "*.#" and "#.#" becomes
 // "#" (RT F11).

@@ -244,3 +244,21 @@ func TestParsePattern(t *testing.T) {
 		}
 	}
 }
+
+func TestKeyPrefixSelectsTheCandidatesOfAPattern(t *testing.T) {
+	for _, c := range []struct {
+		pattern   Pattern
+		address   string
+		candidate bool
+	}{
+		{"a/#", "a", true}, {"a/#", "a.b", true}, {"a.b/#", "/a//b/c", true}, {"a.b", "a/b", true}, {"a/*/c", "a.b.c", true}, {"#/c", "a.c", true},
+		{"a/#", "ab", false}, {"a/b/#", "a", false}, {"a/*/c", "b.b.c", false},
+	} {
+		if got := strings.HasPrefix(SortKey(c.address), c.pattern.KeyPrefix()); got != c.candidate {
+			t.Errorf("pattern %q, address %q: candidate is %t, want %t", c.pattern, c.address, got, c.candidate)
+		}
+	}
+	if SortKey("a.b") == SortKey("a/b") {
+		t.Error("two addresses have the same key")
+	}
+}

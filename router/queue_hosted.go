@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/ordered"
 	"qdrouter/internal/queuelink"
 )
 
@@ -28,6 +29,7 @@ type hostedBroker struct {
 	described bool
 	states    bool // it states its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
+	sorted    ordered.Map[string]        // the names that are not templates, by address.SortKey
 	removals  map[directory.Key]struct{} // the names that stay until the last hold ends
 	claims    map[directory.Key]struct{} // the names that have a record of their claim
 	announced queuelink.Record
@@ -123,12 +125,18 @@ func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*d
 		switch {
 		case e != nil:
 			b.names[key] = *e
+			if was == nil && !key.Template {
+				b.sorted.Set(address.SortKey(key.Name), key.Name)
+			}
 		case d.holds > 0:
 			b.removals[key] = struct{}{}
 			delete(changes, key)
 			continue
 		default:
 			delete(b.names, key)
+			if was != nil && !key.Template {
+				b.sorted.Delete(address.SortKey(key.Name))
+			}
 		}
 		if b.described {
 			d.replaceRecords(b.Host, key, was, e)

@@ -192,9 +192,9 @@ func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 	names := map[string][]string{}
 	r.callCore(func(r *core) {
 		for broker, b := range r.queues.hosted {
-			for key := range b.names {
-				if matches, _ := under.Match(key.Name); matches && !key.Template && !r.queues.asksForWaypoint(key.Name) {
-					names[broker] = append(names[broker], key.Name)
+			for name := range b.sorted.WithPrefix(pattern.KeyPrefix()) {
+				if matches, _ := under.Match(name); matches && !r.queues.asksForWaypoint(name) {
+					names[broker] = append(names[broker], name)
 				}
 			}
 		}

@@ -43,6 +43,7 @@ var rules = []rule{
 	{folder: "address", pure: true},
 	{folder: "internal/format", pure: true, shared: true},
 	{folder: "internal/release", pure: true, shared: true},
+	{folder: "internal/ordered", pure: true, shared: true},
 	{folder: "internal/safetext", pure: true, shared: true},
 	{folder: "internal/safefile", shared: true},
 	{folder: "internal/textfile", pure: true, shared: true},
