@@ -27,6 +27,7 @@ type core struct {
 	bridges         []*bridge
 	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
+	index           nodeIndex
 	clients         txnClients
 	lastTag         uint64 // the last delivery tag used
 	openTxns        int    // the transactions of conns and clients that are not being discharged

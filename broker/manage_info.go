@@ -1,10 +1,6 @@
 package broker
 
 import (
-	"maps"
-	"slices"
-	"strings"
-
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 )
@@ -55,23 +51,7 @@ func (b *Broker) Info() Info {
 }
 
 // Queues returns all queues except internal ones, sorted by name.
-func (b *Broker) Queues() []QueueInfo {
-	k := b.lock()
-	nodes := slices.AppendSeq(make([]*node, 0, len(k.nodes)), maps.Values(k.nodes))
-	k.unlock()
-	list := make([]QueueInfo, 0, len(nodes))
-	k, y := b.lockYielding()
-	for _, n := range nodes {
-		if n.bridge == nil && !n.q.Gone() {
-			list = append(list, n.info(k))
-		}
-		k.work++
-		y.yieldIfDue()
-	}
-	k.unlock()
-	slices.SortFunc(list, func(a, b QueueInfo) int { return strings.Compare(a.Definition.Name, b.Definition.Name) })
-	return list
-}
+func (b *Broker) Queues() []QueueInfo { return b.List(AllKinds, "").Queues() }
 
 // Queue returns the queue with the given name; ok is false if there is none, or it is internal.
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {

@@ -43,6 +43,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 		n.bridge = newBridge(k, n)
 		k.bridges = append(k.bridges, n.bridge)
 	}
+	k.index.add(n)
 	return n
 }
 
@@ -53,6 +54,7 @@ func (k *core) removeNode(n *node) {
 	k.topics.remove(k, n)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
+		k.index.remove(name)
 	}
 	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
 		delete(k.aliases, plain)

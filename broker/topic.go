@@ -2,7 +2,6 @@ package broker
 
 import (
 	"container/heap"
-	"maps"
 	"slices"
 	"time"
 
@@ -273,8 +272,11 @@ type SubscriptionInfo struct {
 }
 
 // Topics returns all topics, sorted by name.
-func (b *Broker) Topics() (list []TopicInfo) {
-	b.eachNode(func(k *core, n *node) {
+func (b *Broker) Topics() []TopicInfo { return b.List(KindTopic, "").Topics() }
+
+// Topics reads those of the nodes that are topics.
+func (l List) Topics() (list []TopicInfo) {
+	l.each(func(k *core, n *node) {
 		if n.topic == nil {
 			return
 		}
@@ -290,8 +292,13 @@ func (b *Broker) Topics() (list []TopicInfo) {
 }
 
 // Subscriptions returns all subscriptions, sorted by the names of their queues.
-func (b *Broker) Subscriptions() (list []SubscriptionInfo) {
-	b.eachNode(func(k *core, n *node) {
+func (b *Broker) Subscriptions() []SubscriptionInfo {
+	return b.List(KindSubscription, "").Subscriptions()
+}
+
+// Subscriptions reads those of the nodes that are subscriptions.
+func (l List) Subscriptions() (list []SubscriptionInfo) {
+	l.each(func(k *core, n *node) {
 		if n.subscription == nil {
 			return
 		}
@@ -302,21 +309,4 @@ func (b *Broker) Subscriptions() (list []SubscriptionInfo) {
 		list = append(list, i)
 	})
 	return list
-}
-
-// eachNode calls f for the nodes in the order of their names. It holds the broker's lock, and yields it at intervals between calls.
-func (b *Broker) eachNode(f func(*core, *node)) {
-	k := b.lock()
-	names := slices.AppendSeq(make([]string, 0, len(k.nodes)), maps.Keys(k.nodes))
-	k.unlock()
-	slices.Sort(names)
-	k, y := b.lockYielding()
-	defer k.unlock()
-	for _, name := range names {
-		if n := k.nodes[name]; n != nil && !n.q.Gone() {
-			f(k, n)
-		}
-		k.work++
-		y.yieldIfDue()
-	}
 }

@@ -1,6 +1,9 @@
 package management
 
 import (
+	"cmp"
+	"slices"
+
 	"strconv"
 
 	"qdrouter/config"
@@ -23,7 +26,13 @@ var addressConfigColumns = columns[router.AddressConfig]{
 	"brokered":       func(c *router.AddressConfig) any { return c.Brokered },
 }
 
-func addressConfigRows(a *Agent, _ viewer) table {
+func addressConfigRows(a *Agent, from viewer) table {
+	if from.space != "" {
+		k := a.kindOf("router.config.address")
+		t := k.byIdentity(a, slices.Collect(a.indexOf(k).byPlainAddress.WithPrefix(from.space))).(*snapshot[router.AddressConfig])
+		slices.SortFunc(t.rows, func(x, y router.AddressConfig) int { return cmp.Compare(x.ID, y.ID) }) // creation order
+		return t
+	}
 	return &snapshot[router.AddressConfig]{a.core.AddressConfigs(), addressConfigColumns}
 }
 

@@ -148,13 +148,14 @@ type Asker struct {
 type viewer struct {
 	Asker
 	broker string // if set, the only broker whose queues, topics and subscriptions it sees
+	space  string // if set, it is a tenant, and a table may omit the entities outside this address space
 }
 
 func (r *Request) viewer() viewer {
 	if r.envelope == nil {
-		return viewer{Asker: r.From}
+		return viewer{Asker: r.From, space: tenantSpace(r)}
 	}
-	return viewer{r.From, r.envelope.broker}
+	return viewer{r.From, r.envelope.broker, tenantSpace(r)}
 }
 
 // rejectedOutcome encodes the rejected outcome for a request that is malformed or refused (MG 2.2).

@@ -17,6 +17,8 @@ type entityKind struct {
 	rows func(a *Agent, from viewer) table
 	// byIdentity lists the entities with the given identities. It is nil if the type has no lookup faster than a full scan.
 	byIdentity func(a *Agent, identities []string) table
+	// selected is like byIdentity for one name or identity, as selected by attribute. It takes precedence.
+	selected func(a *Agent, from viewer, attribute, text string) table
 
 	// coreOps are the operations of a core type (MG 3); a standard operation that is missing answers 501. It is nil for stored
 	// types.
@@ -85,6 +87,8 @@ func (a *Agent) candidateRows(k *entityKind, from viewer, attribute, text string
 			return k.byIdentity(a, identities)
 		}
 		return storedTable{}
+	case k.selected != nil:
+		return k.selected(a, from, attribute, text)
 	case k.byIdentity != nil && attribute == "identity":
 		return k.byIdentity(a, []string{text})
 	}
@@ -141,8 +145,8 @@ func newKinds() []*entityKind {
 		},
 		"router.address": {
 			rows: addressRows, live: true,
-			byIdentity: func(a *Agent, keys []string) table {
-				return &snapshot[router.AddressInfo]{a.core.Addresses(keys...), addressColumns}
+			selected: func(a *Agent, _ viewer, _, key string) table { // the key is both the name and the identity
+				return &snapshot[router.AddressInfo]{a.core.Addresses(key), addressColumns}
 			},
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readAddress},
 		},
@@ -200,7 +204,7 @@ func newKinds() []*entityKind {
 			},
 		},
 		"queue": {
-			rows: withoutTopics(queueRows), byIdentity: withoutTopics(queuesByIdentity), live: true,
+			rows: queueType.rows, selected: queueType.selected, live: true,
 			coreOps: map[string]coreOp{
 				opQuery: coreQuery, opRead: readQueue, opCreate: createQueue, opUpdate: exceptSubscriptions(updateQueue),
 				opDelete:      queueOp(opDelete, deleteQueue),
@@ -214,7 +218,7 @@ func newKinds() []*entityKind {
 			},
 		},
 		"replicationSource": {
-			rows: sourceRows, live: true,
+			rows: sourceType.rows, selected: sourceType.selected, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opCreate: createReplication, opDelete: deleteReplication},
 		},
 		"replicationBridge": {
@@ -228,15 +232,15 @@ func newKinds() []*entityKind {
 		"queueTemplate": {onCreate: createTemplate, onDelete: deleteTemplate},
 		"topicTemplate": {onCreate: createTemplate, onDelete: deleteTemplate},
 		"topic": {
-			rows: topicRows, live: true,
+			rows: topicType.rows, selected: topicType.selected, live: true,
 			coreOps: map[string]coreOp{
-				opQuery: coreQuery, opRead: readSelected, opCreate: createTopic, opUpdate: updateTopic,
+				opQuery: coreQuery, opRead: topicType.readOne, opCreate: createTopic, opUpdate: updateTopic,
 				opDelete: topicOp(opDelete, deleteTopic), "PROMOTE": topicOp("PROMOTE", promoteTopic),
 			},
 		},
 		"subscription": {
-			rows: subscriptionRows, live: true,
-			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readSelected, opDelete: deleteSubscription},
+			rows: subscriptionType.rows, selected: subscriptionType.selected, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: subscriptionType.readOne, opDelete: deleteSubscription},
 		},
 		"knownBroker": {
 			rows: knownBrokerRows, live: true,

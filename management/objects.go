@@ -1,10 +1,13 @@
 package management
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/ordered"
 )
 
 // An objectIndex indexes the core objects of one type, so that one of many thousands can be found without listing them all. It
@@ -13,15 +16,20 @@ type objectIndex struct {
 	byIdentity map[string]objectNames
 	byName     map[string][]string // identities, oldest first: bindings of two exchanges may share a name
 	byAddress  map[string]string   // identities of address objects, by section key
+
+	byPlainAddress ordered.Map[string] // identities of address objects, by objectNames.plain
 }
 
-type objectNames struct{ name, address string }
+type objectNames struct {
+	name, address string
+	plain         string // the prefix or pattern as an address, followed by the identity
+}
 
 // indexOf returns the index for a type with core objects, and builds it on first use.
 func (a *Agent) indexOf(k *entityKind) *objectIndex {
 	known := a.indexes[k]
 	if known == nil {
-		known = &objectIndex{map[string]objectNames{}, map[string][]string{}, map[string]string{}}
+		known = &objectIndex{byIdentity: map[string]objectNames{}, byName: map[string][]string{}, byAddress: map[string]string{}}
 		a.indexes[k] = known
 		rows := k.rows(a, viewer{})
 		for i := range rows.Len() {
@@ -40,6 +48,8 @@ func (o *objectIndex) add(k *entityKind, text func(attribute string) string) {
 	if k.Name == "router.config.address" {
 		names.address = addressKey(text("prefix"), text("pattern"))
 		o.byAddress[names.address] = identity
+		names.plain = address.Plain(cmp.Or(text("prefix"), text("pattern"))) + "\x00" + identity
+		o.byPlainAddress.Set(names.plain, identity)
 	}
 	o.byIdentity[identity] = names
 }
@@ -48,6 +58,7 @@ func (o *objectIndex) remove(identity string) {
 	names := o.byIdentity[identity]
 	delete(o.byIdentity, identity)
 	delete(o.byAddress, names.address)
+	o.byPlainAddress.Delete(names.plain)
 	rest := slices.DeleteFunc(o.byName[names.name], func(id string) bool { return id == identity })
 	if len(rest) == 0 {
 		delete(o.byName, names.name)

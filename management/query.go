@@ -170,6 +170,9 @@ func coreQuery(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if lazy, ok := rows.(interface{ load(from, to int) }); ok { // a filtered table has read all its rows already
+		lazy.load(p.from, p.to)
+	}
 	a.cursors.update(req, k, p, rows, a.now())
 	return p, nil
 }

@@ -484,3 +484,5 @@ func TestQueryOfAllTypesListsConfiguredObjects(t *testing.T) {
 		}
 	}
 }
+
+func (t *nodeTable[T]) filled() []string { return slices.Sorted(maps.Keys(t.columns)) }

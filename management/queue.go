@@ -105,10 +105,8 @@ func sum(list []uint64) (n uint64) {
 
 // brokers lists the broker entities in creation order.
 func (a *Agent) brokers() (list []*config.Entity) {
-	for e := range a.entities.list.All() {
-		if e.kind.Name == "broker" {
-			list = append(list, e.config)
-		}
+	for _, e := range a.entities.brokers {
+		list = append(list, e.config)
 	}
 	return list
 }
@@ -120,39 +118,14 @@ func (a *Agent) brokersFor(from viewer) []*config.Entity {
 
 func (from viewer) sees(broker string) bool { return from.broker == "" || from.broker == broker }
 
-func queueRows(a *Agent, from viewer) table {
-	t := &snapshot[queueRow]{columns: queueColumns}
-	for _, b := range a.brokersFor(from) {
-		t.rows = append(t.rows, a.queuesOf(b.Str("name"))...)
-	}
-	return t
-}
+var queueType = nodeType[queueRow]{broker.AllKinds &^ broker.KindTopic, queueColumns, readQueueRows}
 
-// queuesOf returns a row for each queue of the named broker.
-func (a *Agent) queuesOf(name string) []queueRow {
-	infos := a.server.Broker(name).Queues()
-	rows := make([]queueRow, len(infos))
-	for i, info := range infos {
-		rows[i] = queueRow{name, info, a.now()}
+func readQueueRows(a *Agent, broker string, nodes broker.List) []queueRow {
+	rows, now := make([]queueRow, nodes.Len()), a.now()
+	for i, info := range nodes.Queues() {
+		rows[i] = queueRow{broker, info, now}
 	}
 	return rows
-}
-
-// queuesByIdentity returns a table of the queues with the given identities.
-func queuesByIdentity(a *Agent, identities []string) table {
-	t := &snapshot[queueRow]{columns: queueColumns}
-	for _, identity := range identities {
-		for _, b := range a.brokers() {
-			name, ok := strings.CutPrefix(identity, b.Str("name")+"/")
-			if !ok {
-				continue
-			}
-			if info, ok := a.server.Broker(b.Str("name")).Queue(name); ok {
-				t.rows = append(t.rows, queueRow{b.Str("name"), info, a.now()})
-			}
-		}
-	}
-	return t
 }
 
 // findQueue finds the queue that a request selects, by identity or by name. A name must be unique across the brokers.
@@ -161,15 +134,7 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	identities := []string{req.text(key)}
-	if key == "name" {
-		identities = nil
-		for _, b := range a.brokers() {
-			identities = append(identities, b.Str("name")+"/"+req.text(key))
-		}
-	}
-	found := withoutTopics(queuesByIdentity)(a, identities).(*snapshot[queueRow]).rows
-	found = slices.DeleteFunc(found, func(q queueRow) bool { return !req.viewer().sees(q.broker) })
+	found := queueType.find(a, req.viewer(), key, req.text(key))
 	switch len(found) {
 	case 0:
 		for _, e := range a.brokers() {

@@ -72,12 +72,7 @@ var bridgeColumns = columns[bridgeRow]{
 	"unknownDequeues":   func(b *bridgeRow) any { return b.Unknown },
 }
 
-func sourceRows(a *Agent, _ viewer) table {
-	t := queueRows(a, viewer{}).(*snapshot[queueRow])
-	t.columns = sourceColumns
-	t.rows = slices.DeleteFunc(t.rows, func(q queueRow) bool { return q.Definition.Role != queue.Log })
-	return t
-}
+var sourceType = nodeType[queueRow]{broker.KindSource, sourceColumns, readQueueRows}
 
 func bridgeRows(a *Agent, _ viewer) table {
 	t := &snapshot[bridgeRow]{columns: bridgeColumns}
@@ -194,7 +189,7 @@ func (a *Agent) restoreRoutes(broker, name string) {
 func (a *Agent) routeReplication(name string) error {
 	b := a.server.Broker(name)
 	var errs []error
-	for _, q := range b.Queues() {
+	for _, q := range b.List(broker.KindSource, "").Queues() {
 		errs = append(errs, a.routeDefinition(name, &q.Definition))
 	}
 	for _, i := range b.Bridges() {
@@ -412,8 +407,10 @@ func (a *Agent) applyRoleChange(m roleChange) {
 				pending = false
 			}
 		}
-		for _, q := range queueRows(a, viewer{}).(*snapshot[queueRow]).rows {
-			a.syncWaypoint(q.broker, &q.Definition)
+		for _, e := range a.brokers() {
+			for _, q := range a.server.Broker(e.Str("name")).Queues() {
+				a.syncWaypoint(e.Str("name"), &q.Definition)
+			}
 		}
 		for _, name := range a.followers() {
 			a.followCluster(name, a.server.Cluster(name).Definitions())

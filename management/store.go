@@ -61,6 +61,7 @@ type store struct {
 	lastNumber uint64                 // number of the most recently added entity
 	byIdentity map[string]*entity
 	byName     map[string]*entity
+	brokers    []*entity      // in creation order
 	count      map[string]int // by type
 	names      *config.Names  // detects conflicts with new entities
 
@@ -81,6 +82,9 @@ func (s *store) add(e *entity) {
 	s.list.Add(e.number, e.name, e)
 	s.byIdentity[e.identity], s.byName[e.name] = e, e
 	s.count[e.kind.Name]++
+	if e.kind.Name == "broker" {
+		s.brokers = append(s.brokers, e)
+	}
 	s.names.Add(e.config)
 }
 
@@ -89,6 +93,7 @@ func (s *store) remove(e *entity) {
 	delete(s.byIdentity, e.identity)
 	delete(s.byName, e.name)
 	s.count[e.kind.Name]--
+	s.brokers = slices.DeleteFunc(s.brokers, func(b *entity) bool { return b == e })
 	s.names.Remove(e.config)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"qdrouter/address"
@@ -96,7 +97,8 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		view.coreRows = func(a *Agent, from viewer) table { return own(list(a, from)) }
 		return a.handleCore(&view, op, req)
 	case opCreate:
-		if own(k.rows(a, viewer{Asker: req.From})).Len() >= maxTenantEntities {
+		rows := k.rows(a, viewer{Asker: req.From, space: tenantSpace(req)})
+		if rows.Len() >= maxTenantEntities && own(rows).Len() >= maxTenantEntities {
 			return a.refuse(op, req, &Error{StatusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)})
 		}
 		return a.handleCore(k, op, req)
@@ -168,8 +170,13 @@ func ownConnections(_ *Agent, p *access.Permissions, rows table) func(int) bool 
 
 // ownLinks is the ownership that selects the links on the tenant's connections.
 func ownLinks(a *Agent, p *access.Permissions, rows table) func(int) bool {
+	var only []uint64
+	if rows.Len() == 1 {
+		id, _ := strconv.ParseUint(scalarText(rows.Value(0, "connectionId")), 10, 64) // 0 matches no connection
+		only = append(only, id)
+	}
 	own := map[any]bool{}
-	for _, c := range a.core.Connections() {
+	for _, c := range a.core.Connections(only...) {
 		if c.Tenant == string(p.Space) {
 			own[identityOrNull(c.ID)] = true
 		}

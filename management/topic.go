@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"qdrouter/amqp"
@@ -62,80 +61,35 @@ func withQueueColumns[T any](queueOf func(*T) *queueRow, own columns[T], typeNam
 	return own
 }
 
-func topicRows(a *Agent, from viewer) table {
-	t := &snapshot[topicRow]{columns: topicColumns}
-	for _, b := range a.brokersFor(from) {
-		for _, i := range a.server.Broker(b.Str("name")).Topics() {
-			t.rows = append(t.rows, topicRow{queueRow{b.Str("name"), i.QueueInfo, a.now()}, i.Subscriptions, i.Published})
-		}
+var (
+	topicType        = nodeType[topicRow]{broker.KindTopic, topicColumns, readTopicRows}
+	subscriptionType = nodeType[subscriptionRow]{broker.KindSubscription, subscriptionColumns, readSubscriptionRows}
+)
+
+func readTopicRows(a *Agent, broker string, nodes broker.List) (rows []topicRow) {
+	for _, i := range nodes.Topics() {
+		rows = append(rows, topicRow{queueRow{broker, i.QueueInfo, a.now()}, i.Subscriptions, i.Published})
 	}
-	return t
+	return rows
 }
 
-func subscriptionRows(a *Agent, from viewer) table {
-	t := &snapshot[subscriptionRow]{columns: subscriptionColumns}
-	for _, b := range a.brokersFor(from) {
-		for _, i := range a.server.Broker(b.Str("name")).Subscriptions() {
-			t.rows = append(t.rows, subscriptionRow{queueRow{b.Str("name"), i.QueueInfo, a.now()}, i.Idle})
-		}
+func readSubscriptionRows(a *Agent, broker string, nodes broker.List) (rows []subscriptionRow) {
+	for _, i := range nodes.Subscriptions() {
+		rows = append(rows, subscriptionRow{queueRow{broker, i.QueueInfo, a.now()}, i.Idle})
 	}
-	return t
-}
-
-// withoutTopics removes the topics from a function's table of queues.
-func withoutTopics[A any](rows func(*Agent, A) table) func(*Agent, A) table {
-	return func(a *Agent, argument A) table {
-		t := rows(a, argument).(*snapshot[queueRow])
-		t.rows = slices.DeleteFunc(t.rows, isTopicRow)
-		return t
-	}
-}
-
-func isTopicRow(q queueRow) bool { return q.Definition.Topic.Enabled }
-
-// selectRow returns the index of the topic or subscription that a request selects. A name must be unique across the brokers.
-func selectRow(k *entityKind, rows table, req *Request) (int, error) {
-	key, err := selectorKey(req)
-	if err != nil {
-		return 0, err
-	}
-	var identities []string
-	row, column := 0, rows.Column(key)
-	for i := range rows.Len() {
-		if column(i) == req.text(key) {
-			row, identities = i, append(identities, scalarText(rows.Value(i, "identity")))
-		}
-	}
-	switch len(identities) {
-	case 0:
-		return 0, notFound("There is no %s '%s'", k.Name, req.text(key))
-	case 1:
-		return row, nil
-	}
-	return 0, badRequest("Several brokers have a %s '%s': give the identity, one of %s", k.Name, req.text(key), strings.Join(identities, ", "))
-}
-
-// readSelected answers READ of a topic or subscription.
-func readSelected(a *Agent, k *entityKind, req *Request) (any, error) {
-	rows := k.rows(a, req.viewer())
-	row, err := selectRow(k, rows, req)
-	if err != nil {
-		return nil, err
-	}
-	return columnMap(k, rows, row), nil
+	return rows
 }
 
 func (a *Agent) findTopic(k *entityKind, req *Request) (*topicRow, *broker.Broker, error) {
-	rows := topicRows(a, req.viewer()).(*snapshot[topicRow])
-	row, err := selectRow(k, rows, req)
+	t, err := topicType.findOne(a, k, req)
 	if err != nil {
 		return nil, nil, err
 	}
-	return &rows.rows[row], a.server.Broker(rows.rows[row].broker), nil
+	return t, a.server.Broker(t.broker), nil
 }
 
 func (a *Agent) readTopic(k *entityKind, identity string) (any, error) {
-	return readSelected(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
+	return topicType.readOne(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
 }
 
 // createTopic answers CREATE.
@@ -238,12 +192,10 @@ func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows := subscriptionRows(a, req.viewer()).(*snapshot[subscriptionRow])
-	row, err := selectRow(k, rows, req)
+	s, err := subscriptionType.findOne(a, k, req)
 	if err != nil {
 		return nil, err
 	}
-	s := &rows.rows[row]
 	a.mu.unwatch()
 	if err := a.server.Broker(s.broker).Delete(s.Definition.Name, args["ifEmpty"] == true, args["ifUnused"] == true); err != nil {
 		return nil, badRequest("%s", oneLine(err))
