@@ -117,12 +117,17 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 func (c *connReader) runBatch() {
 	for {
 		if len(c.b.events) > 0 {
-			if c.b.detachPending { // the reader is about to wait for the core
+			inTurns := c.b.hasLostManyLinks()
+			if c.b.detachPending || inTurns { // the reader is about to wait for the core
 				c.shard.gate.yield(&c.slot)
 			}
 			c.paceAttaches()
 			c.b.writes = writeAtOnce // the core may have output for other routers
-			c.r.submitEvents(c.b)
+			if inTurns {
+				c.r.submitInTurns(c.b)
+			} else {
+				c.r.submitEvents(c.b)
+			}
 		}
 		c.b.run()
 		if len(c.b.events) == 0 {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"qdrouter/amqp"
@@ -132,18 +133,38 @@ func (r *Router) submitEvents(b *batch) {
 		}
 	} else {
 		if _, closed := k.handleQueued(); !closed {
-			for i := range b.events {
-				k.handleEvent(&b.events[i])
-				if a := b.events[i].attach; a != nil {
-					a.Release()
-				}
-			}
+			k.handleReaderEvents(b.events)
 		}
 		k.moveFlushesTo(b)
 		k.leaveCore()
 	}
 	clear(b.events)
 	b.events, b.detachPending = b.events[:0], false
+}
+
+// hasLostManyLinks reports whether the end of a connection or session has caused more events than fit one turn of the core.
+func (b *batch) hasLostManyLinks() bool {
+	return len(b.events) > linksPerTurn && slices.ContainsFunc(b.events, func(ev event) bool { return ev.kind == eventLost })
+}
+
+// submitInTurns is submitEvents for a batch that would keep other connections waiting. The core handles their events between the turns. The
+// reader waits for each turn, so its own later events stay in order.
+func (r *Router) submitInTurns(b *batch) {
+	for turn := range slices.Chunk(b.events, linksPerTurn) {
+		r.callCore(func(r *core) { r.handleReaderEvents(turn) })
+	}
+	clear(b.events)
+	b.events, b.detachPending = b.events[:0], false
+}
+
+// handleReaderEvents handles events that their reader waits for, and releases their attach frames.
+func (r *core) handleReaderEvents(events []event) {
+	for i := range events {
+		r.handleEvent(&events[i])
+		if a := events[i].attach; a != nil {
+			a.Release()
+		}
+	}
 }
 
 // enterCore makes the caller the core. If the core is busy, it blocks when wait is set and otherwise returns nil.

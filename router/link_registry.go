@@ -1,7 +1,7 @@
 package router
 
 import (
-	"cmp"
+	"maps"
 	"slices"
 	"sync"
 )
@@ -12,32 +12,20 @@ type linkRegistry [64]linkShard
 
 type linkShard struct {
 	mu      sync.Mutex
-	live    []*link // sorted by id
+	live    map[uint64]*link // by id
 	retired RouterStats
 }
 
 func (t *linkRegistry) shardFor(id uint64) *linkShard { return &t[id%uint64(len(t))] }
 
-// find returns the index in live at which the link with that id is or would be, and whether it exists. The caller holds p.mu.
-func (p *linkShard) find(id uint64) (i int, here bool) {
-	return slices.BinarySearchFunc(p.live, id, func(l *link, id uint64) int { return cmp.Compare(l.id, id) })
-}
-
-func (p *linkShard) remove(l *link) {
-	if i, here := p.find(l.id); here {
-		p.live = slices.Delete(p.live, i, i+1)
-	}
-}
-
 func (t *linkRegistry) add(l *link) {
 	p := t.shardFor(l.id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := len(p.live)
-	for i > 0 && p.live[i-1].id > l.id { // a concurrent attach with a higher id got here first
-		i--
+	if p.live == nil {
+		p.live = map[uint64]*link{}
 	}
-	p.live = slices.Insert(p.live, i, l)
+	p.live[l.id] = l
 }
 
 // discard removes a link that never went into service.
@@ -45,7 +33,7 @@ func (t *linkRegistry) discard(l *link) {
 	p := t.shardFor(l.id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.remove(l)
+	delete(p.live, l.id)
 }
 
 // retire removes a link that has ended and adds its counts to the totals.
@@ -54,7 +42,7 @@ func (t *linkRegistry) retire(l *link, k *linkCounts) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.retired.addLink(l, k)
-	p.remove(l)
+	delete(p.live, l.id)
 }
 
 // all returns the live links, unordered, and the total counts of the ended ones.
@@ -62,7 +50,7 @@ func (t *linkRegistry) all() (list []*link, gone RouterStats) {
 	for i := range t {
 		p := &t[i]
 		p.mu.Lock()
-		list = append(list, p.live...)
+		list = slices.AppendSeq(list, maps.Values(p.live))
 		g := p.retired
 		p.mu.Unlock()
 		gone.addTotals(&g)
@@ -75,8 +63,8 @@ func (t *linkRegistry) lookup(ids []uint64) (list []*link) {
 	for _, id := range ids {
 		p := t.shardFor(id)
 		p.mu.Lock()
-		if i, here := p.find(id); here {
-			list = append(list, p.live[i])
+		if l := p.live[id]; l != nil {
+			list = append(list, l)
 		}
 		p.mu.Unlock()
 	}
@@ -88,7 +76,7 @@ func (t *linkRegistry) shrink() {
 	for i := range t {
 		p := &t[i]
 		p.mu.Lock()
-		p.live = slices.Clone(p.live)
+		p.live = maps.Collect(maps.All(p.live)) // maps.Clone would keep the capacity
 		p.mu.Unlock()
 	}
 }

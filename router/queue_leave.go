@@ -160,7 +160,12 @@ func (k *closingLink) end(err *amqp.Error) {
 	}
 	isThis := func(other *closingLink) bool { return other == k }
 	closing, at := b.r.queues.closing, x.address()
-	if closing[at] = slices.DeleteFunc(closing[at], isThis); len(closing[at]) == 0 {
+	if list := closing[at]; len(list) > 0 && list[0] == k { // a broker answers in order, and a hundred thousand may wait
+		list[0], closing[at] = nil, list[1:]
+	} else {
+		closing[at] = slices.DeleteFunc(list, isThis)
+	}
+	if len(closing[at]) == 0 {
 		delete(closing, at)
 	}
 	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, isThis)
