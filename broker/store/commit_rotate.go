@@ -106,7 +106,7 @@ func (c *committer) captureQueues(all journalChanges) {
 	for id, qc := range all {
 		if before := c.queues[id]; before != nil {
 			q := *before
-			q.Last = max(q.Last, qc.last)
+			q.Last, q.textHash = max(q.Last, qc.last), 0
 			c.queues[id], qc.record = &q, &q
 		}
 	}

@@ -128,7 +128,7 @@ func (l *loader) loadQueue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 	if err != nil {
 		return err
 	}
-	q, err := parseQueue(b)
+	q, err := l.store.parseStoredQueue(id, b)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"hash/maphash"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/format"
@@ -261,6 +262,8 @@ type queueRecord struct {
 	Last         queue.Seq // highest sequence number that was used
 	Stopped      bool      `json:",omitempty"`
 	StoppedCount uint64    `json:",omitempty"`
+
+	textHash uint64 // of the text in the file from which Open has decoded it; 0 for any other record
 }
 
 // appendQueue appends the frame with a queue's state. Its content is JSON, because definitions gain and lose attributes from
@@ -278,6 +281,20 @@ func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 func parseQueue(b []byte) (*queueRecord, error) {
 	s := new(queueRecord)
 	return s, format.UnmarshalJSON("a stored queue", b, s, FormatVersion)
+}
+
+var textSeed = maphash.MakeSeed()
+
+// parseStoredQueue is parseQueue for a record of the file. Decoding is most of the cost of loading an empty queue, so it uses the result of
+// Open if the text is the same.
+func (s *Store) parseStoredQueue(id queue.ID, b []byte) (*queueRecord, error) {
+	s.journalMu.RLock()
+	known := s.queues[id]
+	s.journalMu.RUnlock()
+	if known != nil && known.textHash == maphash.Bytes(textSeed, b) {
+		return new(*known), nil
+	}
+	return parseQueue(b)
 }
 
 // appendID appends the frame of a duplicate-detection id.

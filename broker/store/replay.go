@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"hash/maphash"
 	"path/filepath"
 	"slices"
 
@@ -149,6 +150,7 @@ func (c *committer) readFile() error {
 				return fmt.Errorf("queue %d: %w", id, err)
 			}
 			if c.queues[id], err = parseQueue(b); err == nil {
+				c.queues[id].textHash = maphash.Bytes(textSeed, b)
 				c.store.definitions.add(id, &c.queues[id].Definition)
 			}
 			return err

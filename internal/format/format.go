@@ -45,9 +45,9 @@ func lowest(v reflect.Value) int {
 	if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
 		return version
 	}
-	for field, value := range v.Fields() {
-		if !value.IsZero() {
-			since, _ := strconv.Atoi(field.Tag.Get("since")) // 0 without the tag
+	for i := range v.NumField() {
+		if value := v.Field(i); !value.IsZero() {
+			since, _ := strconv.Atoi(v.Type().Field(i).Tag.Get("since")) // 0 without the tag
 			version = max(version, since, lowest(value))
 		}
 	}
@@ -64,9 +64,14 @@ func MarshalJSON(v any, version int) ([]byte, error) {
 	return append(fmt.Appendf(nil, `{"Version":%d,`, version), text[1:]...), nil
 }
 
-// UnmarshalJSON decodes what [MarshalJSON] wrote. A version above supported or an unknown field gives an error that
-// matches [ErrNewer].
+// UnmarshalJSON decodes what [MarshalJSON] wrote into the struct that v points to. A version above supported or an unknown field
+// gives an error that matches [ErrNewer].
 func UnmarshalJSON(what string, text []byte, v any, supported uint64) error {
+	// Intact data needs only one pass. A version that is not the first key fails it as an unknown field, unless v has such a field.
+	_, ownVersion := reflect.TypeOf(v).Elem().FieldByName("Version")
+	if version, rest := cutVersion(text); version <= supported && !ownVersion && decodeFields(rest, v) == nil {
+		return nil
+	}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil {
 		return err
@@ -82,9 +87,7 @@ func UnmarshalJSON(what string, text []byte, v any, supported uint64) error {
 		delete(fields, "Version")
 		text, _ = json.Marshal(fields) // every value was just parsed
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(v)
+	err := decodeFields(text, v)
 	if err != nil {
 		// encoding/json has no error type for this case.
 		if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
@@ -92,4 +95,28 @@ func UnmarshalJSON(what string, text []byte, v any, supported uint64) error {
 		}
 	}
 	return err
+}
+
+// cutVersion returns the version and the other fields of what [MarshalJSON] wrote. It returns any other text as it is, with [First].
+func cutVersion(text []byte) (version uint64, rest []byte) {
+	if after, ok := bytes.CutPrefix(text, []byte(`{"Version":`)); ok {
+		number, fields, _ := bytes.Cut(after, []byte(`,"`))
+		if json.Unmarshal(number, &version) == nil {
+			return version, append([]byte(`{"`), fields...)
+		}
+	}
+	return First, text
+}
+
+// decodeFields is json.Unmarshal, except that it refuses unknown fields.
+func decodeFields(text []byte, v any) error {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(v); err != nil {
+		return err
+	}
+	if len(bytes.Trim(text[decoder.InputOffset():], " \t\r\n")) > 0 {
+		return errors.New("unexpected text after a JSON value")
+	}
+	return nil
 }

@@ -44,9 +44,19 @@ func TestNewerDataIsToldFromDamage(t *testing.T) {
 		`{"Version":"two","Name":"a"}`: false,
 		`{"Name":5}`:                   false,
 		`{"Name":`:                     false,
+		`{"Name":"a","Version":4}`:     true,
+		`{"Version":4,"Name":"a"}`:     true,
+		`{"Name":"a"}}`:                false,
 	} {
 		if err := UnmarshalJSON("the record", []byte(text), new(record), 3); err == nil || errors.Is(err, ErrNewer) != newer {
 			t.Errorf("%s: got %v, want an error with newer=%v", text, err, newer)
 		}
+	}
+}
+
+func TestFieldNamedVersionDoesNotHideANewerVersion(t *testing.T) {
+	var v struct{ Index, Version int }
+	if err := UnmarshalJSON("the record", []byte(`{"Index":1,"Version":4}`), &v, 3); !errors.Is(err, ErrNewer) {
+		t.Errorf("got %v, want ErrNewer", err)
 	}
 }
