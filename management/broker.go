@@ -9,7 +9,7 @@ func createBroker(a *Agent, e *entity) error {
 		return internalError("dataDir of broker '%s': %s", e.config.Str("name"), oneLine(err))
 	}
 	a.setLimits(e.config)
-	a.restoreWaypoints(e.config.Str("name"))
+	a.restoreWaypoints(e.config.Str("name"), nil)
 	return nil
 }
 

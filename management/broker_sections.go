@@ -66,7 +66,7 @@ func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
 // digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.
 func digestOf(d queue.Definition) string {
 	d.Feed = queue.Feed{} // a source's origin is random
-	text, _ := json.Marshal(d)
+	text, _ := d.MarshalJSON()
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])
 }
@@ -89,9 +89,10 @@ func isQueueOrTopic(typeName string) bool { return typeName == "queue" || typeNa
 
 // storedQueues returns a broker's queues, sources and bridges by name.
 func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
-	stored := map[string]*broker.QueueInfo{}
-	for _, q := range b.Queues() {
-		stored[q.Definition.Name] = &q
+	queues := b.Queues()
+	stored := make(map[string]*broker.QueueInfo, len(queues))
+	for i := range queues {
+		stored[queues[i].Definition.Name] = &queues[i]
 	}
 	for _, i := range b.Bridges() {
 		stored[i.Definition.Name] = &broker.QueueInfo{Definition: i.Definition}
@@ -117,6 +118,9 @@ func definitionValue(d *queue.Definition, attribute string) any {
 // describeDifference lists the settings in which a stored definition differs from the file's, or returns "". It leaves out durable,
 // which cannot be changed.
 func describeDifference(stored, file *queue.Definition) string {
+	if *stored == *file {
+		return ""
+	}
 	if sectionType(stored) != sectionType(file) {
 		return "it is a " + sectionType(stored) + " in the store"
 	}
@@ -146,8 +150,8 @@ func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
 // standalone broker gets each section, unless an unedited one would drop messages from a ring queue. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
-// and updates the store's record of applied sections.
-func (a *Agent) applyFile(name string) {
+// and updates the store's record of applied sections. It returns the names that matched the store and have been applied.
+func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	b := a.server.Broker(name)
 	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), a.currentConfig.Of("queue"), a.currentConfig.Of("topic")),
 		func(e *config.Entity) bool { return e.Str("broker") != name })
@@ -157,12 +161,12 @@ func (a *Agent) applyFile(name string) {
 			d.Waypoint = true // so that it is listed by name, whatever has created it
 			a.advertiseQueue(name, &d)
 		}
-		return
+		return nil
 	}
 	clustered, stored := a.server.Cluster(name) != nil, storedQueues(b)
 	record, recorded := appliedSectionsOf(b)
 	newer := a.entities.fileReadAt > record.ReadAt
-	digests := map[string]string{}
+	digests, unchanged := map[string]string{}, map[string]bool{}
 	var wanted []*config.Entity
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
@@ -174,7 +178,8 @@ func (a *Agent) applyFile(name string) {
 		if q != nil {
 			difference = describeDifference(&q.Definition, d)
 		}
-		edited := record.Digests[d.Name] != digestOf(*d)
+		digest := digestOf(*d)
+		edited := record.Digests[d.Name] != digest
 		kept := "" // why the section is not applied
 		switch {
 		case q == nil && !(d.Durable && clustered && recorded):
@@ -193,14 +198,16 @@ func (a *Agent) applyFile(name string) {
 		}
 		if kept == "" {
 			wanted = append(wanted, e)
+			unchanged[d.Name] = q != nil && q.Definition == *d
 		}
-		digests[d.Name] = digestOf(*d)
+		digests[d.Name] = digest
 		if kept != "" && recorded {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
 	for _, e := range a.applySections(wanted) {
 		digests[e.Str("name")] = "" // the next leader tries again
+		delete(unchanged, e.Str("name"))
 	}
 	for _, missing := range slices.Sorted(maps.Keys(stored)) {
 		if _, inFile := digests[missing]; inFile {
@@ -228,6 +235,7 @@ func (a *Agent) applyFile(name string) {
 		}
 		a.storeAppliedSections(name, record)
 	}
+	return unchanged
 }
 
 func (a *Agent) warnAboutDifference(e *config.Entity, difference, decision string) {
@@ -316,8 +324,7 @@ func (a *Agent) LoadQueues() error {
 	}
 	a.entities.fileReadAt = a.now().UnixMilli()
 	for _, b := range a.brokers() {
-		a.applyFile(b.Str("name"))
-		a.restoreWaypoints(b.Str("name"))
+		a.restoreWaypoints(b.Str("name"), a.applyFile(b.Str("name")))
 	}
 	a.updateLists()
 	return nil

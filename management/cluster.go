@@ -202,8 +202,7 @@ func (a *Agent) BrokerOpened(name string) {
 		if err := a.reconfigureBroker(name); err != nil {
 			a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 		}
-		a.applyFile(name)
-		a.restoreWaypoints(name)
+		a.restoreWaypoints(name, a.applyFile(name))
 	})
 }
 

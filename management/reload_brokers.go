@@ -144,7 +144,7 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	}
 	for _, e := range opened {
 		a.addEntity(e)
-		a.restoreWaypoints(e.config.Str("name"))
+		a.restoreWaypoints(e.config.Str("name"), nil)
 	}
 }
 

@@ -190,8 +190,8 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 }
 
 // restoreWaypoints creates the replication link routes of the named broker, and makes its waypoints and names match its queues. It logs
-// failures. updateLists must follow.
-func (a *Agent) restoreWaypoints(name string) {
+// failures. The names in current have their waypoints already. updateLists must follow.
+func (a *Agent) restoreWaypoints(name string, current map[string]bool) {
 	if err := a.routeReplication(name); err != nil {
 		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
 	}
@@ -204,8 +204,10 @@ func (a *Agent) restoreWaypoints(name string) {
 	keys := map[directory.Key]bool{}
 	maps.Copy(keys, list.fromTemplate)
 	for _, q := range b.Queues() {
-		if q.Definition.Waypoint {
-			keys[nameKey(q.Definition.Name)] = true
+		if !q.Definition.Waypoint {
+			continue
+		}
+		if keys[nameKey(q.Definition.Name)] = true; !current[q.Definition.Name] {
 			a.syncWaypoint(name, &q.Definition)
 		}
 	}
