@@ -434,7 +434,10 @@ var wantedColumns = map[string][]string{
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
-	"queue": nil,
+	"queue": {"name", "broker", "topic", "msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
+		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
+		"maxCount", "site"},
+	"subscription": {"identity", "topic", "queue", "clientId", "subscriptionName", "selector", "durable", "shared", "consumerCount", "msgDepth", "idleSeconds"},
 }
 
 // usedColumns filter rows, by entity type, to those in use at the polled router. Without the filter every router would return all

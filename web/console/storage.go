@@ -44,7 +44,7 @@ func (t storageTables) query(ctx context.Context, agent *client.Agent, name stri
 	if lacks[name] {
 		return false, nil
 	}
-	table, err := queryInTime(ctx, agent, name, nil)
+	table, err := queryInTime(ctx, agent, name, wantedColumns[name])
 	if _, refused := errors.AsType[*client.StatusError](err); refused {
 		lacks[name] = isLasting(err)
 		return false, nil
