@@ -67,6 +67,7 @@ var (
 )
 
 func readTopicRows(a *Agent, broker string, nodes broker.List) (rows []topicRow) {
+	rows = make([]topicRow, 0, nodes.Len())
 	for _, i := range nodes.Topics() {
 		rows = append(rows, topicRow{queueRow{broker, i.QueueInfo, a.now()}, i.Subscriptions, i.Published})
 	}
@@ -74,6 +75,7 @@ func readTopicRows(a *Agent, broker string, nodes broker.List) (rows []topicRow)
 }
 
 func readSubscriptionRows(a *Agent, broker string, nodes broker.List) (rows []subscriptionRow) {
+	rows = make([]subscriptionRow, 0, nodes.Len())
 	for _, i := range nodes.Subscriptions() {
 		rows = append(rows, subscriptionRow{queueRow{broker, i.QueueInfo, a.now()}, i.Idle})
 	}

@@ -1,0 +1,55 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/alloctest"
+	"qdrouter/tests/freeport"
+)
+
+// A follower lists and withdraws a queue without a pass over the others.
+func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
+	const others, changes, allowed = 3000, 10, 200 // bytes for each of the others; a copy of a definition has twice as many
+	var queues strings.Builder
+	for i := range others {
+		queues.WriteString(section("queue", fmt.Sprint("name: q", i)))
+	}
+	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
+	member := func(id string) *testServer {
+		return start(t, section("router", "id: "+id)+section("broker", "name: b", "dataDir: "+t.TempDir())+section("brokerCluster", members)+queues.String())
+	}
+	leader, follower := member("A"), member("B")
+	eventually(t, "a leader that has applied the file", func() bool {
+		leader, follower = follower, leader
+		return leader.Broker("b").AppliedSections() != ""
+	})
+	createAndDelete := func(name, address string) {
+		if err := leader.Broker("b").Create(queue.Definition{Name: name, Durable: true, Waypoint: true}); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the follower to list "+name, func() bool { return follower.router.BrokerOf(address) == "b" })
+		if err := leader.Broker("b").Delete(name, false, false); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the follower to withdraw "+name, func() bool { return follower.router.BrokerOf(address) == "" })
+	}
+	createAndDelete("/spelled", "spelled")
+	least := int64(1 << 62) // the stores also flush now and then
+	for i := range changes {
+		name := fmt.Sprint("new", i)
+		least = min(least, alloctest.Bytes(func() { createAndDelete(name, name) }))
+	}
+	if least > others*allowed {
+		t.Errorf("a creation and a deletion allocate %d bytes beside %d queues", least, others)
+	}
+	if err := leader.Broker("b").Delete("q1", false, false); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the follower to withdraw a queue of the file", func() bool { return follower.router.BrokerOf("q1") == "" })
+	if follower.router.BrokerOf("q2") != "b" {
+		t.Error("the follower has withdrawn another queue")
+	}
+}
