@@ -63,7 +63,7 @@ type Options struct {
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
 
-	Store store.Options // options of the member's store; Interval, Replica and CompactionTurn are ignored
+	Store store.Options // options of the member's store; Interval, Indexed, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)
 }
 
@@ -158,6 +158,7 @@ func New(o Options) (*Member, error) {
 	o.Store.CompactionTurn = m.compaction.take
 	m.fsm = m.newFSM(func() (*store.Store, error) {
 		options := o.Store
+		options.Indexed = true
 		options.Replica = HasLog(o.Dir) // the store of a single broker may be about to bootstrap a cluster
 		return store.Open(o.Dir, options)
 	})

@@ -8,17 +8,27 @@ import (
 
 // A definitionIndex lets a cluster's follower read single definitions, and learn which ones have changed. Store.journalMu guards it.
 type definitionIndex struct {
-	byName map[string]queue.ID
-	roles  map[queue.Role]int // number of queues
-	recent []string           // the name for each of the latest increments of Store.declared, oldest first
+	byName map[string]queue.ID // nil without Options.Indexed
+	roles  map[queue.Role]int  // number of queues
+	recent []string            // the name for each of the latest increments of Store.declared, oldest first
 }
 
 // minRecentChanges is how many changes a store without queues remembers. The limit grows with the number of queues, so that a reader who
 // falls behind and reads all definitions still pays a constant amount for each change.
 const minRecentChanges = 1024
 
+func newDefinitionIndex(indexed bool) definitionIndex {
+	x := definitionIndex{roles: map[queue.Role]int{}}
+	if indexed {
+		x.byName = map[string]queue.ID{}
+	}
+	return x
+}
+
 func (x *definitionIndex) add(id queue.ID, d *queue.Definition) {
-	x.byName[d.Name] = id
+	if x.byName != nil {
+		x.byName[d.Name] = id
+	}
 	x.roles[d.Role]++
 }
 
@@ -31,15 +41,18 @@ func (x *definitionIndex) remove(id queue.ID, d *queue.Definition) {
 
 // noteChange records that the definition of a name was added, changed or removed.
 func (s *Store) noteChange(name string) {
+	s.declared.Add(1)
+	if !s.opt.Indexed {
+		return
+	}
 	x := &s.definitions
 	if keep := minRecentChanges + len(s.queues); len(x.recent) >= 2*keep {
 		x.recent = slices.Clone(x.recent[len(x.recent)-keep:])
 	}
 	x.recent = append(x.recent, name)
-	s.declared.Add(1)
 }
 
-// Definition returns the current definition of the durable queue with that name.
+// Definition returns the current definition of the durable queue with that name. It needs Options.Indexed.
 func (s *Store) Definition(name string) (d queue.Definition, ok bool) {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()

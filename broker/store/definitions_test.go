@@ -10,7 +10,7 @@ import (
 )
 
 func openForDefinitions(t *testing.T, dir string) (s *Store, apply func(...queue.Op)) {
-	s, err := Open(dir, Options{})
+	s, err := Open(dir, Options{Indexed: true})
 	if err != nil {
 		t.Fatal(err)
 	}

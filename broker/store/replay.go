@@ -132,7 +132,7 @@ func (c *committer) replayCommit(j *journal, cm commit) error {
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues
-	c.store.definitions = definitionIndex{byName: map[string]queue.ID{}, roles: map[queue.Role]int{}}
+	c.store.definitions = newDefinitionIndex(c.store.opt.Indexed)
 	return c.store.file.view(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
 		c.fileVersion, _ = fileVersion(meta.Get(keyFormat)) // openFile has checked it

@@ -35,6 +35,9 @@ type Options struct {
 	// journals then ends before a damaged commit, instead of skipping its damaged operations.
 	Replica bool
 
+	// Indexed enables [Store.Definition] and [Store.ChangedSince], which take memory for each queue.
+	Indexed bool
+
 	// CompactionTurn, if not nil, is called every second while a compaction is due, and must not block. The compaction starts when ok is
 	// true, and calls end when it has ended.
 	CompactionTurn func() (end func(), ok bool)
