@@ -38,8 +38,8 @@ func (n *node) kind() Kinds {
 
 // A nodeIndex has the nodes of core.nodes in order, so that a list needs no sorting, and a tenant's list no scan of the others.
 type nodeIndex struct {
-	byName  ordered.Map[indexedNode]
-	spelled ordered.Map[indexedNode] // those whose name differs from their address, by spelledKey
+	byName  ordered.Set[indexedNode]
+	spelled ordered.Set[spelledNode] // those whose name differs from their address
 }
 
 // An indexedNode has the kind beside the node, so that a scan need not read the node.
@@ -48,13 +48,22 @@ type indexedNode struct {
 	kind Kinds
 }
 
+// Key implements ordered.Item.
+func (e indexedNode) Key() string { return e.node.q.Definition.Name }
+
+// A spelledNode is sorted by its address.
+type spelledNode indexedNode
+
+// Key implements ordered.Item.
+func (e spelledNode) Key() string { return spelledKey(e.node.q.Definition.Name) }
+
 func spelledKey(name string) string { return address.Plain(name) + "\x00" + name }
 
 func (x *nodeIndex) add(n *node) {
 	name, entry := n.q.Definition.Name, indexedNode{n, n.kind()}
-	x.byName.Set(name, entry)
+	x.byName.Add(entry)
 	if address.Plain(name) != name {
-		x.spelled.Set(spelledKey(name), entry)
+		x.spelled.Add(spelledNode(entry))
 	}
 }
 

@@ -29,7 +29,11 @@ var addressConfigColumns = columns[router.AddressConfig]{
 func addressConfigRows(a *Agent, from viewer) table {
 	if from.space != "" {
 		k := a.kindOf("router.config.address")
-		t := k.byIdentity(a, slices.Collect(a.indexOf(k).byPlainAddress.WithPrefix(from.space))).(*snapshot[router.AddressConfig])
+		var identities []string
+		for item := range a.indexOf(k).byPlainAddress.WithPrefix(from.space) {
+			identities = append(identities, item.Value)
+		}
+		t := k.byIdentity(a, identities).(*snapshot[router.AddressConfig])
 		slices.SortFunc(t.rows, func(x, y router.AddressConfig) int { return cmp.Compare(x.ID, y.ID) }) // creation order
 		return t
 	}

@@ -17,7 +17,7 @@ type objectIndex struct {
 	byName     map[string][]string // identities, oldest first: bindings of two exchanges may share a name
 	byAddress  map[string]string   // identities of address objects, by section key
 
-	byPlainAddress ordered.Map[string] // identities of address objects, by objectNames.plain
+	byPlainAddress ordered.Set[ordered.Pair] // identities of address objects, by objectNames.plain
 }
 
 type objectNames struct {
@@ -49,7 +49,7 @@ func (o *objectIndex) add(k *entityKind, text func(attribute string) string) {
 		names.address = addressKey(text("prefix"), text("pattern"))
 		o.byAddress[names.address] = identity
 		names.plain = address.Plain(cmp.Or(text("prefix"), text("pattern"))) + "\x00" + identity
-		o.byPlainAddress.Set(names.plain, identity)
+		o.byPlainAddress.Add(ordered.Pair{SortKey: names.plain, Value: identity})
 	}
 	o.byIdentity[identity] = names
 }

@@ -29,7 +29,7 @@ type hostedBroker struct {
 	described bool
 	states    bool // it states its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
-	sorted    ordered.Map[string]        // the names that are not templates, by address.SortKey
+	sorted    ordered.Set[ordered.Pair]  // the names that are not templates, by address.SortKey
 	removals  map[directory.Key]struct{} // the names that stay until the last hold ends
 	claims    map[directory.Key]struct{} // the names that have a record of their claim
 	announced queuelink.Record
@@ -126,7 +126,7 @@ func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*d
 		case e != nil:
 			b.names[key] = *e
 			if was == nil && !key.Template {
-				b.sorted.Set(address.SortKey(key.Name), key.Name)
+				b.sorted.Add(ordered.Pair{SortKey: address.SortKey(key.Name), Value: key.Name})
 			}
 		case d.holds > 0:
 			b.removals[key] = struct{}{}

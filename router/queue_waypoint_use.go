@@ -192,7 +192,8 @@ func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 	names := map[string][]string{}
 	r.callCore(func(r *core) {
 		for broker, b := range r.queues.hosted {
-			for name := range b.sorted.WithPrefix(pattern.KeyPrefix()) {
+			for item := range b.sorted.WithPrefix(pattern.KeyPrefix()) {
+				name := item.Value
 				if matches, _ := under.Match(name); matches && !r.queues.asksForWaypoint(name) {
 					names[broker] = append(names[broker], name)
 				}

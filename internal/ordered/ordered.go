@@ -1,4 +1,4 @@
-// Package ordered has a map whose entries are sorted by key, so that those with a prefix are found without a scan of the others.
+// Package ordered has a set that is sorted by key, so that the items with a prefix are found without a scan of the others.
 package ordered
 
 import (
@@ -8,72 +8,77 @@ import (
 	"strings"
 )
 
-// A Map holds values in the order of their keys. The zero value is empty. It must not be modified during any other use.
-type Map[V any] struct {
-	runs [][]entry[V] // in order; none is empty, or longer than maxRun
+// An Item has a key, which must not change while the item is in a set. The set keeps no copy of it.
+type Item interface{ Key() string }
+
+// A Pair is an Item for a value that cannot compute its key.
+type Pair struct{ SortKey, Value string }
+
+// Key implements Item.
+func (p Pair) Key() string { return p.SortKey }
+
+// A Set holds items in the order of their keys. The zero value is empty. It must not be modified during any other use.
+type Set[T Item] struct {
+	runs [][]T // in order; none is empty, or longer than maxRun
 }
 
-type entry[V any] struct {
-	key   string
-	value V
-}
-
-// maxRun bounds the entries that one change moves.
+// maxRun bounds the items that one change moves.
 const maxRun = 128
 
-// find returns the position of a key, or the one at which to insert it. The map must not be empty.
-func (m *Map[V]) find(key string) (run, i int, found bool) {
-	run = sort.Search(len(m.runs)-1, func(r int) bool { return m.runs[r+1][0].key > key })
-	i, found = slices.BinarySearchFunc(m.runs[run], key, func(e entry[V], key string) int { return strings.Compare(e.key, key) })
+// find returns the position of a key, or the one at which to insert it. The set must not be empty.
+func (s *Set[T]) find(key string) (run, i int, found bool) {
+	run = sort.Search(len(s.runs)-1, func(r int) bool { return s.runs[r+1][0].Key() > key })
+	i, found = slices.BinarySearchFunc(s.runs[run], key, func(item T, key string) int { return strings.Compare(item.Key(), key) })
 	return run, i, found
 }
 
-// Set adds or replaces the value of a key.
-func (m *Map[V]) Set(key string, value V) {
-	if len(m.runs) == 0 {
-		m.runs = [][]entry[V]{{{key, value}}}
+// Add adds an item, in place of any with the same key.
+func (s *Set[T]) Add(item T) {
+	if len(s.runs) == 0 {
+		s.runs = [][]T{{item}}
 		return
 	}
-	r, i, found := m.find(key)
+	r, i, found := s.find(item.Key())
 	if found {
-		m.runs[r][i].value = value
+		s.runs[r][i] = item
 		return
 	}
-	run := slices.Insert(m.runs[r], i, entry[V]{key, value})
-	if m.runs[r] = run; len(run) > maxRun {
-		m.runs = slices.Replace(m.runs, r, r+1, slices.Clone(run[:maxRun/2]), slices.Clone(run[maxRun/2:]))
+	run := slices.Insert(s.runs[r], i, item)
+	if s.runs[r] = run; len(run) > maxRun {
+		s.runs = slices.Replace(s.runs, r, r+1, slices.Clone(run[:maxRun/2]), slices.Clone(run[maxRun/2:]))
 	}
 }
 
-// Delete removes a key, if the map has it.
-func (m *Map[V]) Delete(key string) {
-	if len(m.runs) == 0 {
+// Delete removes the item with a key, if there is one.
+func (s *Set[T]) Delete(key string) {
+	if len(s.runs) == 0 {
 		return
 	}
-	r, i, found := m.find(key)
+	r, i, found := s.find(key)
 	if !found {
 		return
 	}
-	switch run := slices.Delete(m.runs[r], i, i+1); {
+	switch run := slices.Delete(s.runs[r], i, i+1); {
 	case len(run) == 0:
-		m.runs = slices.Delete(m.runs, r, r+1)
+		s.runs = slices.Delete(s.runs, r, r+1)
 	case len(run) < cap(run)/4:
-		m.runs[r] = slices.Clone(run)
+		s.runs[r] = slices.Clone(run)
 	default:
-		m.runs[r] = run
+		s.runs[r] = run
 	}
 }
 
-// WithPrefix yields the values whose keys start with prefix, in order.
-func (m *Map[V]) WithPrefix(prefix string) iter.Seq[V] {
-	return func(yield func(V) bool) {
-		if len(m.runs) == 0 {
+// WithPrefix yields the items whose keys start with prefix, in order.
+func (s *Set[T]) WithPrefix(prefix string) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		if len(s.runs) == 0 {
 			return
 		}
-		r, i, _ := m.find(prefix)
-		for _, run := range m.runs[r:] {
-			for _, e := range run[i:] {
-				if !strings.HasPrefix(e.key, prefix) || !yield(e.value) {
+		r, i, _ := s.find(prefix)
+		for _, run := range s.runs[r:] {
+			whole := strings.HasPrefix(run[len(run)-1].Key(), prefix) // then the other keys need not be read
+			for _, item := range run[i:] {
+				if !(whole || strings.HasPrefix(item.Key(), prefix)) || !yield(item) {
 					return
 				}
 			}

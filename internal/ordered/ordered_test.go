@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-func TestMapAgreesWithASortedScan(t *testing.T) {
+func TestSetAgreesWithASortedScan(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	var m Map[int]
-	plain := map[string]int{}
+	var m Set[Pair]
+	plain := map[string]Pair{}
 	for step := range 60_000 {
 		key, growing := strconv.Itoa(random.IntN(2000)), step/20_000 != 1
 		if growing && random.IntN(4) > 0 {
-			m.Set(key, step)
-			plain[key] = step
+			plain[key] = Pair{key, strconv.Itoa(step)}
+			m.Add(plain[key])
 		} else {
 			m.Delete(key)
 			delete(plain, key)
@@ -26,7 +26,7 @@ func TestMapAgreesWithASortedScan(t *testing.T) {
 			continue
 		}
 		prefix := key[:random.IntN(len(key)+1)]
-		var want []int
+		var want []Pair
 		for _, key := range slices.Sorted(maps.Keys(plain)) {
 			if strings.HasPrefix(key, prefix) {
 				want = append(want, plain[key])
