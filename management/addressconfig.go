@@ -3,7 +3,6 @@ package management
 import (
 	"cmp"
 	"slices"
-
 	"strconv"
 
 	"qdrouter/config"

@@ -1,11 +1,14 @@
 package queue
 
-// extras has what only few messages have. A queue allocates it on first use, because an idle queue may take 2 KB in all.
+// extras has what only few messages and queues have. A queue allocates it on first use, because an idle queue may take 2 KB in all.
 type extras struct {
 	annotations        map[Seq][]byte // of the messages whose annotations an outcome has changed
 	annotationSize     int64          // see Queue.AnnotationSize
 	annotationsDropped uint64
 	formats            map[Seq]uint32 // of the messages whose message-format is not 0
+
+	sign    func(*Message) uint64 // see Queue.SetSigner
+	signers uint32                // how often it was set; a leaf's signatures are valid if block.signed is equal
 }
 
 func (q *Queue) ensureExtras() *extras {

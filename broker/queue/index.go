@@ -14,8 +14,8 @@ import (
 type index struct {
 	root        *block
 	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
-	leaves      int
-	labels      int64 // in all leaves
+	leaves      int32
+	labels      int32 // in all leaves
 	compactFrom Seq   // where compactNextLeaf continues
 	pool        *blockPool
 }
@@ -77,7 +77,7 @@ type block struct {
 	parent   *block
 	first    Seq                    // the lowest sequence number that the block covers
 	shift    uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
-	signed   uint32                 // the signer's generation of the signatures in labels
+	signed   uint32                 // extras.signers at the time of the signatures in labels
 	has      [priorities + 2]uint64 // bitmaps of the slots with available messages, by priority, with any message, and with delayed ones
 	soonest  int64                  // no available message in the block expires earlier
 	nextWake int64                  // no delayed message in the block needs waking earlier
@@ -319,7 +319,7 @@ func (x *index) delete(b *block, s Seq) {
 		return
 	}
 	x.leaves--
-	x.labels -= int64(len(b.labels))
+	x.labels -= int32(len(b.labels))
 	if x.recent == b {
 		x.recent = nil
 	}
@@ -417,7 +417,7 @@ func (x *index) compactNextLeaf() {
 			payloads = append(payloads, b.payloads[i])
 		}
 	}
-	x.labels += int64(len(labels) - len(b.labels))
+	x.labels += int32(len(labels) - len(b.labels))
 	b.allocated, b.entries, b.payloads, b.labels = b.has[anyState], entries, payloads, labels
 }
 

@@ -9,20 +9,11 @@ type label struct {
 	lacks uint64 // the complement of the signature; see [Queue.SetSigner]
 }
 
-// A signer is the state of a queue's signatures.
-type signer struct {
-	sign       func(*Message) uint64
-	generation uint32 // a leaf's signatures are valid if block.signed is equal
-}
-
 // SetSigner discards the signatures of the queue's messages, and sets the function that computes new ones. A signature summarizes a
 // payload for [Consumer.Masks]. The message is only valid during the call.
 func (q *Queue) SetSigner(sign func(*Message) uint64) {
-	if q.signer == nil {
-		q.signer = &signer{}
-	}
-	q.signer.sign = sign
-	q.signer.generation++
+	q.ensureExtras().sign = sign
+	q.extras.signers++
 }
 
 // label returns the label of a leaf's entry i.
@@ -70,8 +61,8 @@ func (q *Queue) readGroup(b *block, i int) uint64 {
 
 // sign gives a signature to message s, which is entry i of b and has its payload, unless it has a valid one.
 func (q *Queue) sign(b *block, i int, s Seq) {
-	if b.signed != q.signer.generation {
-		b.signed = q.signer.generation
+	if b.signed != q.extras.signers {
+		b.signed = q.extras.signers
 		for j := range b.labels {
 			b.labels[j].lacks = 0
 		}
@@ -79,14 +70,14 @@ func (q *Queue) sign(b *block, i int, s Seq) {
 	if b.label(i).lacks == 0 {
 		m := &q.state.matchArg
 		*m = q.messageAt(b, i, s)
-		q.index.ensureLabel(b, i).lacks = ^q.signer.sign(m)
+		q.index.ensureLabel(b, i).lacks = ^q.extras.sign(m)
 		*m = Message{}
 	}
 }
 
 // isRuledOut reports whether the signature of a leaf's entry i shows that c does not match it.
 func (c *Consumer) isRuledOut(b *block, i int) bool {
-	if c.Masks == nil || b.signed != c.queue.signer.generation {
+	if c.Masks == nil || b.signed != c.queue.extras.signers {
 		return false
 	}
 	lacks := b.label(i).lacks

@@ -476,7 +476,7 @@ func (t *modelRun) attach() {
 		if t.r.IntN(3) > 0 {
 			c.Masks = []uint64{firstByteBit(c.want)}
 		}
-		if t.q.signer == nil || t.r.IntN(10) == 0 {
+		if t.q.extras == nil || t.q.extras.sign == nil || t.r.IntN(10) == 0 {
 			t.q.SetSigner(func(m *Message) uint64 { return firstByteBit(m.Payload[0]) })
 		}
 	}

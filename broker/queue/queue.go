@@ -40,7 +40,6 @@ type Queue struct {
 	active    *Consumer   // see Definition.SingleActiveConsumer; nil = none yet
 	groups    *groupTable // nil until a message has a group
 	returnLog *returnLog  // nil until a consumer has cursors
-	signer    *signer     // nil until a consumer has masks
 	heldFrom  Seq         // see Hold
 	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
 }

@@ -19,7 +19,7 @@ const storedOverhead = 64
 // Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
 // bounds.
 func (q *Queue) Resident() int64 {
-	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled + labelOverhead*q.index.labels
+	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled + labelOverhead*int64(q.index.labels)
 	if t := q.groups; t != nil {
 		n += groupOverhead*int64(len(t.byID)) + memberOverhead*int64(len(t.members))
 	}

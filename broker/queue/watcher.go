@@ -43,7 +43,7 @@ func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) 
 			break
 		}
 		c.cursors[priority].markSeen(s, g)
-		if m = q.messageAt(b, i, s); needsPayload && q.signer != nil && m.Payload != nil {
+		if m = q.messageAt(b, i, s); needsPayload && q.extras != nil && q.extras.sign != nil && m.Payload != nil {
 			q.sign(b, i, s) // if it stays, the sleepers can skip it when they wake
 		}
 		q.maybeEvict(b, i)
