@@ -221,6 +221,13 @@ func (s *Sections) Subject(b []byte) (subject []byte, ok bool, err error) {
 	return textField(listField(s.Properties.Value(b), 3), codeStr8, codeStr32)
 }
 
+// GroupID returns the group-id in the properties of the message b, sharing memory with it. It is empty if there is none, or if the
+// value is neither a string nor a symbol.
+func (s *Sections) GroupID(b []byte) []byte {
+	id, _ := listField(s.Properties.Value(b), 10).Text()
+	return id
+}
+
 func textField(v Raw, code8, code32 byte) (text []byte, ok bool, err error) {
 	if v.IsNull() {
 		return nil, false, nil

@@ -37,6 +37,7 @@ type message struct {
 	route    *anonymousRoute // of an anonymous message to a queue
 	via      *brokerLink     // the broker link on which it leaves or arrived
 	enlisted *transaction    // the transaction that counts it as work
+	group    uint64          // of a client's message to a queue; see readGroup
 
 	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
 	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.

@@ -94,9 +94,13 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}
+	var backlog uint32 // a sender's messages that wait for the broker's credit; see limitByGroups
+	if !d.consumer && !d.relay {
+		backlog = uint32(max(waiting-int64(out.l.Credit()), 0))
+	}
 	drain := out.l.Drain && d.consumer
 	for _, x := range d.links {
-		limit := x.arrived + room
+		limit := x.arrived + room - backlog
 		if x.paused.Load() {
 			limit = x.arrived
 		} else if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
@@ -128,7 +132,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	for _, x := range in.direct.links {
 		credit = min(credit+x.availableCredit(), maxOffer)
 	}
-	credit = in.applyProducerPause(credit)
+	credit = in.direct.limitByGroups(in.applyProducerPause(credit))
 	kept := c.keptCredit(in)
 	in.direct.keeps = kept > credit
 	credit = c.limitByMemory(in, max(credit, kept), kept)
@@ -179,7 +183,7 @@ func (c *lockedConn) keptCredit(in *inLink) uint32 {
 // for the one that has revoked its credit.
 func (in *inLink) mayKeepCredit() bool {
 	d := in.direct
-	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && d.links[0].offer.Load()&offerDrain == 0
+	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && !(d.isSharded() && d.kept.hasGroups) && d.links[0].offer.Load()&offerDrain == 0
 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
@@ -227,14 +231,14 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 	}
 	if d != nil {
 		m.fwd = noForwarding
+		if m.refusal == nil {
+			m.via = d.linkFor(m, t)
+		}
 		switch {
-		case m.refusal != nil:
-		case d.kept == nil || !d.isHolding():
-			m.via = d.chooseLink(t)
+		case m.refusal != nil, m.via != nil, d.kept == nil:
 		case d.kept.refusal != nil:
 			m.refusal = m.in.refusalOf(d.kept.refusal)
-		case t != nil && t.failure != nil:
-			m.via = d.chooseLink(t)
+		case t != nil && t.failure != nil: // enlistTransfer answers it
 		default:
 			m.held, m.enlisted = true, t
 			return d.kept
@@ -321,8 +325,8 @@ func (x *brokerLink) countDelivery(b *batch) {
 }
 
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
-// it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
-// or 0 for none.
+// it revoked the credit, or another shard has used it. A message with a group stays: no other consumer could have it, and the next one of its
+// group may be in flight. It returns the time of the next check, in nanoseconds on the router's clock, or 0 for none.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 	if !out.direct.consumer || out.direct.browses || out.noCreditSince == 0 {
 		return 0
@@ -330,7 +334,10 @@ func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64
 	if due := out.noCreditSince + stallAfter; now < due {
 		return due
 	}
-	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled })
+	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+		mark, _ := queuelink.ParseTag(it.tag)
+		return !it.started && !it.settled && mark.Group == 0
+	})
 	c.offerCredit(out, b)
 	return 0
 }

@@ -24,6 +24,7 @@ type sendBuffer struct {
 	holding   bool        // new messages wait behind earlier ones
 	resendDue bool        // a call of resend is posted
 	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
+	groupRouting
 }
 
 func (c *lockedConn) newSendBuffer(b *queueBinding) *sendBuffer {
@@ -54,6 +55,7 @@ type keptMessage struct {
 	dropped    bool // its content is not kept, so it cannot be sent again
 	wasSent    bool // a broker may have had it
 	format     uint32
+	group      uint64      // see readGroup
 	via        *brokerLink // on which it was last sent
 	number     uint64      // on that link
 	sentAt     int64       // on the router's clock
@@ -121,6 +123,7 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 		k.content = append(append(append(k.content, parts[0]...), parts[1]...), parts[2]...)
 	}
 	k.buffer, k.d, k.format, k.incomplete, k.dropped = s, m.d, m.format, m.incomplete, !fits
+	k.group = m.group
 	c.chargeKept(k, cap(k.content)+keptOverhead)
 	if k.prev = s.last; k.prev == nil {
 		s.first = k

@@ -67,6 +67,7 @@ func (b *queueBinding) continueFlushing() {
 	var hosts []queuelink.Host
 	if len(q.Holders) > 0 {
 		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.onlineHosts(q, b.name, true)
+		b.useShards(q)
 	}
 	if b.endLinksExcept(hosts); b.flushing {
 		b.attachTo(hosts)

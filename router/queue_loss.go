@@ -104,7 +104,7 @@ func (b *queueBinding) reviewLosses() {
 func (b *queueBinding) isHoldingMessages() bool {
 	b.client.conn.lock()
 	defer b.client.conn.unlock()
-	return b.kept.holding
+	return b.kept.holding || b.kept.passed > 0
 }
 
 // checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that they move to the new route. It also

@@ -117,6 +117,7 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 	if b.isSubscriber() {
 		b.reconcileSubscriber(q)
 	} else {
+		b.useShards(q)
 		b.useBrokerLinks(b.r.queues.onlineHosts(q, b.name, b.isSender()))
 	}
 }

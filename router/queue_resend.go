@@ -19,6 +19,8 @@ func (b *queueBinding) resend() {
 	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
 		s.resendDue = true // the entries that this pass frees need no other
 		p = resendPass{lockedConn: c, binding: b, work: work}
+		clear(s.stalled)
+		s.passed = 0
 		p.settle()
 		p.send()
 		s.resendDue, empty = false, s.first == nil
@@ -106,6 +108,7 @@ func (p *resendPass) await(x *brokerLink, blocks bool) {
 
 // hasExpired reports whether a message has waited too long, and otherwise notes when it will have.
 func (p *resendPass) hasExpired(k *keptMessage) bool {
+	k.heldSince = cmp.Or(k.heldSince, p.work.now)
 	at := k.heldSince + int64(queuelink.SendPatience)
 	if at > p.work.now && (p.expiry == 0 || at < p.expiry) {
 		p.expiry = at
@@ -141,7 +144,9 @@ func (p *resendPass) resolve(k *keptMessage) bool {
 	case p.hasExpired(k):
 		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", x.host, queuelink.SendPatience))
 	default:
-		p.await(x, !x.isAnotherShard())
+		if p.await(x, !x.isAnotherShard()); k.isGrouped() {
+			k.stallShard()
+		}
 		return false
 	}
 	return true
@@ -157,6 +162,8 @@ func (p *resendPass) checkWaiting(k *keptMessage) {
 	case k.dropped:
 		p.r.countMemoryRefusal()
 		p.refuse(k, errNotKept)
+	case k.d == nil && k.txn == nil && !k.buffer.in.anonymous && k.isGrouped():
+		k.heldSince = 0 // the other shards would give its sender credit for more messages to lose, so it keeps waiting
 	case p.hasExpired(k):
 		p.refuse(k, b.errExpired())
 	}
@@ -219,6 +226,14 @@ func (p *resendPass) send() {
 		if inFlight = inFlight || k.state == keptSent; k.state != keptWaiting {
 			continue
 		}
+		var x *brokerLink
+		if k.isGrouped() && !k.incomplete {
+			if x = b.kept.linkOfGroup(shards.links, k.group); x == nil && len(shards.links) > 0 {
+				k.stallShard()
+				b.kept.passed++
+				continue
+			}
+		}
 		stays := k.d != nil && k.txnState == nil
 		if stays {
 			room -= int64(k.charged)
@@ -227,7 +242,9 @@ func (p *resendPass) send() {
 			return
 		}
 		inFlight = inFlight || stays
-		x := shards.chooseLink(k.txn)
+		if x == nil {
+			x = shards.chooseLink(k.txn)
+		}
 		if t := k.txn; t != nil {
 			k.txn, p.enlisted = nil, true
 			if !p.addAwaitedWork(t, x, p.work) {

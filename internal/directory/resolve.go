@@ -156,7 +156,7 @@ func (h *Holder) standsIn(o *Holder) bool {
 	case o.Topic && o.list.Author == BySponsor && h.list.Author == ByBroker: // o is no follower of h, and may have other subscriptions
 		return false
 	}
-	return online && h.serves() && (o.list.Dispensable || observed) // an older router may lead the cluster that stated o
+	return online && h.serves() && (o.list.Dispensable || (observed && h.hostList == "")) // an older router may lead the cluster that stated o
 }
 
 // fences reports whether l's queue of a key was promoted in place of o's, which still says that it is live.
