@@ -75,7 +75,8 @@ type Server struct {
 	quit chan struct{}
 
 	serving         sync.WaitGroup // counts the incoming connections
-	clusterWatchers sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions
+	clusterWatchers sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions, or spread the leaders
+	stopSpreading   func()
 
 	reloadMu      sync.Mutex // held by Reload
 	unimplemented []string   // the unimplemented settings that the last warning listed
@@ -108,6 +109,7 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 		s.Close()
 		return nil, err
 	}
+	s.stopSpreading = s.startSpreading()
 	return s, nil
 }
 
@@ -302,6 +304,9 @@ func (s *Server) Close() {
 		s.running = false
 		listeners := slices.Collect(s.listeners.All())
 		s.mu.Unlock()
+		if s.stopSpreading != nil {
+			s.stopSpreading()
+		}
 		s.leaveClusters()
 		s.drain.running.Wait() // after leaveClusters, which interrupts a leadership transfer
 		for _, l := range listeners {

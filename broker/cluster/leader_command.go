@@ -109,6 +109,9 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
 	case wantTransfer:
 		return m.transferLeadership(node, c)
+	case wantStay:
+		m.chosenTerm.Store(node.CurrentTerm())
+		return nil
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
 	}

@@ -108,6 +108,8 @@ type Member struct {
 	serving       sync.WaitGroup
 	transferring  atomic.Bool                   // a requested transfer of the leadership is in progress
 	successor     atomic.Pointer[raft.ServerID] // the target of the running handOver; nil = none is running
+	spread        atomic.Pointer[Spread]
+	chosenTerm    atomic.Uint64 // see IsChosen
 	steppingDown  atomic.Bool
 	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
 	offlineOps    chan offlineOp

@@ -19,8 +19,8 @@ type Operator struct {
 // As returns the Operator for a management user.
 func (m *Member) As(user string) Operator { return Operator{m, user} }
 
-// Transfer is [Operator.Transfer] without a user.
-func (m *Member) Transfer(id string) error { return m.As("").Transfer(id) }
+// Transfer is [Operator.Transfer] for a router's own reasons, so the new leader does not count as chosen.
+func (m *Member) Transfer(id string) error { return m.As("").transfer(id) }
 
 // Add is [Operator.Add] without a user.
 func (m *Member) Add(id, address string) error { return m.As("").Add(id, address) }
@@ -53,8 +53,25 @@ func (o Operator) findPeer(id string) (Peer, error) {
 	return Peer{}, fmt.Errorf("there is no member %s", id)
 }
 
-// Transfer makes the member id the leader, and waits up to commitTimeout for it to win the election.
+// Transfer makes the member id the leader, and waits up to commitTimeout for it to win the election. See also [Member.IsChosen].
 func (o Operator) Transfer(id string) error {
+	if err := o.transfer(id); err != nil {
+		return err
+	}
+	p, err := o.findPeer(id)
+	if err != nil {
+		return err
+	}
+	if s, err := o.m.statusAt(p.Address); err == nil && s.Spread == nil { // it never hands over by itself, and may not know the request
+		return nil
+	}
+	if _, err := o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStay, User: o.user}); err != nil {
+		return fmt.Errorf("member %s has become the leader, but may hand over again: repeat the request: %w", id, err)
+	}
+	return nil
+}
+
+func (o Operator) transfer(id string) error {
 	p, err := o.findPeer(id)
 	if err != nil {
 		return err

@@ -32,6 +32,7 @@ const (
 	wantAdd      = "add"      // invite the member About
 	wantResync   = "anew"     // the receiver must quarantine its data and join the caller's cluster
 	wantTransfer = "transfer" // make the member About the leader
+	wantStay     = "stay"     // an operator has chosen the receiver as the leader
 	wantStop     = "stop"     // stop the receiver
 	wantStopAll  = "stop-all" // stop all members
 )

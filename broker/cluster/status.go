@@ -54,6 +54,8 @@ type Status struct {
 	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
+
+	Spread *Spread `json:",omitempty"` // nil = its router has one cluster, or its release does not spread leaders
 }
 
 // isUserData reports whether a queue with that role is more than one of the broker's own records.
@@ -78,7 +80,7 @@ func (m *Member) Status() Status {
 	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.incarnation, State: Starting, Why: m.why, Founders: m.bootstrapPeers}
 	failed, refused, seen := m.failed, m.lastRefusal, m.peerStatuses
 	m.mu.Unlock()
-	s.Cluster = m.clusterID()
+	s.Cluster, s.Spread = m.clusterID(), m.spread.Load()
 	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
 	opened := m.fsm.store.Load()
 	s.NoRoom = m.cannotWrite()

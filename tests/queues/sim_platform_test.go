@@ -166,7 +166,8 @@ func (s *simulation) start(r *router) process {
 	return p
 }
 
-var dataDirSetting = regexp.MustCompile(`dataDir: .*`)
+// dataDirSetting also matches the names b1 to b9, which brokers have that share a router. Each gets a subdirectory.
+var dataDirSetting = regexp.MustCompile(`dataDir: .*(\n +name: (b[0-9]))?`)
 
 // loadConfig loads the router's file, with the data directory of this run.
 func (p *simProcess) loadConfig() (*config.Config, error) {
@@ -175,7 +176,7 @@ func (p *simProcess) loadConfig() (*config.Config, error) {
 		return nil, err
 	}
 	path := filepath.Join(p.sim.logs, p.router.id+".conf")
-	if err := os.WriteFile(path, dataDirSetting.ReplaceAllLiteral(text, []byte("dataDir: "+p.data)), 0o600); err != nil {
+	if err := os.WriteFile(path, dataDirSetting.ReplaceAll(text, []byte("dataDir: "+p.data+"/$2$1")), 0o600); err != nil {
 		return nil, err
 	}
 	return config.Load(path)

@@ -1,0 +1,20 @@
+package cluster
+
+import "github.com/hashicorp/raft"
+
+// A Spread is what a router with several clusters reports in each of them, so that the routers can spread the leaders among themselves. The
+// field names are part of the protocol.
+type Spread struct {
+	Leads  int  // the number of clusters that the router leads
+	Takes  bool `json:",omitempty"` // it is willing to lead this one
+	Claims bool `json:",omitempty"` // it is about to hand over one of its clusters, or is doing so
+}
+
+// ReportSpread sets [Status.Spread].
+func (m *Member) ReportSpread(s Spread) { m.spread.Store(&s) }
+
+// IsChosen reports whether an operator has made this member the leader, and there has been no election since.
+func (m *Member) IsChosen() bool {
+	node := m.raft.Load()
+	return node != nil && node.State() == raft.Leader && node.CurrentTerm() == m.chosenTerm.Load()
+}

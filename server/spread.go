@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/logging"
+	"qdrouter/router"
+)
+
+const (
+	spreadInterval = time.Second
+	// spreadMaxLag is the number of intervals by which a successor's last status may be behind the leader's commits.
+	spreadMaxLag = 4
+)
+
+// A spreader carries out the decisions of spreadView.plan. One goroutine owns it.
+type spreader struct {
+	*Server
+	clusters []*spreadCluster
+	state    string // the terms, the numbers of leaders and the plan
+	since    time.Time
+}
+
+// A spreadCluster is this router's member of a cluster.
+type spreadCluster struct {
+	*cluster.Member
+	broker    string
+	enabled   bool
+	pause     spreadPause
+	committed []uint64 // its commit index in the latest intervals, oldest first
+	obstacle  string   // the last that was logged
+}
+
+// startSpreading spreads the leaders of a router with several clusters, until stop is called. leaveClusters waits for the end.
+func (s *Server) startSpreading() (stop func()) {
+	p := &spreader{Server: s}
+	for _, c := range s.cfg.Of("brokerCluster") {
+		p.clusters = append(p.clusters, &spreadCluster{Member: s.Cluster(c.Str("broker")), broker: c.Str("broker"), enabled: c.Bool("spreadLeaders")})
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	if len(p.clusters) > 1 {
+		s.clusterWatchers.Go(func() {
+			for sleep(ctx, spreadInterval) {
+				if move, due := p.review(); due {
+					p.move(ctx, move)
+				}
+			}
+		})
+	}
+	return stop
+}
+
+// review plans the next handover, and reports this router's state to the other members.
+func (p *spreader) review() (move spreadMove, due bool) {
+	ready := len(p.notReadyReasons()) == 0
+	v, state := p.observe(ready)
+	for move, _ = v.plan(); move.broker != ""; move, _ = v.plan() {
+		i := p.indexOf(move)
+		if v.clusters[i].stays = p.hasObstacle(p.clusters[i]); !v.clusters[i].stays {
+			break
+		}
+	}
+	if state += fmt.Sprint(move); state != p.state {
+		p.state, p.since = state, time.Now()
+	}
+	for _, c := range p.clusters {
+		c.ReportSpread(cluster.Spread{Leads: v.leads(), Takes: ready && c.enabled, Claims: move.broker != ""})
+	}
+	v.unchanged = time.Since(p.since)
+	return v.plan()
+}
+
+func (p *spreader) indexOf(move spreadMove) int {
+	return slices.IndexFunc(p.clusters, func(c *spreadCluster) bool { return c.broker == move.broker })
+}
+
+// observe returns the view, and a text that changes with each election and each change of a router's number of leaders.
+func (p *spreader) observe(ready bool) (v spreadView, state string) {
+	v.router = p.cfg.Router().Str("id")
+	nodes := p.router.Nodes()
+	for _, c := range p.clusters {
+		self := c.Status()
+		c.committed = append(c.committed[max(0, len(c.committed)-spreadMaxLag):], self.Committed)
+		view := clusterView{broker: c.broker, leads: self.State == cluster.Active}
+		view.stays = !ready || !c.enabled || c.IsChosen() || c.CommonVersion() < cluster.Version || time.Now().Before(c.pause.until)
+		state += fmt.Sprintln(self.Term, self.Leader)
+		for _, other := range c.Others() {
+			if other.Spread == nil || other.State == cluster.Silent {
+				continue
+			}
+			reachable := slices.ContainsFunc(nodes, func(n router.NodeInfo) bool { return n.ID == other.Router && n.Cost >= 0 })
+			view.others = append(view.others, memberView{
+				member: other.Member, router: other.Router, leads: other.Spread.Leads, claims: other.Spread.Claims,
+				fit: reachable && canTakeOver(&other, c.committed[0]),
+			})
+			state += fmt.Sprintln(other.Member, other.Spread.Leads)
+		}
+		v.clusters = append(v.clusters, view)
+	}
+	return v, state
+}
+
+// canTakeOver reports whether a member is willing, is a healthy follower, and has applied the log up to an index.
+func canTakeOver(s *cluster.Status, index uint64) bool {
+	return s.Spread != nil && s.Spread.Takes && s.State == cluster.Ready && s.Applied >= index && s.Intact && !s.Full && !s.Compacting
+}
+
+// hasObstacle reports whether clients would notice a handover of the cluster, and logs each new reason.
+func (p *spreader) hasObstacle(c *spreadCluster) bool {
+	err := p.Broker(c.broker).CheckHandover()
+	if err != nil && err.Error() != c.obstacle {
+		c.obstacle = err.Error()
+		p.logf(logging.Container, logging.Notice, "Cluster %s: its leader is not moved to a router with fewer leaders, because %v", c.Name(), err)
+	}
+	return err != nil
+}
+
+// move hands a cluster over as a drain does, unless the plan changes while its clients are being paused.
+func (p *spreader) move(ctx context.Context, move spreadMove) {
+	c := p.clusters[p.indexOf(move)]
+	p.logf(logging.Container, logging.Notice, "Cluster %s: handing over to member %s, whose router leads fewer clusters", c.Name(), move.member)
+	waitIdle(ctx, handOverWait, func() router.Traffic { return p.router.PauseQueues(c.broker, true) })
+	err := errors.New("the state of the clusters has changed meanwhile")
+	if again, due := p.review(); due && again == move && ctx.Err() == nil {
+		err = c.Transfer(move.member)
+	}
+	c.pause.extend(time.Now())
+	if err != nil && ctx.Err() == nil {
+		p.logf(logging.Container, logging.Warning, "Cluster %s: cannot hand over the leadership: %v", c.Name(), err)
+		p.router.PauseQueues(c.broker, false)
+	}
+}

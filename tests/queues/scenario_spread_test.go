@@ -1,0 +1,188 @@
+package queues
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	raft "qdrouter/broker/cluster"
+	"qdrouter/tests/internal/simnet"
+)
+
+// formClusters gives routers several brokers, each with a cluster of its name.
+func formClusters(members []*router, brokers []string, settings attributes) {
+	for _, name := range brokers {
+		var addresses []string
+		for _, r := range members {
+			addresses = append(addresses, fmt.Sprintf("%s=127.0.0.1:%d", r.id, platformOf(r.t).freePort()))
+		}
+		all := attributes{"name": "cluster-" + name, "broker": name, "members": strings.Join(addresses, ",")}
+		maps.Copy(all, settings)
+		for _, r := range members {
+			r.sections = append(r.sections, section("broker", attributes{"name": name, "dataDir": r.t.TempDir()}), section("brokerCluster", all))
+		}
+	}
+}
+
+// sharedRouters are three routers with the clusters b1, b2 and b3. Each has a shard of the queue q.
+type sharedRouters struct {
+	t       *simulation
+	members []*router
+	access  *router
+}
+
+var sharedBrokers = []string{"b1", "b2", "b3"}
+
+// startSharedRouters returns when router A leads all clusters.
+func startSharedRouters(t *simulation, settings attributes, sections ...string) *sharedRouters {
+	n := &sharedRouters{t: t}
+	for _, name := range sharedBrokers {
+		sections = append(sections, section("queue", attributes{"name": "q", "broker": name}))
+	}
+	for _, id := range []string{"A", "B", "C"} {
+		n.members = append(n.members, interior(t, id, sections...).join(n.members...))
+	}
+	formClusters(n.members, sharedBrokers, settings)
+	n.access = interior(t, "X").join(n.members[:2]...)
+	start(append(n.members, n.access)...)
+	time.Sleep(10 * time.Second)
+	n.gatherLeaders()
+	return n
+}
+
+func (n *sharedRouters) member(router int, broker string) *raft.Member {
+	return n.members[router].process.(*simProcess).Cluster(broker)
+}
+
+// gatherLeaders makes router A the leader of all clusters, as the drains of the other routers would.
+func (n *sharedRouters) gatherLeaders() {
+	for _, to := range []string{"B", "A"} { // A may have led them all for some time already
+		for _, name := range sharedBrokers {
+			if err := n.member(0, name).Transfer(to); err != nil {
+				n.t.Fatal(err)
+			}
+		}
+	}
+}
+
+// expectLeaders lets time pass, and then checks the sorted ids of the leaders and the number of elections meanwhile.
+func (n *sharedRouters) expectLeaders(after time.Duration, want string, elections uint64) {
+	n.t.Helper()
+	look := func() (leaders []string, terms uint64) {
+		for _, name := range sharedBrokers {
+			s := n.member(0, name).Status()
+			leaders, terms = append(leaders, s.Leader), terms+s.Term
+		}
+		return slices.Sorted(slices.Values(leaders)), terms
+	}
+	_, before := look()
+	time.Sleep(after)
+	if leaders, terms := look(); strings.Join(leaders, "") != want || terms-before != elections {
+		n.t.Fatalf("after %v the leaders are %v, with %d elections; want %s, with %d", after, leaders, terms-before, want, elections)
+	}
+}
+
+// QUEUE 9.7
+func TestLeadersSpreadUnderLoad(t *testing.T) {
+	t.Parallel()
+	simulate(t, 5*time.Millisecond, func(t *simulation) {
+		n := startSharedRouters(t, nil)
+		in := n.access.connect(t).receiver("q")
+		in.grant(1 << 20)
+		const count = 600
+		var sent []*delivery
+		done := make(chan struct{})
+		defer func() { <-done }()
+		go func() {
+			defer close(done)
+			s := n.access.connect(t)
+			confirmed, unconfirmed := s.sender(anonymous, "q"), s.sender(named, "q")
+			for i := range count {
+				sent = append(sent, confirmed.send(inGroup(fmt.Sprint("confirmed", i%20), fmt.Sprint(i))))
+				unconfirmed.send(inGroup(fmt.Sprint("presettled", i%20), fmt.Sprint(i)), presettled)
+				time.Sleep(100 * time.Millisecond)
+			}
+		}()
+		n.expectLeaders(18*time.Second, "AAA", 0)
+		n.expectLeaders(15*time.Second, "AAB", 1)
+		n.expectLeaders(25*time.Second, "ABC", 1)
+		<-done
+		for _, d := range sent {
+			d.expectOutcome(amqp.CodeAccepted)
+		}
+		n.expectLeaders(2*time.Minute, "ABC", 0)
+		received, groups := in.unread(), map[string][]string{}
+		for _, d := range received {
+			groups[d.message.Properties.GroupID.V] = append(groups[d.message.Properties.GroupID.V], d.body())
+		}
+		for group, got := range groups {
+			var first int
+			fmt.Sscan(got[0], &first)
+			for i, body := range got {
+				if body != fmt.Sprint(first+20*i) {
+					t.Fatalf("the group %s has the messages %v", group, got)
+				}
+			}
+		}
+		if len(received) != 2*count {
+			t.Errorf("%d messages have arrived, want %d", len(received), 2*count)
+		}
+	})
+}
+
+// QUEUE 9.7
+func TestLeadersThatStay(t *testing.T) {
+	t.Parallel()
+	simulated(t, "turned off", func(t *simulation) {
+		startSharedRouters(t, attributes{"spreadLeaders": false}).expectLeaders(90*time.Second, "AAA", 0)
+	})
+	simulated(t, "chosen by an operator", func(t *simulation) {
+		n := startSharedRouters(t, nil)
+		for _, name := range sharedBrokers[:2] {
+			if err := n.member(1, name).As("admin").Transfer("A"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n.expectLeaders(90*time.Second, "AAB", 1)
+		if err := n.member(0, "b1").Transfer("B"); err != nil { // an election ends the choice
+			t.Fatal(err)
+		}
+		n.expectLeaders(90*time.Second, "ABC", 1)
+	})
+	simulated(t, "with a queue that is not durable", func(t *simulation) {
+		var scratch []string
+		for _, name := range sharedBrokers[:2] {
+			scratch = append(scratch, section("queue", attributes{"name": "scratch-" + name, "broker": name, "durable": false}))
+		}
+		n := startSharedRouters(t, nil, scratch...)
+		n.access.publish("scratch-b1", "kept")
+		n.expectLeaders(90*time.Second, "AAB", 1)
+		n.access.expectQueued("scratch-b1", "kept")
+		n.members[0].awaitLog(`"scratch-b1" is not durable`)
+	})
+	simulated(t, "with consumers that cannot be resumed", func(t *simulation) {
+		n := startSharedRouters(t, nil, section("queue", attributes{"name": "routed", "broker": "b1", "waypoint": false}),
+			section("linkRoute", attributes{"prefix": "routed", "direction": "in", "containerId": "b1"}),
+			section("linkRoute", attributes{"prefix": "routed", "direction": "out", "containerId": "b1"}))
+		a := n.members[0]
+		time.Sleep(5 * time.Second)
+		a.publish("routed", "held")
+		a.connect(t).receiver("routed").fetch("held")
+		n.expectLeaders(90*time.Second, "ABC", 2)
+		a.awaitLog(`"routed" has a consumer that cannot be resumed`)
+		if !a.process.(*simProcess).leads("b1") {
+			t.Error("the cluster with the consumer has moved")
+		}
+	})
+	simulated(t, "away from a router that is cut off", func(t *simulation) {
+		n := startSharedRouters(t, nil)
+		heal := t.network.Block(simnet.Around("B"))
+		n.expectLeaders(90*time.Second, "AAC", 1)
+		heal()
+		n.expectLeaders(90*time.Second, "ABC", 1)
+	})
+}
