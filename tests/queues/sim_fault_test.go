@@ -48,6 +48,7 @@ var faults = []fault{
 	{name: "isolate", inject: isolate},
 	{name: "delay", inject: delayLinks},
 	{name: "leader transfer", orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
+	{name: "leader transfer", orderly: true, needs: threeClusters, instant: true, inject: transferLeadership},
 	{name: "switchover", orderly: true, needs: twoSite, instant: true, inject: switchSites},
 	{name: "site loss", needs: twoSite, healthy: true, inject: loseSite},
 }
@@ -276,20 +277,21 @@ func delayLinks(r *run, n *node, f *history.Fault) func() {
 	return r.network.Delay(toOtherRouters(n), delay)
 }
 
-// leads reports whether the router is the leader of a cluster.
-func (p *simProcess) leads() bool {
-	m := p.Cluster("broker")
+// leads reports whether the router is the leader of a broker's cluster.
+func (p *simProcess) leads(broker string) bool {
+	m := p.Cluster(broker)
 	return m != nil && m.Status().State == raft.Active
 }
 
 func transferLeadership(r *run, _ *node, f *history.Fault) func() {
-	from, to := r.leader(), pick(r.random, r.brokers...)
+	broker := pick(r.random, r.hosting.brokerNames()...)
+	from, to := r.leader(broker), pick(r.random, r.brokers...)
 	p := from.running.Load()
 	if p == nil || from == to {
 		return nil
 	}
-	f.Where = from.id + " to " + to.id
-	if err := p.Cluster("broker").Transfer(to.id); err != nil {
+	f.Where = broker + " from " + from.id + " to " + to.id
+	if err := p.Cluster(broker).Transfer(to.id); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
 	}
 	return nothing

@@ -48,10 +48,9 @@ func (r *run) addHostileTenant() {
 			n.sections[i] = strings.Replace(text, "broker {\n", "broker {\n    maxMemory: 16M\n    maxQueuesPerUser: 200\n", 1)
 		}
 	}
-	for _, n := range r.place(false).nodes {
-		n.sections = append(n.sections, section("queueTemplate", attributes{"prefix": hostileTenant + "/q"}),
-			section("topicTemplate", attributes{"prefix": hostileTenant + "/t"}))
-	}
+	at := r.place(false)
+	at.addSection("queueTemplate", attributes{"prefix": hostileTenant + "/q"})
+	at.addSection("topicTemplate", attributes{"prefix": hostileTenant + "/t"})
 	for i := range 3 {
 		r.addApp(fmt.Sprint("hostile", i), &r.sending, func(a *app) {
 			a.hostile = true
@@ -200,7 +199,7 @@ func (h *hostile) holdTransaction() {
 func (h *hostile) manage(operation, name string, settings attributes) bool {
 	manager := &agent{t: h.app, requests: h.s.conn.session().sender(named, "_local/$management"), replies: h.s.conn.session().dynamicReceiver()}
 	manager.replies.acceptAll()
-	if h.at != h.brokers[0] || h.hosting == raftCluster { // elsewhere the request would start another broker
+	if h.at != h.brokers[0] || h.hosting.isClustered() { // elsewhere the request would start another broker
 		return false
 	}
 	body := amqp.Map{}

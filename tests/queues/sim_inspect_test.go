@@ -28,13 +28,18 @@ func (r *run) inspectRouters() {
 	for _, n := range r.nodes {
 		i := inspection{r, n, n.agent(r)}
 		i.inspectRouter()
-		if slices.Contains(r.brokers, n) && (r.hosting != raftCluster || n == r.leader()) {
+		if slices.Contains(r.brokers, n) && slices.ContainsFunc(r.hosting.brokerNames(), func(broker string) bool { return r.serves(n, broker) }) {
 			i.inspectQueues()
 			i.inspectSubscriptions()
 			i.inspectSite()
 		}
 		i.manager.requests.conn.close()
 	}
+}
+
+// serves reports whether a router with brokers has the queues of one of them, and is not just a follower.
+func (r *run) serves(n *node, broker string) bool {
+	return !r.hosting.isClustered() || n == r.leader(broker)
 }
 
 func (i inspection) leakIf(leaks bool, what string, row attributes) {

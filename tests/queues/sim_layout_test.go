@@ -36,7 +36,19 @@ const (
 	raftCluster  hosting = "a cluster"
 	twoSite      hosting = "two sites"
 	twoShards    hosting = "two shards"
+	// threeClusters has the clusters of sharedBrokers on the same three routers.
+	threeClusters hosting = "three clusters"
 )
+
+func (h hosting) isClustered() bool { return h == raftCluster || h == threeClusters }
+
+// brokerNames returns the brokers of each router that has any.
+func (h hosting) brokerNames() []string {
+	if h == threeClusters {
+		return sharedBrokers
+	}
+	return []string{"broker"}
+}
 
 // A layout is the network of a run. All its settings are the defaults.
 type layout struct {
@@ -75,7 +87,7 @@ func (l *layout) connect(from, to *node) {
 
 func (r *run) chooseLayout() {
 	r.shape = pick(r.random, "hub", "mesh", "chain")
-	r.hosting = pick(r.random, oneBroker, brokerOnEdge, raftCluster, twoSite, twoShards)
+	r.hosting = pick(r.random, oneBroker, brokerOnEdge, raftCluster, twoSite, twoShards, threeClusters)
 	r.templates = chance(r.random, 3)
 	for i := range 3 + r.random.IntN(3) {
 		r.add(interior(r, string(rune('A'+i))))
@@ -109,7 +121,7 @@ func (r *run) chooseLayout() {
 		r.brokers = interiors[:1]
 	case brokerOnEdge:
 		r.brokers = []*node{addEdge("edge0")}
-	case raftCluster:
+	case raftCluster, threeClusters:
 		r.brokers = interiors[:3]
 	case twoSite, twoShards:
 		r.brokers = interiors[:2]
@@ -122,6 +134,8 @@ func (r *run) configureBrokers() {
 	switch r.hosting {
 	case raftCluster:
 		formCluster([]*router{r.brokers[0].router, r.brokers[1].router, r.brokers[2].router}, nil)
+	case threeClusters:
+		formClusters([]*router{r.brokers[0].router, r.brokers[1].router, r.brokers[2].router}, sharedBrokers, nil)
 	case twoSite:
 		formSites(r.brokers[0].router, r.brokers[1].router)
 	default:
@@ -144,14 +158,32 @@ func formSites(a, b *router) {
 // A placement is the routers that declare the queues of one workload.
 type placement struct {
 	nodes   []*node
+	brokers []string // nil unless the routers have several
 	sharded bool
 }
 
-// place chooses the brokers of a workload. Only a workload that needs neither order nor transactions may be sharded.
+// addSection adds a section for each of the brokers.
+func (at placement) addSection(kind string, values attributes) {
+	for _, n := range at.nodes {
+		if at.brokers == nil {
+			n.sections = append(n.sections, section(kind, values))
+		}
+		for _, broker := range at.brokers {
+			values["broker"] = broker
+			n.sections = append(n.sections, section(kind, values))
+		}
+	}
+}
+
+// place chooses the brokers of a workload. Only a workload that needs neither transactions nor order beyond groups may be sharded.
 func (r *run) place(shardable bool) placement {
 	switch {
 	case r.hosting == raftCluster:
 		return placement{nodes: r.brokers}
+	case r.hosting == threeClusters && shardable:
+		return placement{nodes: r.brokers, brokers: sharedBrokers, sharded: true}
+	case r.hosting == threeClusters:
+		return placement{nodes: r.brokers, brokers: []string{pick(r.random, sharedBrokers...)}}
 	case r.hosting == twoShards && shardable:
 		return placement{nodes: r.brokers, sharded: true}
 	case r.hosting == twoShards:
@@ -173,9 +205,7 @@ func (r *run) declare(at placement, kind history.DestinationKind, name string, s
 		all["generateQueueEvents"] = 2
 	}
 	maps.Copy(all, settings)
-	for _, n := range at.nodes {
-		n.sections = append(n.sections, section(sectionName, all))
-	}
+	at.addSection(sectionName, all)
 	r.destinations = append(r.destinations, name)
 	return &history.Destination{Name: name, Kind: kind, Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
 }
@@ -204,10 +234,10 @@ func (r *run) startRouters() {
 	r.endFault(f)
 }
 
-// leader returns the router that answers requests about a cluster's queues, or otherwise the first router with a broker.
-func (r *run) leader() *node {
+// leader returns the router that answers requests about the queues of a clustered broker, or otherwise the first router with a broker.
+func (r *run) leader(broker string) *node {
 	for _, n := range r.brokers {
-		if p := n.running.Load(); p != nil && p.leads() {
+		if p := n.running.Load(); p != nil && p.leads(broker) {
 			return n
 		}
 	}

@@ -121,7 +121,7 @@ func (r *run) addProducers(p production) {
 		style, main := string(kind), func(a *app, s *session) { p.pipeline(a, s.sender(kind, p.to.Name)) }
 		switch choice := r.random.IntN(4); {
 		case p.paused:
-		case choice == 0 && p.to.Kind != history.Routed && !p.to.Sharded:
+		case choice == 0 && p.to.Kind != history.Routed && (!p.to.Sharded || p.groups > 0):
 			style, main = "transacted-"+string(kind), func(a *app, s *session) { p.transacted(a, s.controller(), s.sender(kind, p.to.Name)) }
 		case choice == 1 && p.groups == 0 && p.delay == 0:
 			r.addApp(fmt.Sprintf("%s-go-amqp-sender%d", p.to.Name, i), &r.sending, p.withGoAMQP)
@@ -158,8 +158,12 @@ func (p production) transacted(a *app, c *controller, l *sender) {
 	for last := false; !last; a.think(1500 * time.Millisecond) {
 		last = a.ending()
 		a.transact(c, func(x *txn, record *history.Transaction) {
+			group := p.next(a).Group
 			for range 1 + a.random.IntN(4) {
 				s := p.next(a)
+				if p.to.Sharded { // a transaction has one broker
+					s.Group = group
+				}
 				s.Txn = record
 				l.send(a.compose(s), x.enlist)
 			}

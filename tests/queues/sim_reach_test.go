@@ -41,7 +41,7 @@ func (r *run) isCutOff(n *node) bool {
 	}
 	return slices.ContainsFunc(r.brokers, func(b *node) bool {
 		silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == b && !d.stopped })
-		return (silent && r.hosting != raftCluster) || (b != n && !r.reaches(n, b))
+		return (silent && !r.hosting.isClustered()) || (b != n && !r.reaches(n, b))
 	})
 }
 
@@ -103,7 +103,7 @@ func (r *run) losesMemory(d damage) bool {
 	switch {
 	case !atBroker(d):
 		return false
-	case r.hosting != raftCluster:
+	case !r.hosting.isClustered():
 		return d.stopped && !d.fault.Orderly
 	}
 	return !d.fault.Orderly || slices.ContainsFunc(r.damages, func(other damage) bool {

@@ -126,8 +126,8 @@ type run struct {
 func newRun(s *simulation, random *rand.Rand, tenant string) *run {
 	r := &run{simulation: s, random: random, history: history.New(), tenant: tenant}
 	r.chooseLayout()
-	r.history.Clustered = r.hosting == raftCluster
-	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite
+	r.history.Clustered = r.hosting.isClustered()
+	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite || r.hosting == threeClusters
 	for _, n := range r.nodes {
 		if n.appPort = n.clients; tenant != "" {
 			n.appPort = n.listen(attributes{"multiTenant": true, "policyVhost": tenant})
@@ -142,6 +142,7 @@ func (r *run) execute() {
 		prepare()
 	}
 	r.startRouters()
+	defer r.recordSpreading()()
 	for _, a := range r.apps {
 		a.stage.apps.Go(func() { a.main(a) })
 	}

@@ -22,11 +22,7 @@ var workloads = []struct {
 		r.addProducers(production{to: queue})
 		r.addConsumers(queue, pick(r.random, 1, 1, 3), &r.reading, nil)
 	}},
-	{"groups", 1, func(r *run) {
-		queue := r.declare(r.place(false), history.Queue, "grouped", nil)
-		r.addProducers(production{to: queue, groups: 4})
-		r.addConsumers(queue, 2, &r.reading, nil)
-	}},
+	{"groups", 1, addGroups},
 	{"single active consumer", 1, func(r *run) {
 		queue := r.declare(r.place(false), history.Queue, "exclusive", attributes{"singleActiveConsumer": true})
 		r.addProducers(production{to: queue, groups: pick(r.random, 0, 40)})
@@ -57,6 +53,10 @@ var workloads = []struct {
 }
 
 func (r *run) chooseWorkloads() {
+	if r.hosting == threeClusters {
+		r.workloads = append(r.workloads, "groups")
+		addGroups(r)
+	}
 	for len(r.workloads) < 3 {
 		w := pick(r.random, workloads...)
 		if r.random.IntN(3) < w.weight && !slices.Contains(r.workloads, w.name) && (r.tenant == "" || isTenantWorkload(w.name)) {
@@ -114,7 +114,7 @@ func addMeeting(r *run) {
 			subscribeDurably(a, sub)
 		})
 		a := r.apps[len(r.apps)-1]
-		if r.hosting == raftCluster { // a member cannot run alone
+		if r.hosting.isClustered() { // a member cannot run alone
 			continue
 		}
 		r.preparations = append(r.preparations, func() {
@@ -294,7 +294,7 @@ func subscribeToNewTopic(a *app, sub *subscription, began history.Time) (subscri
 // manage repeats a request about a topic until it succeeds, or fails with a text that shows that an earlier attempt did.
 // A DELETE is first sent to any router, which forwards it.
 func (a *app) manage(operation, topic, repeated string) {
-	done := false
+	done, broker := false, a.hosting.brokerNames()[0]
 	if operation == "DELETE" {
 		a.tryAt(pick(a.random, a.nodes...), func(s *session) {
 			_, err := s.agent().call(operation, "topic", topic, nil)
@@ -302,8 +302,13 @@ func (a *app) manage(operation, topic, repeated string) {
 		})
 	}
 	for !done {
-		a.tryAt(a.leader(), func(s *session) {
-			_, err := s.agent().call(operation, "topic", topic, nil)
+		a.tryAt(a.leader(broker), func(s *session) {
+			var err error
+			if operation == "CREATE" {
+				_, err = s.agent().create("topic", topic, attributes{"broker": broker})
+			} else {
+				_, err = s.agent().call(operation, "topic", topic, nil)
+			}
 			done = err == nil || strings.Contains(err.Error(), repeated)
 			if !done && a.calm() {
 				a.Fatalf("refused: %v", err)

@@ -52,6 +52,7 @@ func (h *History) Check() []Violation {
 		c.checkSend(s)
 	}
 	c.checkRollbacks()
+	c.checkPlacements()
 	for _, r := range h.readers {
 		receipts := receiptsFrom[r]
 		c.checkLosses(r, receipts)
@@ -60,10 +61,10 @@ func (h *History) Check() []Violation {
 		}
 		stored := slices.DeleteFunc(slices.Clone(receipts), func(r *Receipt) bool { return c.exempt(c.byID[r.ID]) })
 		c.checkDuplicates(stored)
+		c.checkOrder(r, stored)
+		c.checkExclusion(r, stored)
 		if !r.Of.Sharded {
-			c.checkOrder(r, stored)
 			c.checkLateness(r, stored)
-			c.checkExclusion(r, stored)
 		}
 	}
 	for i := range c.found {
@@ -237,6 +238,23 @@ func (c *checker) checkRollbacks() {
 	}
 }
 
+// checkPlacements checks that all messages of a group were found in one shard.
+func (c *checker) checkPlacements() {
+	type group struct {
+		of *Destination
+		id string
+	}
+	first := map[group]placement{}
+	for _, p := range c.placements {
+		s := c.byID[p.id]
+		if other, seen := first[group{s.To, s.Group}]; !seen {
+			first[group{s.To, s.Group}] = p
+		} else if s.Group != "" && other.shard != p.shard {
+			c.add(SplitGroup, s.Sent, s.settled(), fmt.Sprintf("%s is at %s, and %s at %s", other.id, other.shard, p.id, p.shard), c.byID[other.id], s)
+		}
+	}
+}
+
 // checkLosses checks that a reader got every message that it is owed. An abandoned reader is owed only the messages that were
 // stored before the last one that it got was sent. A message that a returning site has stored goes ahead of older ones, and does not count.
 func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
@@ -386,14 +404,14 @@ func (c *checker) storedAcknowledgement(r *Receipt) bool {
 }
 
 // checkOrder checks that the stored messages of one producer are first processed in the order of their sending: all of them if the
-// reader is ordered, and otherwise those of one group.
+// reader is ordered and has no shards, and otherwise those of one group.
 func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 	type stream struct{ producer, group string }
 	newest := map[stream]*Receipt{}
 	seen := map[*Send]bool{}
 	for _, r := range receipts {
 		s := c.byID[r.ID]
-		if seen[s] || !s.confirmed() || s.Delay > 0 || (s.Group == "" && !reader.Ordered) {
+		if seen[s] || !s.confirmed() || s.Delay > 0 || (s.Group == "" && (!reader.Ordered || reader.Of.Sharded)) {
 			continue
 		}
 		seen[s] = true
@@ -434,7 +452,7 @@ func (c *checker) checkExclusion(reader *Reader, receipts []*Receipt) {
 	for _, r := range receipts {
 		s := c.byID[r.ID]
 		group := s.Group
-		if reader.Of.Exclusive {
+		if reader.Of.Exclusive && !reader.Of.Sharded {
 			group = "all"
 		}
 		if group == "" {

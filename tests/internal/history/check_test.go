@@ -73,6 +73,11 @@ func TestCheck(t *testing.T) {
 		s.receive(second)
 		s.receive(first)
 	}
+	sharded := Destination{Kind: Queue, Sharded: true}
+	apart := func(s *script, change ...func(*Send)) {
+		s.AddPlacement(s.send(Accepted, change...).ID, "A")
+		s.AddPlacement(s.send(Accepted, change...).ID, "B")
+	}
 	overlapping := func(s *script, change ...func(*Send)) {
 		s.receive(s.send(Accepted, change...), slowly)
 		s.receive(s.send(Accepted, change...), elsewhere)
@@ -133,6 +138,10 @@ func TestCheck(t *testing.T) {
 		{"gap in a temporary queue", Destination{Kind: Temporary}, Reader{}, gap, TemporaryEmptied},
 		{"gap in a durable subscription", topic, Reader{Durable: true}, gap, AcceptedLost},
 		{"gap before a broker confirmed", topic, Reader{Durable: true, Unbacked: true}, gap, SubscriptionNotMade},
+		{"a group in two shards", sharded, Reader{}, func(s *script) { apart(s, grouped) }, SplitGroup},
+		{"no group in two shards", sharded, Reader{}, func(s *script) { apart(s) }, ""},
+		{"a group out of order with shards", sharded, Reader{}, func(s *script) { swapped(s, grouped) }, OutOfOrder},
+		{"no group out of order with shards", sharded, Reader{Ordered: true}, func(s *script) { swapped(s) }, ""},
 		{"gap with shards", Destination{Kind: Topic, Sharded: true}, durable, gap, ShardMissed},
 		{"gap at a site's return", topic, durable, func(s *script) { s.fault(Fault{LosesTail: true}); gap(s) }, FormerSiteServed},
 		{"overtaken at a site's return, and left behind", topic, Reader{Durable: true}, func(s *script) {

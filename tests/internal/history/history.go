@@ -27,6 +27,7 @@ type History struct {
 	receipts   []*Receipt // in the order in which their processing started
 	txns       []*Transaction
 	faults     []*Fault
+	placements []placement
 	violations []Violation // those that applications noticed themselves
 }
 
@@ -41,7 +42,7 @@ type Destination struct {
 	Name      string
 	Kind      DestinationKind
 	Created   Time // if an application has created it
-	Sharded   bool // several brokers have it, so it keeps no order
+	Sharded   bool // several brokers have it, so it keeps order only within a group
 	Exclusive bool // it has a single active consumer
 }
 
@@ -163,6 +164,16 @@ func (h *History) AddReceipt(r *Receipt) {
 	defer h.mu.Unlock()
 	r.Started = h.Now()
 	h.receipts = append(h.receipts, r)
+}
+
+// A placement says that a message was found in a shard of its queue.
+type placement struct{ id, shard string }
+
+// AddPlacement records that a message was found in a shard of its queue.
+func (h *History) AddPlacement(id, shard string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.placements = append(h.placements, placement{id, shard})
 }
 
 // A Fault is something that was done to the network.

@@ -31,6 +31,7 @@ const (
 	NeedlessRejection   Kind = "a send is rejected although nothing failed"
 	OutOfOrder          Kind = "messages are processed out of order"
 	TwoConsumers        Kind = "two consumers are active at once"
+	SplitGroup          Kind = "a message group is stored in two shards"
 	Early               Kind = "a delayed message arrives early"
 	Late                Kind = "a delayed message arrives late"
 )
