@@ -253,6 +253,24 @@ func TestQdcluster(t *testing.T) {
 	}
 }
 
+// The example with several clusters works as its README says.
+func TestSeveralClustersExample(t *testing.T) {
+	t.Parallel()
+	out := runDemo(t, "several-clusters")
+	rounds := strings.Count(out, " of 30 customers confirmed\n")
+	if want := fmt.Sprintf("\n%d orders received, those of each customer in order\n", 30*rounds); rounds < 3 || !strings.Contains(out, want) {
+		t.Errorf("no line %q\n%s", want, out)
+	}
+	var leaders []string
+	for _, m := range regexp.MustCompile(`(?m)^c\d is led by Router\.(.)$`).FindAllStringSubmatch(out, -1) {
+		leaders = append(leaders, m[1])
+	}
+	if last := slices.Sorted(slices.Values(leaders[max(0, len(leaders)-3):])); !slices.Equal(last, []string{"A", "B", "C"}) {
+		t.Errorf("the leaders end at %v, want one at each router\n%s", last, out)
+	}
+	wantRows(t, out, "orders", `orders b. \d+ .*`, `orders b. \d+ .*`, `orders b. \d+ .*`)
+}
+
 // The cluster example works as its README says.
 func TestClusterExample(t *testing.T) {
 	t.Parallel()
