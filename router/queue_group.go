@@ -17,6 +17,7 @@ type groupRouting struct {
 	stalled   []bool            // for each shard: earlier messages of its groups wait or are in doubt, so new ones must wait too
 	passed    int               // the messages that wait for a stalled shard
 	hasGroups bool              // the sender has sent a message with a group
+	hasSplit  bool              // see warnOfSplit
 }
 
 // unknownGroup is the group of a message whose properties have not been read.
@@ -52,19 +53,36 @@ func (b *queueBinding) useShards(q *directory.Name) {
 	}
 }
 
-// linkOfGroup returns the one of links that leads to the shard of a group, or nil if the group's messages must wait.
-func (g *groupRouting) linkOfGroup(links []*brokerLink, group uint64) *brokerLink {
+// linkOfGroup returns the one of links that leads to the shard of a group, or nil if the group's messages must wait. A transaction that
+// is bound to another shard takes the message there, because it could otherwise never commit. t may be nil.
+func (s *sendBuffer) linkOfGroup(links []*brokerLink, group uint64, t *transaction) *brokerLink {
 	if group == unknownGroup {
 		return nil
 	}
-	g.hasGroups = true
-	i := directory.ShardOf(g.shards, group)
+	s.hasGroups = true
+	i := directory.ShardOf(s.shards, group)
+	var own *brokerLink
 	for _, x := range links {
-		if x.host == g.shards[i].Host && !g.stalled[i] {
+		switch {
+		case x.host == s.shards[i].Host:
+			if !s.stalled[i] {
+				own = x
+			}
+		case t != nil && x.host == t.host:
+			s.warnOfSplit(x)
 			return x
 		}
 	}
-	return nil
+	return own
+}
+
+// warnOfSplit reports, once for a sender, that a transaction has taken a message away from its group's shard.
+func (s *sendBuffer) warnOfSplit(x *brokerLink) {
+	if !s.hasSplit {
+		s.hasSplit = true
+		s.binding.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
+			"so the group may be out of order: use a transaction for each group", s.in.conn.o.ID, s.in.id, x.host, x.queue)
+	}
 }
 
 // linkFor returns the broker link for a message that has just arrived, or nil if it must wait in the buffer of d.
@@ -80,7 +98,7 @@ func (d *directEnd) linkFor(m *message, t *transaction) *brokerLink {
 	case d.isHolding():
 		return nil
 	case s.shards != nil && m.group != 0:
-		return s.linkOfGroup(d.links, m.group)
+		return s.linkOfGroup(d.links, m.group, t)
 	}
 	return d.chooseLink(t)
 }

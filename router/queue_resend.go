@@ -228,7 +228,7 @@ func (p *resendPass) send() {
 		}
 		var x *brokerLink
 		if k.isGrouped() && !k.incomplete {
-			if x = b.kept.linkOfGroup(shards.links, k.group); x == nil && len(shards.links) > 0 {
+			if x = b.kept.linkOfGroup(shards.links, k.group, k.txn); x == nil && len(shards.links) > 0 {
 				k.stallShard()
 				b.kept.passed++
 				continue

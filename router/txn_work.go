@@ -183,11 +183,7 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) *txnBranch {
 	binds := t.host != host && (via == nil || !isTemporaryNode(via.queue))
 	if binds && t.host != "" {
-		var hint string
-		if via != nil && via.binding.kept != nil && via.binding.kept.hasGroups {
-			hint = fmt.Sprintf("; each message group of the sharded queue %q is at one broker, so use a transaction for each group", via.queue)
-		}
-		t.fail("the transaction uses queues of two brokers: %v and %v%s", t.host, host, hint)
+		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
 		return nil
 	}
 	branch := t.branchAt(host)

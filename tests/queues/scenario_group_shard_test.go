@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -108,17 +107,18 @@ func TestGroupStaysOnOneShard(t *testing.T) {
 }
 
 // QUEUE 3.10
-func TestTransactionWithGroupsOfTwoShardsRollsBack(t *testing.T) {
+func TestTransactionWithGroupsOfTwoShardsCommitsAtOne(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		n := startGroupShards(t, attributes{})
 		s := n.edge.connect(t)
 		x := s.controller().declare()
 		x.post(s.sender(named, "q"), inGroup(n.groups[0], "a"), inGroup(n.groups[1], "b"))
-		if o := x.discharge(false); !o.rejectedWith("amqp:transaction:rollback") || !strings.Contains(o.String(), "message group") {
-			t.Errorf("the commit has the outcome %v, want a rollback that names the groups", o)
+		if o := x.discharge(false); o.code != amqp.CodeAccepted {
+			t.Errorf("the commit has the outcome %v", o)
 		}
-		n.expectDepths(t, 0, 0)
+		n.expectDepths(t, 2, 0)
+		n.edge.awaitLog("whose group belongs to another shard")
 	})
 }
 
