@@ -1,0 +1,37 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// QUEUE 9.5
+func TestSynchronousMessageTakesOneRaftEntry(t *testing.T) {
+	t.Parallel()
+	simulate(t, 100*time.Microsecond, func(t *simulation) {
+		const messages = 200
+		c := newCluster(t, []string{section("queue", attributes{"name": "q"})})
+		start(c.members...)
+		leader := c.awaitLeader()
+		member := leader.process.(*simProcess).Cluster("broker")
+		s := leader.connect(t)
+		in, out := s.receiver("q"), s.sender(named, "q")
+		in.grant(2 * messages)
+		time.Sleep(time.Second)
+		before := member.Status().Committed
+		for range messages {
+			out.put(durable("m"))
+			in.receive(1)[0].settle(amqp.StateAccepted)
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if entries := member.Status().Committed - before; entries > messages+10 {
+			t.Errorf("%d messages have taken %d entries", messages, entries)
+		}
+		if q, _ := leader.process.(*simProcess).Broker("broker").Queue("q"); q.Acquired != 0 {
+			t.Errorf("the last dequeue is not committed: %+v", q.Stats)
+		}
+	})
+}
