@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"time"
 )
@@ -59,7 +61,11 @@ func exchangeHello(c net.Conn, h hello, r *reply) error {
 		}
 	}
 	unsent := writeJSONLine(c, h)
-	err := readJSONLine(c, r) // a peer that has closed the connection may have left the reason
+	var in io.Reader = c
+	if h.Want == wantStatus { // the reply is long and frequent, and nothing follows it
+		in = bufio.NewReader(c)
+	}
+	err := readJSONLine(in, r) // a peer that has closed the connection may have left the reason
 	if isTLS && errors.As(err, new(*net.OpError)) {
 		return asTLSError(err)
 	}

@@ -63,9 +63,9 @@ const tlsHandshakeRecord = 0x16
 // expiredDeadline interrupts all I/O on a connection at once.
 var expiredDeadline = time.Unix(1, 0)
 
-// readJSONLine decodes one line into v. It reads byte by byte, because the bytes after the line belong to Raft. It returns
+// readJSONLine decodes one line into v. It reads byte by byte, because the bytes after the line may belong to Raft. It returns
 // errUsesTLS if the peer starts a TLS handshake, and errNotAMember if the line exceeds maxLineSize.
-func readJSONLine(c net.Conn, v any) error {
+func readJSONLine(c io.Reader, v any) error {
 	var line []byte
 	for b := []byte{0}; ; line = append(line, b[0]) {
 		if _, err := io.ReadFull(c, b); err != nil {
