@@ -15,7 +15,7 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -158,12 +158,12 @@ Section = tuple[str, dict[str, object]]
 
 
 def serve_qdrouter(
-    host: Host, program: Path, name: str, more: list[Section]
+    host: Host, program: Path, name: str, more: Sequence[Section]
 ) -> tuple[int, int]:
     """Start a router with a broker, and return its port and process group."""
-    port = free_port()
+    port, clustered = free_port(), "brokerCluster" in dict(more)
     sections: list[Section] = [
-        ("router", {"mode": "interior" if more else "standalone", "id": name}),
+        ("router", {"mode": "interior" if clustered else "standalone", "id": name}),
         (
             "listener",
             {"host": "127.0.0.1", "port": port, "saslMechanisms": "ANONYMOUS"},

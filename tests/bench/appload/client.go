@@ -170,7 +170,9 @@ func (c *client) attach(a *amqp.Attach) *link {
 	}
 	c.byName[l.name] = l
 	c.put(a)
-	c.until(func() bool { return l.answer != nil && (a.Role == amqp.RoleReceiver || a.Target == nil || l.answer.Target != nil) }) // a refusal continues with a detach
+	c.until(func() bool {
+		return l.answer != nil && (a.Role == amqp.RoleReceiver || a.Target == nil || l.answer.Target != nil)
+	}) // a refusal continues with a detach
 	return l
 }
 
