@@ -73,7 +73,7 @@ func (x *nodeIndex) remove(name string) {
 }
 
 // A List is a selection of a broker's nodes, sorted by name. Its members are fixed, and their statistics are read on request. A node that
-// has been deleted meanwhile keeps its last ones.
+// has been deleted meanwhile has no messages.
 type List struct {
 	broker *Broker
 	nodes  []*node

@@ -128,9 +128,9 @@ func (n *node) watchNext(k *core, r *readyConsumers) (more bool) {
 			x.seen = 0
 			r.wakeLaggards()
 		}
-		x.index.Read(&x.message, m.Payload, shownDeliveryCount(&m), m.Expires, math.MaxInt)
+		visits, _ := x.index.Read(&x.message, m.Payload, shownDeliveryCount(&m), m.Expires, math.MaxInt)
 		x.untested = x.index.Candidates(x.untested)
-		k.work += x.message.Cost() / stepsPerMessage
+		k.work += (x.message.Cost() + visits) / stepsPerMessage
 	}
 	r.testCandidates(k)
 	return true

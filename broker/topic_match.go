@@ -80,8 +80,8 @@ func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matche
 // newMatch reads a message to the topic, and finds the subscriptions that are to be tested.
 func (t *topic) newMatch(k *core, m *queue.Message, publisher string) *match {
 	x := &match{m: *m, publisher: publisher}
-	t.index.Read(&x.read, m.Payload, m.DeliveryCount, m.Expires, math.MaxInt)
-	k.work += x.read.Cost() / stepsPerMessage
+	visits, _ := t.index.Read(&x.read, m.Payload, m.DeliveryCount, m.Expires, math.MaxInt)
+	k.work += (x.read.Cost() + visits) / stepsPerMessage
 	x.untested = t.index.Candidates(nil)
 	return x
 }

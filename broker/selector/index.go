@@ -32,6 +32,7 @@ func (x *Index[T]) Add(item T, s *Selector) (remove func()) {
 	return func() {
 		x.items.Remove(entry)
 		x.count(s, -1)
+		x.terms = nil
 	}
 }
 

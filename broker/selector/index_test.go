@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -162,4 +163,29 @@ func TestSignerKeepsIdentifiersForTheNextSelector(t *testing.T) {
 	add("d = 1", 0, false) // four identifiers are in use
 	release()
 	add("d = 1", 1, true)
+}
+
+func TestIndexReturnsTheMemoryOfRemovedSelectors(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	var index Index[int]
+	index.Add(0, mustParse(t, "z = 1"))
+	before := heap()
+	var removals []func()
+	for i := range 100 {
+		for _, text := range []string{fmt.Sprintf("p%d IN (%s)", i, joined(2000, "%d", ",")), joined(800, fmt.Sprint("q", i, "_%d"), " OR ")} {
+			removals = append(removals, index.Add(i, mustParse(t, text)))
+		}
+	}
+	for _, remove := range removals {
+		remove()
+	}
+	clear(removals)
+	if kept := heap() - before; kept > 1<<20 || index.Selectors() != 1 {
+		t.Errorf("an index of %d selectors keeps %d bytes", index.Selectors(), kept)
+	}
 }

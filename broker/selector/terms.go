@@ -2,6 +2,7 @@ package selector
 
 import (
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 
@@ -42,17 +43,18 @@ func (s *Selector) equalities(name *node, literals ...*node) [][]equality {
 		return nil
 	}
 	n, clause := &s.identifiers[name.name], make([]equality, len(literals))
+	attribute := termindex.NewAttribute(n.text)
 	for i, l := range literals {
 		if l.op != "" {
 			return nil
 		}
-		clause[i] = equality{n, termOf(n.text, l.value)}
+		clause[i] = equality{n, termOf(attribute, l.value)}
 	}
 	return [][]equality{clause}
 }
 
 // termOf returns the term of an identifier's value. Values that compare as equal have the same term.
-func termOf(name string, v value) termindex.Term {
+func termOf(a termindex.Attribute, v value) termindex.Term {
 	var b [8]byte
 	switch v.kind {
 	case kindText:
@@ -60,7 +62,7 @@ func termOf(name string, v value) termindex.Term {
 		for wire := wireID(text); len(wire) < len(text); wire = wireID(text) { // an id has several spellings
 			text = wire
 		}
-		return termindex.NewTerm(name, text[:min(len(text), maxLength)])
+		return a.Term(text[:min(len(text), maxLength)])
 	case kindInt, kindFloat:
 		if f := v.float(); f != 0 { // -0 equals 0
 			binary.BigEndian.PutUint64(b[:], math.Float64bits(f))
@@ -70,12 +72,13 @@ func termOf(name string, v value) termindex.Term {
 			b[0] = 1
 		}
 	}
-	return termindex.NewTerm(name, b[:])
+	return a.Term(b[:])
 }
 
 // A vocabulary counts the uses of identifiers, by name.
 type vocabulary struct {
 	properties map[string]int // application properties
+	peak       int            // the most that it has had
 	fields     []fieldUses
 }
 
@@ -92,6 +95,9 @@ func (w *vocabulary) count(id *identifier, n int) {
 		}
 		if w.properties[id.text] += n; w.properties[id.text] == 0 {
 			delete(w.properties, id.text)
+		}
+		if w.peak = max(w.peak, len(w.properties)); len(w.properties) <= w.peak/2 { // maps do not shrink
+			w.properties, w.peak = maps.Collect(maps.All(w.properties)), len(w.properties)
 		}
 		return
 	}
@@ -112,20 +118,20 @@ func (w *vocabulary) read(terms []termindex.Term, m *Message, payload []byte, de
 		depth = amqp.DepthApplicationProperties
 	}
 	m.read(payload, depth, w.properties, maxSteps)
-	add := func(name string, v value) {
+	add := func(a termindex.Attribute, v value) {
 		if m.steps += len(v.text) / bytesPerStep; m.steps <= maxSteps && v.kind != kindUnknown {
-			terms = append(terms, termOf(name, v))
+			terms = append(terms, termOf(a, v))
 		}
 	}
 	for i := 0; i < len(w.fields) && m.steps <= maxSteps; i++ {
 		v, _ := m.valueOf(&w.fields[i].identifier)
-		add(w.fields[i].text, v)
+		add(termindex.NewAttribute(w.fields[i].text), v)
 	}
 	for _, p := range m.few[:m.count] {
-		add(string(p.name), decode(p.value))
+		add(termindex.NewAttribute(p.name), decode(p.value))
 	}
 	for name, raw := range m.more {
-		add(name, decode(raw))
+		add(termindex.NewAttribute(name), decode(raw))
 	}
 	return terms
 }

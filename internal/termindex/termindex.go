@@ -6,7 +6,10 @@
 // caller tests each.
 package termindex
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // A Term is the hash of an attribute and its value.
 type Term uint64
@@ -14,14 +17,23 @@ type Term uint64
 // always is a term of every message. Items without a clause are listed under it.
 const always Term = 0
 
-// NewTerm returns the term of an attribute's value. All its bits are evenly distributed.
-func NewTerm(attribute string, value []byte) Term {
-	const offset, prime = 14695981039346656037, 1099511628211 // of FNV-1a
+// An Attribute is the hash of an attribute's name.
+type Attribute uint64
+
+const offset, prime = 14695981039346656037, 1099511628211 // of FNV-1a
+
+// NewAttribute returns the attribute with a name.
+func NewAttribute[T string | []byte](name T) Attribute {
 	h := uint64(offset)
-	for i := range len(attribute) {
-		h = (h ^ uint64(attribute[i])) * prime
+	for i := range len(name) {
+		h = (h ^ uint64(name[i])) * prime
 	}
-	h = (h ^ 1<<8) * prime // no byte has this value
+	return Attribute((h ^ 1<<8) * prime) // no byte has this value
+}
+
+// Term returns the term for a value of the attribute. All its bits are evenly distributed.
+func (a Attribute) Term(value []byte) Term {
+	h := uint64(a)
 	for _, b := range value {
 		h = (h ^ uint64(b)) * prime
 	}
@@ -36,6 +48,7 @@ type Clause []Term
 // An Index lists each item under the terms of one of its clauses. The zero value is empty.
 type Index[T any] struct {
 	lists   map[Term][]*listing[T]
+	peak    int // the most terms that lists has had
 	lookups uint64
 }
 
@@ -75,6 +88,7 @@ func (x *Index[T]) Add(item T, clauses []Clause) *Entry[T] {
 		e.listings[i] = listing[T]{e, t, len(x.lists[t])}
 		x.lists[t] = append(x.lists[t], &e.listings[i])
 	}
+	x.peak = max(x.peak, len(x.lists))
 	return e
 }
 
@@ -95,15 +109,18 @@ func (x *Index[T]) Remove(e *Entry[T]) {
 		last := len(list) - 1
 		list[l.position], list[last].position = list[last], l.position
 		list[last] = nil
-		if last == 0 {
+		switch {
+		case last == 0:
 			delete(x.lists, l.term)
-		} else {
+		case last < cap(list)/4:
+			x.lists[l.term] = slices.Clone(list[:last])
+		default:
 			x.lists[l.term] = list[:last]
 		}
 	}
 	e.listings = nil
-	if len(x.lists) == 0 {
-		x.lists = nil // maps do not shrink
+	if len(x.lists) <= x.peak/2 { // maps do not shrink
+		x.lists, x.peak = maps.Collect(maps.All(x.lists)), len(x.lists)
 	}
 }
 
