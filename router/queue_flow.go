@@ -324,9 +324,13 @@ func (x *brokerLink) countDelivery(b *batch) {
 	}
 }
 
+// groupStallAfter is stallAfter for a message with a group, counted from the latest arrival too. The next message of its group would
+// overtake it if that were still in flight.
+const groupStallAfter = int64(5 * time.Second)
+
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
-// it revoked the credit, or another shard has used it. A message with a group stays: no other consumer could have it, and the next one of its
-// group may be in flight. It returns the time of the next check, in nanoseconds on the router's clock, or 0 for none.
+// it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
+// or 0 for none.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 	if !out.direct.consumer || out.direct.browses || out.noCreditSince == 0 {
 		return 0
@@ -334,12 +338,19 @@ func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64
 	if due := out.noCreditSince + stallAfter; now < due {
 		return due
 	}
+	groupsDue := out.noCreditSince + groupStallAfter
+	for it := range out.queue.all() {
+		groupsDue = max(groupsDue, int64(it.arrivedAt)*int64(time.Second)+groupStallAfter)
+	}
 	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
-		mark, _ := queuelink.ParseTag(it.tag)
-		return !it.started && !it.settled && mark.Group == 0
+		if mark, _ := queuelink.ParseTag(it.tag); mark.Group != 0 && now < groupsDue {
+			next = groupsDue
+			return false
+		}
+		return !it.started && !it.settled
 	})
 	c.offerCredit(out, b)
-	return 0
+	return next
 }
 
 // abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil

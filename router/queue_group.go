@@ -61,19 +61,29 @@ func (s *sendBuffer) linkOfGroup(links []*brokerLink, group uint64, t *transacti
 	}
 	s.hasGroups = true
 	i := directory.ShardOf(s.shards, group)
+	if s.stalled[i] {
+		return nil
+	}
 	var own *brokerLink
 	for _, x := range links {
 		switch {
 		case x.host == s.shards[i].Host:
-			if !s.stalled[i] {
-				own = x
-			}
+			own = x
 		case t != nil && x.host == t.host:
 			s.warnOfSplit(x)
 			return x
 		}
 	}
 	return own
+}
+
+// resendPassed has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker.
+func (c *lockedConn) resendPassed() {
+	for s := range c.sendBuffers {
+		if s.passed > 0 {
+			s.requestResend()
+		}
+	}
 }
 
 // warnOfSplit reports, once for a sender, that a transaction has taken a message away from its group's shard.

@@ -193,7 +193,9 @@ func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLin
 		b.post(event{kind: eventCall, call: func(r *core) { r.attachControlLink(c.Conn, t, host) }})
 	}
 	if binds {
-		t.host, branch.queue = host, ""
+		if t.host, branch.queue = host, ""; t.awaited > 0 {
+			c.resendPassed()
+		}
 	}
 	branch.work++
 	if n := len(branch.links); via != nil && (n == 0 || (branch.links[n-1] != via && !slices.Contains(branch.links, via))) {

@@ -309,3 +309,43 @@ func TestRoutersAgreeOnTheClusterOfAGroup(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 3.10
+func TestWaitingMessageFollowsItsTransaction(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{})
+		n.shards[0].process.Kill()
+		time.Sleep(10 * time.Second)
+		s := n.hub.connect(t)
+		l, x := s.sender(named, "q"), s.controller().declare()
+		for i, body := range []string{"a1", "b", "a2"} {
+			l.send(inGroup(n.groups[i%2], body), x.enlist)
+		}
+		if o := x.discharge(false); o.code != amqp.CodeAccepted {
+			t.Fatalf("the commit has the outcome %v", o)
+		}
+		n.hub.expectQueued("q", "b", "a1", "a2")
+	})
+}
+
+// QUEUE 3.3
+func TestSurplusMessageOfAGroupExpires(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{})
+		for i := range 2 {
+			m := inGroup(n.groups[i], fmt.Sprint(i))
+			m.Header.TTL = amqp.Some[uint32](10_000)
+			n.shards[i].connect(t).sender(named, "q").put(m)
+		}
+		in := n.hub.connect(t).receiver("q")
+		time.Sleep(time.Second)
+		in.grant(1) // each shard sends one
+		accept(in.receive(1)...)
+		time.Sleep(time.Minute)
+		in.grant(1)
+		time.Sleep(time.Second)
+		in.check(in.unread(), nil)
+	})
+}
