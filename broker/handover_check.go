@@ -7,13 +7,20 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// CheckHandover returns an error if a planned change of leader would lose or repeat messages, or close a client's connection.
+// presettledMemory is how long a presettled message counts as a sign of more, in milliseconds. Its sender may use a link for each.
+const presettledMemory = 10 * 60 * 1000
+
+const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind an older router"
+
+// CheckHandover returns an error if a planned change of leader could lose or repeat messages, or end a client's link.
 func (b *Broker) CheckHandover() error {
 	k := b.lock()
 	defer k.unlock()
 	switch {
 	case len(k.conns) > 1: // one is the router's
 		return errors.New("the clients of a listener with role broker would lose their connections")
+	case k.elapsed < k.presettledUntil:
+		return errors.New("a sender has sent presettled messages lately, and the next ones could be lost")
 	case k.diskFull:
 		return errors.New("a disk is full")
 	}
@@ -35,10 +42,20 @@ func (n *node) handoverObstacle() string {
 		return ""
 	case !n.outlastsLeader():
 		return "is not durable, and would lose its messages"
+	case n.flowStopped || n.room() == 0 || len(n.parked.messages) > 0:
+		return "is full, and presettled messages that wait for it would be lost"
+	}
+	for _, l := range n.senders {
+		if l.counts.Presettled > 0 {
+			return "has a sender of presettled messages, which could be lost"
+		}
+		if l.record == nil {
+			return "has a sender " + cannotResume
+		}
 	}
 	for l := range n.receivers {
-		if !l.resumes && (l.unsettled > 0 || n.isVolatile()) {
-			return "has a consumer that cannot be resumed, such as a waypoint or one behind an older router"
+		if !l.resumes {
+			return "has a consumer " + cannotResume
 		}
 	}
 	return ""

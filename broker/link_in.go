@@ -184,6 +184,9 @@ func (l *inLink) returnCredit(k *core, n int64) {
 func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []byte, p *partialMessage) {
 	l.countReceived(k)
 	l.counts.Delivery(t.Settled.V)
+	if t.Settled.V && !l.control && l.claimant == "" && l.logPeer == nil {
+		k.presettledUntil = k.elapsed + presettledMemory
+	}
 	l.s.c.delivered = k.elapsed + 1
 	id := amqp.Serial(t.DeliveryID.V)
 	state := l.state

@@ -100,10 +100,10 @@ func TestLeadersSpreadUnderLoad(t *testing.T) {
 		go func() {
 			defer close(done)
 			s := n.access.connect(t)
-			confirmed, unconfirmed := s.sender(anonymous, "q"), s.sender(named, "q")
+			relayed, direct := s.sender(anonymous, "q"), s.sender(named, "q")
 			for i := range count {
-				sent = append(sent, confirmed.send(inGroup(fmt.Sprint("confirmed", i%20), fmt.Sprint(i))))
-				unconfirmed.send(inGroup(fmt.Sprint("presettled", i%20), fmt.Sprint(i)), presettled)
+				sent = append(sent, relayed.send(inGroup(fmt.Sprint("anonymous", i%20), fmt.Sprint(i))),
+					direct.send(inGroup(fmt.Sprint("named", i%20), fmt.Sprint(i))))
 				time.Sleep(100 * time.Millisecond)
 			}
 		}()
@@ -170,13 +170,37 @@ func TestLeadersThatStay(t *testing.T) {
 			section("linkRoute", attributes{"prefix": "routed", "direction": "out", "containerId": "b1"}))
 		a := n.members[0]
 		time.Sleep(5 * time.Second)
-		a.publish("routed", "held")
-		a.connect(t).receiver("routed").fetch("held")
+		a.connect(t).receiver("routed")
 		n.expectLeaders(90*time.Second, "ABC", 2)
 		a.awaitLog(`"routed" has a consumer that cannot be resumed`)
 		if !a.process.(*simProcess).leads("b1") {
 			t.Error("the cluster with the consumer has moved")
 		}
+	})
+	simulated(t, "with senders that cannot be resumed", func(t *simulation) {
+		n := startSharedRouters(t, nil, section("queue", attributes{"name": "routed", "broker": "b1", "waypoint": false}),
+			section("linkRoute", attributes{"prefix": "routed", "direction": "in", "containerId": "b1"}))
+		time.Sleep(5 * time.Second)
+		n.members[0].connect(t).sender(named, "routed")
+		n.expectLeaders(90*time.Second, "ABC", 2)
+		n.members[0].awaitLog(`"routed" has a sender that cannot be resumed`)
+	})
+	for _, kind := range senderKinds {
+		simulated(t, "with presettled messages from a sender that is "+string(kind), func(t *simulation) {
+			n := startSharedRouters(t, nil)
+			s := n.access.connect(t).sender(kind, "q")
+			for i := range 30 {
+				s.send(inGroup(fmt.Sprint(i), "m"), presettled)
+			}
+			n.expectLeaders(90*time.Second, "AAA", 0)
+			n.members[0].awaitLog("presettled messages")
+		})
+	}
+	simulated(t, "with a full queue", func(t *simulation) {
+		n := startSharedRouters(t, nil, section("queue", attributes{"name": "small", "broker": "b1", "maxCount": 1}))
+		n.access.publish("small", "m")
+		n.expectLeaders(90*time.Second, "ABC", 2)
+		n.members[0].awaitLog(`"small" is full`)
 	})
 	simulated(t, "away from a router that is cut off", func(t *simulation) {
 		n := startSharedRouters(t, nil)
