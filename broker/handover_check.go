@@ -24,6 +24,15 @@ func (b *Broker) CheckHandover() error {
 	case k.diskFull:
 		return errors.New("a disk is full")
 	}
+	for c := range k.conns {
+		routed := false
+		c.eachLink(func(l *inLink) {
+			routed = routed || (l.n == nil && l.record == nil && !l.control && l.claimant == "")
+		}, func(*outLink) {})
+		if routed {
+			return errors.New("it has a sender " + cannotResume)
+		}
+	}
 	var first, obstacle string // the lowest name, so that the error does not vary
 	for name, n := range k.nodes {
 		if why := n.handoverObstacle(); why != "" && (first == "" || name < first) {

@@ -29,6 +29,8 @@ type brokerLink struct {
 	arrived uint32      // deliveries that have reached out; guarded by out's connection
 	routed  uint32      // deliveries that in has routed here; guarded by in's connection
 
+	mostOffered uint32 // the highest count in offer so far; guarded by out's connection
+
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker
 	othersFull atomic.Bool // from the client's router, at a relay

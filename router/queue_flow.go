@@ -48,6 +48,9 @@ const (
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
 func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
+	if amqp.Serial(x.mostOffered).Before(amqp.Serial(limit)) {
+		x.mostOffered = limit
+	}
 	offer := uint64(limit)
 	if drain {
 		offer |= offerDrain
@@ -324,10 +327,6 @@ func (x *brokerLink) countDelivery(b *batch) {
 	}
 }
 
-// groupStallAfter is stallAfter for a message with a group, counted from the latest arrival too. The next message of its group would
-// overtake it if that were still in flight.
-const groupStallAfter = int64(5 * time.Second)
-
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
 // or 0 for none.
@@ -338,19 +337,19 @@ func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64
 	if due := out.noCreditSince + stallAfter; now < due {
 		return due
 	}
-	groupsDue := out.noCreditSince + groupStallAfter
-	for it := range out.queue.all() {
-		groupsDue = max(groupsDue, int64(it.arrivedAt)*int64(time.Second)+groupStallAfter)
-	}
-	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
-		if mark, _ := queuelink.ParseTag(it.tag); mark.Group != 0 && now < groupsDue {
-			next = groupsDue
-			return false
-		}
-		return !it.started && !it.settled
-	})
+	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled && !it.mayBeOvertaken() })
 	c.offerCredit(out, b)
-	return next
+	return 0
+}
+
+// mayBeOvertaken reports whether a queue's message has a group whose next message may be in flight, because its broker has not used all
+// the credit that it has ever had. That one would be delivered first if this one returned to the queue.
+func (it *queuedDelivery) mayBeOvertaken() bool {
+	if mark, _ := queuelink.ParseTag(it.tag); mark.Group == 0 {
+		return false
+	}
+	x := it.copy.d.in.brokerLink
+	return x == nil || amqp.Serial(x.arrived).Before(amqp.Serial(x.mostOffered))
 }
 
 // abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil

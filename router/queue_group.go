@@ -61,14 +61,13 @@ func (s *sendBuffer) linkOfGroup(links []*brokerLink, group uint64, t *transacti
 	}
 	s.hasGroups = true
 	i := directory.ShardOf(s.shards, group)
-	if s.stalled[i] {
-		return nil
-	}
 	var own *brokerLink
 	for _, x := range links {
 		switch {
 		case x.host == s.shards[i].Host:
-			own = x
+			if !s.stalled[i] {
+				own = x
+			}
 		case t != nil && x.host == t.host:
 			s.warnOfSplit(x)
 			return x
@@ -77,7 +76,8 @@ func (s *sendBuffer) linkOfGroup(links []*brokerLink, group uint64, t *transacti
 	return own
 }
 
-// resendPassed has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker.
+// resendPassed has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker
+// or rolls back.
 func (c *lockedConn) resendPassed() {
 	for s := range c.sendBuffers {
 		if s.passed > 0 {
@@ -108,6 +108,9 @@ func (d *directEnd) linkFor(m *message, t *transaction) *brokerLink {
 	case d.isHolding():
 		return nil
 	case s.shards != nil && m.group != 0:
+		if t != nil && t.awaited > 0 && s.passed > 0 { // it must not overtake one of its transaction
+			return nil
+		}
 		return s.linkOfGroup(d.links, m.group, t)
 	}
 	return d.chooseLink(t)

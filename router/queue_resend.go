@@ -221,16 +221,21 @@ func (p *resendPass) send() {
 	shards := directEnd{links: slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up })}
 	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
 	room, inFlight := p.r.budget.Limit.Load()/2-p.r.budget.Used.Load(), false
+	passedTxns := map[*transaction]bool{} // once one of these has a broker, the next pass sends its messages there, in order
 	for k, next := b.kept.first, (*keptMessage)(nil); k != nil; k = next {
 		next = k.next
 		if inFlight = inFlight || k.state == keptSent; k.state != keptWaiting {
 			continue
 		}
 		var x *brokerLink
-		if k.isGrouped() && !k.incomplete {
-			if x = b.kept.linkOfGroup(shards.links, k.group, k.txn); x == nil && len(shards.links) > 0 {
+		if t := k.txn; k.isGrouped() && !k.incomplete && (t == nil || !t.rollingBack) {
+			if t == nil || t.host == "" || !passedTxns[t] {
+				x = b.kept.linkOfGroup(shards.links, k.group, t)
+			}
+			if x == nil && len(shards.links) > 0 {
 				k.stallShard()
 				b.kept.passed++
+				passedTxns[t] = true
 				continue
 			}
 		}

@@ -80,7 +80,13 @@ func (r *core) resumeCommits(c *Conn) {
 // answered when the discharge ends; it is nil if the client has detached.
 func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
 	d := &discharge{coordinator: x, t: t, request: request, rollback: fail}
-	t.rollingBack = fail
+	if t.rollingBack = fail; fail {
+		c := x.conn.lock()
+		if t.awaited > 0 {
+			c.resendPassed()
+		}
+		c.unlock()
+	}
 	x.transactions.discharges[d] = struct{}{}
 	if t.failure == nil {
 		t.failure = t.checkDeferred()

@@ -349,3 +349,50 @@ func TestSurplusMessageOfAGroupExpires(t *testing.T) {
 		in.check(in.unread(), nil)
 	})
 }
+
+// QUEUE 3.3
+func TestGroupKeepsItsOrderWhileALargeMessageIsInFlight(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{})
+		large := largeBody(4 << 20)
+		n.shards[0].connect(t).sender(named, "q").put(inGroup(n.groups[0], "first"), inGroup(n.groups[0], large))
+		n.shards[1].connect(t).sender(named, "q").put(inGroup(n.groups[1], "other"), inGroup(n.groups[1], "other"))
+		in := n.hub.connect(t).receiver("q")
+		time.Sleep(time.Second)
+		t.network.Delay(simnet.Between("H", "A"), 300*time.Millisecond)
+		in.grant(2)
+		time.Sleep(6 * time.Second)
+		in.grant(10)
+		time.Sleep(2 * time.Minute)
+		if got := bodies(in.unread()); !slices.Equal(got, []string{"other", "other", "first", large}) {
+			t.Errorf("got %.8q, want the large message last", got)
+		}
+	})
+}
+
+// QUEUE 3.10
+func TestTransactionIsNotHeldUpByOtherWaitingMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{})
+		n.shards[0].process.Kill()
+		time.Sleep(10 * time.Second)
+		s := n.hub.connect(t)
+		l, c := s.sender(named, "q"), s.controller()
+		l.send(inGroup(n.groups[0], "waits"), presettled)
+		undone := c.declare()
+		for l.within(time.Second, func() bool { return l.credit() > 0 }) {
+			l.send(inGroup(n.groups[0], "takes credit"), undone.enlist)
+		}
+		began := time.Now()
+		undone.rollback()
+		x := c.declare()
+		x.post(l, inGroup(n.groups[1], "b"), inGroup(n.groups[0], "a"))
+		x.commit()
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the rollback and the next transaction have taken %v", took)
+		}
+		n.expectDepths(t, 0, 2)
+	})
+}
