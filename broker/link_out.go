@@ -280,6 +280,9 @@ func (l *outLink) detachConsumer(k *core) {
 		l.binding.linkEnded(k, l.end, l.linkAccount.user, l.resumes && l.unsettled > 0)
 	}
 	n := l.n
+	if n.q.Offers() && n.pendingBatches > 0 && l.consumer.HasGroups() { // their next owner waits for its dequeues, so those must not be lazy
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {})
+	}
 	n.q.Detach(&l.consumer)
 	delete(n.receivers, l)
 	if l.waypoint {

@@ -70,7 +70,7 @@ func (n *node) serveAwake(k *core, r *readyConsumers) (done bool) {
 		l, sent := r.awake[0], 0
 		result := l.deliver(k)
 		for result == deliverSent {
-			if sent++; sent == run {
+			if sent++; sent == run || l.consumer.HasGroups() { // a run would give it the next groups too
 				break
 			}
 			result = l.deliver(k)

@@ -207,6 +207,25 @@ func TestConsumersWithAndWithoutSelectorsTakeTurns(t *testing.T) {
 	}
 }
 
+// QUEUE 3.8
+func TestManyConsumersShareTheGroupsOfABacklog(t *testing.T) {
+	const consumers = 20
+	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
+	c := newCrowd(t, addr, "q")
+	c.post(40*consumers, func(i int) []byte { return keyed(i, 1+i%consumers, false) })
+	var flows []amqp.Performative
+	for range consumers {
+		flows = append(flows, c.grant(c.join(from("q"), 0), 1000))
+	}
+	c.send(flows...)
+	c.readUntil(func(amqp.Performative) bool { return len(c.unsettled) == 40*consumers })
+	for handle, n := range c.received {
+		if n != 40 {
+			t.Errorf("link %d has got %d messages, want the 40 of one group", handle, n)
+		}
+	}
+}
+
 // Whatever consumers do, none stays asleep while there is a message for it.
 func TestNoConsumerOversleeps(t *testing.T) {
 	for seed := range uint64(scale(6, 200)) {

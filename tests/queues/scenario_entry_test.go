@@ -35,3 +35,25 @@ func TestSynchronousMessageTakesOneRaftEntry(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.5
+func TestGroupMovesWithoutWaitingForALazyDequeue(t *testing.T) {
+	t.Parallel()
+	simulate(t, 100*time.Microsecond, func(t *simulation) {
+		c := newCluster(t, []string{section("queue", attributes{"name": "q"})})
+		start(c.members...)
+		s := c.awaitLeader().connect(t)
+		s.sender(named, "q").put(inGroup("g", "1"), inGroup("g", "2"))
+		first, next := s.receiver("q"), s.receiver("q")
+		d := first.fetch("1")
+		next.grant(1)
+		time.Sleep(time.Second)
+		began := time.Now()
+		accept(d)
+		first.detach()
+		next.receive(1)
+		if took := time.Since(began); took >= 5*time.Millisecond {
+			t.Errorf("the group has moved after %v", took)
+		}
+	})
+}
