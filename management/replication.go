@@ -338,7 +338,7 @@ func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]a
 	begun, err := b.Promote(name, force)
 	if err != nil && name == bridge {
 		after, _ := bridgeInfo(b, bridge)
-		return nil, stoppedAfter("promoted", i.Copies-after.Copies+begun,
+		return nil, stoppedAfter("promoted", (i.Copies-i.Promoting)-(after.Copies-after.Promoting), // a handover may have ended already
 			badRequest("%s. Any other replicas of the bridge are promoted, or wait for the handover", oneLine(err)))
 	}
 	if err != nil {
