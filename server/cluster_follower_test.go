@@ -12,7 +12,7 @@ import (
 
 // A follower lists and withdraws a queue without a pass over the others.
 func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
-	const others, changes, allowed = 3000, 10, 200 // bytes for each of the others; a copy of a definition has twice as many
+	const others, allowed = 3000, 200 // bytes for each of the others; a copy of a definition has twice as many
 	var queues strings.Builder
 	for i := range others {
 		queues.WriteString(section("queue", fmt.Sprint("name: q", i)))
@@ -37,14 +37,14 @@ func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
 		eventually(t, "the follower to withdraw "+name, func() bool { return follower.router.BrokerOf(address) == "" })
 	}
 	createAndDelete("/spelled", "spelled")
-	least := int64(1 << 62) // the stores also flush now and then
-	for i := range changes {
-		name := fmt.Sprint("new", i)
-		least = min(least, alloctest.Bytes(func() { createAndDelete(name, name) }))
-	}
-	if least > others*allowed {
-		t.Errorf("a creation and a deletion allocate %d bytes beside %d queues", least, others)
-	}
+	attempt := 0 // an attempt also counts the flushes of the stores and state files that fall into it
+	eventually(t, "a creation and a deletion that allocate little", func() bool {
+		attempt++
+		name := fmt.Sprint("new", attempt)
+		used := alloctest.Bytes(func() { createAndDelete(name, name) })
+		t.Logf("%d bytes beside %d queues", used, others)
+		return used <= others*allowed
+	})
 	if err := leader.Broker("b").Delete("q1", false, false); err != nil {
 		t.Fatal(err)
 	}
