@@ -16,6 +16,7 @@ type batch struct {
 	settles   []pendingSettle
 	returns   []returnedMessage
 	callbacks []func(error) // called with nil once the batch is applied, or with the store's error
+	urgent    bool          // something waits for earlier, lazy batches, so this one is submitted and synced even if it has nothing else
 
 	confirmations []pendingConfirmation // only in a store batch; they may be added after it is submitted
 }
@@ -44,13 +45,13 @@ type returnedMessage struct {
 }
 
 func (b *batch) empty() bool {
-	return len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) == 0
+	return !b.urgent && len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) == 0
 }
 
 // needsSync reports whether a peer or caller waits for the batch to be on disk. None does if the batch only dequeues messages that
 // their consumers have already settled.
 func (b *batch) needsSync() bool {
-	return len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) > 0 ||
+	return b.urgent || len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) > 0 ||
 		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
 }
 
@@ -73,7 +74,7 @@ func (b *batch) reset() {
 	clear(b.returns)
 	clear(b.callbacks)
 	clear(b.confirmations)
-	b.confirmations = b.confirmations[:0]
+	b.confirmations, b.urgent = b.confirmations[:0], false
 	b.ops, b.nodes, b.messages, b.accepts = b.ops[:0], b.nodes[:0], b.messages[:0], b.accepts[:0]
 	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
 }

@@ -51,7 +51,7 @@ func (n *node) handoverObstacle() string {
 		return ""
 	case !n.outlastsLeader():
 		return "is not durable, and would lose its messages"
-	case n.flowStopped || n.room() == 0 || len(n.parked.messages) > 0:
+	case n.flowStopped || n.mustPark():
 		return "is full, and presettled messages that wait for it would be lost"
 	}
 	for _, l := range n.senders {

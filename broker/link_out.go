@@ -281,7 +281,7 @@ func (l *outLink) detachConsumer(k *core) {
 	}
 	n := l.n
 	if n.q.Offers() && n.pendingBatches > 0 && l.consumer.HasGroups() { // their next owner waits for its dequeues, so those must not be lazy
-		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {})
+		k.storeBatch.urgent = true
 	}
 	n.q.Detach(&l.consumer)
 	delete(n.receivers, l)

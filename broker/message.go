@@ -3,11 +3,11 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"hash/fnv"
 	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // parseMessage overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops the delivery annotations,
@@ -97,20 +97,13 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 	return nil
 }
 
-// groupOf returns a hash of the payload's group-id, or 0 if it has none or is malformed. It is the [queue.State.GroupOf] of
-// brokers. The result is stored, so the hash must not change between releases. Groups whose hashes collide only share a consumer.
+// groupOf returns the hash of the payload's group-id, or 0 if it has none or is malformed. It is the [queue.State.GroupOf] of brokers.
 func groupOf(payload []byte) uint64 {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
 		return 0
 	}
-	id, _ := listField(payload, s.Properties, fieldGroupID).Text()
-	if len(id) == 0 {
-		return 0
-	}
-	h := fnv.New64a()
-	h.Write(id)
-	return max(1, h.Sum64())
+	return queuelink.HashGroup(s.GroupID(payload))
 }
 
 // duplicateProperty is the application property that overrides message-id for duplicate detection.

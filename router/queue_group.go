@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 )
 
 // A sender's router keeps each message group of a sharded queue on one shard (QUEUE 3.10). While that shard is full, the group's messages
@@ -32,7 +33,7 @@ func readGroup(payload []byte, complete bool) uint64 {
 	case err != nil:
 		return 0
 	}
-	return min(directory.HashGroup(s.GroupID(payload)), unknownGroup-1)
+	return min(queuelink.HashGroup(s.GroupID(payload)), unknownGroup-1)
 }
 
 // useShards tells a sender's buffer the shards of q, which serves its name.

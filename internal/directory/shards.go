@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
-	"hash/fnv"
 	"slices"
 	"strings"
 
@@ -70,16 +69,6 @@ func (d *Directory) shardName(l *list) string {
 		return string(id)
 	}
 	return string(l.Host)
-}
-
-// HashGroup returns the hash of a group-id, or 0 for an empty one.
-func HashGroup(id []byte) uint64 {
-	if len(id) == 0 {
-		return 0
-	}
-	h := fnv.New64a()
-	h.Write(id)
-	return max(1, h.Sum64())
 }
 
 // ShardOf returns the index of the shard of a group, by rendezvous hashing: a new shard takes its share of the groups from each of the others,

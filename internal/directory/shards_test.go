@@ -63,7 +63,7 @@ func TestAssignmentOfGroupsNeverChanges(t *testing.T) {
 	shards := shardsOf(holding{Entry: queue, router: "A"}, holding{Entry: queue, router: "B"}, holding{Entry: queue, router: "C"})
 	var got string
 	for i := range 24 {
-		router, _ := shards[ShardOf(shards, HashGroup(fmt.Append(nil, "group", i)))].Host.Names()
+		router, _ := shards[ShardOf(shards, queuelink.HashGroup(fmt.Append(nil, "group", i)))].Host.Names()
 		got += router
 	}
 	if want := "BBABACCBCCBAABCCBBCCBCAC"; got != want {
@@ -80,7 +80,7 @@ func TestNewShardTakesOnlyItsShareOfTheGroups(t *testing.T) {
 	}
 	before, after, counts := shardsOf(holders[:3]...), shardsOf(holders...), map[queuelink.Host]int{}
 	for i := range groups {
-		group := HashGroup(fmt.Append(nil, "customer-", i))
+		group := queuelink.HashGroup(fmt.Append(nil, "customer-", i))
 		from, to := before[ShardOf(before, group)].Host, after[ShardOf(after, group)].Host
 		if counts[to]++; to != from && to != queuelink.NewHost("D", "broker") {
 			t.Fatalf("group %d has moved from %v to %v", i, from, to)
