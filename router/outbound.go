@@ -282,11 +282,14 @@ func (c *lockedConn) markIfIdle(out *outLink) {
 // consumer's behalf are dropped only once the link is abandoned.
 func (c *lockedConn) dropOverload(out *outLink, b *batch) {
 	head := true
-	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+	dropped := c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		first := head
 		head = false
 		return !first && !it.holdsCredit() && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
+	if dropped > 0 {
+		c.noteSlowConsumer(out, "the consumer does not keep up, so the router drops presettled messages for it", b.now)
+	}
 	out.postponeOverloadScan()
 }
 

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // slowConsumerEvents returns the addresses of the SlowConsumer events, with the number of events for each.
@@ -68,4 +70,30 @@ func TestBypassedCopiesAreReported(t *testing.T) {
 			t.Errorf("the events are %v, want one for all", events)
 		}
 	})
+}
+
+// The only consumer of an address loses no large presettled message in a short pause. A drop after a longer one is reported (RT F93).
+func TestPresettledMessagesDuringAPause(t *testing.T) {
+	const sent = 20
+	for _, pause := range []time.Duration{3 * time.Second, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, nil)
+			slow := g.peer(nil)
+			r := slow.receiver("q", 1000)
+			slow.w.fullAfter(0)
+			for range sent {
+				g.peer(nil).sender("q").transfer(&amqp.OutDelivery{Settled: true}, bigMessage(1<<20))
+				g.run()
+			}
+			slow.later(unwritableAfter)
+			slow.later(int64(pause))
+			slow.w.unblock()
+			slow.awaitWriter()
+			g.run()
+			dropped, events := int(r.info().DroppedPresettled), slowConsumerEvents(g.r)["q"]
+			if isLong := int64(pause) > abandonAfter; len(r.got)+dropped != sent || (dropped > 0) != isLong || (events == 1) != isLong {
+				t.Errorf("after %v: %d arrived, %d were dropped, with %d events", pause, len(r.got), dropped, events)
+			}
+		})
+	}
 }

@@ -69,9 +69,10 @@ const (
 )
 
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
-// it will catch up with a burst.
+// it will catch up with a burst. So does the only consumer of an address during a short pause, unless memory is tight.
 func (c *lockedConn) overloadByteLimit(out *outLink) int {
-	if out.isStalled() {
+	pauses := out.slowState() == slowconsumer.Unwritable && !out.othersFlowing && !c.r.budget.Tight()
+	if out.isStalled() && !pauses {
 		return overloadBytes
 	}
 	return max(overloadBytes, int(c.r.budget.Limit.Load()/12))
@@ -148,15 +149,17 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 	}
 	before, observed := out.slowState(), c.observe(out)
 	decision := before.Step(now, observed)
+	out.slow.Store(uint32(decision.State))
+	if decision.ScanQueue && !observed.ToRouter {
+		out.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
+	}
 	if before == slowconsumer.Flowing && decision.State != before {
 		c.enterStalled(out, b)
 	}
-	out.slow.Store(uint32(decision.State))
 	if !decision.ScanQueue {
 		return decision.NextStep
 	}
 	if !observed.ToRouter {
-		out.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
 		if decision.State == slowconsumer.Abandoned && before != slowconsumer.Abandoned {
 			out.undroppable = 0 // skipped copies can be dropped from now on
 		}
@@ -172,10 +175,9 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 	return roundUpToPoll(out.nextQueueScan)
 }
 
-// enterStalled marks the link as stalled, returns the credit of its queued presettled deliveries, and drops those that exceed the
+// enterStalled returns the credit of the queued presettled deliveries of a link that has just stalled, and drops those that exceed the
 // limits.
 func (c *lockedConn) enterStalled(out *outLink, b *batch) {
-	out.slow.Store(uint32(slowconsumer.Stalled))
 	out.undroppable = 0
 	for it := range out.queue.all() {
 		if it.settled && it.creditTo != nil {
@@ -197,11 +199,16 @@ const slowEventInterval = int64(10 * time.Second)
 // noteSlowSettlements records that the router has settled n deliveries on behalf of the link's consumer.
 func (c *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
 	c.r.slowSettlements.Add(uint64(n))
+	c.noteSlowConsumer(out, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders", now)
+}
+
+// noteSlowConsumer records a SlowConsumer event, unless the link has a recent one.
+func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	if now < out.nextSlowEvent {
 		return
 	}
 	out.nextSlowEvent = now + slowEventInterval
-	f := c.peerEvent(SlowConsumer, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders")
+	f := c.peerEvent(SlowConsumer, reason)
 	f.Link, f.Direction, f.Address = out.l.Name, "out", out.source
 	c.r.NoteEvent(f)
 }
