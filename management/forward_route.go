@@ -126,7 +126,8 @@ func (a *Agent) creatingRouter(req *Request) (*destination, *Error) {
 	if req.requester.Confined() {
 		return nil, badRequest("Several routers have a broker for this request: connect to one of them")
 	}
-	return nil, badRequest("Several routers have a broker for this request: send it to one of %s", describeRouters(candidates))
+	return nil, badRequest("Several routers have a broker for this request: send it to one of %s, or choose a broker with the attribute broker",
+		describeRouters(candidates))
 }
 
 // isYes reports whether the value of a boolean attribute is true in one of its spellings.
@@ -154,7 +155,13 @@ func (a *Agent) hostingRouter(k *entityKind, op string, req *Request) (*destinat
 		_, b := at.Host.Names()
 		return !selects(b)
 	})
-	own := a.ownBrokerOf(name, selects, hosts)
+	holding, own := a.ownBrokersOf(name, selects, hosts)
+	if len(holding) > 1 && slices.ContainsFunc(holding, a.isFollower) { // the choice must not depend on which cluster this router leads
+		for i, b := range holding {
+			holding[i] = b + "/" + name
+		}
+		return nil, errSeveralBrokers(k.Name, name, holding)
+	}
 	guarded := own == "" && access.Changes(req.text("operation")) && slices.ContainsFunc(a.brokers(), func(e *config.Entity) bool { return selects(e.Str("name")) })
 	if req.envelope != nil {
 		guarded = req.envelope.guarded
@@ -177,26 +184,33 @@ func (a *Agent) hostingRouter(k *entityKind, op string, req *Request) (*destinat
 	case req.isDirected() || op == "PROMOTE" || a.meansOwnCopy(hosts):
 		return nil, notFound("There is no %s '%s' at router %s: it is at %s", k.Name, name, a.routerID, describeRouters(hosts))
 	case slices.ContainsFunc(hosts, func(at directory.Location) bool { return routerOf(at) != routerOf(hosts[0]) }):
-		return nil, badRequest("The %s '%s' is at several routers: send the request to one of %s", k.Name, name, describeRouters(hosts))
+		return nil, badRequest("The %s '%s' is at several routers: send the request to one of %s, or give the identity BROKER/NAME", k.Name, name, describeRouters(hosts))
 	}
 	return &destination{router: routerOf(hosts[0]), subject: fmt.Sprintf("The %s '%s' is", k.Name, name), guarded: guarded}, nil
 }
 
-// ownBrokerOf returns the one of this router's selected brokers that has a name, even if it has failed or is a follower, or "". hosts
-// are those that the directory has for the name.
-func (a *Agent) ownBrokerOf(name string, selects func(broker string) bool, hosts []directory.Location) (own string) {
+// ownBrokersOf returns those of this router's selected brokers that have a name, also as followers. own is the first of them, or else one
+// that should have the name although it has failed or is behind, or "". hosts are those that the directory has for the name.
+func (a *Agent) ownBrokersOf(name string, selects func(broker string) bool, hosts []directory.Location) (holding []string, own string) {
 	for _, e := range a.brokers() {
 		b := e.Str("name")
 		listed := slices.ContainsFunc(hosts, func(at directory.Location) bool { return a.isHostOf(b, at.Host) })
 		switch _, has := a.server.Broker(b).Queue(name); {
 		case !selects(b):
-		case has:
-			return b
-		case listed || a.isInFile(b, name) || a.followerHas(b, name):
+		case has || a.followerHas(b, name):
+			holding = append(holding, b)
+		case listed || a.isInFile(b, name):
 			own = b
 		}
 	}
-	return own
+	if len(holding) > 0 {
+		own = holding[0]
+	}
+	return holding, own
+}
+
+func errSeveralBrokers(kind, name string, identities []string) *Error {
+	return badRequest("Several brokers have a %s '%s': give the identity, one of %s", kind, name, strings.Join(identities, ", "))
 }
 
 // fileIndex has the queue and topic sections of a configuration, by broker and name.

@@ -60,7 +60,7 @@ func (n nodeType[T]) findOne(a *Agent, k *entityKind, req *Request) (*T, error) 
 	for i := range found {
 		identities[i] = scalarText(n.columns["identity"](&found[i]))
 	}
-	return nil, badRequest("Several brokers have a %s '%s': give the identity, one of %s", k.Name, req.text(key), strings.Join(identities, ", "))
+	return nil, errSeveralBrokers(k.Name, req.text(key), identities)
 }
 
 // readOne answers READ.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"qdrouter/amqp"
@@ -150,7 +149,7 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 	for i := range found {
 		names[i] = found[i].identity()
 	}
-	return nil, nil, badRequest("Several brokers have a queue '%s': give the identity, one of %s", req.text(key), strings.Join(names, ", "))
+	return nil, nil, errSeveralBrokers("queue", req.text(key), names)
 }
 
 // queueOp builds an operation on a queue. It calls do with the queue that the request selects and with the parsed arguments.

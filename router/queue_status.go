@@ -101,9 +101,11 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case away != nil && d.names.IsFollower(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
 			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}
-	case away != nil && (q.IsTopic() || len(q.Hosts(false)) == 0):
+	case away != nil:
 		code, who := BlockedBrokerDown, "is unavailable: its broker is stopped or unreachable. Clients"
-		if len(q.Hosts(true)) > 0 {
+		if !q.IsTopic() && len(q.Hosts(false)) > 0 {
+			who = "has a shard whose broker is stopped or unreachable. Its stored messages, and new messages of its groups,"
+		} else if len(q.Hosts(true)) > 0 {
 			code, who = blockedSecondaryDown, "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
 		}
 		if away == q.Hidden {

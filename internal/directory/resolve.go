@@ -295,11 +295,8 @@ func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) 
 
 // awaits reports whether clients of the name wait for the broker of a list, which is offline.
 func (n *Name) awaits(l *list) bool {
-	if n.IsTopic() || len(n.Hosts(false)) == 0 {
-		used := n.Used(false)
-		return slices.ContainsFunc(used, func(h *Holder) bool { return h.list == l }) || (len(used) == 0 && n.Holders[0].list == l)
-	}
-	return false
+	used := n.Used(false)
+	return slices.ContainsFunc(used, func(h *Holder) bool { return h.list == l }) || (len(used) == 0 && n.Holders[0].list == l)
 }
 
 // TopicHosts returns the reachable hosts that may have subscriptions.

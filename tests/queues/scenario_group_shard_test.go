@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -394,5 +395,21 @@ func TestTransactionIsNotHeldUpByOtherWaitingMessages(t *testing.T) {
 			t.Errorf("the rollback and the next transaction have taken %v", took)
 		}
 		n.expectDepths(t, 0, 2)
+	})
+}
+
+// The diagnosis names an offline shard, although the queue works at the other one.
+func TestOfflineShardIsReported(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{})
+		n.shards[1].process.Kill()
+		time.Sleep(time.Minute)
+		manager := n.hub.agent(t)
+		manager.await("knownBroker", "B:broker", attributes{"online": false, "awaitedCount": 1})
+		status, err := manager.call("READ", "nameStatus", "q", nil)
+		if text := fmt.Sprint(status); !strings.Contains(text, "has a shard whose broker") || !strings.Contains(text, "forget --name B:broker") {
+			t.Errorf("the status is %v, error %v, want the offline shard", status, err)
+		}
 	})
 }

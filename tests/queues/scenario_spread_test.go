@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	raft "qdrouter/broker/cluster"
+	"qdrouter/config"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -208,5 +209,31 @@ func TestLeadersThatStay(t *testing.T) {
 		n.expectLeaders(90*time.Second, "AAC", 1)
 		heal()
 		n.expectLeaders(90*time.Second, "ABC", 1)
+	})
+}
+
+// MG 9.1: which shard a name means must not depend on the clusters that a router leads.
+func TestNameSelectsNoneOfARoutersShards(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startSharedRouters(t, nil)
+		for _, pause := range []time.Duration{5 * time.Second, 3 * time.Minute} { // before and after the leaders spread
+			time.Sleep(pause)
+			for _, r := range n.members {
+				_, err := r.agent(t).call("DELETE", "queue", "q", nil)
+				t.expectError(err, "status 400, Several brokers have a queue 'q': give the identity, one of b1/q, b2/q, b3/q")
+			}
+		}
+		for _, name := range sharedBrokers[:2] {
+			_, err := n.access.agent(t).request(amqp.Map{{Key: "operation", Value: "DELETE"}, {Key: "type", Value: config.LongName("queue")},
+				{Key: "identity", Value: name + "/q"}}, amqp.Map{})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		for _, r := range n.members {
+			r.agent(t).await("queue", "q", attributes{"identity": "b3/q"})
+		}
 	})
 }

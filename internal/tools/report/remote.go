@@ -75,6 +75,7 @@ func QueryRemote(ctx context.Context, agent *client.Agent, entityType string, at
 			r.Missing = append(r.Missing, fmt.Sprintf("The list lacks broker %s of router %s, which is offline", b.Text("broker"), id))
 		case asked[id] || id == r.Self:
 		case limit > 0 && rows >= limit:
+			asked[id] = true
 			r.Missing = append(r.Missing, fmt.Sprintf("The list lacks router %s, because it has reached --limit", id))
 		default:
 			asked[id] = true
