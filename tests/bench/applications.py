@@ -7,6 +7,7 @@ import os
 import statistics
 import subprocess
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -43,12 +44,12 @@ class Cost:
     written: float  # bytes, to files and sockets
 
 
-def counters(broker: peers.Broker) -> Cost:
-    """Return what all processes of the broker have used so far."""
+def counters(groups: Sequence[int]) -> Cost:
+    """Return what all processes of these process groups have used so far."""
     nanoseconds = written = 0
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended
-            if os.getpgid(int(process.name)) in broker.groups:
+            if os.getpgid(int(process.name)) in groups:
                 for thread in process.glob("task/*/schedstat"):
                     nanoseconds += int(thread.read_text().split()[0])
                 io = (process / "io").read_text().split()
@@ -72,7 +73,7 @@ def measure(broker: peers.Broker, pattern: Pattern, scale: float) -> Cost:
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as load:
         for _ in load.stdout or ():  # "ready" and "done"
             time.sleep(SETTLE_SECONDS)
-            readings.append(counters(broker))
+            readings.append(counters(broker.groups))
             print(file=load.stdin, flush=True)
     if load.returncode != 0:
         raise SystemExit(f"{broker.name} did not complete: {pattern.title}")

@@ -12,7 +12,7 @@ Each row: messages/s, the routers' own CPU microseconds per message (all routers
 latency percentiles in microseconds, peak resident memory of the largest router in MiB; medians over the runs.
 A row ends with the ratio to the first router named.
 """
-import argparse, glob, http.server, json, os, shlex, signal, socket, statistics, subprocess, sys, tempfile, threading, time
+import argparse, http.server, json, os, shlex, shutil, signal, socket, statistics, subprocess, sys, tempfile, threading, time
 
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../bin/amqpload')
 TICK = os.sysconf('SC_CLK_TCK')
@@ -87,8 +87,7 @@ class Net:
         for p in self.procs:
             try: p.wait(5)
             except subprocess.TimeoutExpired: p.kill(); p.wait()
-        for state in glob.glob(os.path.join(self.dir, '*.directory')):
-            os.remove(state)
+        shutil.rmtree(self.dir)
 
 
 # name: (routers in the chain, address, load arguments, message count); "down" and "up" are messages to an edge

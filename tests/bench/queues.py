@@ -6,7 +6,7 @@ usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replica
 "make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, replicated three nodes beside
 RabbitMQ, and fanout a topic; see peers.py. The part patterns measures what applications do; see applications.py.
 Then the router alone: one message at a time; a million waiting messages, a restart with
-them, 10,000 queues; a cluster of three, a change of its leader, a fourth member; a queue with a copy at a second site; what an idle
+them, 10,000 and 50,000 queues; a cluster of three, a change of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take; the memory of connections, links, queues and messages. Without the name of a part, all are measured.
 """
 import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
@@ -169,6 +169,16 @@ def alone(a):
         print('10,000 queues, %s: it listens after %.2f s (asked: 2 s)' % (kind, took))
         time.sleep(2)
         stop(p)
+    command, port = router('declared', ['q%d' % i for i in range(50000)], True)
+    took = []
+    for _ in range(1 + a.runs):  # the first start creates the queues
+        p = start('declared', command)
+        listens(port, 'the router')
+        load('-single', '-count', 1, '127.0.0.1:%d' % port, 'q49999')
+        time.sleep(2)
+        took.append(applications.counters([p.pid]).cpu)
+        stop(p)
+    print('50,000 durable queues: a restart takes %.1f s of CPU time (median; target: 5 s)' % statistics.median(took[1:]))
 
 
 def network(a):
