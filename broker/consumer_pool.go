@@ -3,6 +3,8 @@ package broker
 import (
 	"container/heap"
 	"iter"
+
+	"qdrouter/broker/queue"
 )
 
 // A ready consumer has credit, and space in its connection's output. It is in one of three places:
@@ -29,7 +31,8 @@ type readyConsumers struct {
 // A pool is the resting consumers that can take the same messages.
 type pool struct {
 	asleep   turnHeap
-	sentinel *outLink // nil = none
+	sentinel *outLink        // nil = none
+	scout    *queue.Consumer // see [queue.Consumer.Follow]
 }
 
 // A seat is a link's place among the ready consumers.
@@ -157,10 +160,31 @@ func (r *readyConsumers) poolOf(l *outLink) *pool {
 		return nil
 	case c.Standby():
 		return &r.standby
-	case l.filter != nil:
+	}
+	return r.poolBySelector(l)
+}
+
+// poolBySelector returns the pool of the consumers that have a link's selector, or none. The link must not be a browser.
+func (r *readyConsumers) poolBySelector(l *outLink) *pool {
+	if l.filter != nil {
 		return &l.filter.pool.pool
 	}
 	return &r.plain
+}
+
+// followScout lets a link whose turn begins pass the messages that others with its selector have skipped.
+func (r *readyConsumers) followScout(l *outLink) {
+	if !l.consumer.Browse {
+		p := r.poolBySelector(l)
+		p.scout = l.consumer.Follow(p.scout)
+	}
+}
+
+// forget removes a link that has detached.
+func (r *readyConsumers) forget(l *outLink) {
+	if r.remove(l); !l.consumer.Browse && r.poolBySelector(l).scout == &l.consumer {
+		r.poolBySelector(l).scout = nil
+	}
 }
 
 // A turnHeap is a [heap.Interface] of links by their turns.

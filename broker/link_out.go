@@ -288,8 +288,8 @@ func (l *outLink) detachConsumer(k *core) {
 	if l.waypoint {
 		n.waypoints.consumers--
 	}
-	if l.place != nil {
-		n.ready.remove(l)
+	if n.ready != nil {
+		n.ready.forget(l)
 	}
 	if l.filter != nil {
 		l.filter.detach()

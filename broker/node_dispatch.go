@@ -68,6 +68,7 @@ func (n *node) serveAwake(k *core, r *readyConsumers) (done bool) {
 			run, turns = n.runLength(r.count), r.count
 		}
 		l, sent := r.awake[0], 0
+		r.followScout(l)
 		result := l.deliver(k)
 		for result == deliverSent {
 			if sent++; sent == run || l.consumer.HasGroups() { // a run would give it the next groups too

@@ -305,3 +305,45 @@ func TestPublishTestsOnlyTheSubscriptionsThatMayMatch(t *testing.T) {
 		}
 	}
 }
+
+func TestConsumersWithOneSelectorSkipAMessageOnce(t *testing.T) {
+	const consumers, messages = 50, 2000
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
+	c := newCrowd(t, addr, "q")
+	for range consumers {
+		c.join(selectorSource("q", "k > 0"), 100)
+	}
+	tests := b.CountTests("q")
+	c.post(messages, func(i int) []byte { return keyed(i%20/19, 0, false) })
+	for range messages / 20 {
+		c.take()
+	}
+	if n := tests.Load(); n > 2*messages {
+		t.Errorf("consumers have applied their selector %d times to %d messages", n, messages)
+	}
+}
+
+func TestConsumerRestsOnceItsRefusedMessageIsGone(t *testing.T) {
+	const consumers = 20
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
+	c := newCrowd(t, addr, "q")
+	for range consumers {
+		c.join(from("q"), 100)
+	}
+	c.post(1, func(int) []byte { return keyed(0, 0, false) })
+	for range consumers - 1 {
+		if len(c.unsettled) == 0 {
+			c.readUntil(func(amqp.Performative) bool { return len(c.unsettled) > 0 })
+		}
+		c.settle(c.unsettled[0], amqp.AppendModified(nil, false, true, nil))
+		c.unsettled = nil
+	}
+	c.take()
+	c.post(1, func(int) []byte { return keyed(0, 0, false) })
+	c.take()
+	c.sync()
+	until(t, "the broker to be at rest", b.AtRest)
+	if n := b.WaitingConsumers("q"); n > 2 {
+		t.Errorf("the next dispatch asks %d consumers", n)
+	}
+}

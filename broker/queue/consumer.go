@@ -88,8 +88,17 @@ func (c *Consumer) exclude(s Seq) {
 	c.notHere[s] = struct{}{}
 }
 
-// HasExclusions reports whether c has returned a message as undeliverable-here.
-func (c *Consumer) HasExclusions() bool { return len(c.notHere) > 0 }
+// HasExclusions reports whether c has returned a message as undeliverable-here that is still in the queue.
+func (c *Consumer) HasExclusions() bool {
+	for s := range c.notHere {
+		if b, _ := c.queue.index.find(s); b != nil {
+			return true
+		}
+		delete(c.notHere, s)
+	}
+	c.notHere, c.pruned = nil, 0
+	return false
+}
 
 // Exhausted reports whether the last Next has found no message for c, as opposed to one that it could not acquire yet.
 func (c *Consumer) Exhausted() bool { return c.exhausted }

@@ -167,3 +167,28 @@ func TestFoundMessageIsOfferedAlthoughTheLookAheadPauses(t *testing.T) {
 		t.Errorf("got %+v, want an offer of the first message", offers)
 	}
 }
+
+func TestJoiningConsumersShareOneSearch(t *testing.T) {
+	const depth = 64 * 100
+	q := newStoredQueue(t, depth, func(i int) uint64 { return uint64(1 + i%2) })
+	owner := q.consumer()
+	q.next(owner)
+	q.next(owner)
+	q.state.Patience = 2
+	var joined []*Consumer
+	for range 200 {
+		joined = append(joined, q.consumer())
+	}
+	var scout *Consumer
+	for _, c := range joined { // one turn for each
+		q.state.Refresh()
+		scout = c.Follow(scout)
+		c.Next()
+	}
+	if !scout.Exhausted() {
+		t.Error("200 turns have not passed 100 leaves")
+	}
+	if q.state.Refresh(); owner.Follow(scout) != scout || q.next(owner) != 3 {
+		t.Error("the owner has passed its own messages")
+	}
+}

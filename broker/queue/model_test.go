@@ -312,6 +312,9 @@ func firstByteBit(b byte) uint64 { return 1 << (b % 4) }
 
 func (t *modelRun) next(c *plainConsumer) {
 	t.s.Refresh()
+	if scout := t.consumers[t.r.IntN(len(t.consumers))]; !c.Browse && !scout.Browse && scout.want == c.want {
+		c.Follow(&scout.Consumer)
+	}
 	s, m, ok := c.Next()
 	for !ok && !c.Exhausted() && t.unblock(c.Missing) {
 		s, m, ok = c.Next()

@@ -134,7 +134,8 @@ func TestIndexAgreesWithPlainEvaluation(t *testing.T) {
 
 func TestIndexUsesTheMostSpecificEquality(t *testing.T) {
 	for _, format := range []string{"region = 'eu' AND device = 'd%d'", "device = 'd%d' AND region = 'eu'", "size > 1 AND device IN ('x%[1]d', 'd%[1]d')",
-		"device = 'd%[1]d' OR owner = %[1]d", "'d%d' = device"} {
+		"device = 'd%[1]d' OR owner = %[1]d", "'d%d' = device", "(device = 'd%[1]d' AND region = 'eu') OR (owner = %[1]d AND region = 'eu')",
+		"owner = %[1]d OR (device = 'd%[1]d' AND region = 'eu')"} {
 		var index Index[int]
 		for i := range 1000 {
 			index.Add(i, mustParse(t, fmt.Sprintf(format, i)))

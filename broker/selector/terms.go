@@ -28,12 +28,30 @@ func (s *Selector) clauses(n *node) [][]equality {
 	case "AND":
 		return append(s.clauses(n.args[0]), s.clauses(n.args[1])...)
 	case "OR":
-		left, right := s.clauses(n.args[0]), s.clauses(n.args[1])
-		if len(left) > 0 && len(right) > 0 { // the last condition is usually the most specific
-			return [][]equality{append(left[len(left)-1], right[len(right)-1]...)}
-		}
+		return eitherOf(s.clauses(n.args[0]), s.clauses(n.args[1]))
 	}
 	return nil
+}
+
+// maxAlternatives bounds the clauses of an OR, which may each repeat the equalities of one side.
+const maxAlternatives = 4
+
+// eitherOf returns clauses that hold if those of one side do. It pairs the sides' last clauses by position, because the alternatives of
+// a selector usually have the same form. It may modify left.
+func eitherOf(left, right [][]equality) [][]equality {
+	if len(left) == 0 || len(right) == 0 {
+		return nil
+	}
+	result := make([][]equality, min(max(len(left), len(right)), maxAlternatives))
+	for i := range result {
+		back := len(result) - i
+		clause := left[max(len(left)-back, 0)]
+		if back > len(left) { // it is used again
+			clause = slices.Clip(clause)
+		}
+		result[i] = append(clause, right[max(len(right)-back, 0)]...)
+	}
+	return result
 }
 
 // equalities returns the clause for "name equals one of the literals". It returns none if the operands are of another kind, or if the
