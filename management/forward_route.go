@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -155,14 +156,16 @@ func (a *Agent) hostingRouter(k *entityKind, op string, req *Request) (*destinat
 		_, b := at.Host.Names()
 		return !selects(b)
 	})
-	holding, own := a.ownBrokersOf(name, selects, hosts)
-	if len(holding) > 1 && slices.ContainsFunc(holding, a.isFollower) { // the choice must not depend on which cluster this router leads
+	holding, own := a.ownBrokersOf(k, name, selects, hosts)
+	changes := access.Changes(req.text("operation"))
+	// The target of a change must not depend on who leads a cluster. The tools can promote only by name.
+	if changes && op != "PROMOTE" && len(holding) > 1 && slices.ContainsFunc(holding, a.isFollower) {
 		for i, b := range holding {
 			holding[i] = b + "/" + name
 		}
 		return nil, errSeveralBrokers(k.Name, name, holding)
 	}
-	guarded := own == "" && access.Changes(req.text("operation")) && slices.ContainsFunc(a.brokers(), func(e *config.Entity) bool { return selects(e.Str("name")) })
+	guarded := own == "" && changes && slices.ContainsFunc(a.brokers(), func(e *config.Entity) bool { return selects(e.Str("name")) })
 	if req.envelope != nil {
 		guarded = req.envelope.guarded
 	}
@@ -189,24 +192,31 @@ func (a *Agent) hostingRouter(k *entityKind, op string, req *Request) (*destinat
 	return &destination{router: routerOf(hosts[0]), subject: fmt.Sprintf("The %s '%s' is", k.Name, name), guarded: guarded}, nil
 }
 
-// ownBrokersOf returns those of this router's selected brokers that have a name, also as followers. own is the first of them, or else one
-// that should have the name although it has failed or is behind, or "". hosts are those that the directory has for the name.
-func (a *Agent) ownBrokersOf(name string, selects func(broker string) bool, hosts []directory.Location) (holding []string, own string) {
+// ownBrokersOf returns those of this router's selected brokers that have a name as the given kind, also as followers. own is one of them,
+// a leader if possible. Without one, it is a broker that has the name as another kind, or should have it but has failed or is behind, or "".
+// hosts are those that the directory has for the name.
+func (a *Agent) ownBrokersOf(k *entityKind, name string, selects func(broker string) bool, hosts []directory.Location) (holding []string, own string) {
+	var serving, following string
 	for _, e := range a.brokers() {
 		b := e.Str("name")
-		listed := slices.ContainsFunc(hosts, func(at directory.Location) bool { return a.isHostOf(b, at.Host) })
-		switch _, has := a.server.Broker(b).Queue(name); {
-		case !selects(b):
-		case has || a.followerHas(b, name):
-			holding = append(holding, b)
-		case listed || a.isInFile(b, name):
+		if !selects(b) {
+			continue
+		}
+		info, serves := a.server.Broker(b).Queue(name)
+		d, has := info.Definition, serves
+		if !serves && a.isFollower(b) {
+			d, has = a.server.Cluster(b).Definition(name)
+		}
+		switch fits := has && d.Topic.Enabled == (k.Name == "topic"); {
+		case fits && serves:
+			holding, serving = append(holding, b), b
+		case fits:
+			holding, following = append(holding, b), b
+		case has || a.isInFile(b, name) || slices.ContainsFunc(hosts, func(at directory.Location) bool { return a.isHostOf(b, at.Host) }):
 			own = b
 		}
 	}
-	if len(holding) > 0 {
-		own = holding[0]
-	}
-	return holding, own
+	return holding, cmp.Or(serving, following, own)
 }
 
 func errSeveralBrokers(kind, name string, identities []string) *Error {
@@ -228,14 +238,6 @@ func (a *Agent) isInFile(broker, name string) bool {
 		}
 	}
 	return a.fileIndex.names[[2]string{broker, name}]
-}
-
-// followerHas reports whether a broker is a follower whose store has a queue of that name.
-func (a *Agent) followerHas(broker, name string) (has bool) {
-	if a.isFollower(broker) {
-		_, has = a.server.Cluster(broker).Definition(name)
-	}
-	return has
 }
 
 // meansOwnCopy reports whether a name that only other routers have still means a queue of this router. That is so for a replicated

@@ -21,7 +21,7 @@ const (
 	QueueStopped      = "queue stopped" // its senders are blocked
 	QueueResumed      = "queue resumed"
 	BrokerWarning     = "broker warning"
-	SlowConsumer      = "slow consumer" // the router has settled deliveries on its behalf
+	SlowConsumer      = "slow consumer" // the router has settled or dropped deliveries on its behalf
 	RequestedChange   = "change by request"
 	ConfigurationRead = "configuration read"
 	CertificateRead   = "certificate read" // a new certificate replaced the old one
@@ -38,11 +38,12 @@ type Event struct {
 // thousand times a second do not hide the loss of a router.
 var eventGroupOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
-	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, MessagesDropped: 1, SlowConsumer: 1,
+	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, MessagesDropped: 1,
 	ConnectionFailed: 2, ConnectorFailed: 2, LinkDetached: 2,
 	RouterReached: 3, RouterLost: 3, DuplicateRouter: 3,
 	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4, TopicBypassed: 4, ConsumerNotResumed: 4,
 	RouterStarted: 5, RequestedChange: 5, ConfigurationRead: 5, CertificateRead: 5, ProfileWarning: 5,
+	SlowConsumer: 6,
 }
 
 // maxEvents is how many distinct events a group holds.
@@ -52,7 +53,7 @@ const maxEvents = 50
 type eventHistory struct {
 	mu      sync.Mutex // guards all fields
 	lastID  uint64
-	groups  [6][]Event // each ordered from oldest to newest
+	groups  [7][]Event // each ordered from oldest to newest
 	evicted uint64
 }
 

@@ -50,3 +50,14 @@ func TestFailureReplacesClosedEvent(t *testing.T) {
 		t.Errorf("events are %+v", all)
 	}
 }
+
+func TestSlowConsumersEvictNoRefusal(t *testing.T) {
+	var r Router
+	r.NoteFailure(Failure{What: LinkRefused, Address: "a"})
+	for i := range 2 * maxEvents {
+		r.NoteEvent(Failure{What: SlowConsumer, Address: fmt.Sprint("a", i)})
+	}
+	if all, _ := r.Events(); all[0].What != LinkRefused {
+		t.Errorf("the oldest event is %s, want the refusal", all[0].What)
+	}
+}

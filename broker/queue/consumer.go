@@ -27,6 +27,7 @@ type Consumer struct {
 	cursors     *cursors            // nil for a consumer that never skips a message
 	returnsRead uint64              // how far the consumer has read queue.returnLog
 	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
+	excluded    Seq                 // one of notHere; while it is in the queue, the map need not be searched
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 	groups      map[*group]struct{} // the message groups that it owns
 	roleRank    rank                // of its claim, while it is the active consumer
@@ -85,13 +86,20 @@ func (c *Consumer) exclude(s Seq) {
 		}
 		c.pruned = len(c.notHere)
 	}
-	c.notHere[s] = struct{}{}
+	c.notHere[s], c.excluded = struct{}{}, s
 }
 
 // HasExclusions reports whether c has returned a message as undeliverable-here that is still in the queue.
 func (c *Consumer) HasExclusions() bool {
+	if c.notHere == nil {
+		return false
+	}
+	if b, _ := c.queue.index.find(c.excluded); b != nil {
+		return true
+	}
 	for s := range c.notHere {
 		if b, _ := c.queue.index.find(s); b != nil {
+			c.excluded = s
 			return true
 		}
 		delete(c.notHere, s)

@@ -192,3 +192,36 @@ func TestJoiningConsumersShareOneSearch(t *testing.T) {
 		t.Error("the owner has passed its own messages")
 	}
 }
+
+// A scout that does not search, such as a standby consumer, must not undo the progress of its follower.
+func TestIdleScoutDoesNotRestartASearch(t *testing.T) {
+	const groups = 2 * maxGroupVisits
+	q := newStoredQueue(t, 2*groups, func(i int) uint64 { return uint64(1 + i%groups) })
+	owner := q.consumer()
+	var taken []Seq
+	for range groups {
+		taken = append(taken, q.next(owner))
+	}
+	var idle, c Consumer
+	for _, x := range []*Consumer{&idle, &c} {
+		x.Match = func(*Message) bool { return false }
+		q.Attach(x)
+		q.next(x)
+	}
+	q.Detach(owner)
+	for _, s := range taken {
+		q.Release(s, owner, false)
+	}
+	q.state.Patience = 2
+	for turn := 0; turn == 0 || !c.Exhausted(); turn++ {
+		if turn == 10*groups {
+			t.Fatal("the search does not end")
+		}
+		q.state.Refresh()
+		c.Follow(&idle)
+		c.Next()
+		for _, s := range c.Missing(nil, 1) {
+			q.Load(s, q.payloads[s])
+		}
+	}
+}

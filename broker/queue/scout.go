@@ -12,11 +12,12 @@ const maxCopiedVisits = 128
 // may be nil or detached. Follow returns the scout for the next call.
 func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	switch {
-	case scout == nil || scout == c || scout.cursors == nil || scout.HasExclusions() || scout.returnsRead < c.queue.returnLog.from:
+	case scout == nil || scout == c || scout.cursors == nil || scout.HasExclusions():
 		return c
 	case c.cursors == nil && !c.queue.HasGroups(): // it has nothing to skip
 		return scout
 	}
+	scout.catchUp() // that may move it back, and c would otherwise make the same move after each call
 	own, _ := c.cursors.progress()
 	theirs, visits := scout.cursors.progress()
 	switch {

@@ -6,9 +6,11 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/alloctest"
 )
 
 // A generator makes selectors and messages from few names and values, so that many of them match.
@@ -160,6 +162,9 @@ func TestSignerKeepsIdentifiersForTheNextSelector(t *testing.T) {
 	add("JMSCorrelationID = 'a'", 1, true)()
 	release := add("JMSCorrelationID IN ('b', 'c')", 2, false)
 	add("size > 1", 0, false)
+	add(joined(10, "(a = 1 AND b = %d)", " OR "), 10, true)()
+	add(joined(10, "(b = %d AND a = 1)", " OR "), 10, false)()
+	add(joined(10, "(a = %d AND b = %[1]d)", " OR "), 10, false)()
 	add("a = 1 AND b = 1 AND c = 1", 1, true)
 	add("d = 1", 0, false) // four identifiers are in use
 	release()
@@ -188,5 +193,15 @@ func TestIndexReturnsTheMemoryOfRemovedSelectors(t *testing.T) {
 	clear(removals)
 	if kept := heap() - before; kept > 1<<20 || index.Selectors() != 1 {
 		t.Errorf("an index of %d selectors keeps %d bytes", index.Selectors(), kept)
+	}
+}
+
+func TestNestedOrDoesNotCopyItsClauses(t *testing.T) {
+	allocated := func(levels int) int64 {
+		s := mustParse(t, strings.Repeat("y OR (", levels)+"(a AND b AND c AND d) OR x IN ("+joined(2000, "%d", ",")+")"+strings.Repeat(")", levels))
+		return alloctest.Bytes(func() { s.clauses(s.root) })
+	}
+	if flat, nested := allocated(1), allocated(90); nested > 3*flat {
+		t.Errorf("%d bytes with one level, and %d with 90", flat, nested)
 	}
 }

@@ -49,8 +49,8 @@ func maskOf(t termindex.Term) (mask uint64) {
 // longer valid, because they lack an identifier. Identifiers are kept after their release, for the next selector of the same form.
 func (g *Signer) Add(s *Selector) (masks []uint64, release func(), changed bool) {
 	var used []string
-	for _, clause := range s.clauses(s.root) {
-		if len(clause)*max(len(masks), 1) > maxMasks {
+	for _, clause := range slices.Backward(s.clauses(s.root)) { // the last is usually the most specific
+		if clause = distinct(clause); len(clause)*max(len(masks), 1) > maxMasks {
 			continue
 		}
 		usable := true
@@ -71,6 +71,19 @@ func (g *Signer) Add(s *Selector) (masks []uint64, release func(), changed bool)
 			g.signed[g.find(name)].users--
 		}
 	}, changed
+}
+
+// distinct returns the different equalities of a clause. It stops when they are more than maxMasks.
+func distinct(clause []equality) (result []equality) {
+	for _, e := range clause {
+		if len(result) > maxMasks {
+			break
+		}
+		if !slices.Contains(result, e) {
+			result = append(result, e)
+		}
+	}
+	return result
 }
 
 // withClause returns the masks for a condition with the given masks and one more clause.

@@ -37,7 +37,7 @@ func (s *Selector) clauses(n *node) [][]equality {
 const maxAlternatives = 4
 
 // eitherOf returns clauses that hold if those of one side do. It pairs the sides' last clauses by position, because the alternatives of
-// a selector usually have the same form. It may modify left.
+// a selector usually have the same form. It may modify both.
 func eitherOf(left, right [][]equality) [][]equality {
 	if len(left) == 0 || len(right) == 0 {
 		return nil
@@ -45,13 +45,21 @@ func eitherOf(left, right [][]equality) [][]equality {
 	result := make([][]equality, min(max(len(left), len(right)), maxAlternatives))
 	for i := range result {
 		back := len(result) - i
-		clause := left[max(len(left)-back, 0)]
-		if back > len(left) { // it is used again
-			clause = slices.Clip(clause)
+		longer, shorter := fromEnd(left, back), fromEnd(right, back)
+		if len(longer) < len(shorter) { // otherwise each level of a nested OR would copy it
+			longer, shorter = shorter, longer
 		}
-		result[i] = append(clause, right[max(len(right)-back, 0)]...)
+		result[i] = append(longer, shorter...)
 	}
 	return result
+}
+
+// fromEnd returns the nth clause from the end. With fewer clauses it returns the first, without its spare capacity.
+func fromEnd(clauses [][]equality, n int) []equality {
+	if n > len(clauses) {
+		return slices.Clip(clauses[0])
+	}
+	return clauses[len(clauses)-n]
 }
 
 // equalities returns the clause for "name equals one of the literals". It returns none if the operands are of another kind, or if the

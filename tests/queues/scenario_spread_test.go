@@ -235,5 +235,11 @@ func TestNameSelectsNoneOfARoutersShards(t *testing.T) {
 		for _, r := range n.members {
 			r.agent(t).await("queue", "q", attributes{"identity": "b3/q"})
 		}
+		n.members[0].agent(t).mustCreate("topic", "q", attributes{"broker": "b1", "force": true})
+		time.Sleep(time.Second)
+		for _, r := range n.members { // a topic is no shard of the queue
+			r.agent(t).must("PURGE", "queue", "q", nil)
+			r.agent(t).await("topic", "q", attributes{"identity": "b1/q"})
+		}
 	})
 }
