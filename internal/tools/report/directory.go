@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -128,7 +129,7 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 			continue // checkClusters has the cause
 		}
 		next := s.forgetStep(b.text("name"))
-		if member := x.net.leaderlessMember(b.text("broker")); member != nil {
+		if member := cmp.Or(x.net.runningMember(b.text("name")), x.net.leaderlessMember(b.text("broker"))); member != nil {
 			next = member.targetOption().qdstat("--cluster")
 		}
 		for _, host := range x.net.routers {
@@ -152,6 +153,43 @@ func (n *snapshot) firstToAwait(broker string) (first *routerState, seconds int6
 		}
 	}
 	return first, seconds
+}
+
+// runningMember returns a router that runs a member of the cluster which the routers know as that offline broker, or nil. Such a cluster is
+// electing a leader or is cut off, and must not be forgotten.
+func (n *snapshot) runningMember(broker string) *routerState {
+	offline := map[string]bool{}
+	for _, s := range n.routers {
+		for b := range s.knownBrokers.all() {
+			if b.text("name") == broker && !b.isTrue("online") {
+				offline[b.text("identity")] = true
+			}
+		}
+	}
+	for _, s := range n.routers {
+		for c := range s.clusters.all() {
+			if offline["cluster-"+c.text("clusterID")] {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// spareRunningClusters replaces the suggestions to forget a cluster that has a running member.
+func (d *diagnosis) spareRunningClusters() {
+	for i := range d.reasons {
+		r := &d.reasons[i]
+		if r.awaited == "" {
+			continue
+		}
+		if member := d.net.runningMember(r.awaited); member != nil {
+			if end := strings.LastIndex(r.text, ". If that broker is gone"); end >= 0 {
+				r.text = r.text[:end]
+			}
+			r.awaited, r.hint, r.next = "", "A member of its cluster is running.", member.targetOption().qdstat("--cluster")
+		}
+	}
 }
 
 // leaderlessMember returns a router that runs a broker of this name in a cluster without a leader, or nil. Such a broker is offline, but

@@ -48,3 +48,26 @@ func TestWhyExplainsAFormerQueue(t *testing.T) {
 		t.Errorf("%v\n%s", err, got)
 	}
 }
+
+// During an election, or while a path is missing, a cluster is offline although a member knows a leader.
+func TestNoAdviceToForgetARunningCluster(t *testing.T) {
+	const text = "The queue q is unavailable. If that broker is gone permanently, run: qdmanage forget --name A:b"
+	for id, gone := range map[string]bool{"1": false, "2": true} {
+		f := routerWith(t, `, "READ": {"blockedReason": {"code": "broker-down", "router": "A", "text": "`+text+`"}}`, `"knownBroker": {
+			"attributeNames": ["name", "identity", "router", "broker", "online", "awaitedCount"], "results": [["A:b", "cluster-1", "A", "b", false, 1]]},
+			"brokerMember": {"attributeNames": ["name", "cluster", "status"], "results": [["E", "c", "ACTIVE"]]},
+			"brokerCluster": {"attributeNames": ["name", "broker", "status", "clusterID"], "results": [["c", "b", "ACTIVE", "`+id+`"]]}`)
+		var why, doctor strings.Builder
+		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: time.Now}, &why); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &doctor); err != nil {
+			t.Fatal(err)
+		}
+		for _, got := range []string{why.String(), doctor.String()} {
+			if strings.Contains(got, "forget") != gone || strings.Contains(got, "--cluster") == gone {
+				t.Errorf("with a member of cluster %s:\n%s", id, got)
+			}
+		}
+	}
+}

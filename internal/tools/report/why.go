@@ -99,6 +99,7 @@ func (d *diagnosis) rankReasons() {
 		seen[key] = true
 		return known
 	})
+	d.spareRunningClusters()
 }
 
 // summary describes an address for which there is no reason.
