@@ -288,7 +288,7 @@ func (c *lockedConn) dropOverload(out *outLink, b *batch) {
 		return !first && !it.holdsCredit() && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
 	if dropped > 0 {
-		c.noteSlowConsumer(out, "the consumer does not keep up, so the router drops presettled messages for it", b.now)
+		c.noteSlowConsumer(out, slowDropReason, b.now)
 	}
 	out.postponeOverloadScan()
 }

@@ -104,7 +104,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case away != nil:
 		code, who := BlockedBrokerDown, "is unavailable: its broker is stopped or unreachable. Clients"
 		if !q.IsTopic() && len(q.Hosts(false)) > 0 {
-			who = "has a shard whose broker is stopped or unreachable. Its stored messages, and new messages of its groups,"
+			who = "has a shard whose broker is stopped or unreachable. Its stored messages, and new messages of any groups that it has,"
 		} else if len(q.Hosts(true)) > 0 {
 			code, who = blockedSecondaryDown, "takes publishes, but one of its other brokers is stopped or unreachable. New durable subscriptions"
 		}

@@ -97,3 +97,26 @@ func TestPresettledMessagesDuringAPause(t *testing.T) {
 		})
 	}
 }
+
+// The limit of a short pause also applies to messages that are streamed during it, and a drop beyond it is reported (RT F93).
+func TestPresettledStreamsDuringAPause(t *testing.T) {
+	for sent, fits := range map[int]bool{38: true, 48: false} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, func(o *Options) { o.MessageMemory = 512 << 20 })
+			slow := g.peer(nil)
+			r := slow.receiver("q", 1000)
+			slow.w.fullAfter(0)
+			s := g.peer(nil).sender("q")
+			for range sent {
+				s.transfer(&amqp.OutDelivery{Settled: true}, bigMessage(1<<20))
+				g.run()
+				slow.later(unwritableAfter)
+			}
+			if dropped, events := r.info().DroppedPresettled, slowConsumerEvents(g.r)["q"]; (dropped == 0) != fits || (events == 0) != fits {
+				t.Errorf("%d of %d were dropped, with %d events", dropped, sent, events)
+			}
+			slow.w.unblock()
+			slow.awaitWriter()
+		})
+	}
+}

@@ -202,6 +202,8 @@ func (c *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
 	c.noteSlowConsumer(out, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders", now)
 }
 
+const slowDropReason = "the consumer does not keep up, so the router drops presettled messages or multicast copies for it"
+
 // noteSlowConsumer records a SlowConsumer event, unless the link has a recent one.
 func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	if now < out.nextSlowEvent {
@@ -273,7 +275,7 @@ func (f *forwarding) hasFlowingConsumer() bool {
 
 // exceedsStreamLimit reports whether n more bytes of an exempt stream are too much to queue.
 func (c *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
-	return out.queuedBytes+n > maxStreamBacklog || !c.account.Fits(n)
+	return out.queuedBytes+n > max(maxStreamBacklog, c.overloadByteLimit(out)) || !c.account.Fits(n)
 }
 
 // isOverloaded reports whether the queue has most deliveries or more, or exceeds overloadByteLimit without its head, and may

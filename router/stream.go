@@ -138,6 +138,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	}
 	free := c.exemptsStream(out, s)
 	if free && c.exceedsStreamLimit(out, o.size()) {
+		c.noteSlowConsumer(out, slowDropReason, b.now)
 		c.abandonStream(out, s, b)
 		return
 	}

@@ -174,18 +174,22 @@ func TestJoiningConsumersShareOneSearch(t *testing.T) {
 	owner := q.consumer()
 	q.next(owner)
 	q.next(owner)
+	scout := q.consumer() // it is further than the others will be, with more visits than they can copy
+	q.next(scout)
+	for range maxCopiedVisits + 1 {
+		q.Release(q.next(owner), owner, false)
+	}
 	q.state.Patience = 2
 	var joined []*Consumer
 	for range 200 {
 		joined = append(joined, q.consumer())
 	}
-	var scout *Consumer
 	for _, c := range joined { // one turn for each
 		q.state.Refresh()
 		scout = c.Follow(scout)
 		c.Next()
 	}
-	if !scout.Exhausted() {
+	if !joined[len(joined)-1].Exhausted() {
 		t.Error("200 turns have not passed 100 leaves")
 	}
 	if q.state.Refresh(); owner.Follow(scout) != scout || q.next(owner) != 3 {

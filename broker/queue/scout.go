@@ -21,9 +21,9 @@ func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	own, _ := c.cursors.progress()
 	theirs, visits := scout.cursors.progress()
 	switch {
-	case theirs <= own:
+	case theirs <= own || visits > maxCopiedVisits:
 		return c
-	case c.HasGroups() || visits > maxCopiedVisits:
+	case c.HasGroups():
 		return scout
 	case c.cursors == nil:
 		c.resetCursors()

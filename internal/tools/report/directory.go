@@ -168,7 +168,7 @@ func (n *snapshot) runningMember(broker string) *routerState {
 	}
 	for _, s := range n.routers {
 		for c := range s.clusters.all() {
-			if offline["cluster-"+c.text("clusterID")] {
+			if offline["cluster-"+c.text("clusterID")] && c.text("status") != "REMOVED" {
 				return s
 			}
 		}
@@ -197,7 +197,7 @@ func (d *diagnosis) spareRunningClusters() {
 func (n *snapshot) leaderlessMember(broker string) *routerState {
 	for _, s := range n.routers {
 		for c := range s.clusters.all() {
-			if c.text("broker") == broker && !n.hasLeader(c) {
+			if c.text("broker") == broker && c.text("status") != "REMOVED" && !n.hasLeader(c) {
 				return s
 			}
 		}

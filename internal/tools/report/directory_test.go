@@ -52,11 +52,11 @@ func TestWhyExplainsAFormerQueue(t *testing.T) {
 // During an election, or while a path is missing, a cluster is offline although a member knows a leader.
 func TestNoAdviceToForgetARunningCluster(t *testing.T) {
 	const text = "The queue q is unavailable. If that broker is gone permanently, run: qdmanage forget --name A:b"
-	for id, gone := range map[string]bool{"1": false, "2": true} {
+	for member, gone := range map[string]bool{`"ACTIVE", "1"`: false, `"ACTIVE", "2"`: true, `"REMOVED", "1"`: true} {
 		f := routerWith(t, `, "READ": {"blockedReason": {"code": "broker-down", "router": "A", "text": "`+text+`"}}`, `"knownBroker": {
 			"attributeNames": ["name", "identity", "router", "broker", "online", "awaitedCount"], "results": [["A:b", "cluster-1", "A", "b", false, 1]]},
 			"brokerMember": {"attributeNames": ["name", "cluster", "status"], "results": [["E", "c", "ACTIVE"]]},
-			"brokerCluster": {"attributeNames": ["name", "broker", "status", "clusterID"], "results": [["c", "b", "ACTIVE", "`+id+`"]]}`)
+			"brokerCluster": {"attributeNames": ["name", "broker", "status", "clusterID"], "results": [["c", "b", `+member+`]]}`)
 		var why, doctor strings.Builder
 		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: time.Now}, &why); err != nil {
 			t.Fatal(err)
@@ -66,7 +66,7 @@ func TestNoAdviceToForgetARunningCluster(t *testing.T) {
 		}
 		for _, got := range []string{why.String(), doctor.String()} {
 			if strings.Contains(got, "forget") != gone || strings.Contains(got, "--cluster") == gone {
-				t.Errorf("with a member of cluster %s:\n%s", id, got)
+				t.Errorf("with the member %s:\n%s", member, got)
 			}
 		}
 	}
