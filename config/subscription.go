@@ -90,6 +90,8 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			report(e, attrErrorf(e.Type, "topic", "a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes))
 			continue
 		}
+		var template queuelink.Templates[bool]
+		template.Set(found.Str("prefix"), true)
 		for _, other := range topics {
 			var name string
 			var missed bool
@@ -97,8 +99,9 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			case other.Str("broker") == broker:
 			case other.IsTemplate():
 				name = queuelink.TemplatePrefix(other.Str("prefix"))
-				own, _ := templates[broker].Match(name) // only a longer prefix takes topics from the wildcard's template
-				missed = own == found && queuelink.TemplatePrefix(own.Str("prefix")) != name && queuelink.WildcardOverlaps(topic, name)
+				_, nested := template.Match(name) // only a longer prefix takes topics from the wildcard's template
+				_, shared := templates[broker].Get(name)
+				missed = nested && !shared && queuelink.WildcardOverlaps(topic, name)
 			default:
 				name = address.Plain(other.Str("name"))
 				missed = named[[2]string{broker, name}] == nil && queuelink.WildcardMatches(topic, name)

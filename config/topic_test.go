@@ -37,3 +37,29 @@ func TestBadTopicSettingsAreRefusedWithTheirLine(t *testing.T) {
 		}
 	}
 }
+
+func TestDeclaredWildcardNeedsItsNestedTemplatesAtItsBroker(t *testing.T) {
+	for _, tt := range []struct{ atX, atY, wildcard, missed string }{
+		{"a a.b", "a.b.c", "a.#", "a.b.c"},
+		{"a a.b.c", "a.b a.b.c.d", "a.b.c.#", "a.b.c.d"},
+		{"a", "a.*.c", "a.#", "a.*.c"},
+		{"a a.b.c", "a.b", "a.b.c.#", ""},
+		{"a a.b", "a.b", "a.#", ""},
+		{"a", "a.b", "a.c.#", ""},
+	} {
+		text := "broker {\n name: x\n}\nbroker {\n name: y\n}\nsubscription {\n name: s\n topic: " + tt.wildcard + "\n broker: x\n}\n"
+		for broker, prefixes := range map[string]string{"x": tt.atX, "y": tt.atY} {
+			for prefix := range strings.FieldsSeq(prefixes) {
+				text += "topicTemplate {\n prefix: " + prefix + "\n broker: " + broker + "\n}\n"
+			}
+		}
+		path := filepath.Join(t.TempDir(), "router.conf")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := Load(path)
+		if (err == nil) != (tt.missed == "") || (err != nil && !strings.Contains(err.Error(), "miss the messages of the topicTemplate '"+tt.missed+"'")) {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
