@@ -296,7 +296,7 @@ func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entit
 			a.warningf("The %s", notApplied)
 		}
 		if err != nil || notApplied != "" {
-			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e)})
+			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
 	}
 	return failed

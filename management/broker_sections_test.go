@@ -1,9 +1,12 @@
 package management
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
 
 	"qdrouter/broker/queue"
+	brokerstore "qdrouter/broker/store"
 )
 
 // A store keeps the digests of the sections that were applied. If an upgrade changed them, every section would count as edited.
@@ -15,5 +18,73 @@ func TestDigestsOfSectionsAreThoseOfEarlierReleases(t *testing.T) {
 	}
 	if got, want := digestOf(d), "f9af020c9fc71358"; got != want {
 		t.Errorf("got the digest %s, want %s", got, want)
+	}
+}
+
+// mixedStore is the store of a cluster that has a member of version 3 until upgraded is set.
+type mixedStore struct {
+	*brokerstore.Store
+	upgraded atomic.Bool
+}
+
+func (s *mixedStore) RequiredVersion() int { return 3 }
+
+func (s *mixedStore) RequireVersion(version int, feature string) error {
+	if version <= 3 || s.upgraded.Load() {
+		return nil
+	}
+	return errors.New(feature + " needs an upgrade")
+}
+
+// newMixedFixture starts the broker b on a mixedStore. base is the configuration without the given sections.
+func newMixedFixture(t *testing.T, sections string) (f *fixture, mixed *mixedStore, base string) {
+	t.Helper()
+	dir := t.TempDir()
+	files, err := brokerstore.Open(dir, brokerstore.Options{Logf: t.Logf})
+	if err != nil {
+		t.Fatal(err)
+	}
+	mixed, base = &mixedStore{Store: files}, "broker {\n name: b\n dataDir: "+dir+"\n}\n"
+	f = newFixture(t, base+sections)
+	f.server.store = mixed
+	if err := f.LoadQueues(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.server.Broker("b").Close() })
+	return f, mixed, base
+}
+
+func TestSkippedSectionsAreAppliedWhenTheLastMemberIsUpgraded(t *testing.T) {
+	f, mixed, _ := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\ntopic {\n name: news\n}\nsubscription {\n name: news::audit\n}\n")
+	expect := func(when string, want bool) {
+		t.Helper()
+		for _, name := range []string{"prices", "news::audit"} {
+			if got := storedQueues(f.server.Broker("b"))[name] != nil; got != want {
+				t.Errorf("%s: %s exists: %v, want %v", when, name, got, want)
+			}
+		}
+	}
+	f.RetrySections("b")
+	expect("with an older member", false)
+	if len(f.logs.find("needs an upgrade")) == 0 {
+		t.Error("the log does not say why the sections are skipped")
+	}
+
+	mixed.upgraded.Store(true)
+	f.RetrySections("b")
+	expect("after the upgrade", true)
+
+	f.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=queue", "name=prices")
+	f.want(t, StatusNoContent, "", nil, "operation=DELETE", "type=subscription", "name=news::audit")
+	f.RetrySections("b")
+	expect("after a request has deleted them", false)
+}
+
+func TestReloadRemovesASectionThatWasSkipped(t *testing.T) {
+	f, _, base := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\n")
+	for range 2 {
+		if r, err := f.Reload(parseFile(t, base)); err != nil || len(r.Failed) > 0 {
+			t.Fatalf("got %+v, %v", r, err)
+		}
 	}
 }

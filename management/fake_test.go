@@ -183,6 +183,7 @@ type fakeServer struct {
 	status [3]string
 
 	brokers map[string]*broker.Broker
+	store   broker.Store // of the next broker; nil = its own
 	cluster *cluster.Member
 }
 
@@ -222,7 +223,7 @@ func (s *fakeServer) Tracing() TracingStatus {
 func (s *fakeServer) DeleteProfile(name string)                    { s.did("forget %s", name) }
 func (s *fakeServer) ProfileDaysLeft(string) (days int64, ok bool) { return 7, true }
 func (s *fakeServer) CreateBroker(e *config.Entity) error {
-	b, err := broker.New(broker.Options{Name: e.Str("name"), Dir: e.Str("dataDir")})
+	b, err := broker.New(broker.Options{Name: e.Str("name"), Dir: e.Str("dataDir"), Store: s.store})
 	if s.brokers == nil {
 		s.brokers = map[string]*broker.Broker{}
 	}
