@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/safetext"
 )
 
@@ -127,7 +128,7 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 	}
 	r.Count, err = b.moveEach(name, o.Only, o.Most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
 		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-		text, _ := lookupProperty(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue).Text()
+		text, _ := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue).Text()
 		origin := string(text)
 		switch {
 		case o.Origin != "" && !sameAddress(origin, o.Origin):

@@ -79,26 +79,36 @@ func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
 // CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the operator. A tenant's queue counts
 // against its quotas. At a limit, the error is an *amqp.Error with the condition amqp:resource-limit-exceeded.
 func (b *Broker) CreateFor(space string, d queue.Definition) error {
-	var n *node
-	err := b.execute(func(k *core) error {
-		var e *amqp.Error
+	return b.executeCreation(func(k *core) (*node, error) {
 		if space == "" {
-			n, e = k.declare(&d)
-		} else {
-			n, e = k.createOnDemand(&d, nil, &account{user: tenantUser(space)})
+			return creationResult(k.declare(&d))
 		}
-		switch {
-		case e == nil:
-			return nil
-		case e.Condition == amqp.ErrCondResourceLimitExceeded:
-			return e
-		}
-		return errors.New(e.Description)
+		return creationResult(k.createOnDemand(&d, nil, &account{user: tenantUser(space)}))
 	})
-	if err == nil || n == nil {
+}
+
+// executeCreation is execute for a request that may create a node, which is deleted again if the request fails.
+func (b *Broker) executeCreation(f func(*core) (made *node, err error)) error {
+	var made *node
+	err := b.execute(func(k *core) (err error) {
+		made, err = f(k)
+		return err
+	})
+	if err == nil || made == nil {
 		return err
 	}
-	return b.cancel(err, n.deleteIfUnused)
+	return b.cancel(err, made.deleteIfUnused)
+}
+
+// creationResult converts the refusal of a creation for management, which needs the condition only of a limit.
+func creationResult(made *node, e *amqp.Error) (*node, error) {
+	switch {
+	case e == nil:
+		return made, nil
+	case e.Condition == amqp.ErrCondResourceLimitExceeded:
+		return made, e
+	}
+	return made, errors.New(e.Description)
 }
 
 // deleteIfUnused takes back the creation of a node that has no messages or subscriptions, and reports whether it is gone.

@@ -39,7 +39,7 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 		}
 	}
 	if duplicates && s.ApplicationProperties.Present() {
-		if id := lookupProperty(s.ApplicationProperties.Value(payload), duplicateProperty); !id.IsNull() {
+		if id := queuelink.Lookup(s.ApplicationProperties.Value(payload), duplicateProperty); !id.IsNull() {
 			m.Duplicate = duplicateID(id)
 		}
 	}
@@ -126,20 +126,6 @@ func closesGroup(payload []byte) bool {
 
 // duplicateProperty is the application property that overrides message-id for duplicate detection.
 const duplicateProperty = "x-opt-qd-duplicate-id"
-
-// lookupProperty returns the value of a name in an encoded map, or nil.
-func lookupProperty(properties amqp.Raw, name string) amqp.Raw {
-	it, err := amqp.IterMap(properties)
-	if err != nil {
-		return nil
-	}
-	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if text, _ := key.Text(); string(text) == name {
-			return value
-		}
-	}
-	return nil
-}
 
 // duplicateID hashes a message id. The result is stored, so it must not change between releases, and the hash is cryptographic so
 // that clients cannot easily construct collisions. It is never 0.

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // valueOf is the [queue.State.ValueOf] of brokers. Clients choose different encodings for one value, so a string equals a symbol, and
@@ -16,7 +17,7 @@ func valueOf(payload []byte, d *queue.Definition) queue.Value {
 	if err != nil {
 		return queue.Value{}
 	}
-	v := lookupProperty(s.ApplicationProperties.Value(payload), d.LastValueKey)
+	v := queuelink.Lookup(s.ApplicationProperties.Value(payload), amqp.Symbol(d.LastValueKey))
 	if v.IsNull() {
 		return queue.Value{}
 	}
@@ -27,7 +28,7 @@ func valueOf(payload []byte, d *queue.Definition) queue.Value {
 		v = binary.BigEndian.AppendUint64(append(buffer[:0], 0xfe), uint64(n))
 	}
 	if d.Subscription.Wildcard { // each topic has its own values
-		v = slices.Concat(lookupProperty(s.MessageAnnotations.Value(payload), string(topicAnnotation)), v)
+		v = slices.Concat(queuelink.Lookup(s.MessageAnnotations.Value(payload), topicAnnotation), v)
 	}
 	sum := sha256.Sum256(v)
 	return queue.Value(sum[:len(queue.Value{})])

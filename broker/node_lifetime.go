@@ -16,19 +16,10 @@ var lifetimePolicies = map[queue.Lifetime]uint64{
 
 // parseLifetime reads the lifetime-policy of dynamic-node-properties. A missing or unknown policy gives WithLink.
 func parseLifetime(properties amqp.Raw) queue.Lifetime {
-	it, err := amqp.IterMap(properties)
-	if err != nil {
-		return queue.WithLink
-	}
-	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if name, _ := key.Text(); string(name) != "lifetime-policy" {
-			continue
-		}
-		code, _ := amqp.StateCode(value)
-		for lifetime, descriptor := range lifetimePolicies {
-			if code == descriptor {
-				return lifetime
-			}
+	code, _ := amqp.StateCode(queuelink.Lookup(properties, "lifetime-policy"))
+	for lifetime, descriptor := range lifetimePolicies {
+		if code == descriptor {
+			return lifetime
 		}
 	}
 	return queue.WithLink

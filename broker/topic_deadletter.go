@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // A dead-letter or expiry address may be a topic. No publisher can wait, so each subscription that has space gets its copy (QUEUE 7.14).
@@ -22,7 +23,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 		n.removeMessage(k, seq, m.Durable, c.reason)
 	}
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); n.subscription != nil &&
-		lookupProperty(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
+		queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
 		lose(k, errRepublished)
 		return
 	}

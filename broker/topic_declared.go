@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -23,24 +22,12 @@ const declarer = "the topics of declared subscriptions"
 
 // Subscribe declares the subscription s under a name, or gives an existing one its selector. space is as for [Broker.CreateFor].
 func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
-	var made *node
-	err := b.execute(func(k *core) (err error) {
+	return b.executeCreation(func(k *core) (*node, error) {
 		if n := k.lookupConfigured(name); n != nil {
-			return n.changeSelector(k, s.Selector)
+			return nil, n.changeSelector(k, s.Selector)
 		}
-		var e *amqp.Error
-		switch made, e = k.declareSubscription(space, name, s); {
-		case e == nil:
-			return nil
-		case e.Condition == amqp.ErrCondResourceLimitExceeded:
-			return e
-		}
-		return errors.New(e.Description)
+		return creationResult(k.declareSubscription(space, name, s))
 	})
-	if err == nil || made == nil {
-		return err
-	}
-	return b.cancel(err, made.deleteIfUnused)
 }
 
 func (k *core) declareSubscription(space, name string, s queue.Subscription) (*node, *amqp.Error) {

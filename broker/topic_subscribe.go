@@ -285,8 +285,10 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return nil
 	case n.storeFailed(k):
 		return k.errStoreFailed()
-	case n.checkGrant(queuelink.ParseSubscriber(a.Properties).Grant) != nil:
-		return n.checkGrant(queuelink.ParseSubscriber(a.Properties).Grant)
+	}
+	switch denied := n.checkGrant(queuelink.ParseSubscriber(a.Properties).Grant); {
+	case denied != nil:
+		return denied
 	case n.hasConsumer():
 		return errSubscriptionInUse(client.Name)
 	case n.expectsConsumer(k):

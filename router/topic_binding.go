@@ -56,13 +56,13 @@ func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) { // a switchover is polled
 		b.Search = bindstate.NotSearched
 	}
-	switch {
+	switch refusal := b.refusalOfWildcard(); {
 	case b.Search == bindstate.SearchBlocked, b.pendingAttach != nil && len(b.links) == 0 && q.Offline(true) != nil:
 		b.useBrokerLinks(nil)
 	case b.pendingAttach != nil && b.Template && queuelink.WantsDeclared(b.name, b.pendingAttach.Source):
 		b.fail(queuelink.NotDeclared(b.name))
-	case !b.isDurableSubscriber() && b.refusalOfWildcard() != nil:
-		b.fail(b.refusalOfWildcard())
+	case !b.isDurableSubscriber() && refusal != nil:
+		b.fail(refusal)
 	case b.isDurableSubscriber() && b.Search == bindstate.NotSearched && len(hosts) > 0:
 		b.findExisting(hosts)
 	default:

@@ -44,19 +44,9 @@ func (c *IDClaim) Properties(to Host) amqp.Raw {
 
 // ParseIDClaim reads the result of [IDClaim.Properties]. ok is false if the properties have no claim.
 func ParseIDClaim(properties amqp.Raw) (c IDClaim, to Host, ok bool) {
-	v, _ := propertyMap(properties).Get(ClientIDs)
-	fields, _ := v.(amqp.List)
-	if len(fields) < 9 {
-		return c, "", false
-	}
-	host, _ := fields[0].(string)
-	c.Tenant, _ = fields[1].(string)
-	c.ID, _ = fields[2].(string)
-	c.User, _ = fields[3].(string)
-	c.Token, _ = fields[4].(string)
-	c.Since, _ = fields[5].(int64)
-	c.CloseExisting, _ = fields[6].(bool)
-	c.Opening, _ = fields[7].(bool)
-	c.Heard, _ = fields[8].(bool)
-	return c, Host(host), host != "" && c.Token != ""
+	f := propertyFields(properties, ClientIDs)
+	to = Host(field[string](f, 0))
+	c = IDClaim{Tenant: field[string](f, 1), ID: field[string](f, 2), User: field[string](f, 3), Token: field[string](f, 4), Since: field[int64](f, 5),
+		CloseExisting: field[bool](f, 6), Opening: field[bool](f, 7), Heard: field[bool](f, 8)}
+	return c, to, len(f) >= 9 && to != "" && c.Token != ""
 }

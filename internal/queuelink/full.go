@@ -22,21 +22,4 @@ func SetFull(l *amqp.Link, full bool) (changed bool) {
 }
 
 // IsFull reports whether a flow has the property qd.full.
-func IsFull(f *amqp.Flow) bool { return flowProperty(f, propertyFull) != nil }
-
-// flowProperty returns the value of a flow's property, or nil.
-func flowProperty(f *amqp.Flow, property amqp.Symbol) amqp.Raw {
-	if len(f.Properties) == 0 {
-		return nil
-	}
-	it, err := amqp.IterMap(f.Properties)
-	if err != nil {
-		return nil
-	}
-	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if name, _ := key.Text(); string(name) == string(property) {
-			return value
-		}
-	}
-	return nil
-}
+func IsFull(f *amqp.Flow) bool { return Lookup(f.Properties, propertyFull) != nil }

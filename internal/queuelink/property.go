@@ -31,19 +31,24 @@ func otherProperties(properties amqp.Raw, key amqp.Symbol) (others amqp.Map) {
 	return others
 }
 
-// property returns the value of one link property, or nil.
-func property(properties amqp.Raw, key amqp.Symbol) any {
+// Lookup returns the value of a string or symbol key in an encoded map, or nil.
+func Lookup(properties amqp.Raw, key amqp.Symbol) amqp.Raw {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
 		return nil
 	}
 	for k, value, ok := it.Next(); ok; k, value, ok = it.Next() {
 		if name, _ := k.Text(); string(name) == string(key) {
-			v, _ := value.Value()
-			return v
+			return value
 		}
 	}
 	return nil
+}
+
+// property returns the decoded value of one link property, or nil.
+func property(properties amqp.Raw, key amqp.Symbol) any {
+	v, _ := Lookup(properties, key).Value()
+	return v
 }
 
 // propertyFields returns the value of a link property that is a list, or nil.

@@ -113,7 +113,7 @@ var ErrAcquisition = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Descript
 	"supported on this link: receive without it, and acknowledge the messages in the transaction"}
 
 // Acquires reports whether a flow asks for transactional acquisition.
-func Acquires(f *amqp.Flow) bool { return !flowProperty(f, "txn-id").IsNull() }
+func Acquires(f *amqp.Flow) bool { return !Lookup(f.Properties, "txn-id").IsNull() }
 
 // IsQpidJMS reports whether the properties of a peer's open are those of Qpid JMS.
 func IsQpidJMS(open amqp.Map) bool {

@@ -93,15 +93,6 @@ func UserProperties(user string) amqp.Raw {
 
 // ParseUser reads the result of [UserProperties]. It returns "" when there is no user.
 func ParseUser(properties amqp.Raw) string {
-	it, err := amqp.IterMap(properties)
-	if err != nil {
-		return ""
-	}
-	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		if name, _ := key.Text(); string(name) == string(propertyUser) {
-			user, _ := value.Text()
-			return string(user[:min(len(user), maxUser)])
-		}
-	}
-	return ""
+	user, _ := Lookup(properties, propertyUser).Text()
+	return string(user[:min(len(user), maxUser)])
 }
