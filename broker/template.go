@@ -168,6 +168,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	}
 	k.noteVolatileTopics()
 	k.reportMissingTopics()
+	k.reportBypassedSubscriptions()
 	templates = map[directory.Key]directory.Entry{}
 	for _, from := range []map[string]*Template{k.inherited, k.configured} {
 		for key := range from {

@@ -70,9 +70,10 @@ type topicIndex struct {
 	named      map[subscriptionKey]*node
 	ending     map[subscriptionKey]*node // the durable subscriptions whose deletion is not stored yet
 	wildcards  wildcardIndex
-	lastSerial uint64  // see subscription.serial
-	lastShared uint64  // the last queue.Message.Shared
-	matched    []*node // reusable buffer for the result of node.matchQuickly
+	bypassed   map[*node]bool // see reportBypassedSubscriptions
+	lastSerial uint64         // see subscription.serial
+	lastShared uint64         // the last queue.Message.Shared
+	matched    []*node        // reusable buffer for the result of node.matchQuickly
 }
 
 // ensure returns the topic of that name, and adds one without a node if there is none.

@@ -89,3 +89,26 @@ func (n *node) errUndeclared(src *amqp.Source) *amqp.Error {
 	}
 	return queuelink.NotDeclared(name)
 }
+
+// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions that have begun to miss their topic's publishes.
+func (k *core) reportBypassedSubscriptions() {
+	if k.opts.BypassedSubscriptions == nil {
+		return
+	}
+	reported := k.topics.bypassed
+	k.topics.bypassed = map[*node]bool{}
+	for _, key := range k.opts.BypassedSubscriptions() {
+		n := k.lookupConfigured(key.Name)
+		if n == nil || !n.q.Definition.Subscription.Declared || n.role != queue.Live {
+			continue
+		}
+		if k.topics.bypassed[n] = true; reported[n] {
+			continue
+		}
+		why := fmt.Sprintf("the publishes of the topic %q go to a broker that lacks the subscription: declare it there too, after an upgrade "+
+			"if that broker runs an earlier release, or delete it here", n.subscription.topic.name)
+		k.opts.Logf("the subscription %q misses messages, because %s", key.Name, why)
+		n.subscription.missed = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: why}
+		n.schedule(k)
+	}
+}

@@ -90,8 +90,8 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			report(e, attrErrorf(e.Type, "topic", "a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes))
 			continue
 		}
-		var template queuelink.Templates[bool]
-		template.Set(found.Str("prefix"), true)
+		prefix := queuelink.TemplatePrefix(found.Str("prefix"))
+		scope := queuelink.NewWildcardScope(prefix)
 		for _, other := range topics {
 			var name string
 			var missed bool
@@ -99,16 +99,14 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			case other.Str("broker") == broker:
 			case other.IsTemplate():
 				name = queuelink.TemplatePrefix(other.Str("prefix"))
-				_, nested := template.Match(name) // only a longer prefix takes topics from the wildcard's template
-				_, shared := templates[broker].Get(name)
-				missed = nested && !shared && queuelink.WildcardOverlaps(topic, name)
+				missed = name != prefix && scope.YieldsTo(name) && queuelink.WildcardOverlaps(topic, name)
 			default:
 				name = address.Plain(other.Str("name"))
-				missed = named[[2]string{broker, name}] == nil && queuelink.WildcardMatches(topic, name)
+				missed = queuelink.WildcardMatches(topic, name)
 			}
 			if missed {
 				report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would miss the messages of the %s '%s', which is at the broker '%s': "+
-					"give both the same broker, or use a narrower wildcard", topic, other.Type.Name, name, other.Str("broker")))
+					"declare both at one broker only, or use a narrower wildcard", topic, other.Type.Name, name, other.Str("broker")))
 				break
 			}
 		}

@@ -44,7 +44,11 @@ func TestDeclaredWildcardNeedsItsNestedTemplatesAtItsBroker(t *testing.T) {
 		{"a a.b.c", "a.b a.b.c.d", "a.b.c.#", "a.b.c.d"},
 		{"a", "a.*.c", "a.#", "a.*.c"},
 		{"a a.b.c", "a.b", "a.b.c.#", ""},
-		{"a a.b", "a.b", "a.#", ""},
+		{"a a.b", "a.b", "a.#", "a.b"}, // either broker may become its primary
+		{"*.a", "b", "*.a.*", "b"},
+		{"a-", "*.b", "a-c.#", "*.b"},
+		{"a", "a", "a.#", ""},
+		{"a", "*", "a.#", ""},
 		{"a", "a.b", "a.c.#", ""},
 	} {
 		text := "broker {\n name: x\n}\nbroker {\n name: y\n}\nsubscription {\n name: s\n topic: " + tt.wildcard + "\n broker: x\n}\n"

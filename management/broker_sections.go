@@ -22,11 +22,14 @@ import (
 // appliedSections is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
 // section from a stored definition that a request has changed.
 type appliedSections struct {
-	Digests map[string]string `json:"digests"` // by name
+	Digests map[string]string `json:"digests"` // by name; see failedMark
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
 }
+
+// failedMark precedes the digest of a section that could not be applied. The next leader that has that section tries again.
+const failedMark = "!"
 
 // appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
 func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
@@ -211,11 +214,13 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			difference = describeDifference(&q.Definition, d)
 		}
 		digest := digestOf(*d)
-		applied, known := record.Digests[d.Name]
-		edited, failed := applied != digest, known && applied == ""
+		edited, failed := record.Digests[d.Name] != digest, record.Digests[d.Name] == failedMark+digest
+		if failed {
+			delete(record.Digests, d.Name) // so that the result replaces it, even if the file is not the newest
+		}
 		kept := "" // why the section is not applied
 		switch {
-		case q == nil && (failed || !(d.Durable && clustered && recorded)):
+		case failed, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
 		case q != nil && !edited && dropsMessages(d, q) && difference != "":
@@ -243,7 +248,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 	}
 	for _, e := range a.applySections(wanted) {
-		digests[e.Str("name")] = "" // the next leader tries again
+		digests[e.Str("name")] = failedMark + digests[e.Str("name")]
 		delete(unchanged, e.Str("name"))
 	}
 	for _, missing := range slices.Sorted(maps.Keys(stored)) {
@@ -286,9 +291,8 @@ func (a *Agent) logSkipped(e *config.Entity, err error) {
 // applySections applies sections of the file, and returns those that failed. It logs each section that failed or was applied only
 // in part, and passes it to retryLater.
 func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entity) {
-	a.declareNewQueues(sections)
-	for _, e := range sections {
-		notApplied, err := a.applySection(e)
+	for e, result := range a.applyInOrder(sections) {
+		notApplied, err := result.notApplied, result.err
 		if err != nil {
 			a.logSkipped(e, err)
 			failed = append(failed, e)
@@ -308,17 +312,22 @@ func (a *Agent) RetrySections(name string) {
 		if b := a.server.Broker(name); b == nil || b.Where() != nil {
 			return
 		}
-		var applied []change
+		var sections []*config.Entity
 		for _, e := range listedSections(a.currentConfig) {
-			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
-			if e.Str("broker") != name || !a.entities.unapplied[id] {
-				continue
+			if id := (sectionID{a.kindOf(e.Type.Name), sectionKey(e)}); e.Str("broker") == name && a.entities.unapplied[id] {
+				delete(a.entities.unapplied, id)
+				sections = append(sections, e)
 			}
-			if delete(a.entities.unapplied, id); len(a.applySections([]*config.Entity{e})) == 0 {
+		}
+		var applied []change
+		failed := a.applySections(sections)
+		for _, e := range sections {
+			if !slices.Contains(failed, e) {
+				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)
 				applied = append(applied, change{after: e})
 			}
 		}
-		a.recordChanges(applied)
+		a.recordChanges(applied, nil)
 	})
 }
 
@@ -333,46 +342,37 @@ func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 	return "", a.applyReplication(e)
 }
 
-// recordChanges notes in the brokers' stores which sections a reload has applied or removed.
-func (a *Agent) recordChanges(changes []change) {
-	records := map[string]appliedSections{}
-	for _, c := range changes {
-		name := c.section().Str("broker")
-		r, ok := records[name]
-		if !ok {
-			r, _ = appliedSectionsOf(a.server.Broker(name))
-			r.ReadAt = a.entities.fileReadAt
-			records[name] = r
-		}
-		if c.after == nil {
-			delete(r.Digests, c.before.Str("name"))
-		} else if d, err := a.definitionOf(c.after); err == nil {
-			r.Digests[d.Name] = digestOf(*d)
-		}
-	}
-	for name, r := range records {
-		a.storeAppliedSections(name, r)
-	}
-}
-
-// recordFailures notes in the clusters' stores which new sections a reload could not apply, so that the next leader tries again.
-func (a *Agent) recordFailures(sections []*config.Entity) {
-	records := map[string]appliedSections{}
-	for _, e := range sections {
+// recordChanges notes in the brokers' stores which sections a reload has applied or removed, and which it could not apply.
+func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
+	records := map[string]*appliedSections{}
+	recordOf := func(e *config.Entity) *appliedSections {
 		name := e.Str("broker")
-		if a.server.Cluster(name) == nil || a.server.Broker(name).Where() != nil {
-			continue
+		if records[name] == nil {
+			r, _ := appliedSectionsOf(a.server.Broker(name))
+			records[name] = &r
 		}
-		r, ok := records[name]
-		if !ok {
-			r, _ = appliedSectionsOf(a.server.Broker(name))
+		return records[name]
+	}
+	note := func(e *config.Entity, mark string) {
+		if d, err := a.definitionOf(e); err == nil {
+			recordOf(e).Digests[d.Name] = mark + digestOf(*d)
 		}
-		if _, known := r.Digests[e.Str("name")]; !known {
-			r.Digests[e.Str("name")], records[name] = "", r
+	}
+	for _, c := range changes {
+		r := recordOf(c.section())
+		if r.ReadAt = max(r.ReadAt, a.entities.fileReadAt); c.after == nil {
+			delete(r.Digests, c.before.Str("name"))
+		} else {
+			note(c.after, "")
+		}
+	}
+	for _, e := range failed {
+		if name := e.Str("broker"); a.server.Cluster(name) != nil && a.server.Broker(name).Where() == nil {
+			note(e, failedMark)
 		}
 	}
 	for name, r := range records {
-		a.storeAppliedSections(name, r)
+		a.storeAppliedSections(name, *r)
 	}
 }
 
@@ -409,32 +409,6 @@ func (a *Agent) LoadQueues() error {
 	}
 	a.updateLists()
 	return nil
-}
-
-// declareNewQueues creates the queues that their brokers do not have yet, with one disk write per broker. A topic thus
-// starts with its subscriptions. applySection creates any queue that it skips, and reports the errors.
-func (a *Agent) declareNewQueues(entities []*config.Entity) {
-	missing := map[string][]queue.Definition{}
-	for _, e := range entities {
-		name := e.Str("broker")
-		if !isListedType(e.Type.Name) || a.server.Broker(name).Where() != nil {
-			continue
-		}
-		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
-			continue
-		}
-		if e.Type.Name == "subscription" && a.directory.PrimaryWithout(name, e.Str("name")) != "" {
-			continue
-		}
-		if d, err := a.definitionOf(e); err == nil {
-			missing[name] = append(missing[name], *d)
-		}
-	}
-	for name, definitions := range missing {
-		if err := a.server.Broker(name).Declare(definitions...); err != nil {
-			a.errorf("Cannot create the queues of broker %s in one batch, so they are created one by one: %s", name, oneLine(err))
-		}
-	}
 }
 
 // applyQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied describes

@@ -199,6 +199,7 @@ func (a *Agent) BrokerOpened(name string) {
 	a.followBrokers(func() {
 		a.stepSince.Store(nil) // this work grows with the broker's data
 		a.listOf(name).followed = followedStore{}
+		a.forgetRemovals(name, func(e *config.Entity) bool { return isListedType(e.Type.Name) }) // another leader may have reused the names
 		if err := a.reconfigureBroker(name); err != nil {
 			a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 		}

@@ -36,6 +36,11 @@ func (a *Agent) retryLater(c change) {
 	}
 }
 
+// forgetRemovals cancels the retries of a broker's failed removals that match.
+func (a *Agent) forgetRemovals(broker string, matches func(*config.Entity) bool) {
+	a.entities.unremoved = slices.DeleteFunc(a.entities.unremoved, func(c change) bool { return c.before.Str("broker") == broker && matches(c.before) })
+}
+
 // forgetRemoval cancels the retry of a failed removal once the entity has been deleted, so that a reload does not delete a new entity
 // with the same identity.
 func (a *Agent) forgetRemoval(identity string) {
@@ -115,6 +120,9 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	release()
 	a.removeBrokers(&r, brokers)
 	a.currentConfig = file
+	if slices.ContainsFunc(stored, func(c change) bool { return c.after == nil }) {
+		a.followFile()
+	}
 	r.Left = append(r.Left, a.needRestart(file)...)
 	return r, nil
 }

@@ -47,6 +47,7 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		}
 		switch q := brokers[owner][name]; {
 		case q == nil:
+		case c.after == nil && sectionType(&q.Definition) != c.kind.Name: // the section was skipped
 		case c.after == nil && q.Count > 0 && c.kind.Name == "queue": // it keeps its name while it drains
 		case c.after == nil:
 			delete(brokers[owner], name)
@@ -149,7 +150,7 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 }
 
 // removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained. A broker stays if the
-// reload has kept one of its topics.
+// reload has kept one of its topics or subscriptions.
 func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	for _, c := range changes {
 		e := a.entity(c.key)
@@ -157,8 +158,8 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 			continue
 		}
 		name := c.before.Str("name")
-		if topic := a.keptTopic(name); topic != "" {
-			a.reportFailure(r, c, fmt.Errorf("it is kept for its topic '%s': to remove it, delete the topic and reload", topic))
+		if kept := a.keptSection(name); kept != nil {
+			a.reportFailure(r, c, fmt.Errorf("it is kept for its %s '%s': to remove it, delete the %[1]s and reload", kept.Type.Name, kept.Str("name")))
 		} else if a.hasDrainingQueues(name) {
 			a.drainingBrokers[name] = true
 			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")
@@ -170,61 +171,91 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	}
 }
 
-// keptTopic returns the name of a broker's topic whose section the current reload has failed to remove, or "".
-func (a *Agent) keptTopic(broker string) string {
-	for _, t := range a.server.Broker(broker).Topics() {
-		if a.entities.unapplied[sectionID{a.kindOf("topic"), broker + "/" + t.Definition.Name}] {
-			return t.Definition.Name
+// keptSection returns a topic or subscription section of a broker that the current reload has failed to remove, or nil.
+func (a *Agent) keptSection(broker string) *config.Entity {
+	for _, c := range a.entities.unremoved {
+		if (c.kind.Name == "topic" || c.kind.Name == "subscription") && c.before.Str("broker") == broker {
+			return c.before
 		}
 	}
-	return ""
+	return nil
 }
 
-// reloadQueues applies the changes to queues, sources and bridges. Removals come first in changes.
+// reloadQueues applies the changes to queues, sources and bridges. Removals come first, except that of a target which an edit replaces.
 func (a *Agent) reloadQueues(r *Reload, changes []change) {
-	var applied []change
+	var removals, applied []change
 	var wanted, failed []*config.Entity
+	edits, names := map[*config.Entity]change{}, map[brokerName]bool{}
 	for _, c := range changes {
 		b := a.server.Broker(c.section().Str("broker"))
-		switch {
-		case b == nil: // a request has deleted the broker, and the file now drops the section
-		case b.Where() != nil:
+		if b == nil { // a request has deleted the broker, and the file now drops the section
+			continue
+		}
+		if b.Where() != nil {
 			r.Pending = append(r.Pending, fmt.Sprintf("%s %s is stored by the cluster's leader, so reload that router too", c.kind.Name, c.key))
-		case c.after != nil:
-			wanted = append(wanted, c.after)
-		default:
-			if err := a.removeQueueSection(r, b, c); err != nil {
-				a.reportFailure(r, c, err)
-			} else {
-				applied = append(applied, c)
-			}
+		}
+		if c.after != nil {
+			wanted, edits[c.after], names[nameAt(c.after, c.after.Str("name"))] = append(wanted, c.after), c, true
+		} else if b.Where() == nil {
+			removals = append(removals, c)
 		}
 	}
-	a.declareNewQueues(wanted)
-	for _, c := range changes {
-		if c.after == nil {
-			continue
-		}
-		notApplied, err := a.applySection(c.after)
-		if err != nil {
+	remove := func(c change) {
+		if err := a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c); err != nil {
 			a.reportFailure(r, c, err)
-			failed = append(failed, c.after)
-			continue
-		}
-		if a.server.Broker(c.after.Str("broker")).Where() != nil {
-			continue
-		}
-		applied = append(applied, c)
-		if notApplied != "" {
-			r.Failed = append(r.Failed, notApplied)
-			a.retryLater(c)
-		}
-		if notApplied == "" || differsExceptDurable(c.before, c.after) {
-			r.addDone(c)
+		} else {
+			applied = append(applied, c)
 		}
 	}
-	a.recordChanges(applied)
-	a.recordFailures(failed)
+	var postponed []change
+	former := a.formerTargets(wanted)
+	for _, c := range removals {
+		if userOf(former, c.before) != nil && !names[nameAt(c.before, c.before.Str("name"))] {
+			postponed = append(postponed, c)
+		} else {
+			remove(c)
+		}
+	}
+	for e, result := range a.applyInOrder(wanted) {
+		switch c := edits[e]; {
+		case result.err != nil:
+			a.reportFailure(r, c, result.err)
+			failed = append(failed, e)
+		case a.server.Broker(e.Str("broker")).Where() == nil:
+			applied = append(applied, c)
+			a.reportApplied(r, c, result.notApplied)
+		}
+	}
+	former = a.formerTargets(failed)
+	for _, c := range postponed {
+		if user := userOf(former, c.before); user != nil {
+			a.reportFailure(r, c, fmt.Errorf("it is kept, because the %s '%s' still sends messages to it", user.Type.Name, user.Str("name")))
+		} else {
+			remove(c)
+		}
+	}
+	a.recordChanges(applied, failed)
+}
+
+// reportApplied records a change that was applied, except for the setting that notApplied may describe.
+func (a *Agent) reportApplied(r *Reload, c change, notApplied string) {
+	if notApplied != "" {
+		r.Failed = append(r.Failed, notApplied)
+		a.retryLater(c)
+	}
+	if notApplied == "" || differsExceptDurable(c.before, c.after) {
+		r.addDone(c)
+	}
+}
+
+// followFile makes the addresses of the clusters that this router follows match a reloaded file.
+func (a *Agent) followFile() {
+	for _, e := range a.brokers() {
+		if name := e.Str("name"); a.isFollower(name) {
+			a.followCluster(name, a.server.Cluster(name).Definitions())
+		}
+	}
+	a.updateLists()
 }
 
 func differsExceptDurable(before, after *config.Entity) bool {
@@ -249,7 +280,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 		return nil
 	}
 	info, ok := b.Queue(name)
-	if !ok {
+	if !ok || sectionType(&info.Definition) != c.kind.Name { // a section that was skipped has not created what has its name
 		return nil
 	}
 	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}

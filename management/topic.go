@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
@@ -182,6 +183,7 @@ func deleteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (
 	}
 	a.deleteWaypoint(t.broker, t.Definition.Name)
 	a.forgetRemoval(t.identity())
+	a.forgetRemovals(t.broker, func(e *config.Entity) bool { return e.Str("topic") == address.Plain(t.Definition.Name) })
 	return nil, nil
 }
 

@@ -38,7 +38,7 @@ type queueDirectory struct {
 	recordSet
 	hostedBrokers
 	waypointUses
-	reach         wildcardReach
+	survey        topicSurvey
 	exchanges     map[*Conn]*listExchange
 	merges        map[directory.Merge]*merge
 	confirmations map[string]chan<- directory.Confirmation // by wave

@@ -51,7 +51,7 @@ func (m *merge) answerDeclared(r *core, s *queuelink.Subscription, action queuel
 		return brokerAnswer{}
 	}
 	if !r.queues.isListedAt(s.Client.Name, m.To) {
-		return brokerAnswer{err: &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "it is a declared one. Declare it there too, or delete it"}}
+		return brokerAnswer{err: &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "it is a declared one. Declare it there too, after an upgrade if that broker runs an earlier release, or delete it"}}
 	}
 	found := s.Source()
 	found.Address = amqp.Some(s.Topic)

@@ -3,12 +3,9 @@ package router
 import (
 	"crypto/sha256"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
@@ -60,59 +57,6 @@ func (b *queueBinding) vouchForSubscriber() {
 	if s != stated {
 		a.Properties = s.AddTo(a.Properties)
 	}
-}
-
-// A wildcardReach has the results of [directory.Directory.TopicsBeyond] for the templates of this router's brokers, by prefix.
-type wildcardReach struct {
-	latest  map[string][]directory.Key
-	settled map[string][]directory.Key // those of the latest two surveys; protected by queueDirectory.mu
-	due     bool
-}
-
-// surveyInterval is long enough for a promotion or a merge to move a template and its topics, which they do one after the other.
-const surveyInterval = time.Second
-
-// scheduleSurvey has the wildcards' reach determined again, and the brokers notified if that has changed.
-func (d *queueDirectory) scheduleSurvey() {
-	w := &d.reach
-	if w.due || len(d.hosted) == 0 || (!d.names.HasTemplates() && len(w.latest) == 0) {
-		return
-	}
-	w.due = true
-	d.r.after(surveyInterval, func() {
-		latest, settled := map[string][]directory.Key{}, map[string][]directory.Key{}
-		for _, template := range d.names.TopicTemplates() {
-			prefix, before := template.Name, map[directory.Key]bool{}
-			for _, key := range w.latest[prefix] {
-				before[key] = true
-			}
-			for _, key := range d.names.TopicsBeyond(template) {
-				if latest[prefix] = append(latest[prefix], key); before[key] {
-					settled[prefix] = append(settled[prefix], key)
-				}
-			}
-		}
-		if !maps.EqualFunc(settled, w.settled, slices.Equal) {
-			d.mu.Lock()
-			w.settled = settled
-			d.mu.Unlock()
-			for broker := range d.hosted {
-				d.notifyStanding(broker, directory.Key{Template: true})
-			}
-		}
-		if w.latest, w.due = latest, false; !maps.EqualFunc(settled, latest, slices.Equal) {
-			d.scheduleSurvey()
-		}
-	})
-}
-
-// TopicsBeyond returns the topics and topic templates under the template with a prefix whose publishes have been going to another broker
-// than its own for some seconds. It does not wait for the core. The caller must not modify the result.
-func (r *Router) TopicsBeyond(prefix string) []directory.Key {
-	d := &r.core.queues
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return d.reach.settled[prefix]
 }
 
 // refusalOfWildcard returns why a subscriber's pending attach must not create a subscription, or nil. A broker of an earlier release would

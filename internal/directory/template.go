@@ -134,23 +134,57 @@ func (d *Directory) TopicsBeyond(template Key) (keys []Key) {
 	if n.HasOlderBroker() {
 		return []Key{template}
 	}
-	var under queuelink.Templates[bool]
-	under.Set(template.Name, true)
+	scope := queuelink.NewWildcardScope(template.Name)
 	for _, l := range d.lists {
 		if l == primary || l.topics == 0 {
 			continue
 		}
 		for key, e := range l.entries {
-			if _, covered := under.Match(key.Name); !covered || !e.Topic {
-				continue
-			}
-			if (key.Template && primaryOf(d.resolveKey(key)) == l) || (!key.Template && primaryOf(d.Resolve(key.Name)) == l) {
+			switch {
+			case !e.Topic:
+			case key.Template && scope.YieldsTo(key.Name) && primaryOf(d.resolveKey(key)) == l,
+				!key.Template && scope.Has(key.Name) && primaryOf(d.Resolve(key.Name)) == l:
 				keys = append(keys, key)
 			}
 		}
 	}
 	slices.SortFunc(keys, func(a, b Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), compareBool(a.Template, b.Template)) })
 	return keys
+}
+
+// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them,
+// sorted (QUEUE 7.13).
+func (d *Directory) BypassedSubscriptions() (keys []Key) {
+	var withTopics []*list
+	for _, l := range d.lists {
+		if l.topics > 0 {
+			withTopics = append(withTopics, l)
+		}
+	}
+	for _, l := range withTopics {
+		if !l.owned || len(withTopics) == 1 {
+			continue
+		}
+		for key, e := range l.entries {
+			if !key.Template && !e.Topic && e.Role == Live && d.isBypassed(key) {
+				keys = append(keys, key)
+			}
+		}
+	}
+	slices.SortFunc(keys, func(a, b Key) int { return cmp.Compare(a.Name, b.Name) })
+	return keys
+}
+
+func (d *Directory) isBypassed(subscription Key) bool {
+	topic, _, ok := queuelink.SplitDeclared(subscription.Name)
+	if !ok {
+		return false
+	}
+	n := d.Resolve(topic)
+	return n != nil && n.IsTopic() && slices.ContainsFunc(n.Used(true), func(h *Holder) bool {
+		e, listed := h.list.entries[subscription]
+		return (!listed || e.Role == deleted) && (h.older || len(n.Rivals()) == 0) // an older broker's router does not wait for a merge
+	})
 }
 
 // TopicTemplates returns the topic templates of this router's brokers.

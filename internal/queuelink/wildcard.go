@@ -51,6 +51,31 @@ func WildcardOverlaps(wildcard, prefix string) bool {
 	return true
 }
 
+// A WildcardScope has the names that the wildcards of one template may match. Prefixes are in normal form.
+type WildcardScope struct {
+	prefix   string
+	literal  bool
+	template Templates[bool]
+}
+
+// NewWildcardScope returns the scope of the template with a prefix.
+func NewWildcardScope(prefix string) *WildcardScope {
+	s := &WildcardScope{prefix: prefix, literal: IsLiteralPrefix(prefix)}
+	s.template.Set(prefix, true)
+	return s
+}
+
+// Has reports whether a topic may be in the scope. Any is, if the prefix is a pattern: the wildcard "#.a" belongs to the template "*.a".
+func (s *WildcardScope) Has(topic string) bool {
+	_, covered := s.template.Match(topic)
+	return covered || !s.literal
+}
+
+// YieldsTo reports whether the template with a prefix may win one of the names; see [Templates.Match].
+func (s *WildcardScope) YieldsTo(prefix string) bool {
+	return s.Has(prefix) || (IsOpenPrefix(s.prefix) && !IsLiteralPrefix(prefix) && len(prefix) >= len(s.prefix))
+}
+
 // A Grant is what a client's policy says about a wildcard (QUEUE 7.11). One of 0 or more allows the topics that match the wildcard and start
 // with that many bytes of its text.
 type Grant int

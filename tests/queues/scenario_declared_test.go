@@ -2,7 +2,6 @@ package queues
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -33,9 +32,7 @@ func TestSubscriptionSectionFollowsTheFile(t *testing.T) {
 
 		home.replaceSection(selective, "")
 		home.replaceSection(topic, "")
-		home.writeConfig()
-		_ = home.process.reload() // The log has the reason.
-		home.awaitLog("it has messages, so it is kept")
+		home.reloadWithFailure("it has messages, so it is kept")
 		site.expectQueued("news::billing", "before", "1")
 		waiting := site.connect(t).receiver("news::billing")
 		home.reload()
@@ -246,24 +243,21 @@ func TestRestartKeepsTheRaisedLimitOfARingTopic(t *testing.T) {
 	})
 }
 
-// The subscription fails at the reload, because its template has no room for its topic.
-func TestNextLeaderRetriesASectionThatFailedAtAReload(t *testing.T) {
+func TestDeclaredSubscriptionReportsThatThePrimaryLacksIt(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queueSection("q"))
-		leader := c.awaitLeader()
-		occupant := access.connect(t).receiver("events.other")
-		occupant.expectAttached()
-		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
-			time.Sleep(time.Second)
-			r.replaceSection(queueSection("q"), queueSection("q")+section("queue", attributes{"name": "new"})+section("subscription", attributes{"name": "events.eu::billing"}))
-			r.writeConfig()
-			_ = r.process.reload() // It fails at the leader.
-		}
-		occupant.detach()
-		time.Sleep(time.Minute)
-		c.failOver()
-		access.publish("events.eu", "invoice")
-		access.expectQueued("events.eu::billing", "invoice")
+		a := interior(t, "A", storeSection(t), topicSection("news"), billingSection)
+		b := interior(t, "B", storeSection(t), topicSection("news")).join(a)
+		start(a, b)
+		b.awaitOnline(a)
+		a.awaitOnline(b)
+		a.archive("news")
+		b.agent(t).mustCreate("subscription", "news::billing", nil)
+		time.Sleep(10 * time.Second)
+		a.agent(t).must("DELETE", "subscription", "news::billing", nil)
+		b.awaitLog(`the subscription "news::billing" misses messages, because the publishes of the topic "news" go to a broker that lacks`)
+		consumer := b.connect(t).receiver("news::billing")
+		consumer.grant(1)
+		consumer.expectDetach(amqp.ErrCondNotImplemented)
 	})
 }

@@ -161,6 +161,21 @@ func TestWildcardThatCannotBeServedIsRefused(t *testing.T) {
 	})
 }
 
+// A word wins over a * in the same position, even if its prefix is shorter.
+func TestWildcardUnderAPatternIsRefusedForAShorterTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		home := interior(t, "A", storeSection(t), section("topicTemplate", attributes{"prefix": "*.events"}))
+		other := interior(t, "B", storeSection(t), section("topicTemplate", attributes{"prefix": "eu"})).join(home)
+		start(home, other)
+		home.awaitOnline(other)
+		time.Sleep(3 * time.Second)
+		s := home.connect(t)
+		s.expectRefused("*.events.*", `matches the topicTemplate "eu"`)
+		s.receiver("us.events.*").expectAttached()
+	})
+}
+
 func TestBrokersMeetWithWildcards(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

@@ -117,7 +117,7 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		}
 		if b.isTrue("follower") {
 			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has %d queues, topics or templates that its cluster's leader lacks, so their clients wait",
-				b.text("broker"), b.text("router"), b.number("awaitedCount")), step{advice: "give every member of the cluster the same queues, topics and templates"})
+				b.text("broker"), b.text("router"), b.number("awaitedCount")), step{advice: "give every member of the cluster the same queues, topics and templates, and finish any rolling upgrade"})
 			continue
 		}
 		if b.isTrue("starting") {

@@ -1,0 +1,133 @@
+package queues
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// This file has the scenarios of sections that a start or a reload cannot apply or remove.
+
+// reloadWithFailure reloads a file of which a part cannot be applied, and waits for the reason.
+func (r *router) reloadWithFailure(reason string) {
+	r.t.Helper()
+	r.writeConfig()
+	_ = r.process.reload() // The log has the reason.
+	r.awaitLog(reason)
+}
+
+// The subscription fails at the reload, because its template has no room for its topic.
+func TestNextLeaderRetriesASectionThatFailedAtAReload(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queueSection("q"))
+		leader := c.awaitLeader()
+		occupant := access.connect(t).receiver("events.other")
+		occupant.expectAttached()
+		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
+			time.Sleep(time.Second)
+			r.replaceSection(queueSection("q"), queueSection("q")+section("queue", attributes{"name": "new"})+section("subscription", attributes{"name": "events.eu::billing"}))
+			r.writeConfig()
+			_ = r.process.reload() // It fails at the leader.
+		}
+		occupant.detach()
+		time.Sleep(time.Minute)
+		c.failOver()
+		access.publish("events.eu", "invoice")
+		access.expectQueued("events.eu::billing", "invoice")
+	})
+}
+
+func TestNextLeaderRetriesAnEditThatFailedAtAReload(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queueSection("q"))
+		leader := c.awaitLeader()
+		occupant := access.connect(t).receiver("events.other")
+		occupant.expectAttached()
+		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
+			time.Sleep(time.Second)
+			r.replaceSection(queueSection("q"), section("queue", attributes{"name": "q", "deadLetterAddress": "events.dead"})+queueSection("new")+
+				section("subscription", attributes{"name": "events.dead::audit"}))
+			r.writeConfig()
+			_ = r.process.reload() // It fails at the leader.
+		}
+		leader.awaitLog("the subscription 'events.dead::audit' could not be created")
+		occupant.detach()
+		time.Sleep(time.Minute)
+		manager := c.failOver().agent(t)
+		manager.await("queue", "q", attributes{"deadLetterAddress": "events.dead"})
+
+		manager.changeQueue("q", "maxCount", 7)
+		time.Sleep(time.Minute)
+		next := c.awaitLeader()
+		c.transferFrom(next)
+		c.awaitLeader().agent(t).await("queue", "q", attributes{"maxCount": 7}) // The edit is applied only once.
+	})
+}
+
+func TestRemovingASkippedSectionKeepsWhatHasItsName(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const name = "events.eu::audit"
+		r := standalone(t, storeSection(t), eventsTemplate)
+		start(r)
+		r.archive(name)
+		r.process.Kill()
+		skipped := section("subscription", attributes{"name": name})
+		r.sections = append(r.sections, skipped)
+		start(r)
+		r.awaitLog("is skipped")
+		r.replaceSection(skipped, "")
+		r.reload()
+		r.publish(name, "kept")
+		r.expectArchived(name, "kept")
+	})
+}
+
+func TestFailedRemovalEndsWithTheTopic(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		audit := section("subscription", attributes{"name": "events.eu::audit"})
+		r := standalone(t, storeSection(t), eventsTemplate, audit)
+		start(r)
+		r.publish("events.eu", "old")
+		r.replaceSection(audit, "")
+		r.reloadWithFailure("it has messages, so it is kept")
+		r.agent(t).must("DELETE", "topic", "events.eu", nil)
+		r.agent(t).mustCreate("subscription", "events.eu::audit", nil)
+		r.reload()
+		r.publish("events.eu", "new")
+		r.expectQueued("events.eu::audit", "new")
+	})
+}
+
+func TestBrokerIsKeptForItsDeclaredSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		sections := []string{storeSection(t), eventsTemplate, section("subscription", attributes{"name": "events.eu::audit"})}
+		r := standalone(t, sections...)
+		start(r)
+		r.publish("events.eu", "unread")
+		for _, s := range sections {
+			r.replaceSection(s, "")
+		}
+		r.reloadWithFailure("it is kept for its subscription 'events.eu::audit'")
+		r.expectQueued("events.eu::audit", "unread")
+	})
+}
+
+func TestFollowerForgetsASectionThatOnlyItHad(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, queueSection("q"))
+		follower := c.follower(c.awaitLeader())
+		follower.sections = append(follower.sections, queueSection("brief"))
+		follower.reload()
+		time.Sleep(10 * time.Second)
+		follower.replaceSection(queueSection("brief"), "")
+		follower.reload()
+		time.Sleep(10 * time.Second)
+		access.expectOrdinary("brief")
+	})
+}
