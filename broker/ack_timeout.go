@@ -78,11 +78,32 @@ func (l *outLink) ackPosition() ackPosition {
 		}
 		if d.txn == nil {
 			at.seq, at.id = d.seq, id
-			at.ahead, _, _ = l.s.unsettled.Next(id-(1<<31-1), id)
+			at.ahead = l.s.progress(id)
 			break
 		}
 	}
 	return at
+}
+
+// An overdueHead records that time-outs have removed a session's oldest deliveries, which is no progress of its other consumers.
+type overdueHead struct {
+	was, next amqp.Serial // the oldest delivery before and after them
+	valid     bool
+}
+
+// oldest returns the session's oldest unsettled delivery, given any recent one.
+func (s *session) oldest(recent amqp.Serial) (id amqp.Serial, ok bool) {
+	id, _, ok = s.unsettled.Next(recent-1<<30, recent+1<<30-1)
+	return id, ok
+}
+
+// progress returns [ackPosition.ahead], given one of the session's unsettled deliveries.
+func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
+	id, _ := s.oldest(unsettled)
+	if s.overdue.valid = s.overdue.valid && id == s.overdue.next; s.overdue.valid {
+		return s.overdue.was
+	}
+	return id
 }
 
 // noteProgress restarts the clock of a consumer if its router says that the delivery which it is timed for is not due yet; see
@@ -112,6 +133,11 @@ func (l *outLink) timeOut(k *core) {
 		l.acks.overdueMessage = at.seq
 	}
 	l.acks.expired = true
+	was := l.s.progress(l.oldestUnsettled)
+	defer func() {
+		next, ok := l.s.oldest(was)
+		l.s.overdue = overdueHead{was, next, ok}
+	}()
 	defer n.suspend(k)()
 	l.detachWithError(k, e)
 	for i := range acks {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"container/list"
 	"time"
 
 	"qdrouter/amqp"
@@ -13,18 +14,21 @@ import (
 // A topic is the set of subscriptions to one name. It can exist without its node, because a store or a bridge brings queues in any
 // order.
 type topic struct {
-	name       string
-	node       *node // nil = none
-	own        audience
-	onlyOwn    [1]*audience // see node.audiences
-	wildcards  []*audience
-	limiter    *audience // see awaitWildcard; nil = none
-	published  uint64    // messages
-	subscribed bool      // it has had a subscription since the broker was opened
-	recentSize int64     // of the larger among the latest messages, in bytes; 0 = there was none
-	hasJob     bool      // a job publishes the oldest parked message
-	proposing  bool      // a message is neither parked nor in all its subscriptions yet; see proposeCopies
-	retryAt    int64     // in ticks; before then, a message that waits for memory is not tried again
+	name            string
+	node            *node // nil = none
+	own             audience
+	onlyOwn         [1]*audience // see node.audiences
+	wildcards       []*audience
+	limiter         *audience     // see awaitWildcard; nil = none
+	place           *list.Element // in the limiter's line
+	wokenBy         *audience     // until the node's next service
+	publishedAtWake uint64        // published at that time
+	published       uint64        // messages
+	subscribed      bool          // it has had a subscription since the broker was opened
+	recentSize      int64         // of the larger among the latest messages, in bytes; 0 = there was none
+	hasJob          bool          // a job publishes the oldest parked message
+	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies
+	retryAt         int64         // in ticks; before then, a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which these are logged again
 }
@@ -96,6 +100,7 @@ func (x *topicIndex) add(n *node) {
 	if d.Topic.Enabled {
 		n.topic = x.ensure(d.Name)
 		n.topic.node = n
+		n.topic.leaveLine() // an earlier node may not be removed yet
 	}
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
@@ -115,6 +120,7 @@ func (x *topicIndex) remove(k *core, n *node) {
 	t := n.topic
 	if t != nil && t.node == n {
 		t.node = nil
+		t.leaveLine()
 		delete(x.wildcards.found, n)
 	}
 	if s := n.subscription; s != nil && s.index >= 0 {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"container/list"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,10 +18,11 @@ import (
 
 // A wildcardState is the extra state of an audience of wildcard subscriptions.
 type wildcardState struct {
-	within  string             // the text with which its topics start
-	waiting map[*node]struct{} // the topics whose publishers it limits; see awaitWildcard
-	unindex func()
-	missing map[string]bool // the latest result of missingTopics
+	within   string    // the text with which its topics start
+	waiting  list.List // of the topics' nodes whose publishers it limits, oldest first; see awaitWildcard
+	due      int       // how many of those are yet to be woken
+	unindex  func()
+	compared *topicsBeyond // up to which its misses are reported; nil = none
 }
 
 // A wildcardIndex has a broker's audiences of wildcard subscriptions.
@@ -30,6 +32,9 @@ type wildcardIndex struct {
 	count    int
 	found    map[*node]foundAudiences // a cache, by topic
 	size     int                      // the audiences in found
+
+	beyond      map[string]*topicsBeyond // by the template's prefix
+	lastVersion uint64
 }
 
 type foundAudiences struct {
@@ -134,59 +139,6 @@ func (n *node) errUnmatchable(k *core) *amqp.Error {
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
 }
 
-// awaitWildcard has the topic n serviced when the wildcard subscriptions that limit its publishers change. They do not know their topics.
-func (n *node) awaitWildcard(k *core) {
-	t := n.topic
-	if a := t.limiter; a != nil {
-		delete(a.wildcard.waiting, n)
-		t.limiter = nil
-	}
-	if k.topics.wildcards.count == 0 || n.q.Gone() || !(n.flowStopped || n.atHardLimit || n.budget.Waits() || len(n.parked.messages) > 0) {
-		return
-	}
-	if a := n.tightestAudience(k); a.wildcard != nil {
-		if a.wildcard.waiting == nil {
-			a.wildcard.waiting = map[*node]struct{}{}
-		}
-		t.limiter, a.wildcard.waiting[n] = a, struct{}{}
-	}
-}
-
-// tightestAudience returns an audience of the topic n that must change before its publishers can go faster.
-func (n *node) tightestAudience(k *core) *audience {
-	if s := n.awaitedSubscription(); s != nil {
-		return s.subscription.audience
-	}
-	all := n.audiences(k)
-	if i := slices.IndexFunc(all, func(a *audience) bool { return a.stopped > 0 }); i >= 0 {
-		return all[i]
-	}
-	if len(n.parked.messages) > 0 {
-		if a := n.audienceAwaitingSubscriber(k, &n.parked.messages[0].m); a != nil {
-			return a
-		}
-	}
-	tightest := all[0]
-	for _, a := range all[1:] {
-		if a.room() < tightest.room() {
-			tightest = a
-		}
-	}
-	return tightest
-}
-
-// wakeTopics schedules the topics that wait for a wildcard's subscriptions, unless one of those still stops them.
-func (a *audience) wakeTopics(k *core) {
-	if a.wildcard == nil || a.stopped > 0 {
-		return
-	}
-	for n := range a.wildcard.waiting {
-		n.topic.limiter, n.topic.retryAt = nil, 0
-		n.schedule(k)
-	}
-	a.wildcard.waiting = nil
-}
-
 // pausesWildcardCopy reports whether a message must wait for the wildcard subscription n. The idle publishers of its many topics keep their
 // credit while it is stopped, and could together exceed its limit.
 func (n *node) pausesWildcardCopy(k *core) bool {
@@ -249,8 +201,8 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 		return errNotAllowed("a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes)
 	}
 	s.Wildcard, s.Within = true, exactBytes(grant, s.Topic)
-	if why := n.missingTopics(k, s.Topic[:s.Within]); len(why) > 0 {
-		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: why[0]}
+	if e := n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil); e != nil {
+		return e
 	}
 	return k.requireFormat(4, "wildcard subscriptions")
 }

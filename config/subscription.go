@@ -52,7 +52,7 @@ func isDurable(e *Entity) bool { return !e.Has("durable") || e.Bool("durable") }
 // It gives the others the attribute durable of that section, which tells a new leader whether the store should have them.
 func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 	named, templates := map[[2]string]*Entity{}, map[string]*queuelink.Templates[*Entity]{}
-	var topics []*Entity
+	var topics []topicSection
 	for _, e := range entities {
 		switch broker := e.Str("broker"); {
 		case e.IsTemplate():
@@ -66,7 +66,7 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			continue
 		}
 		if e.isTopic() {
-			topics = append(topics, e)
+			topics = append(topics, newTopicSection(e))
 		}
 	}
 	for _, e := range entities {
@@ -90,25 +90,38 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			report(e, attrErrorf(e.Type, "topic", "a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes))
 			continue
 		}
-		prefix := queuelink.TemplatePrefix(found.Str("prefix"))
-		scope := queuelink.NewWildcardScope(prefix)
-		for _, other := range topics {
-			var name string
-			var missed bool
-			switch {
-			case other.Str("broker") == broker:
-			case other.IsTemplate():
-				name = queuelink.TemplatePrefix(other.Str("prefix"))
-				missed = name != prefix && scope.YieldsTo(name) && queuelink.WildcardOverlaps(topic, name)
-			default:
-				name = address.Plain(other.Str("name"))
-				missed = queuelink.WildcardMatches(topic, name)
-			}
-			if missed {
-				report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would miss the messages of the %s '%s', which is at the broker '%s': "+
-					"declare both at one broker only, or use a narrower wildcard", topic, other.Type.Name, name, other.Str("broker")))
-				break
-			}
+		if other := missedSection(queuelink.WordsOf(topic), newTopicSection(found), topics); other != nil {
+			report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would miss the messages of the %s '%s', which is at the broker '%s': "+
+				"declare both at one broker only, or use a narrower wildcard", topic, other.typeName, other.name, other.broker))
 		}
 	}
+}
+
+// A topicSection is a topic or a topicTemplate, whose name is its prefix.
+type topicSection struct {
+	typeName, broker, name string
+	words                  queuelink.Words
+	isTemplate             bool
+}
+
+func newTopicSection(e *Entity) topicSection {
+	name := address.Plain(e.Str("name"))
+	if e.IsTemplate() {
+		name = queuelink.TemplatePrefix(e.Str("prefix"))
+	}
+	return topicSection{e.Type.Name, e.Str("broker"), name, queuelink.WordsOf(name), e.IsTemplate()}
+}
+
+// missedSection returns a section that may take publishes from a template's wildcard to another broker, or nil.
+func missedSection(wildcard queuelink.Words, template topicSection, all []topicSection) *topicSection {
+	scope := queuelink.NewWildcardScope(template.name)
+	for i := range all {
+		switch other := &all[i]; {
+		case other.broker == template.broker:
+		case other.isTemplate && other.name != template.name && wildcard.Overlaps(other.words) && scope.YieldsTo(other.name),
+			!other.isTemplate && wildcard.Matches(other.words):
+			return other
+		}
+	}
+	return nil
 }

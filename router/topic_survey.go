@@ -44,8 +44,8 @@ func (d *queueDirectory) scheduleSurvey() {
 				}
 			}
 		}
-		for _, template := range d.names.TopicTemplates() {
-			note(template.Name, d.names.TopicsBeyond(template))
+		for prefix, keys := range d.names.TopicsBeyond() {
+			note(prefix, keys)
 		}
 		note(bypassedKey, d.names.BypassedSubscriptions())
 		if !maps.EqualFunc(settled, w.settled, slices.Equal) {

@@ -363,7 +363,9 @@ func (x *index) leafFor(s Seq) *block {
 			b.children[b.slot(s)] = below
 			if below.shift == 0 {
 				x.leaves++
-				x.compactNextLeaf()
+				for range compactionsPerLeaf {
+					x.compactNextLeaf()
+				}
 			}
 		}
 		b = below
@@ -383,6 +385,9 @@ func (b *block) adoptChild(below *block) {
 	}
 	b.soonest, b.nextWake = below.soonest, below.nextWake
 }
+
+// compactionsPerLeaf lets the rotation overtake the new leaves, which are still dense when it reaches them.
+const compactionsPerLeaf = 4
 
 // compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is created, so the entries of
 // deleted messages never take much more memory than those of the remaining ones.

@@ -1,10 +1,7 @@
 package directory
 
 import (
-	"cmp"
 	"slices"
-
-	"qdrouter/internal/queuelink"
 )
 
 // This file relates names to the templates that match them (QUEUE 2.6, 2.12).
@@ -115,89 +112,4 @@ func (d *Directory) MayShadow(name string, id ID) bool {
 	e, listed := l.entries[Key{Name: name}]
 	_, matches := d.matchTemplate(name)
 	return matches && (!listed || e.OfTemplate)
-}
-
-// TopicsBeyond returns the topics and topic templates under a topic template whose publishes go to another broker than its own, sorted.
-// Its wildcard subscriptions may not get them. If a broker of an earlier release has the template, the result is the template itself.
-func (d *Directory) TopicsBeyond(template Key) (keys []Key) {
-	primaryOf := func(n *Name) *list {
-		if n == nil || !n.IsTopic() || !n.Holders[0].serves() {
-			return nil
-		}
-		return n.Holders[0].list
-	}
-	n := d.resolveKey(template)
-	primary := primaryOf(n)
-	if primary == nil {
-		return nil
-	}
-	if n.HasOlderBroker() {
-		return []Key{template}
-	}
-	scope := queuelink.NewWildcardScope(template.Name)
-	for _, l := range d.lists {
-		if l == primary || l.topics == 0 {
-			continue
-		}
-		for key, e := range l.entries {
-			switch {
-			case !e.Topic:
-			case key.Template && scope.YieldsTo(key.Name) && primaryOf(d.resolveKey(key)) == l,
-				!key.Template && scope.Has(key.Name) && primaryOf(d.Resolve(key.Name)) == l:
-				keys = append(keys, key)
-			}
-		}
-	}
-	slices.SortFunc(keys, func(a, b Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), compareBool(a.Template, b.Template)) })
-	return keys
-}
-
-// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them,
-// sorted (QUEUE 7.13).
-func (d *Directory) BypassedSubscriptions() (keys []Key) {
-	var withTopics []*list
-	for _, l := range d.lists {
-		if l.topics > 0 {
-			withTopics = append(withTopics, l)
-		}
-	}
-	for _, l := range withTopics {
-		if !l.owned || len(withTopics) == 1 {
-			continue
-		}
-		for key, e := range l.entries {
-			if !key.Template && !e.Topic && e.Role == Live && d.isBypassed(key) {
-				keys = append(keys, key)
-			}
-		}
-	}
-	slices.SortFunc(keys, func(a, b Key) int { return cmp.Compare(a.Name, b.Name) })
-	return keys
-}
-
-func (d *Directory) isBypassed(subscription Key) bool {
-	topic, _, ok := queuelink.SplitDeclared(subscription.Name)
-	if !ok {
-		return false
-	}
-	n := d.Resolve(topic)
-	return n != nil && n.IsTopic() && slices.ContainsFunc(n.Used(true), func(h *Holder) bool {
-		e, listed := h.list.entries[subscription]
-		return (!listed || e.Role == deleted) && (h.older || len(n.Rivals()) == 0) // an older broker's router does not wait for a merge
-	})
-}
-
-// TopicTemplates returns the topic templates of this router's brokers.
-func (d *Directory) TopicTemplates() (keys []Key) {
-	for key := range d.templates.All() {
-		if slices.ContainsFunc(d.holders[key], func(l *list) bool { return l.owned && l.entries[key].Topic }) {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
-// HasOlderBroker reports whether a broker of an earlier release serves the topic.
-func (n *Name) HasOlderBroker() bool {
-	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.older })
 }

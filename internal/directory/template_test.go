@@ -11,7 +11,7 @@ import (
 func TestTemplateAtAnOlderBrokerIsBeyondItself(t *testing.T) {
 	template := Key{Name: "x", Template: true}
 	r := newNetwork(t).add("R").put(template, Entry{Topic: true, Durable: true})
-	if got := r.TopicsBeyond(template); len(got) > 0 {
+	if got := r.TopicsBeyond(); len(got) > 0 {
 		t.Fatalf("got %v with one broker, want nothing", got)
 	}
 	for _, rec := range Records(oldHost, template, &Entry{Topic: true}) {
@@ -19,7 +19,7 @@ func TestTemplateAtAnOlderBrokerIsBeyondItself(t *testing.T) {
 	}
 	r.Hear(Source{Host: oldHost}, record(queuelink.Online, ""), Present)
 	r.reach(true)
-	if got := r.TopicsBeyond(template); !slices.Equal(got, []Key{template}) {
+	if got := r.TopicsBeyond()["x"]; !slices.Equal(got, []Key{template}) {
 		t.Errorf("got %v, want the template", got)
 	}
 }

@@ -26,17 +26,34 @@ func FitsWildcards(name string) bool {
 	return len(name) <= MaxWildcardBytes && len(address.Pattern(name).Tokens()) <= MaxWildcardWords
 }
 
-// WildcardMatches reports whether a wildcard matches a name.
-func WildcardMatches(wildcard, name string) bool {
-	var one address.Patterns[bool]
-	one.Add(address.Pattern(wildcard), true)
-	_, ok := one.Match(name)
-	return ok
+// Words is a wildcard, a name or a prefix that is split for many comparisons.
+type Words []string
+
+// WordsOf splits a wildcard, a name or a prefix.
+func WordsOf(text string) Words { return address.Pattern(text).Tokens() }
+
+// Matches reports whether a wildcard matches a name.
+func (words Words) Matches(name Words) bool {
+	w, afterAny, taken := 0, -1, 0 // a mismatch lets the latest "#" take one more word
+	for i := 0; i < len(name); {
+		switch {
+		case w < len(words) && words[w] == "#":
+			w++
+			afterAny, taken = w, i
+		case w < len(words) && (words[w] == "*" || words[w] == name[i]):
+			w, i = w+1, i+1
+		case afterAny < 0:
+			return false
+		default:
+			taken++
+			w, i = afterAny, taken
+		}
+	}
+	return !slices.ContainsFunc(words[w:], func(word string) bool { return word != "#" })
 }
 
-// WildcardOverlaps reports whether a wildcard may match a name that a template covers. prefix is in normal form.
-func WildcardOverlaps(wildcard, prefix string) bool {
-	words, fixed := address.Pattern(wildcard).Tokens(), address.Pattern(prefix).Tokens()
+// Overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
+func (words Words) Overlaps(fixed Words) bool {
 	for i, p := range fixed {
 		switch {
 		case p == "#" || slices.Contains(words[:min(i+1, len(words))], "#"):

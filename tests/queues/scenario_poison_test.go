@@ -172,6 +172,24 @@ func TestAckTimeout(t *testing.T) {
 		waiting.expectDetach(queuelink.AckTimeout)
 		r.expectQueued("q", "innocent")
 	})
+	simulated(t, "a time-out gives the session's other consumers no more time", func(t *simulation) {
+		r := standalone(t, section("queue", attributes{"name": "q", "ackTimeout": timeout.Milliseconds()}))
+		start(r)
+		r.connect(t).sender(named, "q").put(numbered(50)...)
+		s, began := r.connect(t), time.Now()
+		var hung []*receiver
+		for range 50 {
+			l := s.receiver("q")
+			l.grant(1)
+			hung = append(hung, l)
+		}
+		for _, l := range hung {
+			l.expectTimeOut()
+		}
+		if took := time.Since(began); took > timeout+time.Second {
+			t.Errorf("the time-outs took %v, want %v", took, timeout)
+		}
+	})
 	simulated(t, "a prefetch from two shards waits", func(t *simulation) {
 		shards, access := shardsBehindRelay(t, settings())
 		access.connect(t).sender(named, "q").put(numbered(40)...)

@@ -114,6 +114,32 @@ func TestStoppedWildcardRefusesNoPublish(t *testing.T) {
 	})
 }
 
+func TestTopicsBehindAFullWildcardTakeTurns(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const topics = 40
+		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "maxCount": 5}))
+		start(r)
+		s := r.connect(t)
+		slow := s.receiver("events.*")
+		var senders []*sender
+		for n := range topics {
+			senders = append(senders, s.sender(named, fmt.Sprint("events.", n)))
+			senders[n].awaitCredit()
+		}
+		for n, l := range senders {
+			l.send(text(fmt.Sprint(n)))
+			time.Sleep(10 * time.Millisecond)
+		}
+		for n := range topics {
+			accept(slow.fetch(fmt.Sprint(n)))
+		}
+		for _, l := range senders { // also those that were never woken for a message
+			l.awaitCredit()
+		}
+	})
+}
+
 func TestWildcardHasItsOwnSettings(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

@@ -66,7 +66,7 @@ func (n *snapshot) addSubscribersOf(topic string) {
 	for _, name := range slices.Sorted(maps.Keys(n.addresses)) {
 		for _, q := range n.addresses[name].queues {
 			from := q.text("topic")
-			matches := from == topic || (q.subscription.isTrue("wildcard") && queuelink.WildcardMatches(from, topic))
+			matches := from == topic || (q.subscription.isTrue("wildcard") && queuelink.WordsOf(from).Matches(queuelink.WordsOf(topic)))
 			if matches && name != topic && slices.ContainsFunc(a.topics, q.sharesBroker) {
 				a.queues = append(a.queues, q)
 			}

@@ -1,0 +1,125 @@
+package directory
+
+import (
+	"cmp"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file finds the publishes that go to another broker than a wildcard or declared subscription (QUEUE 7.11, 7.13).
+
+// sharingTopics returns the lists that have topics or topic templates, if there are several.
+func (d *Directory) sharingTopics() (lists []*list) {
+	for _, l := range d.lists {
+		if l.topics > 0 {
+			lists = append(lists, l)
+		}
+	}
+	if len(lists) < 2 {
+		return nil
+	}
+	return lists
+}
+
+// primaryList returns the list of the broker that gets a topic's publishes, or nil. n may be nil.
+func (n *Name) primaryList() *list {
+	if n == nil || !n.IsTopic() || !n.Holders[0].serves() {
+		return nil
+	}
+	return n.Holders[0].list
+}
+
+// A surveyedTemplate is a topic template of one of this router's brokers.
+type surveyedTemplate struct {
+	prefix  string
+	primary *list
+	scope   *queuelink.WildcardScope
+}
+
+// TopicsBeyond returns, for the prefix of each topic template of this router's brokers, the topics and topic templates whose publishes go to
+// another broker than its own, sorted. Its wildcard subscriptions may not get them. If a broker of an earlier release has the template, the
+// result is the template itself.
+func (d *Directory) TopicsBeyond() map[string][]Key {
+	beyond := map[string][]Key{}
+	var byPrefix queuelink.Templates[surveyedTemplate]
+	var irregular []surveyedTemplate // those whose scope may exceed their prefix
+	for key := range d.templates.All() {
+		if !slices.ContainsFunc(d.holders[key], func(l *list) bool { return l.owned && l.entries[key].Topic }) {
+			continue
+		}
+		n := d.resolveKey(key)
+		switch t := (surveyedTemplate{key.Name, n.primaryList(), queuelink.NewWildcardScope(key.Name)}); {
+		case t.primary == nil:
+		case n.HasOlderBroker():
+			beyond[key.Name] = []Key{key}
+		case queuelink.IsLiteralPrefix(key.Name) && !queuelink.IsOpenPrefix(key.Name):
+			byPrefix.Set(key.Name, t)
+		default:
+			irregular = append(irregular, t)
+		}
+	}
+	for _, l := range d.sharingTopics() {
+		for key, e := range l.entries {
+			if !e.Topic {
+				continue
+			}
+			note := func(t surveyedTemplate) (stop bool) {
+				if t.primary != l && d.takesPublishes(l, key, t.scope) {
+					beyond[t.prefix] = append(beyond[t.prefix], key)
+				}
+				return false
+			}
+			byPrefix.Any(key.Name, note)
+			for _, t := range irregular {
+				note(t)
+			}
+		}
+	}
+	for _, keys := range beyond {
+		slices.SortFunc(keys, func(a, b Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), compareBool(a.Template, b.Template)) })
+	}
+	return beyond
+}
+
+// takesPublishes reports whether a list's topic or topic template is the primary for a name in the scope.
+func (d *Directory) takesPublishes(l *list, key Key, scope *queuelink.WildcardScope) bool {
+	if key.Template {
+		return scope.YieldsTo(key.Name) && d.resolveKey(key).primaryList() == l
+	}
+	return scope.Has(key.Name) && d.Resolve(key.Name).primaryList() == l
+}
+
+// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them,
+// sorted (QUEUE 7.13).
+func (d *Directory) BypassedSubscriptions() (keys []Key) {
+	for _, l := range d.sharingTopics() {
+		if !l.owned {
+			continue
+		}
+		for key, e := range l.entries {
+			if !key.Template && !e.Topic && e.Role == Live && d.isBypassed(key) {
+				keys = append(keys, key)
+			}
+		}
+	}
+	slices.SortFunc(keys, func(a, b Key) int { return cmp.Compare(a.Name, b.Name) })
+	return keys
+}
+
+func (d *Directory) isBypassed(subscription Key) bool {
+	topic, _, ok := queuelink.SplitDeclared(subscription.Name)
+	if !ok {
+		return false
+	}
+	n := d.Resolve(topic)
+	return n != nil && n.IsTopic() && slices.ContainsFunc(n.Used(true), func(h *Holder) bool {
+		e, listed := h.list.entries[subscription]
+		return (!listed || e.Role == deleted) && (h.older || len(n.Rivals()) == 0) // an older broker's router does not wait for a merge
+	})
+}
+
+// HasOlderBroker reports whether a broker of an earlier release serves the topic.
+func (n *Name) HasOlderBroker() bool {
+	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.older })
+}
