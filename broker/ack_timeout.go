@@ -78,7 +78,9 @@ func (l *outLink) ackPosition() ackPosition {
 		}
 		if d.txn == nil {
 			at.seq, at.id = d.seq, id
-			at.ahead = l.s.progress(id)
+			if at.ahead = l.s.progress(id); l.s.overdue.valid && l.s.overdue.next == id { // it needs its own time before it can fail
+				at.ahead = id
+			}
 			break
 		}
 	}
@@ -97,7 +99,7 @@ func (s *session) oldest(recent amqp.Serial) (id amqp.Serial, ok bool) {
 	return id, ok
 }
 
-// progress returns [ackPosition.ahead], given one of the session's unsettled deliveries.
+// progress returns the session's oldest delivery as if there had been no time-outs, given one that is unsettled.
 func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	id, _ := s.oldest(unsettled)
 	if s.overdue.valid = s.overdue.valid && id == s.overdue.next; s.overdue.valid {

@@ -21,8 +21,9 @@ type topic struct {
 	wildcards       []*audience
 	limiter         *audience     // see awaitWildcard; nil = none
 	place           *list.Element // in the limiter's line
-	wokenBy         *audience     // until the node's next service
-	publishedAtWake uint64        // published at that time
+	wokenBy         *audience     // until its turn has ended
+	passes          []*audience   // see awaitWildcard
+	publishedBefore uint64        // published at the latest service
 	published       uint64        // messages
 	subscribed      bool          // it has had a subscription since the broker was opened
 	recentSize      int64         // of the larger among the latest messages, in bytes; 0 = there was none
@@ -100,7 +101,7 @@ func (x *topicIndex) add(n *node) {
 	if d.Topic.Enabled {
 		n.topic = x.ensure(d.Name)
 		n.topic.node = n
-		n.topic.leaveLine() // an earlier node may not be removed yet
+		n.topic.joinLine(nil) // an earlier node may not be removed yet
 	}
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
@@ -120,7 +121,7 @@ func (x *topicIndex) remove(k *core, n *node) {
 	t := n.topic
 	if t != nil && t.node == n {
 		t.node = nil
-		t.leaveLine()
+		t.joinLine(nil)
 		delete(x.wildcards.found, n)
 	}
 	if s := n.subscription; s != nil && s.index >= 0 {

@@ -82,5 +82,5 @@ func (n *node) isStoppedBySubscription(k *core) bool {
 	if n.topic == nil || n.q.Gone() {
 		return false
 	}
-	return n.awaitedSubscription() != nil || slices.ContainsFunc(n.audiences(k), func(a *audience) bool { return a.stopped > 0 })
+	return n.awaitedSubscription() != nil || slices.ContainsFunc(n.audiences(k), n.topic.isStoppedBy)
 }

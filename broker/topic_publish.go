@@ -23,7 +23,7 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	copies := n.newPublication(k, &in.m, matched)
 	takers, mayWait := matched[:0], in.mayWait
 	for i, s := range matched {
-		if in.mayWait && s.pausesWildcardCopy(k) {
+		if in.mayWait && n.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
 			return n.awaitMemory(k, in, s)
 		}

@@ -139,13 +139,6 @@ func (n *node) errUnmatchable(k *core) *amqp.Error {
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
 }
 
-// pausesWildcardCopy reports whether a message must wait for the wildcard subscription n. The idle publishers of its many topics keep their
-// credit while it is stopped, and could together exceed its limit.
-func (n *node) pausesWildcardCopy(k *core) bool {
-	s := n.subscription
-	return s.audience.wildcard != nil && ((n.q.Stopped() && !n.isAbandoned()) || k.blockedByReplication(n))
-}
-
 // isArriving reports whether n is the replica of a wildcard subscription whose handover is requested. A topic of another family may be live
 // here first.
 func (n *node) isArriving() bool {

@@ -69,13 +69,13 @@ func (b *topicsBeyond) missedBy(wildcard, within string, earlier *topicsBeyond) 
 		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf("the wildcard %q matches the %s %q, which is served by "+
 			"another broker than its topicTemplate: have one broker serve both, or use a narrower wildcard", wildcard, noun, name)}
 	}
-	words := queuelink.WordsOf(wildcard)
+	words, own := queuelink.WordsOf(wildcard), queuelink.WordsOf(b.prefix)
 	for i, since := range b.since {
 		switch key := &b.keys[i]; {
 		case since <= version:
 		case key.Template && key.Name == b.prefix:
 			return queuelink.WildcardNeedsUpgrade(wildcard)
-		case key.Template && words.Overlaps(b.words[i]):
+		case key.Template && words.LosesTo(own, b.words[i]):
 			return elsewhere("topicTemplate", key.Name)
 		case !key.Template && words.Matches(b.words[i]) && strings.HasPrefix(key.Name, within):
 			return elsewhere("topic", key.Name)

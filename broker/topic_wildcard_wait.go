@@ -4,22 +4,33 @@ import "slices"
 
 // A wildcard subscription does not know its topics, so those whose publishers it limits wait in a line. They are woken one after the other
 // while it has room, so that a message's cost does not depend on their number.
+//
+// Two busy wildcards of one topic may never have room at the same moment. A topic that cannot use its turn at one because of the other
+// therefore gets a pass: until it has published, the first one's flow threshold does not apply to it.
 
 // awaitWildcard follows each service of the topic n. It has n serviced again when the wildcard subscriptions that limit its publishers change.
 func (n *node) awaitWildcard(k *core) {
 	t := n.topic
-	if t.node == n { // otherwise n is deleted
-		if limiter := n.limitingWildcard(k); limiter != t.limiter {
-			t.leaveLine()
-			if limiter != nil {
-				t.limiter, t.place = limiter, limiter.wildcard.waiting.PushBack(n)
-			}
-		}
+	a, published := t.wokenBy, t.published != t.publishedBefore
+	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
+		return
 	}
-	if a := t.wokenBy; a != nil {
-		if t.wokenBy = nil; t.limiter == a && (a.hasRoom() || t.published != t.publishedAtWake) { // otherwise it has not had its turn
+	if t.wokenBy, t.publishedBefore = nil, t.published; published && len(t.passes) > 0 {
+		t.passes = nil
+		n.schedule(k) // to stop its publishers again
+	}
+	if t.node == n { // otherwise n is deleted
+		switch limiter := n.limitingWildcard(k); {
+		case limiter != t.limiter:
+			if a != nil && limiter != nil && !published && !slices.Contains(t.passes, a) {
+				t.passes = append(t.passes, a)
+			}
+			t.joinLine(limiter)
+		case a != nil && limiter == a && (published || a.hasRoom()): // otherwise it has not had its turn
 			a.wildcard.waiting.MoveToBack(t.place)
 		}
+	}
+	if a != nil {
 		a.wakeNext(k)
 	}
 }
@@ -35,11 +46,36 @@ func (n *node) limitingWildcard(k *core) *audience {
 	return nil
 }
 
-func (t *topic) leaveLine() {
+// joinLine moves the topic to the end of an audience's line or, with nil, out of its line.
+func (t *topic) joinLine(a *audience) {
 	if t.limiter != nil {
 		t.limiter.wildcard.waiting.Remove(t.place)
-		t.limiter, t.place = nil, nil
 	}
+	if t.limiter, t.place = a, nil; a != nil {
+		t.place = a.wildcard.waiting.PushBack(t.node)
+	}
+}
+
+// isStoppedBy reports whether the topic's publishers must wait for an audience.
+func (t *topic) isStoppedBy(a *audience) bool {
+	return a.stopped > 0 && !(slices.Contains(t.passes, a) && !slices.ContainsFunc(a.subscriptions, (*node).isArriving))
+}
+
+// waitsForWildcard reports whether a copy of a message to the topic n must wait for s, if that is a wildcard subscription. The idle
+// publishers of its many topics keep their credit while it is stopped, and could together exceed its limit.
+func (n *node) waitsForWildcard(k *core, s *node, copies *publication) bool {
+	switch a := s.subscription.audience; {
+	case a.wildcard == nil:
+		return false
+	case k.blockedByReplication(s):
+		return true
+	case !s.q.Stopped() || s.isAbandoned():
+		return false
+	case !slices.Contains(n.topic.passes, a):
+		return true
+	}
+	m := copies.copyFor(k, s)
+	return s.errNoSpace(k, &m, 1, int64(m.Size)) != nil
 }
 
 // tightestAudience returns an audience of the topic n that must change before its publishers can go faster.
@@ -48,7 +84,7 @@ func (n *node) tightestAudience(k *core) *audience {
 		return s.subscription.audience
 	}
 	all := n.audiences(k)
-	if i := slices.IndexFunc(all, func(a *audience) bool { return a.stopped > 0 }); i >= 0 {
+	if i := slices.IndexFunc(all, n.topic.isStoppedBy); i >= 0 {
 		return all[i]
 	}
 	if len(n.parked.messages) > 0 {
@@ -87,7 +123,7 @@ func (a *audience) wakeNext(k *core) {
 	n, _ := w.waiting.Front().Value.(*node)
 	if t := n.topic; t.wokenBy == nil {
 		w.due--
-		t.wokenBy, t.publishedAtWake, t.retryAt = a, t.published, 0
+		t.wokenBy, t.retryAt = a, 0
 		n.schedule(k)
 	}
 }

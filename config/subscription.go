@@ -118,7 +118,7 @@ func missedSection(wildcard queuelink.Words, template topicSection, all []topicS
 	for i := range all {
 		switch other := &all[i]; {
 		case other.broker == template.broker:
-		case other.isTemplate && other.name != template.name && wildcard.Overlaps(other.words) && scope.YieldsTo(other.name),
+		case other.isTemplate && other.name != template.name && wildcard.LosesTo(template.words, other.words) && scope.YieldsTo(other.name),
 			!other.isTemplate && wildcard.Matches(other.words):
 			return other
 		}

@@ -47,6 +47,9 @@ func TestDeclaredWildcardNeedsItsNestedTemplatesAtItsBroker(t *testing.T) {
 		{"a a.b", "a.b", "a.#", "a.b"}, // either broker may become its primary
 		{"*.a", "b", "*.a.*", "b"},
 		{"a-", "*.b", "a-c.#", "*.b"},
+		{"a.*.c", "a", "a.#.c", "a"},
+		{"a.*.c", "a", "a.b.c.*", ""},
+		{"a.*.c", "*", "a.*.c", ""},
 		{"a", "a", "a.#", ""},
 		{"a", "*", "a.#", ""},
 		{"a", "a.b", "a.c.#", ""},

@@ -22,21 +22,24 @@ import (
 // appliedSections is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
 // section from a stored definition that a request has changed.
 type appliedSections struct {
-	Digests map[string]string `json:"digests"` // by name; see failedMark
+	Digests map[string]string `json:"digests"` // by name
+	// Failed has the digests of the sections that a cluster's leader could not apply. The next leader that has such a section tries again.
+	Failed map[string]string `json:"failed,omitempty"`
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
 }
 
-// failedMark precedes the digest of a section that could not be applied. The next leader that has that section tries again.
-const failedMark = "!"
-
 // appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
 func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
-	if r = parseAppliedSections(b.AppliedSections()); r.Digests == nil {
-		return appliedSections{Digests: map[string]string{}}, false
+	r = parseAppliedSections(b.AppliedSections())
+	if found = r.Digests != nil; !found {
+		r = appliedSections{Digests: map[string]string{}}
 	}
-	return r, true
+	if r.Failed == nil {
+		r.Failed = map[string]string{}
+	}
+	return r, found
 }
 
 // parseAppliedSections decodes a record. It returns the zero value for any other text.
@@ -214,10 +217,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			difference = describeDifference(&q.Definition, d)
 		}
 		digest := digestOf(*d)
-		edited, failed := record.Digests[d.Name] != digest, record.Digests[d.Name] == failedMark+digest
-		if failed {
-			delete(record.Digests, d.Name) // so that the result replaces it, even if the file is not the newest
-		}
+		edited, failed := record.Digests[d.Name] != digest, record.Failed[d.Name] == digest
 		kept := "" // why the section is not applied
 		switch {
 		case failed, q == nil && !(d.Durable && clustered && recorded):
@@ -247,9 +247,22 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
+	failures := maps.Clone(record.Failed)
+	retried := map[string]string{} // the digests of those that have now been applied
+	for _, e := range wanted {
+		if section := e.Str("name"); failures[section] == digests[section] {
+			retried[section] = digests[section]
+			delete(failures, section)
+		}
+	}
 	for _, e := range a.applySections(wanted) {
-		digests[e.Str("name")] = failedMark + digests[e.Str("name")]
-		delete(unchanged, e.Str("name"))
+		section := e.Str("name")
+		if clustered {
+			failures[section] = digests[section]
+		}
+		digests[section] = record.Digests[section]
+		delete(retried, section)
+		delete(unchanged, section)
 	}
 	for _, missing := range slices.Sorted(maps.Keys(stored)) {
 		if _, inFile := digests[missing]; inFile {
@@ -269,9 +282,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	if clustered && !newer { // keep the record of sections that the newer file has deleted
 		maps.Copy(digests, record.Digests)
+		maps.Copy(digests, retried)
 	}
-	if !maps.Equal(digests, record.Digests) {
-		record.Digests = digests
+	if !maps.Equal(digests, record.Digests) || !maps.Equal(failures, record.Failed) {
+		record.Digests, record.Failed = digests, failures
 		if recorded && newer {
 			record.ReadAt = a.entities.fileReadAt
 		}
@@ -353,22 +367,19 @@ func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
 		}
 		return records[name]
 	}
-	note := func(e *config.Entity, mark string) {
-		if d, err := a.definitionOf(e); err == nil {
-			recordOf(e).Digests[d.Name] = mark + digestOf(*d)
-		}
-	}
 	for _, c := range changes {
-		r := recordOf(c.section())
-		if r.ReadAt = max(r.ReadAt, a.entities.fileReadAt); c.after == nil {
-			delete(r.Digests, c.before.Str("name"))
-		} else {
-			note(c.after, "")
+		r, section := recordOf(c.section()), c.section().Str("name")
+		r.ReadAt = max(r.ReadAt, a.entities.fileReadAt)
+		if delete(r.Failed, section); c.after == nil {
+			delete(r.Digests, section)
+		} else if d, err := a.definitionOf(c.after); err == nil {
+			r.Digests[d.Name] = digestOf(*d)
 		}
 	}
 	for _, e := range failed {
-		if name := e.Str("broker"); a.server.Cluster(name) != nil && a.server.Broker(name).Where() == nil {
-			note(e, failedMark)
+		name := e.Str("broker")
+		if d, err := a.definitionOf(e); err == nil && a.server.Cluster(name) != nil && a.server.Broker(name).Where() == nil {
+			recordOf(e).Failed[d.Name] = digestOf(*d)
 		}
 	}
 	for name, r := range records {

@@ -208,9 +208,14 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 		}
 	}
 	var postponed []change
-	former := a.formerTargets(wanted)
+	former, freed := a.formerTargets(wanted), map[brokerName]bool{} // the second has the names that pass to another section
 	for _, c := range removals {
-		if userOf(former, c.before) != nil && !names[nameAt(c.before, c.before.Str("name"))] {
+		name := nameAt(c.before, c.before.Str("name"))
+		freed[name] = names[name]
+	}
+	for _, c := range removals {
+		e := c.before
+		if userOf(former, e) != nil && !freed[nameAt(e, e.Str("name"))] && !freed[nameAt(e, e.Str("topic"))] {
 			postponed = append(postponed, c)
 		} else {
 			remove(c)

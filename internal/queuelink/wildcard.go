@@ -52,8 +52,30 @@ func (words Words) Matches(name Words) bool {
 	return !slices.ContainsFunc(words[w:], func(word string) bool { return word != "#" })
 }
 
-// Overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
-func (words Words) Overlaps(fixed Words) bool {
+// LosesTo reports whether the template with the prefix other may get a name that a wildcard of the template own matches. other must be one
+// that its [WildcardScope] yields to.
+func (words Words) LosesTo(own, other Words) bool {
+	if !words.overlaps(other) {
+		return false
+	}
+	hasAny := func(w Words) bool { return slices.Contains(w[:min(len(w), len(own))], "#") }
+	isOpen := func(w Words) bool { return len(w) > 0 && IsOpenPrefix(w[len(w)-1]) }
+	if hasAny(words) || hasAny(own) || isOpen(own) || isOpen(other) { // the wildcard may exceed its template, or the lengths decide
+		return true
+	}
+	for i, word := range own {
+		if i == len(other) {
+			return false
+		}
+		if other[i] != word {
+			return other[i] != "*" && other[i] != "#"
+		}
+	}
+	return true
+}
+
+// overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
+func (words Words) overlaps(fixed Words) bool {
 	for i, p := range fixed {
 		switch {
 		case p == "#" || slices.Contains(words[:min(i+1, len(words))], "#"):

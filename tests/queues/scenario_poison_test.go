@@ -172,7 +172,7 @@ func TestAckTimeout(t *testing.T) {
 		waiting.expectDetach(queuelink.AckTimeout)
 		r.expectQueued("q", "innocent")
 	})
-	simulated(t, "a time-out gives the session's other consumers no more time", func(t *simulation) {
+	simulated(t, "a time-out gives only the session's next consumer more time", func(t *simulation) {
 		r := standalone(t, section("queue", attributes{"name": "q", "ackTimeout": timeout.Milliseconds()}))
 		start(r)
 		r.connect(t).sender(named, "q").put(numbered(50)...)
@@ -186,9 +186,28 @@ func TestAckTimeout(t *testing.T) {
 		for _, l := range hung {
 			l.expectTimeOut()
 		}
-		if took := time.Since(began); took > timeout+time.Second {
-			t.Errorf("the time-outs took %v, want %v", took, timeout)
+		if took := time.Since(began); took > 2*timeout+time.Second {
+			t.Errorf("the time-outs took %v, want at most %v", took, 2*timeout)
 		}
+	})
+	simulated(t, "two consumers of a session hang in turn", func(t *simulation) {
+		with := attributes{"prefix": "q", "ackTimeout": timeout.Milliseconds(), "maxDeliveryAttempts": 3, "deadLetterAddress": "dead"}
+		r := standalone(t, queueSection("dead"), section("queueTemplate", with))
+		start(r)
+		s := r.connect(t)
+		r.publish("q.0", "poison")
+		r.publish("q.1", "poison")
+		var consumers [2]*receiver
+		for step := range 300 {
+			for i, l := range consumers { // the second starts half a time-out later
+				if step >= 10*i && (l == nil || !l.usable()) {
+					consumers[i] = s.receiver(fmt.Sprint("q.", i))
+					consumers[i].grant(1)
+				}
+			}
+			time.Sleep(timeout / 20)
+		}
+		r.agent(t).await("queue", "dead", attributes{"msgDepth": 2})
 	})
 	simulated(t, "a prefetch from two shards waits", func(t *simulation) {
 		shards, access := shardsBehindRelay(t, settings())

@@ -131,3 +131,60 @@ func TestFollowerForgetsASectionThatOnlyItHad(t *testing.T) {
 		access.expectOrdinary("brief")
 	})
 }
+
+// startFullTemplate starts a cluster in which no subscription can be declared under the template events, because it has no room for a topic.
+func startFullTemplate(t *simulation, queue string) (c *cluster, access *router) {
+	c, access = startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queue)
+	access.connect(t).receiver("events.other").expectAttached()
+	return c, access
+}
+
+var deadAuditSection = section("subscription", attributes{"name": "events.dead::audit"})
+
+func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		ring := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2})
+		c, access := startFullTemplate(t, ring)
+		leader := c.awaitLeader()
+		leader.agent(t).changeQueue("q", "maxCount", 100)
+		access.publish("q", numbers(0, 5)...)
+		leader.replaceSection(ring, section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 100, "deadLetterAddress": "events.dead"})+deadAuditSection)
+		leader.reloadWithFailure("could not be created")
+		time.Sleep(10 * time.Second)
+		c.failOver()
+		time.Sleep(10 * time.Second)
+		access.expectQueued("q", numbers(0, 5)...)
+	})
+}
+
+func TestNewQueueWaitsForTheSubscriptionOfItsDeadLetters(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, _ := startFullTemplate(t, queueSection("q"))
+		leader := c.awaitLeader()
+		leader.sections = append(leader.sections, section("queue", attributes{"name": "new", "deadLetterAddress": "events.dead"}), deadAuditSection)
+		leader.reloadWithFailure("the subscription 'events.dead::audit' could not be created")
+		leader.awaitAbsence("queue", "new")
+	})
+}
+
+func TestOneReloadReplacesADeadLetterTopic(t *testing.T) {
+	t.Parallel()
+	for _, target := range []string{"dead", "dead::all"} {
+		for _, successor := range []string{"other", "dead"} {
+			simulated(t, target+" and the queue "+successor, func(t *simulation) {
+				q := section("queue", attributes{"name": "q", "deadLetterAddress": target})
+				old := topicSection("dead") + section("subscription", attributes{"name": "dead::all"})
+				r := standalone(t, storeSection(t), q, old)
+				start(r)
+				r.replaceSection(q, section("queue", attributes{"name": "q", "deadLetterAddress": "dlq"})+queueSection("dlq"))
+				r.replaceSection(old, queueSection(successor))
+				r.reload()
+				r.awaitAbsence("topic", "dead")
+				r.publish(successor, "stored")
+				r.expectQueued(successor, "stored")
+			})
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package queues
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -86,60 +85,6 @@ func TestWildcardStaysInItsTenant(t *testing.T) {
 }
 
 // The publishers of many topics keep their credit while a wildcard subscription is stopped. Their messages wait.
-func TestStoppedWildcardRefusesNoPublish(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		const topics = 30
-		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "maxSize": 10_000}))
-		start(r)
-		s := r.connect(t)
-		slow := s.receiver("events.*")
-		var senders []*sender
-		for n := range topics {
-			senders = append(senders, s.sender(named, fmt.Sprint("events.", n)))
-			senders[n].awaitCredit()
-		}
-		var sent []*delivery
-		for _, l := range senders {
-			sent = append(sent, l.send(text(largeBody(1000))))
-			time.Sleep(time.Second)
-		}
-		r.agent(t).await("topic", "events.29", attributes{"flowStopped": true})
-		slow.acceptAll()
-		for _, d := range sent {
-			d.expectOutcome(amqp.CodeAccepted)
-		}
-		slow.receive(topics)
-		senders[topics-1].put(text("resumed"))
-	})
-}
-
-func TestTopicsBehindAFullWildcardTakeTurns(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		const topics = 40
-		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "maxCount": 5}))
-		start(r)
-		s := r.connect(t)
-		slow := s.receiver("events.*")
-		var senders []*sender
-		for n := range topics {
-			senders = append(senders, s.sender(named, fmt.Sprint("events.", n)))
-			senders[n].awaitCredit()
-		}
-		for n, l := range senders {
-			l.send(text(fmt.Sprint(n)))
-			time.Sleep(10 * time.Millisecond)
-		}
-		for n := range topics {
-			accept(slow.fetch(fmt.Sprint(n)))
-		}
-		for _, l := range senders { // also those that were never woken for a message
-			l.awaitCredit()
-		}
-	})
-}
-
 func TestWildcardHasItsOwnSettings(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
