@@ -87,9 +87,10 @@ func (l *outLink) ackPosition() ackPosition {
 	return at
 }
 
-// An overdueHead records that time-outs have removed a session's oldest deliveries, which is no progress of its other consumers.
+// An overdueHead records that time-outs in a row have removed a session's oldest deliveries. Only the first gives its other consumers
+// their time again, so that the wait for a hung session does not grow with their number.
 type overdueHead struct {
-	was, next amqp.Serial // the oldest delivery before and after them
+	was, next amqp.Serial // the oldest delivery after the first and the latest of them
 	valid     bool
 }
 
@@ -99,13 +100,23 @@ func (s *session) oldest(recent amqp.Serial) (id amqp.Serial, ok bool) {
 	return id, ok
 }
 
-// progress returns the session's oldest delivery as if there had been no time-outs, given one that is unsettled.
+// progress returns the session's oldest delivery as if there had been no repeated time-outs, given one that is unsettled.
 func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	id, _ := s.oldest(unsettled)
 	if s.overdue.valid = s.overdue.valid && id == s.overdue.next; s.overdue.valid {
 		return s.overdue.was
 	}
 	return id
+}
+
+// noteTimeOut follows a time-out, given the result of progress before it.
+func (s *session) noteTimeOut(before amqp.Serial) {
+	switch next, ok := s.oldest(before); {
+	case s.overdue.valid:
+		s.overdue.next, s.overdue.valid = next, ok
+	case ok && next != before:
+		s.overdue = overdueHead{was: next, next: next, valid: true}
+	}
 }
 
 // noteProgress restarts the clock of a consumer if its router says that the delivery which it is timed for is not due yet; see
@@ -135,11 +146,7 @@ func (l *outLink) timeOut(k *core) {
 		l.acks.overdueMessage = at.seq
 	}
 	l.acks.expired = true
-	was := l.s.progress(l.oldestUnsettled)
-	defer func() {
-		next, ok := l.s.oldest(was)
-		l.s.overdue = overdueHead{was, next, ok}
-	}()
+	defer l.s.noteTimeOut(l.s.progress(l.oldestUnsettled))
 	defer n.suspend(k)()
 	l.detachWithError(k, e)
 	for i := range acks {

@@ -274,6 +274,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			if n.mayMiss(k) {
 				continue
 			}
+			p.n.endPasses(k) // so that the publisher's next attempt waits
 			return e
 		}
 		if d := n.onDemand; d != nil {

@@ -15,9 +15,8 @@ func (n *node) awaitWildcard(k *core) {
 	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
 		return
 	}
-	if t.wokenBy, t.publishedBefore = nil, t.published; published && len(t.passes) > 0 {
-		t.passes = nil
-		n.schedule(k) // to stop its publishers again
+	if t.wokenBy, t.publishedBefore = nil, t.published; published {
+		n.endPasses(k)
 	}
 	if t.node == n { // otherwise n is deleted
 		switch limiter := n.limitingWildcard(k); {
@@ -58,7 +57,23 @@ func (t *topic) joinLine(a *audience) {
 
 // isStoppedBy reports whether the topic's publishers must wait for an audience.
 func (t *topic) isStoppedBy(a *audience) bool {
-	return a.stopped > 0 && !(slices.Contains(t.passes, a) && !slices.ContainsFunc(a.subscriptions, (*node).isArriving))
+	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, (*node).refusesPasses))
+}
+
+// refusesPasses reports whether the subscription n stops even the topics with a pass. They may use half of the space above its flow
+// thresholds, because a commit cannot wait for space.
+func (n *node) refusesPasses() bool {
+	d, s := n.q.Definition, n.q.Stats()
+	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
+	return n.isArriving() || n.subscription.short || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
+}
+
+// endPasses has the topic n stopped again by the wildcards for which it has a pass.
+func (n *node) endPasses(k *core) {
+	if len(n.topic.passes) > 0 {
+		n.topic.passes = nil
+		n.schedule(k)
+	}
 }
 
 // waitsForWildcard reports whether a copy of a message to the topic n must wait for s, if that is a wildcard subscription. The idle
@@ -71,7 +86,7 @@ func (n *node) waitsForWildcard(k *core, s *node, copies *publication) bool {
 		return true
 	case !s.q.Stopped() || s.isAbandoned():
 		return false
-	case !slices.Contains(n.topic.passes, a):
+	case !slices.Contains(n.topic.passes, a) || s.refusesPasses():
 		return true
 	}
 	m := copies.copyFor(k, s)

@@ -205,6 +205,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	record, recorded := appliedSectionsOf(b)
 	newer := a.entities.fileReadAt > record.ReadAt
 	digests, unchanged := map[string]string{}, map[string]bool{}
+	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
@@ -242,17 +243,15 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		}
+		if failed {
+			retried[d.Name] = digest
+		}
+		if failed || (edited && newer) {
+			delete(failures, d.Name)
+		}
 		digests[d.Name] = digest
 		if kept != "" && recorded {
 			digests[d.Name] = record.Digests[d.Name]
-		}
-	}
-	failures := maps.Clone(record.Failed)
-	retried := map[string]string{} // the digests of those that have now been applied
-	for _, e := range wanted {
-		if section := e.Str("name"); failures[section] == digests[section] {
-			retried[section] = digests[section]
-			delete(failures, section)
 		}
 	}
 	for _, e := range a.applySections(wanted) {

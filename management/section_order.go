@@ -85,13 +85,11 @@ type sectionResult struct {
 	err        error
 }
 
-// applyInOrder applies sections, and yields the result of each. A section fails if its new target cannot be created.
+// applyInOrder applies sections, and yields the result of each. An existing queue or topic keeps its settings while its new target
+// cannot be created. A new one is created anyway, because it may be a target itself.
 func (a *Agent) applyInOrder(sections []*config.Entity) iter.Seq2[*config.Entity, sectionResult] {
 	return func(yield func(*config.Entity, sectionResult) bool) {
-		ready, waiting := a.splitBySubscribedTargets(sections, sections)
-		a.declareNewQueues(ready)
-		ready, _ = a.splitBySubscribedTargets(waiting, sections)
-		a.declareNewQueues(ready)
+		a.declareNewQueues(sections)
 		missing := map[brokerName]*config.Entity{}
 		for _, e := range targetsFirst(sections) {
 			var r sectionResult
@@ -108,37 +106,15 @@ func (a *Agent) applyInOrder(sections []*config.Entity) iter.Seq2[*config.Entity
 	}
 }
 
-// splitBySubscribedTargets sets apart the queues among sections whose target still lacks a subscription that is among all.
-func (a *Agent) splitBySubscribedTargets(sections, all []*config.Entity) (ready, waiting []*config.Entity) {
-	lacking := map[brokerName]bool{}
-	for _, e := range all {
-		if e.Type.Name == "subscription" && !a.isStored(e) {
-			lacking[nameAt(e, e.Str("name"))], lacking[nameAt(e, e.Str("topic"))] = true, true
-		}
-	}
-	for _, e := range sections {
-		if e.Type.Name == "queue" && slices.ContainsFunc(targetsOf(e), func(target brokerName) bool { return lacking[target] }) {
-			waiting = append(waiting, e)
-		} else {
-			ready = append(ready, e)
-		}
-	}
-	return ready, waiting
-}
-
 func (a *Agent) isStored(e *config.Entity) bool {
 	_, ok := a.server.Broker(e.Str("broker")).Queue(e.Str("name"))
 	return ok
 }
 
-// checkNewTargets returns an error if a section would give its queue or topic a target for which a section is missing. It lets a start or a
-// change of leader create a queue without a store again, because clients may have been using it.
+// checkNewTargets returns an error if a section would give its existing queue or topic a target for which a section is missing.
 func (a *Agent) checkNewTargets(e *config.Entity, missing map[brokerName]*config.Entity) error {
 	for _, target := range targetsOf(e) {
-		if m := missing[target]; m != nil && !slices.Contains(a.storedTargetsOf(e), target) {
-			if d, err := a.definitionOf(e); err == nil && !d.Durable && !a.reloading && !a.isStored(e) {
-				return nil
-			}
+		if m := missing[target]; m != nil && a.isStored(e) && !slices.Contains(a.storedTargetsOf(e), target) {
 			return fmt.Errorf("its dead letters or expired messages would be lost, because the %s '%s' could not be created", m.Type.Name, m.Str("name"))
 		}
 	}

@@ -18,8 +18,9 @@ func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
 		queues.WriteString(section("queue", fmt.Sprint("name: q", i)))
 	}
 	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
+	const patient = "electionTimeout: 2000" // a busy machine must not change the leader
 	member := func(id string) *testServer {
-		return start(t, section("router", "id: "+id)+section("broker", "name: b", "dataDir: "+t.TempDir())+section("brokerCluster", members)+queues.String())
+		return start(t, section("router", "id: "+id)+section("broker", "name: b", "dataDir: "+t.TempDir())+section("brokerCluster", members, patient)+queues.String())
 	}
 	leader, follower := member("A"), member("B")
 	eventually(t, "a leader that has applied the file", func() bool {

@@ -58,9 +58,9 @@ func (words Words) LosesTo(own, other Words) bool {
 	if !words.overlaps(other) {
 		return false
 	}
-	hasAny := func(w Words) bool { return slices.Contains(w[:min(len(w), len(own))], "#") }
+	exceeds := slices.Contains(words[:min(len(words), len(own))], "#") // it may match names that own does not
 	isOpen := func(w Words) bool { return len(w) > 0 && IsOpenPrefix(w[len(w)-1]) }
-	if hasAny(words) || hasAny(own) || isOpen(own) || isOpen(other) { // the wildcard may exceed its template, or the lengths decide
+	if exceeds || slices.Contains(own, "#") || slices.Contains(other, "#") || isOpen(own) || isOpen(other) { // the first differing word does not decide
 		return true
 	}
 	for i, word := range own {
@@ -68,7 +68,7 @@ func (words Words) LosesTo(own, other Words) bool {
 			return false
 		}
 		if other[i] != word {
-			return other[i] != "*" && other[i] != "#"
+			return other[i] != "*"
 		}
 	}
 	return true

@@ -34,7 +34,7 @@ func TestWordsMatchAsAnAddressPatternDoes(t *testing.T) {
 
 // A template that wins a name of another template's wildcard is never overlooked.
 func TestEveryTemplateThatTakesAWildcardsNameIsFound(t *testing.T) {
-	prefixes, names := append(allTexts(3, "a", "b", "*"), "#", "a.#", "#.a"), allTexts(4, "a", "b", "c")
+	prefixes, names := append(allTexts(3, "a", "b", "*"), "#", "a.#", "#.a", "a.#.*.a"), allTexts(4, "a", "b", "c")
 	for _, wildcard := range allTexts(3, "a", "b", "*", "#") {
 		words := WordsOf(wildcard)
 		for _, own := range prefixes {

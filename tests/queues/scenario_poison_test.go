@@ -172,7 +172,7 @@ func TestAckTimeout(t *testing.T) {
 		waiting.expectDetach(queuelink.AckTimeout)
 		r.expectQueued("q", "innocent")
 	})
-	simulated(t, "a time-out gives only the session's next consumer more time", func(t *simulation) {
+	simulated(t, "the wait for a hung session does not grow with its consumers", func(t *simulation) {
 		r := standalone(t, section("queue", attributes{"name": "q", "ackTimeout": timeout.Milliseconds()}))
 		start(r)
 		r.connect(t).sender(named, "q").put(numbered(50)...)
@@ -186,9 +186,27 @@ func TestAckTimeout(t *testing.T) {
 		for _, l := range hung {
 			l.expectTimeOut()
 		}
-		if took := time.Since(began); took > 2*timeout+time.Second {
-			t.Errorf("the time-outs took %v, want at most %v", took, 2*timeout)
+		if took := time.Since(began); took > 3*timeout+time.Second {
+			t.Errorf("the time-outs took %v, want at most %v", took, 3*timeout)
 		}
+	})
+	simulated(t, "the consumers behind one slow message stay", func(t *simulation) {
+		r := standalone(t, section("topicTemplate", attributes{"prefix": "t", "ackTimeout": 4000}))
+		start(r)
+		s := r.connect(t)
+		var consumers []*receiver
+		for i := range 3 {
+			l := s.receiver(fmt.Sprint("t.", i))
+			l.expectAttached()
+			r.publish(fmt.Sprint("t.", i), "m")
+			l.fetch("m")
+			consumers = append(consumers, l)
+			time.Sleep(300 * time.Millisecond)
+		}
+		consumers[0].expectTimeOut()
+		time.Sleep(2 * time.Second)
+		consumers[1].expectUsable()
+		consumers[2].expectUsable()
 	})
 	simulated(t, "two consumers of a session hang in turn", func(t *simulation) {
 		with := attributes{"prefix": "q", "ackTimeout": timeout.Milliseconds(), "maxDeliveryAttempts": 3, "deadLetterAddress": "dead"}

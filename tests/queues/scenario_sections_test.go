@@ -158,14 +158,48 @@ func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
 	})
 }
 
-func TestNewQueueWaitsForTheSubscriptionOfItsDeadLetters(t *testing.T) {
+func TestNewDeadLetterQueueIsCreatedWithoutItsOwnTarget(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		c, _ := startFullTemplate(t, queueSection("q"))
+		c, access := startFullTemplate(t, queueSection("other"))
 		leader := c.awaitLeader()
-		leader.sections = append(leader.sections, section("queue", attributes{"name": "new", "deadLetterAddress": "events.dead"}), deadAuditSection)
-		leader.reloadWithFailure("the subscription 'events.dead::audit' could not be created")
-		leader.awaitAbsence("queue", "new")
+		leader.sections = append(leader.sections, section("queue", attributes{"name": "q", "deadLetterAddress": "parked"}),
+			section("queue", attributes{"name": "parked", "deadLetterAddress": "events.dead"}), deadAuditSection)
+		leader.reloadWithFailure("events.dead::audit")
+		time.Sleep(time.Second)
+		access.publish("q", "order")
+		access.connect(t).receiver("q").fetch("order").settle(stateRejected)
+		access.expectQueued("parked", "order")
+	})
+}
+
+func TestLaterEditEndsTheRetriesOfAFailedOne(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		edit := func(maxCount int) string {
+			return section("queue", attributes{"name": "q", "maxCount": maxCount, "deadLetterAddress": "events.dead"}) + deadAuditSection
+		}
+		c, _ := startFullTemplate(t, queueSection("q"))
+		first := c.awaitLeader()
+		first.replaceSection(queueSection("q"), edit(2))
+		first.reloadWithFailure("could not be created")
+		first.agent(t).must("DELETE", "topic", "events.other", nil)
+		time.Sleep(time.Minute)
+		for _, r := range c.members {
+			if r != first {
+				r.replaceSection(queueSection("q"), edit(100))
+				r.reload()
+			}
+		}
+		for leader := first; ; {
+			c.transferFrom(leader)
+			time.Sleep(5 * time.Second)
+			leader = c.awaitLeader()
+			leader.agent(t).await("queue", "q", attributes{"maxCount": 100})
+			if leader == first {
+				return
+			}
+		}
 	})
 }
 

@@ -122,3 +122,37 @@ func TestNoTopicStarvesBehindBusyWildcards(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedCommitEndsAPass(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const eu, errors = "events.eu.*::s", "events.*.error::s"
+		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "maxSize": 100_000}),
+			section("subscription", attributes{"name": eu}), section("subscription", attributes{"name": errors}))
+		start(r)
+		fill := func(topic string) {
+			r.connect(t).sender(named, topic).send(text(largeBody(81_000)))
+			r.agent(t).await("topic", topic, attributes{"flowStopped": true})
+		}
+		drain := func(subscription string) {
+			l := r.connect(t).receiver(subscription)
+			l.grant(1)
+			accept(l.receive(1)...)
+			l.detach()
+			time.Sleep(time.Second)
+		}
+		fill("events.eu.info")
+		s := r.connect(t)
+		both := s.sender(named, "events.eu.error")
+		both.expectNoCredit()
+		fill("events.us.error")
+		drain(eu)
+		fill("events.eu.info")
+		drain(errors)
+
+		x := s.controller().declare()
+		x.post(both, text(largeBody(30_000)))
+		x.expectFailedCommit()
+		r.agent(t).await("topic", "events.eu.error", attributes{"flowStopped": true})
+	})
+}
