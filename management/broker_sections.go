@@ -23,7 +23,7 @@ import (
 // section from a stored definition that a request has changed.
 type appliedSections struct {
 	Digests map[string]string `json:"digests"` // by name
-	// Failed has the digests of the sections that a cluster's leader could not apply. The next leader that has such a section tries again.
+	// Failed has the digests of the sections that could not be applied. The next start or leader that has such a section tries again.
 	Failed map[string]string `json:"failed,omitempty"`
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
@@ -182,6 +182,14 @@ func replacesMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 	return d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1
 }
 
+// retryLoses reports whether a section that has failed would now drop messages of q, which may be nil. Only a reload may then apply it,
+// because a request may have changed the queue meanwhile.
+func retryLoses(d *queue.Definition, q *broker.QueueInfo) bool {
+	return q != nil && (dropsMessages(d, q) || replacesMessages(d, q))
+}
+
+const retryKept = "the section has failed before, and would now drop messages: reload to apply it"
+
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
 // standalone broker gets each section, unless an unedited one would drop messages. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
@@ -221,6 +229,9 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		edited, failed := record.Digests[d.Name] != digest, record.Failed[d.Name] == digest
 		kept := "" // why the section is not applied
 		switch {
+		case failed && retryLoses(d, q):
+			kept, failed = retryKept, false
+			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		case failed, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
@@ -246,7 +257,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if failed {
 			retried[d.Name] = digest
 		}
-		if failed || (edited && newer) {
+		if kept == "" && (failed || (edited && newer)) {
 			delete(failures, d.Name)
 		}
 		digests[d.Name] = digest
@@ -256,10 +267,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	for _, e := range a.applySections(wanted) {
 		section := e.Str("name")
-		if clustered {
-			failures[section] = digests[section]
-		}
-		digests[section] = record.Digests[section]
+		failures[section], digests[section] = digests[section], record.Digests[section]
 		delete(retried, section)
 		delete(unchanged, section)
 	}
@@ -322,15 +330,23 @@ func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entit
 // RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
 func (a *Agent) RetrySections(name string) {
 	a.followBrokers(func() {
-		if b := a.server.Broker(name); b == nil || b.Where() != nil {
+		b := a.server.Broker(name)
+		if b == nil || b.Where() != nil {
 			return
 		}
 		var sections []*config.Entity
+		stored := storedQueues(b)
 		for _, e := range listedSections(a.currentConfig) {
-			if id := (sectionID{a.kindOf(e.Type.Name), sectionKey(e)}); e.Str("broker") == name && a.entities.unapplied[id] {
-				delete(a.entities.unapplied, id)
-				sections = append(sections, e)
+			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
+			if e.Str("broker") != name || !a.entities.unapplied[id] {
+				continue
 			}
+			if d, err := a.definitionOf(e); err == nil && retryLoses(d, stored[d.Name]) {
+				a.warnAboutDifference(e, describeDifference(&stored[d.Name].Definition, d), "The store is kept, because "+retryKept)
+				continue
+			}
+			delete(a.entities.unapplied, id)
+			sections = append(sections, e)
 		}
 		var applied []change
 		failed := a.applySections(sections)
@@ -376,8 +392,7 @@ func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
 		}
 	}
 	for _, e := range failed {
-		name := e.Str("broker")
-		if d, err := a.definitionOf(e); err == nil && a.server.Cluster(name) != nil && a.server.Broker(name).Where() == nil {
+		if d, err := a.definitionOf(e); err == nil && a.server.Broker(e.Str("broker")).Where() == nil {
 			recordOf(e).Failed[d.Name] = digestOf(*d)
 		}
 	}

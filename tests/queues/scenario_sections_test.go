@@ -158,6 +158,43 @@ func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
 	})
 }
 
+func TestOnlyAReloadRetriesAnEditThatWouldDropMessages(t *testing.T) {
+	t.Parallel()
+	ring := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2})
+	edited := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}) + deadAuditSection
+	run := func(t *simulation, members []*router, leader, access *router, restart func() *router) {
+		for _, r := range members {
+			r.replaceSection(ring, edited)
+			if r != leader {
+				r.reload()
+			}
+		}
+		leader.reloadWithFailure("could not be created")
+		leader.agent(t).changeQueue("q", "maxCount", 100)
+		leader.agent(t).must("DELETE", "topic", "events.other", nil)
+		access.publish("q", numbers(0, 5)...)
+		next := restart()
+		next.awaitLog("would now drop messages: reload to apply it")
+		next.agent(t).await("queue", "q", attributes{"msgDepth": 5})
+		next.reload()
+		next.agent(t).await("queue", "q", attributes{"maxCount": 2, "deadLetterAddress": "events.dead"})
+	}
+	simulated(t, "failover", func(t *simulation) {
+		c, access := startFullTemplate(t, ring)
+		run(t, c.members, c.awaitLeader(), access, c.failOver)
+	})
+	simulated(t, "restart", func(t *simulation) {
+		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), ring)
+		start(r)
+		r.connect(t).receiver("events.other").expectAttached()
+		run(t, []*router{r}, r, r, func() *router {
+			r.process.Kill()
+			start(r)
+			return r
+		})
+	})
+}
+
 func TestNewDeadLetterQueueIsCreatedWithoutItsOwnTarget(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
