@@ -23,7 +23,8 @@ import (
 // section from a stored definition that a request has changed.
 type appliedSections struct {
 	Digests map[string]string `json:"digests"` // by name
-	// Failed has the digests of the sections that could not be applied. The next start or leader that has such a section tries again.
+	// Failed has the result of attemptOf for the sections that could not be applied. The next start or leader that has such a section tries
+	// again, unless a request has changed its queue since.
 	Failed map[string]string `json:"failed,omitempty"`
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
@@ -182,13 +183,20 @@ func replacesMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 	return d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1
 }
 
-// retryLoses reports whether a section that has failed would now drop messages of q, which may be nil. Only a reload may then apply it,
-// because a request may have changed the queue meanwhile.
-func retryLoses(d *queue.Definition, q *broker.QueueInfo) bool {
-	return q != nil && (dropsMessages(d, q) || replacesMessages(d, q))
+// attemptOf returns the digest of a section's definition d, followed by that of the queue which has its name now, if any.
+func attemptOf(b *broker.Broker, d *queue.Definition) string {
+	if q, ok := b.Queue(d.Name); ok {
+		return digestOf(*d) + digestOf(q.Definition)
+	}
+	return digestOf(*d)
 }
 
-const retryKept = "the section has failed before, and would now drop messages: reload to apply it"
+// failureOf reports whether the section with the definition d has failed, and whether its queue has changed since.
+func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition) (failed, superseded bool) {
+	attempt, ok := r.Failed[d.Name]
+	failed = ok && strings.HasPrefix(attempt, digestOf(*d))
+	return failed, failed && attempt != attemptOf(b, d)
+}
 
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
 // standalone broker gets each section, unless an unedited one would drop messages. In a cluster, the stored
@@ -226,13 +234,14 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			difference = describeDifference(&q.Definition, d)
 		}
 		digest := digestOf(*d)
-		edited, failed := record.Digests[d.Name] != digest, record.Failed[d.Name] == digest
+		failed, superseded := record.failureOf(b, d)
+		edited := record.Digests[d.Name] != digest && !superseded
+		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
+			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
+		}
 		kept := "" // why the section is not applied
 		switch {
-		case failed && retryLoses(d, q):
-			kept, failed = retryKept, false
-			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
-		case failed, q == nil && !(d.Durable && clustered && recorded):
+		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
 		case q != nil && !edited && dropsMessages(d, q) && difference != "":
@@ -254,7 +263,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		}
-		if failed {
+		if kept == "" && failed {
 			retried[d.Name] = digest
 		}
 		if kept == "" && (failed || (edited && newer)) {
@@ -267,7 +276,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	for _, e := range a.applySections(wanted) {
 		section := e.Str("name")
-		failures[section], digests[section] = digests[section], record.Digests[section]
+		if d, err := a.definitionOf(e); err == nil {
+			failures[section] = attemptOf(b, d)
+		}
+		digests[section] = record.Digests[section]
 		delete(retried, section)
 		delete(unchanged, section)
 	}
@@ -335,14 +347,21 @@ func (a *Agent) RetrySections(name string) {
 			return
 		}
 		var sections []*config.Entity
-		stored := storedQueues(b)
+		record, _ := appliedSectionsOf(b)
 		for _, e := range listedSections(a.currentConfig) {
 			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 			if e.Str("broker") != name || !a.entities.unapplied[id] {
 				continue
 			}
-			if d, err := a.definitionOf(e); err == nil && retryLoses(d, stored[d.Name]) {
-				a.warnAboutDifference(e, describeDifference(&stored[d.Name].Definition, d), "The store is kept, because "+retryKept)
+			d, err := a.definitionOf(e)
+			if err != nil {
+				continue
+			}
+			switch failed, superseded := record.failureOf(b, d); {
+			case !failed: // only a change of durable is left
+				continue
+			case superseded:
+				a.warningf("The %s at %s:%d is not retried, because a request has changed it since: reload to apply it", e.Type.Name, e.File, e.Line)
 				continue
 			}
 			delete(a.entities.unapplied, id)
@@ -392,8 +411,9 @@ func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
 		}
 	}
 	for _, e := range failed {
-		if d, err := a.definitionOf(e); err == nil && a.server.Broker(e.Str("broker")).Where() == nil {
-			recordOf(e).Failed[d.Name] = digestOf(*d)
+		b := a.server.Broker(e.Str("broker"))
+		if d, err := a.definitionOf(e); err == nil && b.Where() == nil {
+			recordOf(e).Failed[d.Name] = attemptOf(b, d)
 		}
 	}
 	for name, r := range records {

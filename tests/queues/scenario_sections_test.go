@@ -60,8 +60,8 @@ func TestNextLeaderRetriesAnEditThatFailedAtAReload(t *testing.T) {
 
 		manager.changeQueue("q", "maxCount", 7)
 		time.Sleep(time.Minute)
-		next := c.awaitLeader()
-		c.transferFrom(next)
+		c.transferFrom(c.awaitLeader())
+		time.Sleep(5 * time.Second)
 		c.awaitLeader().agent(t).await("queue", "q", attributes{"maxCount": 7}) // The edit is applied only once.
 	})
 }
@@ -158,7 +158,7 @@ func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
 	})
 }
 
-func TestOnlyAReloadRetriesAnEditThatWouldDropMessages(t *testing.T) {
+func TestRequestEndsTheRetriesOfAFailedEdit(t *testing.T) {
 	t.Parallel()
 	ring := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2})
 	edited := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}) + deadAuditSection
@@ -174,10 +174,9 @@ func TestOnlyAReloadRetriesAnEditThatWouldDropMessages(t *testing.T) {
 		leader.agent(t).must("DELETE", "topic", "events.other", nil)
 		access.publish("q", numbers(0, 5)...)
 		next := restart()
-		next.awaitLog("would now drop messages: reload to apply it")
-		next.agent(t).await("queue", "q", attributes{"msgDepth": 5})
+		next.awaitLog("The store is kept")
 		next.reload()
-		next.agent(t).await("queue", "q", attributes{"maxCount": 2, "deadLetterAddress": "events.dead"})
+		access.expectQueued("q", numbers(0, 5)...)
 	}
 	simulated(t, "failover", func(t *simulation) {
 		c, access := startFullTemplate(t, ring)
@@ -234,9 +233,32 @@ func TestLaterEditEndsTheRetriesOfAFailedOne(t *testing.T) {
 			leader = c.awaitLeader()
 			leader.agent(t).await("queue", "q", attributes{"maxCount": 100})
 			if leader == first {
-				return
+				break
 			}
 		}
+	})
+}
+
+func TestReloadDoesNotRetryWhatAnotherLeaderHasApplied(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, _ := startFullTemplate(t, queueSection("q"))
+		first := c.awaitLeader()
+		for _, r := range c.members {
+			r.replaceSection(queueSection("q"), section("queue", attributes{"name": "q", "deadLetterAddress": "events.dead"})+deadAuditSection)
+			if r != first {
+				r.reload()
+			}
+		}
+		first.reloadWithFailure("could not be created")
+		first.agent(t).must("DELETE", "topic", "events.other", nil)
+		for range c.members {
+			c.transferFrom(c.awaitLeader())
+			time.Sleep(5 * time.Second)
+		}
+		first.agent(t).changeQueue("q", "maxCount", 100)
+		first.reload()
+		first.agent(t).await("queue", "q", attributes{"maxCount": 100, "deadLetterAddress": "events.dead"})
 	})
 }
 
