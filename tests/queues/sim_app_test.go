@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"qdrouter/amqp"
@@ -126,7 +127,7 @@ func (a *app) pauseAfterFailure() {
 // reportFailure records why an attempt has failed. The end of a connection is no violation if its router had an outage.
 func (a *app) reportFailure(hadOutage bool) {
 	kind := history.Stuck
-	if len(a.conns) == 0 {
+	if len(a.conns) == 0 || a.failure == syscall.ECONNREFUSED.Error() { // a draining router takes no further connection
 		kind = history.Disconnected
 	}
 	for _, c := range a.conns {
