@@ -183,21 +183,6 @@ func replacesMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 	return d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1
 }
 
-// attemptOf returns the digest of a section's definition d, followed by that of the queue which has its name now, if any.
-func attemptOf(b *broker.Broker, d *queue.Definition) string {
-	if q, ok := b.Queue(d.Name); ok {
-		return digestOf(*d) + digestOf(q.Definition)
-	}
-	return digestOf(*d)
-}
-
-// failureOf reports whether the section with the definition d has failed, and whether its queue has changed since.
-func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition) (failed, superseded bool) {
-	attempt, ok := r.Failed[d.Name]
-	failed = ok && strings.HasPrefix(attempt, digestOf(*d))
-	return failed, failed && attempt != attemptOf(b, d)
-}
-
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
 // standalone broker gets each section, unless an unedited one would drop messages. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
@@ -299,6 +284,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			a.warnIfOpen(d)
 		}
 	}
+	maps.DeleteFunc(digests, func(section, digest string) bool { // an empty digest would mean that it has failed
+		_, known := record.Digests[section]
+		return digest == "" && !known && failures[section] == ""
+	})
 	if clustered && !newer { // keep the record of sections that the newer file has deleted
 		maps.Copy(digests, record.Digests)
 		maps.Copy(digests, retried)
@@ -339,46 +328,6 @@ func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entit
 	return failed
 }
 
-// RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
-func (a *Agent) RetrySections(name string) {
-	a.followBrokers(func() {
-		b := a.server.Broker(name)
-		if b == nil || b.Where() != nil {
-			return
-		}
-		var sections []*config.Entity
-		record, _ := appliedSectionsOf(b)
-		for _, e := range listedSections(a.currentConfig) {
-			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
-			if e.Str("broker") != name || !a.entities.unapplied[id] {
-				continue
-			}
-			d, err := a.definitionOf(e)
-			if err != nil {
-				continue
-			}
-			switch failed, superseded := record.failureOf(b, d); {
-			case !failed: // only a change of durable is left
-				continue
-			case superseded:
-				a.warningf("The %s at %s:%d is not retried, because a request has changed it since: reload to apply it", e.Type.Name, e.File, e.Line)
-				continue
-			}
-			delete(a.entities.unapplied, id)
-			sections = append(sections, e)
-		}
-		var applied []change
-		failed := a.applySections(sections)
-		for _, e := range sections {
-			if !slices.Contains(failed, e) {
-				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)
-				applied = append(applied, change{after: e})
-			}
-		}
-		a.recordChanges(applied, nil)
-	})
-}
-
 // applySection applies one section. notApplied describes a setting that the stored queue cannot take.
 func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 	if isQueueOrTopic(e.Type.Name) {
@@ -413,7 +362,7 @@ func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
 	for _, e := range failed {
 		b := a.server.Broker(e.Str("broker"))
 		if d, err := a.definitionOf(e); err == nil && b.Where() == nil {
-			recordOf(e).Failed[d.Name] = attemptOf(b, d)
+			recordOf(e).noteFailure(b, d)
 		}
 	}
 	for name, r := range records {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	brokerstore "qdrouter/broker/store"
 )
@@ -80,11 +81,62 @@ func TestSkippedSectionsAreAppliedWhenTheLastMemberIsUpgraded(t *testing.T) {
 	expect("after a request has deleted them", false)
 }
 
+func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
+	wanted := queue.Definition{Name: "q", Waypoint: true, AckTimeout: 5}
+	declared := &queue.Definition{Name: "q", Waypoint: true}
+	for name, tt := range map[string]struct {
+		before, after *queue.Definition
+		superseded    bool
+	}{
+		"nothing changes":                       {declared, declared, false},
+		"a request changes the queue":           {declared, &queue.Definition{Name: "q", Waypoint: true, MaxCount: 1}, true},
+		"a request deletes the queue":           {declared, nil, true},
+		"a request creates the queue":           {nil, declared, true},
+		"a template creates the queue":          {nil, &queue.Definition{Name: "q"}, false},
+		"the queue deletes itself":              {&queue.Definition{Name: "q", Lifetime: queue.WithoutLinksOrMessages}, nil, false},
+		"a request deletes a topic of its name": {&queue.Definition{Name: "q", Waypoint: true, Topic: queue.Topic{Enabled: true}}, nil, false},
+	} {
+		brokerWith := func(d *queue.Definition) *broker.Broker {
+			b, err := broker.New(broker.Options{Name: "b"})
+			if err == nil && d != nil {
+				err = b.Create(*d)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = b.Close() })
+			return b
+		}
+		first := brokerWith(tt.before)
+		record, _ := appliedSectionsOf(first)
+		record.noteFailure(first, &wanted)
+		if failed, superseded := record.failureOf(brokerWith(tt.after), &wanted); !failed || superseded != tt.superseded {
+			t.Errorf("%s: failed %v, superseded %v", name, failed, superseded)
+		}
+		clear(record.Failed) // as a leader of release 0.2.0 does
+		if failed, _ := record.failureOf(brokerWith(nil), &wanted); !failed {
+			t.Errorf("%s: the missing queue is not retried after an older leader", name)
+		}
+	}
+}
+
 func TestReloadRemovesASectionThatWasSkipped(t *testing.T) {
 	f, _, base := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\n")
 	for range 2 {
 		if r, err := f.Reload(parseFile(t, base)); err != nil || len(r.Failed) > 0 {
 			t.Fatalf("got %+v, %v", r, err)
+		}
+	}
+}
+
+func TestSettingsOfEverySectionTypeHaveADigest(t *testing.T) {
+	for _, d := range []queue.Definition{{}, {Topic: queue.Topic{Enabled: true}}, {Subscription: queue.Subscription{Topic: "t", Declared: true}},
+		{Role: queue.Log}, {Role: queue.Bridging}} {
+		d.Name = "a"
+		same, other := d, d
+		other.Name = "b"
+		if got := settingsDigest(&d); got != settingsDigest(&same) || got == settingsDigest(&other) {
+			t.Errorf("the digest of a %s does not follow its settings", sectionType(&d))
 		}
 	}
 }

@@ -1,0 +1,108 @@
+package management
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+)
+
+// A section that has failed is tried again by the next start or leader, and at the end of a rolling upgrade. A request that has changed or
+// deleted its queue since ends that, because the request is the operator's later decision.
+
+// attemptOf returns the digest of a section's definition d, followed by that of the settings which it would replace.
+func attemptOf(b *broker.Broker, d *queue.Definition) string {
+	return digestOf(*d) + settingsDigest(replacedBy(b, d))
+}
+
+// replacedBy returns the stored definition that a section's definition d would replace, or nil. It leaves out a queue that deletes itself.
+func replacedBy(b *broker.Broker, d *queue.Definition) *queue.Definition {
+	if q, ok := b.Queue(d.Name); ok && sectionType(&q.Definition) == sectionType(d) && q.Definition.Lifetime == queue.Manual {
+		return &q.Definition
+	}
+	for _, i := range b.Bridges() {
+		if d.Role == queue.Bridging && i.Definition.Name == d.Name {
+			return &i.Definition
+		}
+	}
+	return nil
+}
+
+// settingsDigest returns a hash of what requests can set in a definition, or "" for nil.
+func settingsDigest(d *queue.Definition) string {
+	if d == nil {
+		return ""
+	}
+	sum := fnv.New64a()
+	for _, attribute := range config.TypeByName(sectionType(d)).Attributes {
+		if attribute.Create {
+			fmt.Fprintf(sum, "%q", fmt.Sprint(definitionValue(d, attribute.Name)))
+		}
+	}
+	return fmt.Sprintf("%016x", sum.Sum64())
+}
+
+// noteFailure records that the section with the definition d could not be applied. A new section also gets an empty digest, which a leader
+// of release 0.2.0 keeps when it drops Failed.
+func (r *appliedSections) noteFailure(b *broker.Broker, d *queue.Definition) {
+	r.Failed[d.Name] = attemptOf(b, d)
+	if _, known := r.Digests[d.Name]; !known {
+		r.Digests[d.Name] = ""
+	}
+}
+
+// failureOf reports whether the section with the definition d has failed, and whether a request has changed its queue since.
+func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition) (failed, superseded bool) {
+	attempt, ok := r.Failed[d.Name]
+	if !ok {
+		applied, known := r.Digests[d.Name]
+		return known && applied == "" && replacedBy(b, d) == nil, false
+	}
+	before, failed := strings.CutPrefix(attempt, digestOf(*d))
+	now := replacedBy(b, d)
+	return failed, failed && before != settingsDigest(now) && (before != "" || now.Waypoint) // a template creates queues without a waypoint
+}
+
+// RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
+func (a *Agent) RetrySections(name string) {
+	a.followBrokers(func() {
+		b := a.server.Broker(name)
+		if b == nil || b.Where() != nil {
+			return
+		}
+		var sections []*config.Entity
+		record, _ := appliedSectionsOf(b)
+		for _, e := range listedSections(a.currentConfig) {
+			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
+			if e.Str("broker") != name || !a.entities.unapplied[id] {
+				continue
+			}
+			d, err := a.definitionOf(e)
+			if err != nil {
+				continue
+			}
+			switch failed, superseded := record.failureOf(b, d); {
+			case !failed && record.Digests[d.Name] == digestOf(*d): // only a change of durable is left
+				continue
+			case superseded:
+				a.warningf("The %s at %s:%d is not retried, because a request has changed it since: reload to apply it", e.Type.Name, e.File, e.Line)
+				continue
+			}
+			delete(a.entities.unapplied, id)
+			sections = append(sections, e)
+		}
+		var applied []change
+		failed := a.applySections(sections)
+		for _, e := range sections {
+			if !slices.Contains(failed, e) {
+				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)
+				applied = append(applied, change{after: e})
+			}
+		}
+		a.recordChanges(applied, nil)
+	})
+}
