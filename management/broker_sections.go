@@ -219,7 +219,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			difference = describeDifference(&q.Definition, d)
 		}
 		digest := digestOf(*d)
-		failed, superseded := record.failureOf(b, d)
+		failed, superseded := record.failureOf(b, d, q)
 		edited := record.Digests[d.Name] != digest && !superseded
 		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
 			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})

@@ -110,12 +110,25 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 		first := brokerWith(tt.before)
 		record, _ := appliedSectionsOf(first)
 		record.noteFailure(first, &wanted)
-		if failed, superseded := record.failureOf(brokerWith(tt.after), &wanted); !failed || superseded != tt.superseded {
+		next := brokerWith(tt.after)
+		if failed, superseded := record.failureOf(next, &wanted, storedQueues(next)["q"]); !failed || superseded != tt.superseded {
 			t.Errorf("%s: failed %v, superseded %v", name, failed, superseded)
 		}
 		clear(record.Failed) // as a leader of release 0.2.0 does
-		if failed, _ := record.failureOf(brokerWith(nil), &wanted); !failed {
+		if failed, _ := record.failureOf(brokerWith(nil), &wanted, nil); !failed {
 			t.Errorf("%s: the missing queue is not retried after an older leader", name)
+		}
+	}
+}
+
+func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
+	ring := queue.Definition{Name: "q", Waypoint: true, Ring: true, MaxCount: 2}
+	record := appliedSections{Failed: map[string]string{"q": digestOf(ring)}}
+	for count, want := range map[int64]bool{2: false, 3: true} {
+		q := &broker.QueueInfo{Definition: queue.Definition{Name: "q"}}
+		q.Count = count
+		if _, superseded := record.failureOf(nil, &ring, q); superseded != want {
+			t.Errorf("with %d messages: superseded %v, want %v", count, superseded, want)
 		}
 	}
 }
@@ -134,7 +147,7 @@ func TestSettingsOfEverySectionTypeHaveADigest(t *testing.T) {
 		{Role: queue.Log}, {Role: queue.Bridging}} {
 		d.Name = "a"
 		same, other := d, d
-		other.Name = "b"
+		other.MaxSize, other.Subscription.Selector, other.Bridge.Source = 1, "a = 1", "s"
 		if got := settingsDigest(&d); got != settingsDigest(&same) || got == settingsDigest(&other) {
 			t.Errorf("the digest of a %s does not follow its settings", sectionType(&d))
 		}

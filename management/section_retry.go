@@ -55,16 +55,25 @@ func (r *appliedSections) noteFailure(b *broker.Broker, d *queue.Definition) {
 	}
 }
 
-// failureOf reports whether the section with the definition d has failed, and whether a request has changed its queue since.
-func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition) (failed, superseded bool) {
+// failureOf reports whether the section with the definition d has failed, and whether a request may have changed its queue q since. q is
+// from storedQueues, or nil.
+func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition, q *broker.QueueInfo) (failed, superseded bool) {
 	attempt, ok := r.Failed[d.Name]
 	if !ok {
 		applied, known := r.Digests[d.Name]
-		return known && applied == "" && replacedBy(b, d) == nil, false
+		return known && applied == "" && q == nil, false
 	}
 	before, failed := strings.CutPrefix(attempt, digestOf(*d))
-	now := replacedBy(b, d)
-	return failed, failed && before != settingsDigest(now) && (before != "" || now.Waypoint) // a template creates queues without a waypoint
+	switch {
+	case !failed:
+		return false, false
+	case before != "":
+		return true, before != settingsDigest(replacedBy(b, d))
+	case q == nil || sectionType(&q.Definition) != sectionType(d):
+		return true, false
+	}
+	ofTemplate := isQueueOrTopic(sectionType(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual) // or so it seems
+	return true, !ofTemplate || dropsMessages(d, q) || replacesMessages(d, q)
 }
 
 // RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
@@ -76,6 +85,7 @@ func (a *Agent) RetrySections(name string) {
 		}
 		var sections []*config.Entity
 		record, _ := appliedSectionsOf(b)
+		stored := storedQueues(b)
 		for _, e := range listedSections(a.currentConfig) {
 			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 			if e.Str("broker") != name || !a.entities.unapplied[id] {
@@ -85,11 +95,11 @@ func (a *Agent) RetrySections(name string) {
 			if err != nil {
 				continue
 			}
-			switch failed, superseded := record.failureOf(b, d); {
-			case !failed && record.Digests[d.Name] == digestOf(*d): // only a change of durable is left
+			switch failed, superseded := record.failureOf(b, d, stored[d.Name]); {
+			case !failed: // another leader has applied or replaced it, or only a change of durable is left
 				continue
 			case superseded:
-				a.warningf("The %s at %s:%d is not retried, because a request has changed it since: reload to apply it", e.Type.Name, e.File, e.Line)
+				a.warningf("The %s at %s:%d is not retried, because its queue has changed since: reload to apply it", e.Type.Name, e.File, e.Line)
 				continue
 			}
 			delete(a.entities.unapplied, id)
