@@ -122,14 +122,21 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 }
 
 func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
-	ring := queue.Definition{Name: "q", Waypoint: true, Ring: true, MaxCount: 2}
-	record := appliedSections{Failed: map[string]string{"q": digestOf(ring)}}
-	for count, want := range map[int64]bool{2: false, 3: true} {
-		q := &broker.QueueInfo{Definition: queue.Definition{Name: "q"}}
-		q.Count = count
-		if _, superseded := record.failureOf(nil, &ring, q); superseded != want {
-			t.Errorf("with %d messages: superseded %v, want %v", count, superseded, want)
+	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}} {
+		record := appliedSections{Failed: map[string]string{d.Name: digestOf(d)}}
+		if _, superseded := record.failureOf(nil, &d, &broker.QueueInfo{}); !superseded {
+			t.Errorf("%+v is retried", d)
 		}
+	}
+}
+
+func TestUpgradeCreatesASkippedSectionWhoseRecordAnOlderLeaderHasDropped(t *testing.T) {
+	f, mixed, _ := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\n")
+	f.storeAppliedSections("b", appliedSections{Digests: map[string]string{}})
+	mixed.upgraded.Store(true)
+	f.RetrySections("b")
+	if _, ok := f.server.Broker("b").Queue("prices"); !ok {
+		t.Error("the queue is not created")
 	}
 }
 

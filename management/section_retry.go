@@ -72,8 +72,9 @@ func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition, q *br
 	case q == nil || sectionType(&q.Definition) != sectionType(d):
 		return true, false
 	}
-	ofTemplate := isQueueOrTopic(sectionType(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual) // or so it seems
-	return true, !ofTemplate || dropsMessages(d, q) || replacesMessages(d, q)
+	ofTemplate := isQueueOrTopic(sectionType(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual)
+	// A request may have created or changed such a queue too, so a retry must not make it drop messages.
+	return true, !ofTemplate || d.Ring || d.LastValueKey != ""
 }
 
 // RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
@@ -96,6 +97,7 @@ func (a *Agent) RetrySections(name string) {
 				continue
 			}
 			switch failed, superseded := record.failureOf(b, d, stored[d.Name]); {
+			case record.Digests[d.Name] == "" && stored[d.Name] == nil: // an older leader may have dropped the record of its failure
 			case !failed: // another leader has applied or replaced it, or only a change of durable is left
 				continue
 			case superseded:
