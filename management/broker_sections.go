@@ -234,6 +234,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		case q != nil && !edited && replacesMessages(d, q):
 			kept = "the file's lastValueKey would drop messages"
 		}
+		if kept != "" && superseded && record.Digests[d.Name] == "" {
+			kept = "its queue may have changed since the section failed: reload to apply it"
+			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
+		}
 		switch {
 		case kept != "" && difference != "":
 			a.warnAboutDifference(e, difference, "The store is kept, because "+kept)

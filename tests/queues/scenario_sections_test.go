@@ -262,6 +262,26 @@ func TestReloadDoesNotRetryWhatAnotherLeaderHasApplied(t *testing.T) {
 	})
 }
 
+func TestReloadAtTheNextLeaderAppliesANewSectionThatIsNotRetried(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startFullTemplate(t, section("queueTemplate", attributes{"prefix": "prices", "lifetimePolicy": "delete-on-no-links-or-messages"}))
+		access.publish("prices.eu", "kept")
+		leader := c.awaitLeader()
+		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
+			time.Sleep(time.Second)
+			r.sections = append(r.sections, section("queue", attributes{"name": "prices.eu", "lastValueKey": "k", "deadLetterAddress": "events.dead"}), deadAuditSection)
+			r.writeConfig()
+			_ = r.process.reload() // It fails at the leader.
+		}
+		leader.agent(t).must("DELETE", "topic", "events.other", nil)
+		next := c.failOver()
+		next.awaitLog("since the section failed: reload to apply it")
+		next.reload()
+		next.agent(t).await("queue", "prices.eu", attributes{"lastValueKey": "k", "deadLetterAddress": "events.dead"})
+	})
+}
+
 func TestOneReloadReplacesADeadLetterTopic(t *testing.T) {
 	t.Parallel()
 	for _, target := range []string{"dead", "dead::all"} {
