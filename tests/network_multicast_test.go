@@ -221,13 +221,19 @@ type countingConsumer struct {
 	got map[int]int
 }
 
+// listen returns once the consumer is attached, so that it is owed every later message.
 func (n *network) listen(t *testing.T, id, address string) *countingConsumer {
 	l := &countingConsumer{at: id, got: map[int]int{}, done: make(chan struct{})}
-	go l.run(t, n.goClient(t, id), address)
+	attached := make(chan struct{})
+	go l.run(t, n.goClient(t, id), address, attached)
+	select {
+	case <-attached:
+	case <-l.done:
+	}
 	return l
 }
 
-func (l *countingConsumer) run(t *testing.T, g *goClient, address string) {
+func (l *countingConsumer) run(t *testing.T, g *goClient, address string, attached chan<- struct{}) {
 	defer close(l.done)
 	conn, err := goamqp.Dial(g.ctx, g.url, nil)
 	if err != nil {
@@ -245,6 +251,7 @@ func (l *countingConsumer) run(t *testing.T, g *goClient, address string) {
 		t.Errorf("listening at %s: %v", l.at, err)
 		return
 	}
+	close(attached)
 	for {
 		m, err := r.Receive(g.ctx, nil)
 		if err != nil {
