@@ -234,7 +234,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		case q != nil && !edited && replacesMessages(d, q):
 			kept = "the file's lastValueKey would drop messages"
 		}
-		if kept != "" && superseded && record.Digests[d.Name] == "" {
+		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}

@@ -2,6 +2,7 @@ package management
 
 import (
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -157,6 +158,24 @@ func TestSettingsOfEverySectionTypeHaveADigest(t *testing.T) {
 		other.MaxSize, other.Subscription.Selector, other.Bridge.Source = 1, "a = 1", "s"
 		if got := settingsDigest(&d); got != settingsDigest(&same) || got == settingsDigest(&other) {
 			t.Errorf("the digest of a %s does not follow its settings", sectionType(&d))
+		}
+	}
+}
+
+// The race detector is what fails here.
+func TestReloadBesideARetry(t *testing.T) {
+	const sections = "queue {\n name: prices\n lastValueKey: k\n}\naddress {\n prefix: a\n}\n"
+	f, _, base := newMixedFixture(t, sections)
+	var retries sync.WaitGroup
+	defer retries.Wait()
+	retries.Go(func() {
+		for range 50 {
+			f.RetrySections("b")
+		}
+	})
+	for range 50 {
+		if r, err := f.Reload(parseFile(t, base+sections)); err != nil || len(r.Failed) != 1 {
+			t.Fatalf("got %+v, %v", r, err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package management
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"qdrouter/config"
@@ -59,10 +60,13 @@ func (a *Agent) forgetRemoval(identity string) {
 func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloadMu.Lock()
 	defer a.reloadMu.Unlock()
+	a.lock()
+	unapplied := maps.Clone(a.entities.unapplied) // a new leader may change it while the objects are compared
+	a.unlock()
 	var logs, vhosts, entities, objects, brokers, stored []change
 	for _, k := range a.kinds { // schema order puts exchanges before their bindings
 		if k.hasObjects() {
-			objects = append(objects, a.diffSections(file, k)...)
+			objects = append(objects, a.diffSections(file, k, unapplied)...)
 		}
 	}
 	defer a.awaitNextHops(objects).end(nil)
@@ -71,15 +75,15 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	for _, k := range a.kinds { // schema order puts profiles before listeners and connectors
 		switch {
 		case k.Name == "log":
-			logs = a.diffSections(file, k)
+			logs = a.diffSections(file, k, a.entities.unapplied)
 		case k.Name == "policy", k.Name == "vhost":
-			vhosts = append(vhosts, a.diffSections(file, k)...)
+			vhosts = append(vhosts, a.diffSections(file, k, a.entities.unapplied)...)
 		case k.Name == "broker":
-			brokers = a.diffSections(file, k)
+			brokers = a.diffSections(file, k, a.entities.unapplied)
 		case isListedType(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
-			stored = append(stored, a.diffSections(file, k)...)
+			stored = append(stored, a.diffSections(file, k, a.entities.unapplied)...)
 		case !k.hasObjects() && k.isReloadable():
-			entities = append(entities, a.diffSections(file, k)...)
+			entities = append(entities, a.diffSections(file, k, a.entities.unapplied)...)
 		}
 	}
 	stored = removalsFirst(stored)

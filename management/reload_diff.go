@@ -36,7 +36,7 @@ func (c *change) String() string {
 // diffSections lists the changes that file makes to the sections of one type: first the removals, then the additions and
 // modifications, each in file order. A section that an earlier reload could not apply counts as modified, and one that it could
 // not remove is removed again. It also replaces masked secrets in file with those of the running entities.
-func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
+func (a *Agent) diffSections(file *config.Config, k *entityKind, unapplied map[sectionID]bool) []change {
 	was, is := keyedSections(a.currentConfig, k), keyedSections(file, k)
 	before, after := byKey(was), byKey(is)
 	if !k.hasObjects() {
@@ -67,7 +67,7 @@ func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
 				old = e.config // created by a request in the meantime, or a log module
 			}
 		}
-		if old == nil || a.entities.unapplied[sectionID{k, s.key}] || !sameWithReferences(old, referredWas, s.Entity, referredIs) {
+		if old == nil || unapplied[sectionID{k, s.key}] || !sameWithReferences(old, referredWas, s.Entity, referredIs) {
 			changes = append(changes, change{k, s.key, old, s.Entity})
 		}
 	}
