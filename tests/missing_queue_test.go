@@ -156,15 +156,30 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 	passThroughQueue(t, r, "queue.first")
 
 	released := func() int64 { return rig.Number(r.Query(t, "router", "releasedDeliveries")[0]["releasedDeliveries"]) }
+	connection := func() string {
+		for _, row := range r.Query(t, "connection", "identity", "role") {
+			if row["role"] == "route-container" {
+				return fmt.Sprint(row["identity"])
+			}
+		}
+		return ""
+	}
 	// A message that arrives after the last consumer has left is released, and the router drains the link (RT E47). RabbitMQ ends
-	// the session in reply, so the router stops draining, and in the second round the links stay up.
-	for round := range 2 {
+	// the session in reply, so the router stops draining on that connection, and in the next round the links stay up. If the release
+	// crosses the end of the session, RabbitMQ drops the connection instead, and the new one starts over.
+	for round, sessionEnded := 0, false; ; round++ {
+		if round == 5 {
+			t.Fatal("RabbitMQ has dropped the connection in every round")
+		}
 		var before []string
 		rig.Eventually(t, patience, func() bool { before = links(); return len(before) == 2 }, func() string { return fmt.Sprintf("links %q", before) })
 		const messages = 5
-		was := released()
+		was, drainedOn := released(), connection()
 		rig.SendAccepted(t, r.URL(t), "queue.first", messages)
 		waitUntil(t, "a released message", func() bool { return released() > was })
+		if !sessionEnded {
+			waitUntil(t, "the end of the drained link", func() bool { return !slices.Equal(links(), before) })
+		}
 		s, ctx := rig.Dial(t, r.URL(t), nil)
 		receiver, err := s.NewReceiver(ctx, "queue.first", &goamqp.ReceiverOptions{Credit: 2 * messages})
 		if err != nil {
@@ -183,9 +198,13 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 		if err := s.Close(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if now := links(); round == 1 && !slices.Equal(now, before) {
-			t.Errorf("the links are %q, and were %q", now, before)
+		if sessionEnded {
+			if now := links(); !slices.Equal(now, before) {
+				t.Errorf("the links are %q, and were %q", now, before)
+			}
+			return
 		}
+		sessionEnded = connection() == drainedOn
 	}
 }
 

@@ -47,7 +47,8 @@ const (
 //
 // The plug-in of 3.10.8 has no link errors. It ends the session instead: for a receiver on a missing queue (amqp:not-found), a
 // coordinator or a dynamic source (amqp:not-implemented), an anonymous target or the outcome modified (amqp:invalid-field), and a
-// drain that leaves unused credit (amqp:internal-error). A disposition whose settled field is absent or null drops the connection.
+// drain that leaves unused credit (amqp:internal-error). A disposition whose settled field is absent or null drops the connection,
+// as does one that arrives while a drain ends the session.
 // A sender to a missing queue is attached, and its messages are accepted and lost. The reply to a receiver's attach has no target,
 // and a detach never has closed set. Filters are echoed but not applied.
 type Rabbit struct {
