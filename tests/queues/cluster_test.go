@@ -65,11 +65,25 @@ func (c *cluster) awaitLeader() (leader *router) {
 	return leader
 }
 
+// followers returns the members other than the leader.
+func (c *cluster) followers(leader *router) []*router {
+	return slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader })
+}
+
+// follower returns a follower that can pass requests on to the leader. Raft has its own connections, so a member follows a new leader
+// before the network has told it of that leader's broker.
+func (c *cluster) follower(leader *router) *router {
+	c.t.Helper()
+	r := c.followers(leader)[0]
+	r.awaitOnline(leader)
+	return r
+}
+
 // failOver kills the leader and returns its successor.
 func (c *cluster) failOver() *router {
 	c.t.Helper()
 	leader := c.awaitLeader()
 	leader.process.Kill()
-	c.members = slices.DeleteFunc(c.members, func(r *router) bool { return r == leader })
+	c.members = c.followers(leader)
 	return c.awaitLeader()
 }

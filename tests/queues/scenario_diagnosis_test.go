@@ -112,7 +112,6 @@ func TestToolsExplainATemplateThatOnlyAFollowerHas(t *testing.T) {
 	start(c.members...)
 	leader := c.awaitLeader()
 	follower := c.follower(leader)
-	follower.awaitOnline(leader)
 	reply, err := follower.agent(t).create("queueTemplate", "jobs", attributes{"prefix": "jobs"})
 	if warning, _ := reply.Get("warning"); err != nil || !strings.Contains(fmt.Sprint(warning), "create it at every member") {
 		t.Fatalf("CREATE at a follower: error %v, warning %v", err, warning)
@@ -183,7 +182,7 @@ func TestToolsNameAClusterWithoutARouterNetwork(t *testing.T) {
 	formCluster(c.members, attributes{"electionTimeout": 2000})
 	start(c.members...)
 	leader := c.awaitLeader()
-	follower := c.follower(leader)
+	follower := c.followers(leader)[0]
 	cause := "Router " + follower.id + " has no route to router " + leader.id + ", the leader of the cluster .* no working inter-router connection"
 	follower.awaitTool("qdstat --why orders", "^orders: "+cause)
 	if out := follower.awaitTool("qdstat --doctor", "^FAIL +"+cause); strings.Contains(out, "forget") {

@@ -16,11 +16,6 @@ import (
 
 // These tests check that a forwarded request reaches only the queue that its sender means (MG 9.1).
 
-// follower returns a member other than the leader.
-func (c *cluster) follower(leader *router) *router {
-	return c.members[slices.IndexFunc(c.members, func(r *router) bool { return r != leader })]
-}
-
 func TestRequestToTheLeaderReachesOnlyTheClustersBroker(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -36,7 +31,6 @@ func TestRequestToTheLeaderReachesOnlyTheClustersBroker(t *testing.T) {
 		}
 		start(c.members...)
 		leader := c.awaitLeader()
-		c.follower(leader).awaitOnline(leader)
 		user := dial(t, local[c.follower(leader)]).session().agent()
 		user.await("queue", "orders", nil)
 		_, err := user.call("DELETE", "queue", "private"+leader.id, nil)
@@ -227,7 +221,6 @@ func TestTenantsQueuesCountAtTheLeader(t *testing.T) {
 		start(c.members...)
 		leader := c.awaitLeader()
 		follower := c.follower(leader)
-		follower.awaitOnline(leader)
 		tenant := tenantsAgent(t, dial(t, ports[follower]).session())
 		for _, name := range []string{"acme/first", "acme/second"} {
 			tenant.must("CREATE", "queue", name, nil)

@@ -125,7 +125,6 @@ func TestCreateGoesToTheRightBroker(t *testing.T) {
 		leader := c.awaitLeader()
 		follower := c.follower(leader)
 		access.awaitOnline(leader)
-		follower.awaitOnline(leader)
 		follower.agent(t).mustCreate("queue", "first", nil)
 		access.agent(t).mustCreate("topic", "second", attributes{"durable": "yes"})
 		access.agent(t).mustCreate("queue", "third", attributes{"broker": "broker"})
@@ -356,7 +355,7 @@ func TestNewLeaderAnswersWhileItAppliesItsFile(t *testing.T) {
 		leader.process.Kill()
 		var slowest time.Duration
 		for applied := false; !applied; time.Sleep(100 * time.Millisecond) {
-			for _, r := range slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }) {
+			for _, r := range c.followers(leader) {
 				began := time.Now()
 				rows := r.query(t, "queue", "maxCount")
 				slowest = max(slowest, time.Since(began))
