@@ -149,10 +149,7 @@ func (a *Agent) declareNewQueues(entities []*config.Entity) {
 	missing := map[string][]queue.Definition{}
 	for _, e := range entities {
 		name := e.Str("broker")
-		if !isListedType(e.Type.Name) || a.server.Broker(name).Where() != nil {
-			continue
-		}
-		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
+		if !isListedType(e.Type.Name) || a.server.Broker(name).Where() != nil || a.isStored(e) {
 			continue
 		}
 		if e.Type.Name == "subscription" && a.directory.PrimaryWithout(name, e.Str("name")) != "" {
