@@ -173,14 +173,24 @@ func describeDifference(stored, file *queue.Definition) string {
 	return strings.Join(list, ", ")
 }
 
-// dropsMessages reports whether the definition would make a ring queue drop messages that q holds.
-func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
-	return d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize))
+// lossOf returns the setting by which the definition d would drop messages that q holds, and how. Both are "" if there is none.
+func lossOf(d *queue.Definition, q *broker.QueueInfo) (setting, effect string) {
+	switch {
+	case d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize)):
+		return "limit", "drops the oldest messages"
+	case d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1:
+		return "lastValueKey", "keeps only the newest message of each value"
+	case shortensExpiry(d, &q.Definition):
+		return "subscriptionExpirySeconds", "deletes unused subscriptions sooner"
+	}
+	return "", ""
 }
 
-// replacesMessages reports whether the definition has another lastValueKey than q, which may then drop messages that q holds.
-func replacesMessages(d *queue.Definition, q *broker.QueueInfo) bool {
-	return d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1
+// shortensExpiry reports whether the definition d would delete the subscriptions of a stored topic sooner. It does not matter whether they
+// have messages now, because they collect more while their consumers are away.
+func shortensExpiry(d, stored *queue.Definition) bool {
+	is, was := d.Topic.ExpirySeconds, stored.Topic.ExpirySeconds
+	return stored.Topic.Enabled && is > 0 && (was == 0 || is < was)
 }
 
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
@@ -218,6 +228,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if q != nil {
 			difference = describeDifference(&q.Definition, d)
 		}
+		var lossy, effect string
+		if q != nil && difference != "" {
+			lossy, effect = lossOf(d, q)
+		}
 		digest := digestOf(*d)
 		failed, superseded := record.failureOf(b, d, q)
 		edited := record.Digests[d.Name] != digest && !superseded
@@ -229,10 +243,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
-		case q != nil && !edited && dropsMessages(d, q) && difference != "":
-			kept = "the file's limit would drop messages"
-		case q != nil && !edited && replacesMessages(d, q):
-			kept = "the file's lastValueKey would drop messages"
+		case lossy != "" && !edited:
+			kept = "the file's " + lossy + " would drop messages"
 		}
 		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
@@ -241,10 +253,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		switch {
 		case kept != "" && difference != "":
 			a.warnAboutDifference(e, difference, "The store is kept, because "+kept)
-		case q != nil && difference != "" && dropsMessages(d, q):
-			a.warnAboutDifference(e, difference, "The file is applied, which drops the oldest messages")
-		case q != nil && replacesMessages(d, q):
-			a.warnAboutDifference(e, difference, "The file is applied, which keeps only the newest message of each value")
+		case lossy != "":
+			a.warnAboutDifference(e, difference, "The file is applied, which "+effect)
 		case q != nil && difference != "":
 			a.warnAboutDifference(e, difference, "The file is applied")
 		}

@@ -123,9 +123,10 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 }
 
 func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
-	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}} {
+	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}, {Topic: queue.Topic{Enabled: true, ExpirySeconds: 5}}} {
+		ofTemplate := &broker.QueueInfo{Definition: queue.Definition{Topic: queue.Topic{Enabled: d.Topic.Enabled}}}
 		record := appliedSections{Failed: map[string]string{d.Name: digestOf(d)}}
-		if _, superseded := record.failureOf(nil, &d, &broker.QueueInfo{}); !superseded {
+		if _, superseded := record.failureOf(nil, &d, ofTemplate); !superseded {
 			t.Errorf("%+v is retried", d)
 		}
 	}

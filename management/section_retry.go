@@ -24,8 +24,11 @@ func replacedBy(b *broker.Broker, d *queue.Definition) *queue.Definition {
 	if q, ok := b.Queue(d.Name); ok && sectionType(&q.Definition) == sectionType(d) && q.Definition.Lifetime == queue.Manual {
 		return &q.Definition
 	}
+	if d.Role != queue.Bridging {
+		return nil
+	}
 	for _, i := range b.Bridges() {
-		if d.Role == queue.Bridging && i.Definition.Name == d.Name {
+		if i.Definition.Name == d.Name {
 			return &i.Definition
 		}
 	}
@@ -74,7 +77,7 @@ func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition, q *br
 	}
 	ofTemplate := isQueueOrTopic(sectionType(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual)
 	// A request may have created or changed such a queue too, so a retry must not make it drop messages.
-	return true, !ofTemplate || d.Ring || d.LastValueKey != ""
+	return true, !ofTemplate || d.Ring || d.LastValueKey != "" || shortensExpiry(d, &q.Definition)
 }
 
 // RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.

@@ -36,7 +36,13 @@ func shardsBehindRelay(t *simulation, settings attributes) (shards []*router, ac
 // changeQueue updates one setting of a queue, and returns the reply.
 func (a *agent) changeQueue(name, attribute string, value any) amqp.Map {
 	a.t.Helper()
-	reply, err := a.request(amqp.Map{{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "org.apache.qpid.dispatch.queue"}, {Key: "name", Value: name}},
+	return a.change("queue", name, attribute, value)
+}
+
+// change updates one attribute of an entity, and returns the reply.
+func (a *agent) change(entityType, name, attribute string, value any) amqp.Map {
+	a.t.Helper()
+	reply, err := a.request(amqp.Map{{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "org.apache.qpid.dispatch." + entityType}, {Key: "name", Value: name}},
 		amqp.Map{{Key: attribute, Value: value}})
 	if err != nil {
 		a.t.Fatalf("UPDATE of %s: %v", attribute, err)

@@ -1,7 +1,7 @@
 package queues
 
 import (
-	"slices"
+	"fmt"
 	"testing"
 	"time"
 )
@@ -16,6 +16,16 @@ func (r *router) reloadWithFailure(reason string) {
 	r.awaitLog(reason)
 }
 
+// reloadLeaderLast edits and reloads the file of each member, a second apart. The reload may fail at the leader.
+func (c *cluster) reloadLeaderLast(leader *router, edit func(*router)) {
+	for _, r := range append(c.followers(leader), leader) {
+		time.Sleep(time.Second)
+		edit(r)
+		r.writeConfig()
+		_ = r.process.reload()
+	}
+}
+
 // The subscription fails at the reload, because its template has no room for its topic.
 func TestNextLeaderRetriesASectionThatFailedAtAReload(t *testing.T) {
 	t.Parallel()
@@ -24,12 +34,9 @@ func TestNextLeaderRetriesASectionThatFailedAtAReload(t *testing.T) {
 		leader := c.awaitLeader()
 		occupant := access.connect(t).receiver("events.other")
 		occupant.expectAttached()
-		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
-			time.Sleep(time.Second)
+		c.reloadLeaderLast(leader, func(r *router) {
 			r.replaceSection(queueSection("q"), queueSection("q")+section("queue", attributes{"name": "new"})+section("subscription", attributes{"name": "events.eu::billing"}))
-			r.writeConfig()
-			_ = r.process.reload() // It fails at the leader.
-		}
+		})
 		occupant.detach()
 		time.Sleep(time.Minute)
 		c.failOver()
@@ -45,13 +52,10 @@ func TestNextLeaderRetriesAnEditThatFailedAtAReload(t *testing.T) {
 		leader := c.awaitLeader()
 		occupant := access.connect(t).receiver("events.other")
 		occupant.expectAttached()
-		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
-			time.Sleep(time.Second)
+		c.reloadLeaderLast(leader, func(r *router) {
 			r.replaceSection(queueSection("q"), section("queue", attributes{"name": "q", "deadLetterAddress": "events.dead"})+queueSection("new")+
 				section("subscription", attributes{"name": "events.dead::audit"}))
-			r.writeConfig()
-			_ = r.process.reload() // It fails at the leader.
-		}
+		})
 		leader.awaitLog("the subscription 'events.dead::audit' could not be created")
 		occupant.detach()
 		time.Sleep(time.Minute)
@@ -140,6 +144,34 @@ func startFullTemplate(t *simulation, queue string) (c *cluster, access *router)
 }
 
 var deadAuditSection = section("subscription", attributes{"name": "events.dead::audit"})
+
+func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
+	t.Parallel()
+	expiring := func(seconds int) string {
+		return section("topic", attributes{"name": "news", "subscriptionExpirySeconds": seconds})
+	}
+	for _, extended := range []int64{0, 3600} {
+		simulated(t, fmt.Sprint("extended to ", extended), func(t *simulation) {
+			r := standalone(t, storeSection(t), expiring(60))
+			start(r)
+			r.archive("news")
+			r.agent(t).change("topic", "news", "subscriptionExpirySeconds", extended)
+			r.process.Terminate(t)
+			start(r)
+			r.publish("news", "kept")
+			time.Sleep(10 * time.Minute)
+			r.expectArchived("news", "kept")
+			r.awaitLog("The store is kept, because the file's subscriptionExpirySeconds would drop messages")
+
+			r.process.Terminate(t)
+			r.replaceSection(expiring(60), expiring(30))
+			start(r)
+			r.awaitLog("The file is applied, which deletes unused subscriptions sooner")
+			time.Sleep(time.Minute)
+			r.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+		})
+	}
+}
 
 func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
 	t.Parallel()
@@ -268,12 +300,9 @@ func TestReloadAtTheNextLeaderAppliesANewSectionThatIsNotRetried(t *testing.T) {
 		c, access := startFullTemplate(t, section("queueTemplate", attributes{"prefix": "prices", "lifetimePolicy": "delete-on-no-links-or-messages"}))
 		access.publish("prices.eu", "kept")
 		leader := c.awaitLeader()
-		for _, r := range append(slices.DeleteFunc(slices.Clone(c.members), func(r *router) bool { return r == leader }), leader) {
-			time.Sleep(time.Second)
+		c.reloadLeaderLast(leader, func(r *router) {
 			r.sections = append(r.sections, section("queue", attributes{"name": "prices.eu", "lastValueKey": "k", "deadLetterAddress": "events.dead"}), deadAuditSection)
-			r.writeConfig()
-			_ = r.process.reload() // It fails at the leader.
-		}
+		})
 		leader.agent(t).must("DELETE", "topic", "events.other", nil)
 		next := c.failOver()
 		next.awaitLog("since the section failed: reload to apply it")
