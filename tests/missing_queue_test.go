@@ -168,7 +168,7 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 	// the session in reply, so the router stops draining on that connection, and in the next round the links stay up. If the release
 	// crosses the end of the session, RabbitMQ drops the connection instead, and the new one starts over.
 	for round, sessionEnded := 0, false; ; round++ {
-		if round == 5 {
+		if round == 5 && !sessionEnded {
 			t.Fatal("RabbitMQ has dropped the connection in every round")
 		}
 		var before []string
@@ -185,7 +185,8 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for got := map[any]bool{}; len(got) < messages; {
+		got := map[any]bool{}
+		receive := func() {
 			m, err := receiver.Receive(ctx, nil)
 			if err != nil {
 				t.Fatalf("round %d, after %v: %v", round, got, err)
@@ -194,6 +195,19 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 			if err := receiver.AcceptMessage(ctx, m); err != nil {
 				t.Fatal(err)
 			}
+		}
+		for len(got) < messages {
+			receive()
+		}
+		sender, err := s.NewSender(ctx, "queue.first", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := sender.Send(ctx, textMessage("last"), nil); err != nil { // after the duplicates of messages that were sent again
+			t.Fatal(err)
+		}
+		for !got["last"] {
+			receive()
 		}
 		if err := s.Close(ctx); err != nil {
 			t.Fatal(err)
