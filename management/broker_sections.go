@@ -29,6 +29,8 @@ type appliedSections struct {
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
+	// Defaults are the latest values of inheritedAttributes with which digests were computed, oldest first.
+	Defaults []brokerDefaults `json:"defaults,omitempty"`
 }
 
 // appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
@@ -52,6 +54,7 @@ func parseAppliedSections(text string) (r appliedSections) {
 }
 
 func (a *Agent) storeAppliedSections(name string, r appliedSections) {
+	r.noteDefaults(a.entity("broker/" + name).config)
 	text, _ := json.Marshal(r) // strings and numbers only
 	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
 		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
@@ -60,7 +63,11 @@ func (a *Agent) storeAppliedSections(name string, r appliedSections) {
 
 // definitionOf returns what a queue, replicationSource or replicationBridge section asks its broker to store.
 func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
-	owner := a.entity("broker/" + e.Str("broker")).config
+	return definitionAt(e, a.entity("broker/"+e.Str("broker")).config)
+}
+
+// definitionAt is definitionOf with the defaults of the broker section owner.
+func definitionAt(e, owner *config.Entity) (*queue.Definition, error) {
 	switch e.Type.Name {
 	case "replicationSource":
 		return config.SourceDefinition(e, owner)
@@ -173,26 +180,6 @@ func describeDifference(stored, file *queue.Definition) string {
 	return strings.Join(list, ", ")
 }
 
-// lossOf returns the setting by which the definition d would drop messages that q holds, and how. Both are "" if there is none.
-func lossOf(d *queue.Definition, q *broker.QueueInfo) (setting, effect string) {
-	switch {
-	case d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize)):
-		return "limit", "drops the oldest messages"
-	case d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1:
-		return "lastValueKey", "keeps only the newest message of each value"
-	case shortensExpiry(d, &q.Definition):
-		return "subscriptionExpirySeconds", "deletes unused subscriptions sooner"
-	}
-	return "", ""
-}
-
-// shortensExpiry reports whether the definition d would delete the subscriptions of a stored topic sooner. It does not matter whether they
-// have messages now, because they collect more while their consumers are away.
-func shortensExpiry(d, stored *queue.Definition) bool {
-	is, was := d.Topic.ExpirySeconds, stored.Topic.ExpirySeconds
-	return stored.Topic.Enabled && is > 0 && (was == 0 || is < was)
-}
-
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
 // standalone broker gets each section, unless an unedited one would drop messages. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
@@ -214,6 +201,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		a.warnOfKeptSettings(name, nil)
 	}
 	record, recorded := appliedSectionsOf(b)
+	owner := a.entity("broker/" + name).config
 	newer := a.entities.fileReadAt > record.ReadAt
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
@@ -224,26 +212,28 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			a.logSkipped(e, err)
 			continue
 		}
-		q, difference := stored[d.Name], "it is in the file and was deleted from the store"
-		if q != nil {
-			difference = describeDifference(&q.Definition, d)
-		}
-		var lossy, effect string
-		if q != nil && difference != "" {
-			lossy, effect = lossOf(d, q)
-		}
-		digest := digestOf(*d)
+		q, digest := stored[d.Name], digestOf(*d)
 		failed, superseded := record.failureOf(b, d, q)
 		edited := record.Digests[d.Name] != digest && !superseded
 		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
 			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
+		}
+		mayDrop := func() bool { return edited && !record.inheritsItsChange(e, owner) }
+		difference, lossy, effect := "it is in the file and was deleted from the store", "", ""
+		if q != nil {
+			if shortensExpiry(d, &q.Definition) && !mayDrop() {
+				e, d.Topic.ExpirySeconds = a.withStoredExpiry(e, &q.Definition), q.Definition.Topic.ExpirySeconds
+			}
+			if difference = describeDifference(&q.Definition, d); difference != "" {
+				lossy, effect = lossOf(d, q)
+			}
 		}
 		kept := "" // why the section is not applied
 		switch {
 		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
-		case lossy != "" && !edited:
+		case lossy != "" && !mayDrop():
 			kept = "the file's " + lossy + " would drop messages"
 		}
 		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
@@ -311,6 +301,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if recorded && newer {
 			record.ReadAt = a.entities.fileReadAt
 		}
+		a.storeAppliedSections(name, record)
+	} else if recorded && !slices.Contains(record.Defaults, defaultsOf(owner)) { // an earlier release has written the record
 		a.storeAppliedSections(name, record)
 	}
 	return unchanged
@@ -445,16 +437,16 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	if is := q.Definition.Durable; is != d.Durable {
 		notApplied = fmt.Sprintf("%s %s keeps durable=%t, and has the other settings of its section: "+
 			"to change durable, delete the %[1]s when it is empty, then reload", e.Type.Name, q.identity(), is)
-		e = withDurable(e, is)
+		e = withAttribute(e, "durable", is)
 	}
 	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
 	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, "")
 }
 
-// withDurable returns a copy of a section with that value of durable.
-func withDurable(e *config.Entity, durable bool) *config.Entity {
+// withAttribute returns a copy of a section with that value of an attribute.
+func withAttribute(e *config.Entity, name string, value any) *config.Entity {
 	changed := *e
 	changed.Attrs = maps.Clone(e.Attrs)
-	changed.Attrs["durable"] = durable
+	changed.Attrs[name] = value
 	return &changed
 }

@@ -1,7 +1,9 @@
 package management
 
 import (
+	"encoding/json"
 	"errors"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -123,10 +125,9 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 }
 
 func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
-	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}, {Topic: queue.Topic{Enabled: true, ExpirySeconds: 5}}} {
-		ofTemplate := &broker.QueueInfo{Definition: queue.Definition{Topic: queue.Topic{Enabled: d.Topic.Enabled}}}
+	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}} {
 		record := appliedSections{Failed: map[string]string{d.Name: digestOf(d)}}
-		if _, superseded := record.failureOf(nil, &d, ofTemplate); !superseded {
+		if _, superseded := record.failureOf(nil, &d, &broker.QueueInfo{}); !superseded {
 			t.Errorf("%+v is retried", d)
 		}
 	}
@@ -178,5 +179,19 @@ func TestReloadBesideARetry(t *testing.T) {
 		if r, err := f.Reload(parseFile(t, base+sections)); err != nil || len(r.Failed) != 1 {
 			t.Fatalf("got %+v, %v", r, err)
 		}
+	}
+}
+
+func TestRecordOfAnEarlierReleaseGetsTheBrokersDefaults(t *testing.T) {
+	f, _, _ := newMixedFixture(t, "queue {\n name: q\n}\n")
+	b := f.server.Broker("b")
+	want, _ := appliedSectionsOf(b)
+	earlier, _ := json.Marshal(appliedSections{Digests: want.Digests, ReadAt: want.ReadAt})
+	if err := b.SetAppliedSections(string(earlier)); err != nil {
+		t.Fatal(err)
+	}
+	f.followBrokers(func() { f.applyFile("b") })
+	if got, _ := appliedSectionsOf(b); len(got.Defaults) != 1 || !reflect.DeepEqual(got, want) {
+		t.Errorf("the record is %+v, want %+v", got, want)
 	}
 }

@@ -264,7 +264,7 @@ func (a *Agent) followFile() {
 }
 
 func differsExceptDurable(before, after *config.Entity) bool {
-	return before == nil || !sameSettings(withDurable(before, true), withDurable(after, true))
+	return before == nil || !sameSettings(withAttribute(before, "durable", true), withAttribute(after, "durable", true))
 }
 
 // removeQueueSection deletes the source, bridge, queue or topic of a section that the file no longer has. A queue with messages

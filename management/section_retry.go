@@ -77,7 +77,7 @@ func (r *appliedSections) failureOf(b *broker.Broker, d *queue.Definition, q *br
 	}
 	ofTemplate := isQueueOrTopic(sectionType(d)) && (!q.Definition.Waypoint || q.Definition.Lifetime != queue.Manual)
 	// A request may have created or changed such a queue too, so a retry must not make it drop messages.
-	return true, !ofTemplate || d.Ring || d.LastValueKey != "" || shortensExpiry(d, &q.Definition)
+	return true, !ofTemplate || d.Ring || d.LastValueKey != ""
 }
 
 // RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.

@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -156,21 +157,65 @@ func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
 			start(r)
 			r.archive("news")
 			r.agent(t).change("topic", "news", "subscriptionExpirySeconds", extended)
+			r.agent(t).change("topic", "news", "maxCount", int64(7))
 			r.process.Terminate(t)
 			start(r)
+			r.agent(t).await("topic", "news", attributes{"maxCount": 0, "subscriptionExpirySeconds": extended})
 			r.publish("news", "kept")
 			time.Sleep(10 * time.Minute)
 			r.expectArchived("news", "kept")
-			r.awaitLog("The store is kept, because the file's subscriptionExpirySeconds would drop messages")
+			r.awaitLog("To use the file's value, run qdmanage update --type topic --identity broker/news subscriptionExpirySeconds=60")
 
 			r.process.Terminate(t)
 			r.replaceSection(expiring(60), expiring(30))
 			start(r)
-			r.awaitLog("The file is applied, which deletes unused subscriptions sooner")
 			time.Sleep(time.Minute)
 			r.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
 		})
 	}
+}
+
+func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	sections := []string{section("queue", attributes{"name": "ring", "limitPolicy": "ring", "maxCount": 2}), queueSection("plain"),
+		section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60})}
+	run := func(t *simulation, host, access *router, editAndRestart func() *router) {
+		access.archive("news")
+		host.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0))
+		host.agent(t).changeQueue("ring", "maxCount", 100)
+		access.publish("ring", numbers(0, 5)...)
+		access.publish("news", "kept")
+		host = editAndRestart()
+		time.Sleep(10 * time.Minute)
+		host.agent(t).await("queue", "plain", attributes{"maxSize": 5_000_000})
+		access.expectQueued("ring", numbers(0, 5)...)
+		access.expectArchived("news", "kept")
+	}
+	edit := func(r *router) {
+		for i, text := range r.sections {
+			r.sections[i] = strings.Replace(text, "broker {\n", "broker {\n    defaultQueueLimit: 5000000\n", 1)
+		}
+	}
+	simulated(t, "restarts", func(t *simulation) {
+		r := standalone(t, append([]string{storeSection(t)}, sections...)...)
+		start(r)
+		run(t, r, r, func() *router {
+			edit(r)
+			for range 2 {
+				r.process.Terminate(t)
+				start(r)
+			}
+			return r
+		})
+	})
+	simulated(t, "a failover", func(t *simulation) {
+		c, access := startClusterAndAccess(t, sections...)
+		leader := c.awaitLeader()
+		run(t, leader, access, func() *router {
+			c.reloadLeaderLast(leader, edit)
+			return c.failOver()
+		})
+	})
 }
 
 func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {

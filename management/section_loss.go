@@ -1,0 +1,77 @@
+package management
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+	"qdrouter/internal/safetext"
+)
+
+// A start or a new leader applies a setting that drops stored messages only if the operator has edited its section.
+
+// lossOf returns the setting by which the definition d would drop messages that q holds, and how. Both are "" if there is none.
+func lossOf(d *queue.Definition, q *broker.QueueInfo) (setting, effect string) {
+	switch {
+	case d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize)):
+		return "limit", "drops the oldest messages"
+	case d.LastValueKey != "" && d.LastValueKey != q.Definition.LastValueKey && q.Count > 1:
+		return "lastValueKey", "keeps only the newest message of each value"
+	}
+	return "", ""
+}
+
+// shortensExpiry reports whether the definition d would delete the subscriptions of a stored topic sooner. It does not matter whether they
+// have messages now, because they collect more while their consumers are away.
+func shortensExpiry(d, stored *queue.Definition) bool {
+	is, was := d.Topic.ExpirySeconds, stored.Topic.ExpirySeconds
+	return stored.Topic.Enabled && is > 0 && (was == 0 || is < was)
+}
+
+// withStoredExpiry returns a copy of a topic's section that keeps the stored subscriptionExpirySeconds, and warns about it.
+func (a *Agent) withStoredExpiry(e *config.Entity, stored *queue.Definition) *config.Entity {
+	const attribute = "subscriptionExpirySeconds"
+	restore := safetext.NewCommand("qdmanage", "update", "--type", "topic").Option("--identity", e.Str("broker")+"/"+stored.Name).
+		Words(fmt.Sprint(attribute, "=", e.Int(attribute)))
+	a.warnAboutDifference(e, fmt.Sprintf("%s is %d in the store and %d in the file", attribute, stored.Topic.ExpirySeconds, e.Int(attribute)),
+		"This setting is kept, because the file would delete unused subscriptions sooner. To use the file's value, run "+restore.String())
+	return withAttribute(e, attribute, stored.Topic.ExpirySeconds)
+}
+
+// inheritedAttributes are the attributes of a broker that supply defaults to its queues and topics.
+var inheritedAttributes = [...]string{"defaultQueueLimit", "defaultFlowStopThreshold", "defaultFlowResumeThreshold"}
+
+// brokerDefaults has the values of inheritedAttributes. It is stored, so their order is fixed.
+type brokerDefaults [len(inheritedAttributes)]int64
+
+// maxRecordedDefaults bounds appliedSections.Defaults, which grows with each edit of a broker's defaults.
+const maxRecordedDefaults = 16
+
+func defaultsOf(owner *config.Entity) (defaults brokerDefaults) {
+	for i, name := range inheritedAttributes {
+		defaults[i] = owner.Int(name)
+	}
+	return defaults
+}
+
+// noteDefaults makes the defaults of the broker section owner the latest ones of the record.
+func (r *appliedSections) noteDefaults(owner *config.Entity) {
+	now := defaultsOf(owner)
+	list := append(slices.DeleteFunc(r.Defaults, func(d brokerDefaults) bool { return d == now }), now)
+	r.Defaults = list[max(0, len(list)-maxRecordedDefaults):]
+}
+
+// inheritsItsChange reports whether a section is as it was when it was applied, apart from the defaults that it takes from the broker
+// section owner.
+func (r *appliedSections) inheritsItsChange(e, owner *config.Entity) bool {
+	return slices.ContainsFunc(r.Defaults, func(former brokerDefaults) bool {
+		then := owner
+		for i, name := range inheritedAttributes {
+			then = withAttribute(then, name, former[i])
+		}
+		d, err := definitionAt(e, then)
+		return err == nil && digestOf(*d) == r.Digests[d.Name]
+	})
+}
