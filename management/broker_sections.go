@@ -39,6 +39,9 @@ func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
 	if found = r.Digests != nil; !found {
 		r = appliedSections{Digests: map[string]string{}}
 	}
+	if found && len(r.Defaults) == 0 { // an earlier release has written it, most likely with these
+		r.Defaults = []brokerDefaults{builtInDefaults()}
+	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}
 	}
@@ -206,6 +209,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
+	type attempt struct {
+		ofFile     queue.Definition
+		superseded bool
+	}
+	tried := map[string]*attempt{}
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
 		if err != nil {
@@ -220,9 +228,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 		mayDrop := func() bool { return edited && !record.inheritsItsChange(e, owner) }
 		difference, lossy, effect := "it is in the file and was deleted from the store", "", ""
+		toApply := e
+		tried[d.Name] = &attempt{*d, superseded}
 		if q != nil {
 			if shortensExpiry(d, &q.Definition) && !mayDrop() {
-				e, d.Topic.ExpirySeconds = a.withStoredExpiry(e, &q.Definition), q.Definition.Topic.ExpirySeconds
+				toApply, d.Topic.ExpirySeconds = a.withStoredExpiry(e, &q.Definition), q.Definition.Topic.ExpirySeconds
 			}
 			if difference = describeDifference(&q.Definition, d); difference != "" {
 				lossy, effect = lossOf(d, q)
@@ -249,7 +259,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			a.warnAboutDifference(e, difference, "The file is applied")
 		}
 		if kept == "" {
-			wanted = append(wanted, e)
+			wanted = append(wanted, toApply)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		}
 		if kept == "" && failed {
@@ -265,8 +275,10 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	for _, e := range a.applySections(wanted) {
 		section := e.Str("name")
-		if d, err := a.definitionOf(e); err == nil {
-			failures[section] = attemptOf(b, d)
+		if t := tried[section]; t.superseded { // only the first failure shows that a request has changed the queue since
+			failures[section] = record.Failed[section]
+		} else {
+			failures[section] = attemptOf(b, &t.ofFile)
 		}
 		digests[section] = record.Digests[section]
 		delete(retried, section)
@@ -302,7 +314,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			record.ReadAt = a.entities.fileReadAt
 		}
 		a.storeAppliedSections(name, record)
-	} else if recorded && !slices.Contains(record.Defaults, defaultsOf(owner)) { // an earlier release has written the record
+	} else if recorded && !slices.Contains(record.Defaults, defaultsOf(owner)) {
 		a.storeAppliedSections(name, record)
 	}
 	return unchanged

@@ -3,11 +3,13 @@ package management
 import (
 	"encoding/json"
 	"errors"
-	"reflect"
+	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	brokerstore "qdrouter/broker/store"
@@ -182,16 +184,34 @@ func TestReloadBesideARetry(t *testing.T) {
 	}
 }
 
-func TestRecordOfAnEarlierReleaseGetsTheBrokersDefaults(t *testing.T) {
-	f, _, _ := newMixedFixture(t, "queue {\n name: q\n}\n")
-	b := f.server.Broker("b")
-	want, _ := appliedSectionsOf(b)
-	earlier, _ := json.Marshal(appliedSections{Digests: want.Digests, ReadAt: want.ReadAt})
-	if err := b.SetAppliedSections(string(earlier)); err != nil {
-		t.Fatal(err)
-	}
-	f.followBrokers(func() { f.applyFile("b") })
-	if got, _ := appliedSectionsOf(b); len(got.Defaults) != 1 || !reflect.DeepEqual(got, want) {
-		t.Errorf("the record is %+v, want %+v", got, want)
+// The record of an earlier release does not say with which defaults of the broker it was written.
+func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
+	const topic = "topic {\n name: news\n subscriptionExpirySeconds: 60\n}\n"
+	for name, limits := range map[string]struct{ before, after []int }{
+		"the built-in default is replaced before the upgrade": {after: []int{7000}},
+		"another default is replaced after the upgrade":       {before: []int{5000}, after: []int{5000, 7000}},
+	} {
+		f, _, base := newMixedFixture(t, topic)
+		startWith := func(limits []int) {
+			for _, limit := range limits {
+				if _, err := f.Reload(parseFile(t, strings.Replace(base, "}", fmt.Sprintf(" defaultQueueLimit: %d\n}", limit), 1)+topic)); err != nil {
+					t.Fatal(err)
+				}
+				f.followBrokers(func() { f.applyFile("b") })
+			}
+		}
+		startWith(limits.before)
+		b := f.server.Broker("b")
+		record, _ := appliedSectionsOf(b)
+		record.Defaults = nil
+		earlier, _ := json.Marshal(record)
+		if err := b.SetAppliedSections(string(earlier)); err != nil {
+			t.Fatal(err)
+		}
+		f.want(t, StatusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
+		startWith(limits.after)
+		if q, _ := b.Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.MaxSize != 7000 {
+			t.Errorf("%s: the topic is %+v", name, q.Definition)
+		}
 	}
 }

@@ -56,6 +56,13 @@ func defaultsOf(owner *config.Entity) (defaults brokerDefaults) {
 	return defaults
 }
 
+func builtInDefaults() (defaults brokerDefaults) {
+	for i, name := range inheritedAttributes {
+		defaults[i] = config.TypeByName("broker").Attribute(name).Default.(int64)
+	}
+	return defaults
+}
+
 // noteDefaults makes the defaults of the broker section owner the latest ones of the record.
 func (r *appliedSections) noteDefaults(owner *config.Entity) {
 	now := defaultsOf(owner)

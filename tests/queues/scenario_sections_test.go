@@ -175,21 +175,50 @@ func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
 	}
 }
 
+func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		topic := section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60})
+		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), topic)
+		start(r)
+		r.archive("events.other")
+		r.archive("news")
+		r.replaceSection(topic, section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60, "deadLetterAddress": "events.dead"})+deadAuditSection)
+		r.reloadWithFailure("could not be created")
+		r.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0))
+		r.publish("news", "kept")
+		r.process.Terminate(t)
+		start(r)
+		r.agent(t).must("DELETE", "topic", "events.other", nil)
+		r.process.Terminate(t)
+		start(r)
+		time.Sleep(10 * time.Minute)
+		r.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead"})
+		r.expectArchived("news", "kept")
+	})
+}
+
 func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
 	t.Parallel()
 	sections := []string{section("queue", attributes{"name": "ring", "limitPolicy": "ring", "maxCount": 2}), queueSection("plain"),
-		section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60})}
+		section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60}),
+		section("topic", attributes{"name": "both", "subscriptionExpirySeconds": 60, "limitPolicy": "ring", "maxCount": 2})}
 	run := func(t *simulation, host, access *router, editAndRestart func() *router) {
-		access.archive("news")
-		host.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0))
+		for _, topic := range []string{"news", "both"} {
+			access.archive(topic)
+			host.agent(t).change("topic", topic, "subscriptionExpirySeconds", int64(0))
+		}
+		host.agent(t).change("topic", "both", "maxCount", 100)
 		host.agent(t).changeQueue("ring", "maxCount", 100)
-		access.publish("ring", numbers(0, 5)...)
-		access.publish("news", "kept")
+		for _, name := range []string{"ring", "news", "both"} {
+			access.publish(name, numbers(0, 5)...)
+		}
 		host = editAndRestart()
 		time.Sleep(10 * time.Minute)
 		host.agent(t).await("queue", "plain", attributes{"maxSize": 5_000_000})
 		access.expectQueued("ring", numbers(0, 5)...)
-		access.expectArchived("news", "kept")
+		access.expectArchived("news", numbers(0, 5)...)
+		access.expectArchived("both", numbers(0, 5)...)
 	}
 	edit := func(r *router) {
 		for i, text := range r.sections {
