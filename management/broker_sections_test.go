@@ -186,7 +186,7 @@ func TestReloadBesideARetry(t *testing.T) {
 
 // The record of an earlier release does not say with which defaults of the broker it was written.
 func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
-	const topic = "topic {\n name: news\n subscriptionExpirySeconds: 60\n}\n"
+	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n}\n"
 	for name, limits := range map[string]struct{ before, after []int }{
 		"the built-in default is replaced before the upgrade": {after: []int{7000}},
 		"another default is replaced after the upgrade":       {before: []int{5000}, after: []int{5000, 7000}},
