@@ -279,9 +279,16 @@ func (c *connReader) routeBuffered() {
 		m := &b.messages[i]
 		m.lookUpForwarding()
 		m.in.inRead++
-		s.recordArrival(m, b)
+		if s.recordArrival(m, b); m.via != nil {
+			m.via.inBatch++
+		}
 		if s.transactions != nil && m.in.pair != nil && m.in.pair.toCoordinator {
 			s.vetoCommit(m, b)
+		}
+	}
+	for i := range b.messages {
+		if x := b.messages[i].via; x != nil {
+			x.inBatch = 0
 		}
 	}
 	c.round++

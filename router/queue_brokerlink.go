@@ -28,6 +28,7 @@ type brokerLink struct {
 	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
 	arrived uint32      // deliveries that have reached out; guarded by out's connection
 	routed  uint32      // deliveries that in has routed here; guarded by in's connection
+	inBatch int32       // those of them that the current read or resendPass has routed, which out.credit does not show yet; likewise
 
 	mostOffered uint32 // the highest count in offer so far; guarded by out's connection
 

@@ -263,7 +263,7 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 }
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
-// over the shards by load and cost, as on a balanced address (RT F22).
+// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard for as long as it has credit.
 func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
@@ -282,8 +282,8 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 		load += int64(x.out.load.Load())
 		if x.full.Load() {
 			load += 1 << 61
-		} else if x.out.credit.Load() <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
-			load += 1 << 60
+		} else if x.out.credit.Load() <= x.inBatch || (!x.in.anonymous && x.availableCredit() == 0) {
+			load += 1<<60 + int64(x.inBatch)
 		}
 		if best == nil || load < least {
 			best, least = x, load

@@ -23,6 +23,9 @@ func (b *queueBinding) resend() {
 		s.passed = 0
 		p.settle()
 		p.send()
+		for _, x := range b.links {
+			x.inBatch = 0
+		}
 		s.resendDue, empty = false, s.first == nil
 		if s.holding = p.blocked || p.sent; p.sent { // new messages must not overtake the batch
 			s.requestResend()
@@ -269,6 +272,7 @@ func (p *resendPass) transmitKept(k *keptMessage, x *brokerLink) {
 	in := k.buffer.in
 	p.sent = true
 	x.routed++
+	x.inBatch++
 	x.out.load.Add(1)
 	if k.via == nil {
 		x.countDelivery(p.work)

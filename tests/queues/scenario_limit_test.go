@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -69,6 +70,22 @@ func TestBurstFillsAllShardsAndGetsItsOutcomes(t *testing.T) {
 		}
 		if want := smallShard + largeShard; accepted != want {
 			t.Errorf("%d messages were accepted, want %d", accepted, want)
+		}
+	})
+}
+
+func TestBurstInOneReadUsesTheSpaceOfAllShards(t *testing.T) {
+	withHardLimitShards(t, func(t *simulation, s *sender, _ *router) {
+		s.put(number(0))
+		time.Sleep(time.Second) // all broker links attach
+		var sent []*delivery
+		s.conn.batch(func() {
+			for i := 1; i < smallShard+largeShard; i++ {
+				sent = append(sent, s.send(number(i)))
+			}
+		})
+		for _, d := range sent {
+			d.expectOutcome(amqp.CodeAccepted)
 		}
 	})
 }
@@ -341,17 +358,21 @@ func TestHardLimitAppliesToASenderThatWasIdle(t *testing.T) {
 	}
 }
 
-// sendBurst sends presettled messages in one write, which the router spreads over all shards, and returns their sender.
+// sendBurst sends presettled messages in one write, and returns their sender. The router spreads them over all shards before it knows
+// how much space those have, so some wait for the small one.
 func sendBurst(t *simulation, r *router, count int) *sender {
 	s := r.connect(t).sender(anonymous, "q")
-	s.put(durable("first"))
-	time.Sleep(time.Second) // all broker links attach
+	s.awaitCredit()
 	s.conn.batch(func() {
-		for i := range count - 1 {
+		for i := range count {
 			s.send(durable(fmt.Sprint(i)), presettled)
 		}
 	})
 	time.Sleep(time.Second)
+	links := r.query(t, "router.link", "undeliveredCount")
+	if !slices.ContainsFunc(links, func(row attributes) bool { return rig.Number(row["undeliveredCount"]) > 0 }) {
+		t.Fatal("no message waits for the small shard")
+	}
 	return s
 }
 
