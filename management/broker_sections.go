@@ -29,7 +29,7 @@ type appliedSections struct {
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
-	// Defaults are the latest values of inheritedAttributes with which digests were computed, oldest first.
+	// Defaults are the values of inheritedAttributes with which digests have been computed.
 	Defaults []brokerDefaults `json:"defaults,omitempty"`
 }
 
@@ -57,7 +57,9 @@ func parseAppliedSections(text string) (r appliedSections) {
 }
 
 func (a *Agent) storeAppliedSections(name string, r appliedSections) {
-	r.noteDefaults(a.entity("broker/" + name).config)
+	if defaults := defaultsOf(a.entity("broker/" + name).config); !slices.Contains(r.Defaults, defaults) {
+		r.Defaults = append(r.Defaults, defaults)
+	}
 	text, _ := json.Marshal(r) // strings and numbers only
 	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
 		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
@@ -222,6 +224,9 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 		q, digest := stored[d.Name], digestOf(*d)
 		failed, superseded := record.failureOf(b, d, q)
+		if !failed && record.wasSuperseded(b, e, owner, q) {
+			failed, superseded = true, true
+		}
 		edited := record.Digests[d.Name] != digest && !superseded
 		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
 			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
@@ -238,12 +243,12 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 				lossy, effect = lossOf(d, q)
 			}
 		}
-		kept := "" // why the section is not applied
+		kept, protected := "", lossy != "" && !mayDrop() // the first says why the section is not applied
 		switch {
-		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
+		case failed && !superseded && !protected, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
-		case lossy != "" && !mayDrop():
+		case protected:
 			kept = "the file's " + lossy + " would drop messages"
 		}
 		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
@@ -277,6 +282,9 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		section := e.Str("name")
 		if t := tried[section]; t.superseded { // only the first failure shows that a request has changed the queue since
 			failures[section] = record.Failed[section]
+			if record.Digests[section] != "" { // it counts as unedited, so a reload leaves it alone
+				delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
+			}
 		} else {
 			failures[section] = attemptOf(b, &t.ofFile)
 		}

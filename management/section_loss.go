@@ -46,9 +46,6 @@ var inheritedAttributes = [...]string{"defaultQueueLimit", "defaultFlowStopThres
 // brokerDefaults has the values of inheritedAttributes. It is stored, so their order is fixed.
 type brokerDefaults [len(inheritedAttributes)]int64
 
-// maxRecordedDefaults bounds appliedSections.Defaults, which grows with each edit of a broker's defaults.
-const maxRecordedDefaults = 16
-
 func defaultsOf(owner *config.Entity) (defaults brokerDefaults) {
 	for i, name := range inheritedAttributes {
 		defaults[i] = owner.Int(name)
@@ -63,22 +60,28 @@ func builtInDefaults() (defaults brokerDefaults) {
 	return defaults
 }
 
-// noteDefaults makes the defaults of the broker section owner the latest ones of the record.
-func (r *appliedSections) noteDefaults(owner *config.Entity) {
-	now := defaultsOf(owner)
-	list := append(slices.DeleteFunc(r.Defaults, func(d brokerDefaults) bool { return d == now }), now)
-	r.Defaults = list[max(0, len(list)-maxRecordedDefaults):]
+// formerDefinitions returns the definitions that a section has had under the recorded defaults. owner is the section of its broker.
+func (r *appliedSections) formerDefinitions(e, owner *config.Entity) (list []*queue.Definition) {
+	for _, former := range r.Defaults {
+		for i, name := range inheritedAttributes {
+			owner = withAttribute(owner, name, former[i])
+		}
+		if d, err := definitionAt(e, owner); err == nil {
+			list = append(list, d)
+		}
+	}
+	return list
 }
 
-// inheritsItsChange reports whether a section is as it was when it was applied, apart from the defaults that it takes from the broker
-// section owner.
+// inheritsItsChange reports whether a section is as it was when it was applied, apart from the defaults that it takes from its broker.
 func (r *appliedSections) inheritsItsChange(e, owner *config.Entity) bool {
-	return slices.ContainsFunc(r.Defaults, func(former brokerDefaults) bool {
-		then := owner
-		for i, name := range inheritedAttributes {
-			then = withAttribute(then, name, former[i])
-		}
-		d, err := definitionAt(e, then)
-		return err == nil && digestOf(*d) == r.Digests[d.Name]
+	return slices.ContainsFunc(r.formerDefinitions(e, owner), func(d *queue.Definition) bool { return digestOf(*d) == r.Digests[d.Name] })
+}
+
+// wasSuperseded reports whether a section has failed under any defaults of its broker b, and a request may have changed its queue q since.
+func (r *appliedSections) wasSuperseded(b *broker.Broker, e, owner *config.Entity, q *broker.QueueInfo) bool {
+	return r.Failed[e.Str("name")] != "" && slices.ContainsFunc(r.formerDefinitions(e, owner), func(d *queue.Definition) bool {
+		_, superseded := r.failureOf(b, d, q)
+		return superseded
 	})
 }

@@ -190,12 +190,41 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 		r.process.Terminate(t)
 		start(r)
 		r.agent(t).must("DELETE", "topic", "events.other", nil)
+		r.reload()
 		r.process.Terminate(t)
+		changeBrokerDefaults(r)
 		start(r)
 		time.Sleep(10 * time.Minute)
 		r.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead"})
 		r.expectArchived("news", "kept")
 	})
+}
+
+func TestUneditedSectionThatHasFailedDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queueSection("dead"), deadAuditSection,
+			section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}))
+		start(r)
+		r.agent(t).changeQueue("q", "deadLetterAddress", "dead")
+		r.agent(t).changeQueue("q", "maxCount", 100)
+		r.agent(t).must("DELETE", "topic", "events.dead", nil)
+		r.archive("events.other")
+		r.process.Terminate(t)
+		start(r)
+		r.awaitLog("could not be created")
+		r.publish("q", numbers(0, 5)...)
+		r.agent(t).must("DELETE", "topic", "events.other", nil)
+		r.process.Terminate(t)
+		start(r)
+		r.expectQueued("q", numbers(0, 5)...)
+	})
+}
+
+func changeBrokerDefaults(r *router) {
+	for i, text := range r.sections {
+		r.sections[i] = strings.Replace(text, "broker {\n", "broker {\n    defaultQueueLimit: 5000000\n", 1)
+	}
 }
 
 func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
@@ -220,16 +249,11 @@ func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
 		access.expectArchived("news", numbers(0, 5)...)
 		access.expectArchived("both", numbers(0, 5)...)
 	}
-	edit := func(r *router) {
-		for i, text := range r.sections {
-			r.sections[i] = strings.Replace(text, "broker {\n", "broker {\n    defaultQueueLimit: 5000000\n", 1)
-		}
-	}
 	simulated(t, "restarts", func(t *simulation) {
 		r := standalone(t, append([]string{storeSection(t)}, sections...)...)
 		start(r)
 		run(t, r, r, func() *router {
-			edit(r)
+			changeBrokerDefaults(r)
 			for range 2 {
 				r.process.Terminate(t)
 				start(r)
@@ -241,7 +265,7 @@ func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
 		c, access := startClusterAndAccess(t, sections...)
 		leader := c.awaitLeader()
 		run(t, leader, access, func() *router {
-			c.reloadLeaderLast(leader, edit)
+			c.reloadLeaderLast(leader, changeBrokerDefaults)
 			return c.failOver()
 		})
 	})
