@@ -280,10 +280,13 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 			load <<= 20
 		}
 		load += int64(x.out.load.Load())
-		if x.full.Load() {
+		switch credit := x.out.credit.Load(); {
+		case x.full.Load():
 			load += 1 << 61
-		} else if x.out.credit.Load() <= x.inBatch || (!x.in.anonymous && x.availableCredit() == 0) {
+		case (credit <= 0 && x.wasUp.Load()) || (!x.in.anonymous && x.availableCredit() == 0):
 			load += 1<<60 + int64(x.inBatch)
+		case credit <= x.inBatch: // it is more likely to get credit than one that had none
+			load += 1<<59 + int64(x.inBatch)
 		}
 		if best == nil || load < least {
 			best, least = x, load

@@ -78,16 +78,40 @@ func TestBurstInOneReadUsesTheSpaceOfAllShards(t *testing.T) {
 	withHardLimitShards(t, func(t *simulation, s *sender, _ *router) {
 		s.put(number(0))
 		time.Sleep(time.Second) // all broker links attach
-		var sent []*delivery
-		s.conn.batch(func() {
-			for i := 1; i < smallShard+largeShard; i++ {
-				sent = append(sent, s.send(number(i)))
-			}
-		})
-		for _, d := range sent {
-			d.expectOutcome(amqp.CodeAccepted)
+		s.putInOneWrite(smallShard + largeShard - 1)
+	})
+}
+
+// The burst exceeds what is left of the large shard's credit.
+func TestBurstAvoidsAPausedShard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", section("queue", attributes{"name": "q", "maxCount": smallShard}))
+		b := interior(t, "B", queueSection("q"), queueSection("atB")).join(a)
+		start(a, b)
+		awaitQueue(t, a.clients, "atB")
+		s := a.connect(t).sender(anonymous, "q")
+		for i := range 100 {
+			s.put(number(i))
+		}
+		a.agent(t).await("queue", "q", attributes{"flowStopped": true})
+		time.Sleep(time.Second)
+		s.putInOneWrite(200)
+	})
+}
+
+// putInOneWrite sends messages that the router reads at once, and waits until all of them are accepted.
+func (s *sender) putInOneWrite(count int) {
+	s.t.Helper()
+	var sent []*delivery
+	s.conn.batch(func() {
+		for i := range count {
+			sent = append(sent, s.send(number(i)))
 		}
 	})
+	for _, d := range sent {
+		d.expectOutcome(amqp.CodeAccepted)
+	}
 }
 
 func TestFullShardLosesNoPresettledMessage(t *testing.T) {
@@ -136,8 +160,7 @@ func TestClosingSenderLosesNoMessageAtAFullShard(t *testing.T) {
 	}
 }
 
-// The router reads the messages at once, so some wait for the small shard. They were sent while the large shard had space, and their
-// sender could not learn of a refusal.
+// The messages that wait for the small shard were sent while the large one had space, and their sender could not learn of a refusal.
 func TestWaitingPresettledMessagesOutliveTheOtherShard(t *testing.T) {
 	t.Parallel()
 	for _, at := range []string{"A", "C"} {
