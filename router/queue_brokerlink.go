@@ -41,7 +41,6 @@ type brokerLink struct {
 	numbered    uint64 // the number of a sender's latest message
 	consumerRecord
 
-	wasUp       atomic.Bool // the broker has answered; up is for the core alone
 	canResume   atomic.Bool // store has an id
 	hasReported atomic.Bool // a flow has had the property
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
@@ -237,7 +236,6 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return
 	}
 	x.up, b.backoff = true, 0
-	x.wasUp.Store(true)
 	b.missingSince = time.Time{}
 	x.store = queuelink.ParseStore(a.Properties)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""

@@ -45,6 +45,8 @@ const (
 	maxOffer   = 1 << 30
 	// brokerWindow is the most credit that an embedded broker gives a sender.
 	brokerWindow = 250
+	// scarceCredit is the credit up to which a shard is taken to be near its limit. Otherwise it renews the credit much earlier.
+	scarceCredit = brokerWindow / 4
 	// sendingFor is how long after its last message a client may have more in flight. A queue waits longer before it revokes credit.
 	sendingFor = int64(100 * time.Millisecond)
 )
@@ -263,7 +265,8 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 }
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
-// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard for as long as it has credit.
+// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, unless that is
+// scarce: another shard may be paused or cut off, so it is no better than one that is about to renew its credit.
 func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
@@ -280,13 +283,10 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 			load <<= 20
 		}
 		load += int64(x.out.load.Load())
-		switch credit := x.out.credit.Load(); {
-		case x.full.Load():
+		if x.full.Load() {
 			load += 1 << 61
-		case (credit <= 0 && x.wasUp.Load()) || (!x.in.anonymous && x.availableCredit() == 0):
+		} else if x.out.credit.Load() <= min(x.inBatch, scarceCredit) || (!x.in.anonymous && x.availableCredit() == 0) {
 			load += 1<<60 + int64(x.inBatch)
-		case credit <= x.inBatch: // it is more likely to get credit than one that had none
-			load += 1<<59 + int64(x.inBatch)
 		}
 		if best == nil || load < least {
 			best, least = x, load

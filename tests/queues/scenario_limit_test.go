@@ -82,22 +82,40 @@ func TestBurstInOneReadUsesTheSpaceOfAllShards(t *testing.T) {
 	})
 }
 
-// The burst exceeds what is left of the large shard's credit.
-func TestBurstAvoidsAPausedShard(t *testing.T) {
+// The burst exceeds what is left of the credit of the shard without a limit.
+func TestBurstStaysWithAShardThatRenewsItsCredit(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		a := interior(t, "A", section("queue", attributes{"name": "q", "maxCount": smallShard}))
-		b := interior(t, "B", queueSection("q"), queueSection("atB")).join(a)
-		start(a, b)
-		awaitQueue(t, a.clients, "atB")
-		s := a.connect(t).sender(anonymous, "q")
-		for i := range 100 {
-			s.put(number(i))
-		}
-		a.agent(t).await("queue", "q", attributes{"flowStopped": true})
-		time.Sleep(time.Second)
-		s.putInOneWrite(200)
-	})
+	limited := section("queue", attributes{"name": "q", "maxCount": smallShard})
+	for name, tc := range map[string]struct {
+		own, other string
+		cutOff     bool
+	}{
+		"the own shard is paused":    {own: limited, other: queueSection("q")},
+		"the other shard is small":   {own: queueSection("q"), other: limited},
+		"the other shard is cut off": {own: queueSection("q"), other: queueSection("q"), cutOff: true},
+	} {
+		simulated(t, name, func(t *simulation) {
+			a := interior(t, "A", tc.own)
+			b := interior(t, "B", tc.other, queueSection("atB")).join(a)
+			start(a, b)
+			awaitQueue(t, a.clients, "atB")
+			if tc.cutOff {
+				t.Cleanup(t.network.Block(simnet.Between("A", "B")))
+			}
+			s := a.connect(t).sender(anonymous, "q")
+			s.awaitCredit()
+			s.send(number(0))
+			time.Sleep(100 * time.Millisecond)
+			for i := range 100 {
+				s.put(number(i))
+			}
+			began := time.Now()
+			s.putInOneWrite(200)
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("the burst took %v of simulated time", took)
+			}
+		})
+	}
 }
 
 // putInOneWrite sends messages that the router reads at once, and waits until all of them are accepted.
