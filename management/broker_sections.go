@@ -282,9 +282,6 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		section := e.Str("name")
 		if t := tried[section]; t.superseded { // only the first failure shows that a request has changed the queue since
 			failures[section] = record.Failed[section]
-			if record.Digests[section] != "" { // it counts as unedited, so a reload leaves it alone
-				delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
-			}
 		} else {
 			failures[section] = attemptOf(b, &t.ofFile)
 		}

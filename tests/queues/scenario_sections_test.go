@@ -190,7 +190,6 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 		r.process.Terminate(t)
 		start(r)
 		r.agent(t).must("DELETE", "topic", "events.other", nil)
-		r.reload()
 		r.process.Terminate(t)
 		changeBrokerDefaults(r)
 		start(r)
