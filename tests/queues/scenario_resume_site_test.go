@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // No consumer claims the message at the new site, so only the old site can tell that it was delivered.
@@ -62,6 +63,8 @@ func TestSendThatCrossesTheDeletionOfATemporaryQueueIsRefused(t *testing.T) {
 				creator.expectAttached()
 				producer := access.connect(t).sender(kind, creator.answer.Target.Address.V)
 				producer.put(text("early"))
+				// A hop takes up to twice its latency, behind an earlier segment.
+				t.Cleanup(t.network.Delay(simnet.Between(host.id, access.id), 100*time.Millisecond))
 				creator.sendDetach()
 				if got := producer.send(text("late")).outcome(); !got.rejectedWith(amqp.ErrCondNotFound) {
 					t.Errorf("outcome %v, want rejected with %s", got, amqp.ErrCondNotFound)
