@@ -28,7 +28,10 @@ type brokerLink struct {
 	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
 	arrived uint32      // deliveries that have reached out; guarded by out's connection
 	routed  uint32      // deliveries that in has routed here; guarded by in's connection
-	inBatch int32       // those of them that the current read or resendPass has routed, which out.credit does not show yet; likewise
+
+	// For chooseLink, guarded by in's connection.
+	inBatch  int32 // deliveries that the current read or resendPass has routed here, which out.credit does not show yet
+	hadAmple bool  // out has had more than scarceCredit
 
 	mostOffered uint32 // the highest count in offer so far; guarded by out's connection
 

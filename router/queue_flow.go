@@ -45,7 +45,7 @@ const (
 	maxOffer   = 1 << 30
 	// brokerWindow is the most credit that an embedded broker gives a sender.
 	brokerWindow = 250
-	// scarceCredit is the credit up to which a shard is taken to be near its limit. Otherwise it renews the credit much earlier.
+	// scarceCredit marks a shard that is near its limit: one whose link has never had more.
 	scarceCredit = brokerWindow / 4
 	// sendingFor is how long after its last message a client may have more in flight. A queue waits longer before it revokes credit.
 	sendingFor = int64(100 * time.Millisecond)
@@ -265,8 +265,8 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 }
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
-// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, unless that is
-// scarce: another shard may be paused or cut off, so it is no better than one that is about to renew its credit.
+// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, also beyond
+// that credit unless it is scarce: the shard is about to renew it, whereas another may be paused or cut off.
 func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
@@ -283,9 +283,13 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 			load <<= 20
 		}
 		load += int64(x.out.load.Load())
+		credit := x.out.credit.Load()
+		if x.hadAmple = x.hadAmple || credit > scarceCredit; !x.hadAmple {
+			credit -= x.inBatch
+		}
 		if x.full.Load() {
 			load += 1 << 61
-		} else if x.out.credit.Load() <= min(x.inBatch, scarceCredit) || (!x.in.anonymous && x.availableCredit() == 0) {
+		} else if credit <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
 			load += 1<<60 + int64(x.inBatch)
 		}
 		if best == nil || load < least {
