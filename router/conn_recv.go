@@ -274,19 +274,20 @@ func (c *connReader) routeBuffered() {
 	if len(b.messages) == 0 {
 		return
 	}
-	s := c.lock()
+	s, direct := c.lock(), false
 	for i := range b.messages {
 		m := &b.messages[i]
 		m.lookUpForwarding()
 		m.in.inRead++
 		if s.recordArrival(m, b); m.via != nil {
 			m.via.inBatch++
+			direct = true
 		}
 		if s.transactions != nil && m.in.pair != nil && m.in.pair.toCoordinator {
 			s.vetoCommit(m, b)
 		}
 	}
-	for i := range b.messages {
+	for i := 0; direct && i < len(b.messages); i++ {
 		if x := b.messages[i].via; x != nil {
 			x.inBatch = 0
 		}
