@@ -18,7 +18,8 @@ func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
 		queues.WriteString(section("queue", fmt.Sprint("name: q", i)))
 	}
 	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
-	const patient = "electionTimeout: 2000" // a busy machine must not change the leader
+	// A busy machine must not change the leader. With the race detector, the one write that creates all queues can take many seconds.
+	const patient = "electionTimeout: 2000\n    watchdogInterval: 60"
 	member := func(id string) *testServer {
 		return start(t, section("router", "id: "+id)+section("broker", "name: b", "dataDir: "+t.TempDir())+section("brokerCluster", members, patient)+queues.String())
 	}
