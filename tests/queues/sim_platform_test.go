@@ -38,10 +38,6 @@ type simulation struct {
 // clientHost is the name of the host of all clients in the simulated network.
 const clientHost = "client"
 
-// hangLimit is the real time after which a simulation is taken to hang. A goroutine that spins, or waits for a sync.Mutex, stops
-// the simulated clock and with it all deadlines.
-const hangLimit = 5 * time.Minute
-
 // simulate runs a test in a simulation whose network has the given one-way latency.
 func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 	t.Helper()
@@ -53,12 +49,16 @@ func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watchdog := time.AfterFunc(hangLimit, func() {
-		os.RemoveAll(scratch)
-		debug.SetTraceback("all")
-		panic(fmt.Sprintf("%s has not ended after %v; the routers' logs are in %s", t.Name(), hangLimit, logs))
-	})
-	defer watchdog.Stop()
+	var detector hangDetector
+	running, end := context.WithCancel(context.Background())
+	defer end()
+	go func() {
+		if detector.hangs(running) {
+			os.RemoveAll(scratch)
+			debug.SetTraceback("all")
+			panic(fmt.Sprintf("the clock of %s has stood still for %v; the routers' logs are in %s", t.Name(), hangLimit, logs))
+		}
+	}()
 	t.Cleanup(func() {
 		os.RemoveAll(scratch)
 		if t.Failed() || *keepLogs {
@@ -68,6 +68,7 @@ func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
+		go detector.followClock(t.Context())
 		s := &simulation{T: t, network: simnet.New(latency), scratch: scratch, logs: logs}
 		t.Cleanup(func() {
 			s.servers.Wait()
