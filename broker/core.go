@@ -21,6 +21,7 @@ type core struct {
 
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
 	records         map[string]*node // by name; see isRecord
+	appliedInMemory string           // see Broker.SetAppliedSections
 	replicationLogs []*node          // the queues of replicationSources
 	handovers       []*node          // queues that are being handed over to their replicas
 	recorder        replica.Recorder

@@ -16,7 +16,7 @@ func (b *Broker) AppliedSections() string {
 	if n := k.records[appliedName]; n != nil {
 		return n.q.Definition.Feed.Origin
 	}
-	return ""
+	return k.appliedInMemory
 }
 
 // AppliedSectionsIn is [Broker.AppliedSections] for the definitions in the store of a cluster's follower.
@@ -33,11 +33,12 @@ func AppliedSectionsIn(stored []queue.Definition) string {
 func IsAppliedSections(name string) bool { return name == appliedName }
 
 // SetAppliedSections stores the caller's record of the configuration that it has applied, and waits for the commit. The broker does
-// not interpret the record. A broker without a store keeps none.
+// not interpret the record. A broker without a store keeps it in memory.
 func (b *Broker) SetAppliedSections(record string) error {
 	return b.execute(func(k *core) error {
 		switch n := k.records[appliedName]; {
 		case k.store == nil:
+			k.appliedInMemory = record
 		case n == nil:
 			if err := k.declareRecord(queue.Definition{Name: appliedName, Durable: true, Feed: queue.Feed{Origin: record}}); err != nil {
 				return err

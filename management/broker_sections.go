@@ -1,9 +1,6 @@
 package management
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,60 +16,9 @@ import (
 // between the two, as docs/reloading.md describes: a section is applied when its broker starts and when it is edited.
 // A change of the Raft leader is neither.
 
-// appliedSections is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
-// section from a stored definition that a request has changed.
-type appliedSections struct {
-	Digests map[string]string `json:"digests"` // by name
-	// Failed has the result of attemptOf for the sections that could not be applied. The next start or leader that has such a section tries
-	// again, unless a request has changed its queue since.
-	Failed map[string]string `json:"failed,omitempty"`
-	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
-	// that do not apply them.
-	ReadAt int64 `json:"readAt,omitempty"`
-	// Defaults are the values of inheritedAttributes with which digests have been computed.
-	Defaults []brokerDefaults `json:"defaults,omitempty"`
-}
-
-// appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
-func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
-	r = parseAppliedSections(b.AppliedSections())
-	if found = r.Digests != nil; !found {
-		r = appliedSections{Digests: map[string]string{}}
-	}
-	if found && len(r.Defaults) == 0 { // an earlier release has written it, most likely with these
-		r.Defaults = []brokerDefaults{builtInDefaults()}
-	}
-	if r.Failed == nil {
-		r.Failed = map[string]string{}
-	}
-	return r, found
-}
-
-// parseAppliedSections decodes a record. It returns the zero value for any other text.
-func parseAppliedSections(text string) (r appliedSections) {
-	if json.Unmarshal([]byte(text), &r) != nil {
-		return appliedSections{}
-	}
-	return r
-}
-
-func (a *Agent) storeAppliedSections(name string, r appliedSections) {
-	if defaults := defaultsOf(a.entity("broker/" + name).config); !slices.Contains(r.Defaults, defaults) {
-		r.Defaults = append(r.Defaults, defaults)
-	}
-	text, _ := json.Marshal(r) // strings and numbers only
-	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
-		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
-	}
-}
-
 // definitionOf returns what a queue, replicationSource or replicationBridge section asks its broker to store.
 func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
-	return definitionAt(e, a.entity("broker/"+e.Str("broker")).config)
-}
-
-// definitionAt is definitionOf with the defaults of the broker section owner.
-func definitionAt(e, owner *config.Entity) (*queue.Definition, error) {
+	owner := a.entity("broker/" + e.Str("broker")).config
 	switch e.Type.Name {
 	case "replicationSource":
 		return config.SourceDefinition(e, owner)
@@ -82,14 +28,6 @@ func definitionAt(e, owner *config.Entity) (*queue.Definition, error) {
 		return config.SubscriptionDefinition(e, owner), nil
 	}
 	return config.QueueDefinition(e, owner)
-}
-
-// digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.
-func digestOf(d queue.Definition) string {
-	d.Feed = queue.Feed{} // a source's origin is random
-	text, _ := d.MarshalJSON()
-	sum := sha256.Sum256(text)
-	return hex.EncodeToString(sum[:8])
 }
 
 // sectionType returns the type of the section that defines d.
@@ -167,6 +105,17 @@ func describeDifference(stored, file *queue.Definition) string {
 	if sectionType(stored) != sectionType(file) {
 		return "it is a " + sectionType(stored) + " in the store"
 	}
+	var names []string
+	for _, attribute := range config.TypeByName(sectionType(file)).Attributes {
+		if attribute.Create && attribute.Name != "durable" {
+			names = append(names, attribute.Name)
+		}
+	}
+	return describeAttributes(names, stored, file)
+}
+
+// describeAttributes lists those of the named attributes in which a stored definition differs from the file's.
+func describeAttributes(names []string, stored, file *queue.Definition) string {
 	text := func(v any) any {
 		if v == nil {
 			return "not set"
@@ -174,19 +123,16 @@ func describeDifference(stored, file *queue.Definition) string {
 		return v
 	}
 	var list []string
-	for _, attribute := range config.TypeByName(sectionType(file)).Attributes {
-		if !attribute.Create || attribute.Name == "durable" {
-			continue
-		}
-		if was, is := definitionValue(stored, attribute.Name), definitionValue(file, attribute.Name); was != is {
-			list = append(list, fmt.Sprintf("%s is %v in the store and %v in the file", attribute.Name, text(was), text(is)))
+	for _, name := range names {
+		if was, is := definitionValue(stored, name), definitionValue(file, name); was != is {
+			list = append(list, fmt.Sprintf("%s is %v in the store and %v in the file", name, text(was), text(is)))
 		}
 	}
 	return strings.Join(list, ", ")
 }
 
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
-// standalone broker gets each section, unless an unedited one would drop messages. In a cluster, the stored
+// standalone broker gets each section, as withoutLoss returns it. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
 // and updates the store's record of applied sections. It returns the names that matched the store and have been applied.
 func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
@@ -194,7 +140,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), listedSections(a.currentConfig)),
 		func(e *config.Entity) bool { return e.Str("broker") != name })
 	if b.Where() != nil {
-		a.applySections(sections) // only their addresses are needed here
+		a.applySections(sections, nil) // only their addresses are needed here
 		for _, d := range b.UnavailableQueues() {
 			d.Waypoint = true // so that it is listed by name, whatever has created it
 			a.advertiseQueue(name, &d)
@@ -205,17 +151,12 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	if clustered { // a member has no queues yet when it creates its templates
 		a.warnOfKeptSettings(name, nil)
 	}
-	record, recorded := appliedSectionsOf(b)
-	owner := a.entity("broker/" + name).config
-	newer := a.entities.fileReadAt > record.ReadAt
+	record := appliedSectionsOf(b)
+	recorded, newer, settings := record.found, a.entities.fileReadAt > record.ReadAt, maps.Clone(record.Settings)
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
-	type attempt struct {
-		ofFile     queue.Definition
-		superseded bool
-	}
-	tried := map[string]*attempt{}
+	safe, supersededBefore := map[*config.Entity]*config.Entity{}, map[string]bool{}
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
 		if err != nil {
@@ -224,48 +165,36 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 		q, digest := stored[d.Name], digestOf(*d)
 		failed, superseded := record.failureOf(b, d, q)
-		if !failed && record.wasSuperseded(b, e, owner, q) {
-			failed, superseded = true, true
-		}
+		supersededBefore[d.Name] = superseded
 		edited := record.Digests[d.Name] != digest && !superseded
 		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
 			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
 		}
-		mayDrop := func() bool { return edited && !record.inheritsItsChange(e, owner) }
-		difference, lossy, effect := "it is in the file and was deleted from the store", "", ""
-		toApply := e
-		tried[d.Name] = &attempt{*d, superseded}
-		if q != nil {
-			if shortensExpiry(d, &q.Definition) && !mayDrop() {
-				toApply, d.Topic.ExpirySeconds = a.withStoredExpiry(e, &q.Definition), q.Definition.Topic.ExpirySeconds
-			}
-			if difference = describeDifference(&q.Definition, d); difference != "" {
-				lossy, effect = lossOf(d, q)
-			}
-		}
-		kept, protected := "", lossy != "" && !mayDrop() // the first says why the section is not applied
+		kept := "" // why the section is not applied
 		switch {
-		case failed && !superseded && !protected, q == nil && !(d.Durable && clustered && recorded):
+		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
 		case clustered && !(recorded && edited && newer):
 			kept = "a change of leader applies only edited sections"
-		case protected:
-			kept = "the file's " + lossy + " would drop messages"
 		}
 		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
-		switch {
-		case kept != "" && difference != "":
-			a.warnAboutDifference(e, difference, "The store is kept, because "+kept)
-		case lossy != "":
-			a.warnAboutDifference(e, difference, "The file is applied, which "+effect)
-		case q != nil && difference != "":
-			a.warnAboutDifference(e, difference, "The file is applied")
-		}
 		if kept == "" {
-			wanted = append(wanted, toApply)
+			before := record.settingsBefore(e)
+			if clustered && !newer {
+				before = settingsOf(e)
+			}
+			var effect string
+			safe[e], effect = a.withoutLoss(record, e, q, before)
+			a.warnAboutApplying(safe[e], q, effect)
+			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
+		} else {
+			a.warnAboutKeeping(e, d, q, kept)
+			if record.Settings[d.Name] == nil && (!recorded || record.Digests[d.Name] == digest) {
+				record.noteApplied(e)
+			}
 		}
 		if kept == "" && failed {
 			retried[d.Name] = digest
@@ -278,12 +207,17 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
-	for _, e := range a.applySections(wanted) {
+	skipped := a.applySections(wanted, safe)
+	for _, e := range wanted {
 		section := e.Str("name")
-		if t := tried[section]; t.superseded { // only the first failure shows that a request has changed the queue since
+		if !skipped[e] {
+			record.noteApplied(e)
+			continue
+		}
+		if supersededBefore[section] { // only the first failure shows that a request has changed the queue since
 			failures[section] = record.Failed[section]
-		} else {
-			failures[section] = attemptOf(b, &t.ofFile)
+		} else if d, err := a.definitionOf(e); err == nil {
+			failures[section] = attemptOf(b, d)
 		}
 		digests[section] = record.Digests[section]
 		delete(retried, section)
@@ -313,34 +247,62 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		maps.Copy(digests, record.Digests)
 		maps.Copy(digests, retried)
 	}
+	maps.DeleteFunc(record.Settings, func(section string, _ recordedSettings) bool {
+		_, known := digests[section]
+		return !known
+	})
 	if !maps.Equal(digests, record.Digests) || !maps.Equal(failures, record.Failed) {
 		record.Digests, record.Failed = digests, failures
 		if recorded && newer {
 			record.ReadAt = a.entities.fileReadAt
 		}
 		a.storeAppliedSections(name, record)
-	} else if recorded && !slices.Contains(record.Defaults, defaultsOf(owner)) {
+	} else if !maps.EqualFunc(settings, record.Settings, maps.Equal) {
 		a.storeAppliedSections(name, record)
 	}
 	return unchanged
 }
 
+// warnAboutApplying warns if a section is about to change the stored queue q. effect says what that drops, or is "".
+func (a *Agent) warnAboutApplying(e *config.Entity, q *broker.QueueInfo, effect string) {
+	d, err := a.definitionOf(e)
+	if err != nil || q == nil {
+		return
+	}
+	if effect != "" {
+		effect = ", which " + effect
+	}
+	a.warnAboutDifference(e, describeDifference(&q.Definition, d), "The file is applied"+effect)
+}
+
+// warnAboutKeeping warns if a section that is not applied differs from the stored queue q, which is nil if there is none.
+func (a *Agent) warnAboutKeeping(e *config.Entity, d *queue.Definition, q *broker.QueueInfo, reason string) {
+	difference := "it is in the file and was deleted from the store"
+	if q != nil {
+		difference = describeDifference(&q.Definition, d)
+	}
+	a.warnAboutDifference(e, difference, "The store is kept, because "+reason)
+}
+
 func (a *Agent) warnAboutDifference(e *config.Entity, difference, decision string) {
-	a.warningf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
+	if difference != "" {
+		a.warningf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
+	}
 }
 
 func (a *Agent) logSkipped(e *config.Entity, err error) {
 	a.errorf("The %s at %s:%d is skipped: %s", e.Type.Name, e.File, e.Line, oneLine(err))
 }
 
-// applySections applies sections of the file, and returns those that failed. It logs each section that failed or was applied only
+// applySections calls applyInOrder, and returns the sections that failed. It logs each section that failed or was applied only
 // in part, and passes it to retryLater.
-func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entity) {
-	for e, result := range a.applyInOrder(sections) {
+func (a *Agent) applySections(sections []*config.Entity, safe map[*config.Entity]*config.Entity) (failed map[*config.Entity]bool) {
+	failed = map[*config.Entity]bool{}
+	for e, result := range a.applyInOrder(sections, safe) {
 		notApplied, err := result.notApplied, result.err
 		if err != nil {
 			a.logSkipped(e, err)
-			failed = append(failed, e)
+			failed[e] = true
 		} else if notApplied != "" {
 			a.warningf("The %s", notApplied)
 		}
@@ -360,37 +322,6 @@ func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 		return "", a.applySubscription(e, "")
 	}
 	return "", a.applyReplication(e)
-}
-
-// recordChanges notes in the brokers' stores which sections a reload has applied or removed, and which it could not apply.
-func (a *Agent) recordChanges(changes []change, failed []*config.Entity) {
-	records := map[string]*appliedSections{}
-	recordOf := func(e *config.Entity) *appliedSections {
-		name := e.Str("broker")
-		if records[name] == nil {
-			r, _ := appliedSectionsOf(a.server.Broker(name))
-			records[name] = &r
-		}
-		return records[name]
-	}
-	for _, c := range changes {
-		r, section := recordOf(c.section()), c.section().Str("name")
-		r.ReadAt = max(r.ReadAt, a.entities.fileReadAt)
-		if delete(r.Failed, section); c.after == nil {
-			delete(r.Digests, section)
-		} else if d, err := a.definitionOf(c.after); err == nil {
-			r.Digests[d.Name] = digestOf(*d)
-		}
-	}
-	for _, e := range failed {
-		b := a.server.Broker(e.Str("broker"))
-		if d, err := a.definitionOf(e); err == nil && b.Where() == nil {
-			recordOf(e).noteFailure(b, d)
-		}
-	}
-	for name, r := range records {
-		a.storeAppliedSections(name, *r)
-	}
 }
 
 // asLoadError wraps one problem in a *config.LoadError.
@@ -460,10 +391,12 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, "")
 }
 
-// withAttribute returns a copy of a section with that value of an attribute.
+// withAttribute returns a copy of a section with that value of an attribute, or without the attribute if value is nil.
 func withAttribute(e *config.Entity, name string, value any) *config.Entity {
 	changed := *e
 	changed.Attrs = maps.Clone(e.Attrs)
-	changed.Attrs[name] = value
+	if changed.Attrs[name] = value; value == nil {
+		delete(changed.Attrs, name)
+	}
 	return &changed
 }

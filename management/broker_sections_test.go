@@ -113,7 +113,7 @@ func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
 			return b
 		}
 		first := brokerWith(tt.before)
-		record, _ := appliedSectionsOf(first)
+		record := appliedSectionsOf(first)
 		record.noteFailure(first, &wanted)
 		next := brokerWith(tt.after)
 		if failed, superseded := record.failureOf(next, &wanted, storedQueues(next)["q"]); !failed || superseded != tt.superseded {
@@ -137,7 +137,7 @@ func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
 
 func TestUpgradeCreatesASkippedSectionWhoseRecordAnOlderLeaderHasDropped(t *testing.T) {
 	f, mixed, _ := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\n")
-	f.storeAppliedSections("b", appliedSections{Digests: map[string]string{}})
+	f.storeAppliedSections("b", &appliedSections{Digests: map[string]string{}})
 	mixed.upgraded.Store(true)
 	f.RetrySections("b")
 	if _, ok := f.server.Broker("b").Queue("prices"); !ok {
@@ -184,11 +184,12 @@ func TestReloadBesideARetry(t *testing.T) {
 	}
 }
 
-// The record of an earlier release does not say with which defaults of the broker it was written.
+// The record of an earlier release does not say which settings its sections had.
 func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n}\n"
 	for name, limits := range map[string]struct{ before, after []int }{
 		"the built-in default is replaced before the upgrade": {after: []int{7000}},
+		"another default is replaced before the upgrade":      {before: []int{5000}, after: []int{7000}},
 		"another default is replaced after the upgrade":       {before: []int{5000}, after: []int{5000, 7000}},
 	} {
 		f, _, base := newMixedFixture(t, topic)
@@ -202,8 +203,8 @@ func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 		}
 		startWith(limits.before)
 		b := f.server.Broker("b")
-		record, _ := appliedSectionsOf(b)
-		record.Defaults = nil
+		record := appliedSectionsOf(b)
+		record.Settings = nil
 		earlier, _ := json.Marshal(record)
 		if err := b.SetAppliedSections(string(earlier)); err != nil {
 			t.Fatal(err)
@@ -213,5 +214,19 @@ func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 		if q, _ := b.Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.MaxSize != 7000 {
 			t.Errorf("%s: the topic is %+v", name, q.Definition)
 		}
+	}
+}
+
+func TestRetryAfterAnUpgradeKeepsARaisedExpiry(t *testing.T) {
+	const topic = "topic {\n name: news\n waypoint: no\n subscriptionExpirySeconds: 60\n"
+	f, mixed, base := newMixedFixture(t, topic+"}\n")
+	f.want(t, StatusOK, "", amqp.Map{{Key: "subscriptionExpirySeconds", Value: int64(0)}}, "operation=UPDATE", "type=topic", "name=news")
+	if r, err := f.Reload(parseFile(t, base+topic+" ackTimeout: 1000\n}\n")); err != nil || len(r.Failed) != 1 {
+		t.Fatalf("got %+v, %v", r, err)
+	}
+	mixed.upgraded.Store(true)
+	f.RetrySections("b")
+	if q, _ := f.server.Broker("b").Queue("news"); q.Definition.Topic.ExpirySeconds != 0 || q.Definition.AckTimeout != 1000 {
+		t.Errorf("the topic is %+v", q.Definition)
 	}
 }

@@ -221,7 +221,8 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 			remove(c)
 		}
 	}
-	for e, result := range a.applyInOrder(wanted) {
+	records := map[string]*appliedSections{}
+	for e, result := range a.applyInOrder(wanted, a.editsWithoutLoss(records, changes)) {
 		switch c := edits[e]; {
 		case result.err != nil:
 			a.reportFailure(r, c, result.err)
@@ -239,7 +240,27 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 			remove(c)
 		}
 	}
-	a.recordChanges(applied, failed)
+	a.recordChanges(records, applied, failed)
+}
+
+// editsWithoutLoss returns the result of withoutLoss for each section that a reload applies to a broker of this router.
+func (a *Agent) editsWithoutLoss(records map[string]*appliedSections, changes []change) map[*config.Entity]*config.Entity {
+	safe, stored := map[*config.Entity]*config.Entity{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
+	for _, c := range changes {
+		b := a.server.Broker(c.section().Str("broker"))
+		if c.after == nil || b == nil || b.Where() != nil {
+			continue
+		}
+		if stored[b] == nil {
+			stored[b] = storedQueues(b)
+		}
+		var before recordedSettings
+		if c.before != nil {
+			before = settingsOf(c.before)
+		}
+		safe[c.after], _ = a.withoutLoss(a.recordOf(records, c.after), c.after, stored[b][c.after.Str("name")], before)
+	}
+	return safe
 }
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.

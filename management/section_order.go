@@ -86,15 +86,15 @@ type sectionResult struct {
 }
 
 // applyInOrder applies sections, and yields the result of each. An existing queue or topic keeps its settings while its new target
-// cannot be created. A new one is created anyway, because it may be a target itself.
-func (a *Agent) applyInOrder(sections []*config.Entity) iter.Seq2[*config.Entity, sectionResult] {
+// cannot be created. A new one is created anyway, because it may be a target itself. safe has the results of withoutLoss.
+func (a *Agent) applyInOrder(sections []*config.Entity, safe map[*config.Entity]*config.Entity) iter.Seq2[*config.Entity, sectionResult] {
 	return func(yield func(*config.Entity, sectionResult) bool) {
 		a.declareNewQueues(sections)
 		missing := map[brokerName]*config.Entity{}
 		for _, e := range targetsFirst(sections) {
 			var r sectionResult
 			if r.err = a.checkNewTargets(e, missing); r.err == nil {
-				r.notApplied, r.err = a.applySection(e)
+				r.notApplied, r.err = a.applySection(cmp.Or(safe[e], e))
 			}
 			if r.err != nil && isListedType(e.Type.Name) && !a.isStored(e) {
 				missing[nameAt(e, e.Str("name"))], missing[nameAt(e, cmp.Or(e.Str("topic"), e.Str("name")))] = e, e

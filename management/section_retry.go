@@ -3,7 +3,6 @@ package management
 import (
 	"fmt"
 	"hash/fnv"
-	"slices"
 	"strings"
 
 	"qdrouter/broker"
@@ -88,8 +87,7 @@ func (a *Agent) RetrySections(name string) {
 			return
 		}
 		var sections []*config.Entity
-		record, _ := appliedSectionsOf(b)
-		stored := storedQueues(b)
+		record, stored, safe := appliedSectionsOf(b), storedQueues(b), map[*config.Entity]*config.Entity{}
 		for _, e := range listedSections(a.currentConfig) {
 			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 			if e.Str("broker") != name || !a.entities.unapplied[id] {
@@ -109,15 +107,19 @@ func (a *Agent) RetrySections(name string) {
 			}
 			delete(a.entities.unapplied, id)
 			sections = append(sections, e)
+			safe[e], _ = a.withoutLoss(record, e, stored[d.Name], settingsOf(e))
+		}
+		if len(sections) == 0 {
+			return
 		}
 		var applied []change
-		failed := a.applySections(sections)
+		failed := a.applySections(sections, safe)
 		for _, e := range sections {
-			if !slices.Contains(failed, e) {
+			if !failed[e] {
 				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)
 				applied = append(applied, change{after: e})
 			}
 		}
-		a.recordChanges(applied, nil)
+		a.recordChanges(map[string]*appliedSections{name: record}, applied, nil)
 	})
 }

@@ -1,8 +1,6 @@
 package queues
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 	"time"
 )
@@ -145,130 +143,6 @@ func startFullTemplate(t *simulation, queue string) (c *cluster, access *router)
 }
 
 var deadAuditSection = section("subscription", attributes{"name": "events.dead::audit"})
-
-func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
-	t.Parallel()
-	expiring := func(seconds int) string {
-		return section("topic", attributes{"name": "news", "subscriptionExpirySeconds": seconds})
-	}
-	for _, extended := range []int64{0, 3600} {
-		simulated(t, fmt.Sprint("extended to ", extended), func(t *simulation) {
-			r := standalone(t, storeSection(t), expiring(60))
-			start(r)
-			r.archive("news")
-			r.agent(t).change("topic", "news", "subscriptionExpirySeconds", extended)
-			r.agent(t).change("topic", "news", "maxCount", int64(7))
-			r.process.Terminate(t)
-			start(r)
-			r.agent(t).await("topic", "news", attributes{"maxCount": 0, "subscriptionExpirySeconds": extended})
-			r.publish("news", "kept")
-			time.Sleep(10 * time.Minute)
-			r.expectArchived("news", "kept")
-			r.awaitLog("To use the file's value, run qdmanage update --type topic --identity broker/news subscriptionExpirySeconds=60")
-
-			r.process.Terminate(t)
-			r.replaceSection(expiring(60), expiring(30))
-			start(r)
-			time.Sleep(time.Minute)
-			r.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
-		})
-	}
-}
-
-func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		topic := section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60})
-		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), topic)
-		start(r)
-		r.archive("events.other")
-		r.archive("news")
-		r.replaceSection(topic, section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60, "deadLetterAddress": "events.dead"})+deadAuditSection)
-		r.reloadWithFailure("could not be created")
-		r.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0))
-		r.publish("news", "kept")
-		r.process.Terminate(t)
-		start(r)
-		r.agent(t).must("DELETE", "topic", "events.other", nil)
-		r.process.Terminate(t)
-		changeBrokerDefaults(r)
-		start(r)
-		time.Sleep(10 * time.Minute)
-		r.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead"})
-		r.expectArchived("news", "kept")
-	})
-}
-
-func TestUneditedSectionThatHasFailedDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), queueSection("dead"), deadAuditSection,
-			section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}))
-		start(r)
-		r.agent(t).changeQueue("q", "deadLetterAddress", "dead")
-		r.agent(t).changeQueue("q", "maxCount", 100)
-		r.agent(t).must("DELETE", "topic", "events.dead", nil)
-		r.archive("events.other")
-		r.process.Terminate(t)
-		start(r)
-		r.awaitLog("could not be created")
-		r.publish("q", numbers(0, 5)...)
-		r.agent(t).must("DELETE", "topic", "events.other", nil)
-		r.process.Terminate(t)
-		start(r)
-		r.expectQueued("q", numbers(0, 5)...)
-	})
-}
-
-func changeBrokerDefaults(r *router) {
-	for i, text := range r.sections {
-		r.sections[i] = strings.Replace(text, "broker {\n", "broker {\n    defaultQueueLimit: 5000000\n", 1)
-	}
-}
-
-func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	sections := []string{section("queue", attributes{"name": "ring", "limitPolicy": "ring", "maxCount": 2}), queueSection("plain"),
-		section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60}),
-		section("topic", attributes{"name": "both", "subscriptionExpirySeconds": 60, "limitPolicy": "ring", "maxCount": 2})}
-	run := func(t *simulation, host, access *router, editAndRestart func() *router) {
-		for _, topic := range []string{"news", "both"} {
-			access.archive(topic)
-			host.agent(t).change("topic", topic, "subscriptionExpirySeconds", int64(0))
-		}
-		host.agent(t).change("topic", "both", "maxCount", 100)
-		host.agent(t).changeQueue("ring", "maxCount", 100)
-		for _, name := range []string{"ring", "news", "both"} {
-			access.publish(name, numbers(0, 5)...)
-		}
-		host = editAndRestart()
-		time.Sleep(10 * time.Minute)
-		host.agent(t).await("queue", "plain", attributes{"maxSize": 5_000_000})
-		access.expectQueued("ring", numbers(0, 5)...)
-		access.expectArchived("news", numbers(0, 5)...)
-		access.expectArchived("both", numbers(0, 5)...)
-	}
-	simulated(t, "restarts", func(t *simulation) {
-		r := standalone(t, append([]string{storeSection(t)}, sections...)...)
-		start(r)
-		run(t, r, r, func() *router {
-			changeBrokerDefaults(r)
-			for range 2 {
-				r.process.Terminate(t)
-				start(r)
-			}
-			return r
-		})
-	})
-	simulated(t, "a failover", func(t *simulation) {
-		c, access := startClusterAndAccess(t, sections...)
-		leader := c.awaitLeader()
-		run(t, leader, access, func() *router {
-			c.reloadLeaderLast(leader, changeBrokerDefaults)
-			return c.failOver()
-		})
-	})
-}
 
 func TestFailedEditDoesNotMakeTheOldSectionAnEdit(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,98 @@
+package management
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+)
+
+// appliedSections is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
+// section from a stored definition that a request has changed.
+type appliedSections struct {
+	Digests map[string]string `json:"digests"` // by name
+	// Failed has the result of attemptOf for the sections that could not be applied. The next start or leader that has such a section tries
+	// again, unless a request has changed its queue since.
+	Failed map[string]string `json:"failed,omitempty"`
+	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
+	// that do not apply them.
+	ReadAt int64 `json:"readAt,omitempty"`
+	// Settings tells an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops it.
+	Settings map[string]recordedSettings `json:"settings,omitempty"`
+
+	found bool // false for a new store and for one of release 0.1.0
+}
+
+// appliedSectionsOf returns a broker's record.
+func appliedSectionsOf(b *broker.Broker) *appliedSections {
+	r := parseAppliedSections(b.AppliedSections())
+	if r.found = r.Digests != nil; !r.found {
+		r = appliedSections{Digests: map[string]string{}}
+	}
+	if r.Settings == nil {
+		r.Settings = map[string]recordedSettings{}
+	}
+	if r.Failed == nil {
+		r.Failed = map[string]string{}
+	}
+	return &r
+}
+
+// parseAppliedSections decodes a record. It returns the zero value for any other text.
+func parseAppliedSections(text string) (r appliedSections) {
+	if json.Unmarshal([]byte(text), &r) != nil {
+		return appliedSections{}
+	}
+	return r
+}
+
+func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
+	text, _ := json.Marshal(r) // strings and numbers only
+	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
+		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
+	}
+}
+
+// digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.
+func digestOf(d queue.Definition) string {
+	d.Feed = queue.Feed{} // a source's origin is random
+	text, _ := d.MarshalJSON()
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}
+
+// recordOf returns the record of a section's broker from records, and reads it first if necessary.
+func (a *Agent) recordOf(records map[string]*appliedSections, e *config.Entity) *appliedSections {
+	name := e.Str("broker")
+	if records[name] == nil {
+		records[name] = appliedSectionsOf(a.server.Broker(name))
+	}
+	return records[name]
+}
+
+// recordChanges notes in records which sections a reload has applied or removed, and which it could not apply, and stores them.
+func (a *Agent) recordChanges(records map[string]*appliedSections, changes []change, failed []*config.Entity) {
+	for _, c := range changes {
+		r, section := a.recordOf(records, c.section()), c.section().Str("name")
+		r.ReadAt = max(r.ReadAt, a.entities.fileReadAt)
+		if delete(r.Failed, section); c.after == nil {
+			delete(r.Digests, section)
+			delete(r.Settings, section)
+		} else if d, err := a.definitionOf(c.after); err == nil {
+			r.Digests[d.Name] = digestOf(*d)
+			r.noteApplied(c.after)
+		}
+	}
+	for _, e := range failed {
+		b := a.server.Broker(e.Str("broker"))
+		if d, err := a.definitionOf(e); err == nil && b.Where() == nil {
+			a.recordOf(records, e).noteFailure(b, d)
+		}
+	}
+	for name, r := range records {
+		a.storeAppliedSections(name, r)
+	}
+}
