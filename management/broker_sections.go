@@ -152,7 +152,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		a.warnOfKeptSettings(name, nil)
 	}
 	record := appliedSectionsOf(b)
-	recorded, newer, settings := record.found, a.entities.fileReadAt > record.ReadAt, maps.Clone(record.Settings)
+	recorded, newer := record.found, a.entities.fileReadAt > record.ReadAt
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
@@ -180,21 +180,16 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
-		if kept == "" {
-			before := record.settingsBefore(e)
-			if clustered && !newer {
-				before = settingsOf(e)
-			}
-			var effect string
-			safe[e], effect = a.withoutLoss(record, e, q, before)
-			a.warnAboutApplying(safe[e], q, effect)
+		if applied, known := record.Digests[d.Name]; !recorded || applied == digest || (known && kept == "") {
+			record.assumeApplied(e)
+		}
+		if kept == "" { // a member that has restarted has read its file later than any edit, even if that file is out of date
+			safe[e] = a.withoutLoss(record, e, q, func(s *lossySetting) bool { return !clustered || (newer && !record.isFormer(e, s)) })
+			a.warnAboutApplying(safe[e], q)
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		} else {
 			a.warnAboutKeeping(e, d, q, kept)
-			if record.Settings[d.Name] == nil && (!recorded || record.Digests[d.Name] == digest) {
-				record.noteApplied(e)
-			}
 		}
 		if kept == "" && failed {
 			retried[d.Name] = digest
@@ -249,7 +244,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	maps.DeleteFunc(record.Settings, func(section string, _ recordedSettings) bool {
 		_, known := digests[section]
-		return !known
+		return !known && stored[section] == nil
 	})
 	if !maps.Equal(digests, record.Digests) || !maps.Equal(failures, record.Failed) {
 		record.Digests, record.Failed = digests, failures
@@ -257,22 +252,23 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			record.ReadAt = a.entities.fileReadAt
 		}
 		a.storeAppliedSections(name, record)
-	} else if !maps.EqualFunc(settings, record.Settings, maps.Equal) {
+	} else if recorded { // its settings may have changed
 		a.storeAppliedSections(name, record)
 	}
 	return unchanged
 }
 
-// warnAboutApplying warns if a section is about to change the stored queue q. effect says what that drops, or is "".
-func (a *Agent) warnAboutApplying(e *config.Entity, q *broker.QueueInfo, effect string) {
+// warnAboutApplying warns if a section is about to change the stored queue q, which may be nil.
+func (a *Agent) warnAboutApplying(e *config.Entity, q *broker.QueueInfo) {
 	d, err := a.definitionOf(e)
 	if err != nil || q == nil {
 		return
 	}
-	if effect != "" {
-		effect = ", which " + effect
+	decision := "The file is applied"
+	if loss := lossOf(d, q); loss != "" {
+		decision += ", which " + loss
 	}
-	a.warnAboutDifference(e, describeDifference(&q.Definition, d), "The file is applied"+effect)
+	a.warnAboutDifference(e, describeDifference(&q.Definition, d), decision)
 }
 
 // warnAboutKeeping warns if a section that is not applied differs from the stored queue q, which is nil if there is none.

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -243,7 +244,8 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 	a.recordChanges(records, applied, failed)
 }
 
-// editsWithoutLoss returns the result of withoutLoss for each section that a reload applies to a broker of this router.
+// editsWithoutLoss returns the result of withoutLoss for each section that a reload applies to a broker of this router. It warns if a
+// section drops messages or undoes a request.
 func (a *Agent) editsWithoutLoss(records map[string]*appliedSections, changes []change) map[*config.Entity]*config.Entity {
 	safe, stored := map[*config.Entity]*config.Entity{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
 	for _, c := range changes {
@@ -254,13 +256,26 @@ func (a *Agent) editsWithoutLoss(records map[string]*appliedSections, changes []
 		if stored[b] == nil {
 			stored[b] = storedQueues(b)
 		}
-		var before recordedSettings
-		if c.before != nil {
-			before = settingsOf(c.before)
+		e, r := c.after, a.recordOf(records, c.after)
+		q := stored[b][e.Str("name")]
+		if _, known := r.Digests[e.Str("name")]; known || c.before != nil {
+			r.assumeApplied(cmp.Or(c.before, e))
 		}
-		safe[c.after], _ = a.withoutLoss(a.recordOf(records, c.after), c.after, stored[b][c.after.Str("name")], before)
+		safe[e] = a.withoutLoss(r, e, q, func(s *lossySetting) bool { return c.before == nil || s.inSection(c.before) != s.inSection(e) })
+		if d, err := a.definitionOf(safe[e]); err == nil && q != nil && (lossOf(d, q) != "" || !a.matchesSection(q, c.before)) {
+			a.warnAboutApplying(safe[e], q)
+		}
 	}
 	return safe
+}
+
+// matchesSection reports whether a stored queue has the settings of a section, which may be nil.
+func (a *Agent) matchesSection(q *broker.QueueInfo, e *config.Entity) bool {
+	if e == nil {
+		return false
+	}
+	d, err := a.definitionOf(e)
+	return err == nil && describeDifference(&q.Definition, d) == ""
 }
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.

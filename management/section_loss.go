@@ -16,13 +16,13 @@ import (
 
 // A lossySetting is a part of a section that can drop stored messages.
 type lossySetting struct {
-	attributes []string // the first is its key in a record; no section type has all
+	attributes []string // the first is its key in a record; each section type has only some of them
 	risk       string   // why it is not applied
 	effect     string   // what applying it does
 	drops      func(d *queue.Definition, q *broker.QueueInfo) bool
 }
 
-var lossySettings = []lossySetting{
+var lossySettings = []*lossySetting{
 	{[]string{"maxCount", "limitPolicy"}, "limit would drop messages", "drops the oldest messages",
 		func(d *queue.Definition, q *broker.QueueInfo) bool {
 			return d.Ring && d.MaxCount > 0 && q.Count > d.MaxCount
@@ -42,6 +42,11 @@ var lossySettings = []lossySetting{
 }
 
 func (s *lossySetting) key() string { return s.attributes[0] }
+
+// wouldDrop reports whether the definition d changes the setting of q, which may be nil, so that it drops messages.
+func (s *lossySetting) wouldDrop(d *queue.Definition, q *broker.QueueInfo) bool {
+	return q != nil && sectionType(&q.Definition) == sectionType(d) && s.drops(d, q) && !slices.Equal(s.inDefinition(&q.Definition), s.inDefinition(d))
+}
 
 // inSection returns the setting as a section states it, or "". The broker's defaults have no part in it.
 func (s *lossySetting) inSection(e *config.Entity) string {
@@ -68,64 +73,90 @@ func (s *lossySetting) inDefinition(d *queue.Definition) (arguments []string) {
 	return arguments
 }
 
-// recordedSettings has the lossy settings of a section when it was last applied or tried, by key.
-type recordedSettings map[string]recordedSetting
+// recordedSettings has the history of a section's lossy settings, by key.
+type recordedSettings map[string]settingHistory
 
-type recordedSetting struct {
-	Section string `json:"section,omitempty"` // from inSection
-	// Replaces is set while an edit has failed. It is the stored setting at that time. A retry applies the edit only if that is unchanged.
+// A settingHistory has values of inSection.
+type settingHistory struct {
+	Applied string   `json:"applied,omitempty"` // when the section was last applied
+	Former  []string `json:"former,omitempty"`  // before that, newest first
+	Failed  string   `json:"failed,omitempty"`  // an edit that could not be applied
+	// Replaces is the stored setting when that edit failed. A retry applies the edit only if no request has changed it.
 	Replaces string `json:"replaces,omitempty"`
 }
 
-func settingsOf(e *config.Entity) recordedSettings {
+// maxFormerValues is the number of edits by which a member's file can be out of date, and still be recognized as such.
+const maxFormerValues = 8
+
+// noteApplied records that a section has been applied.
+func (r *appliedSections) noteApplied(e *config.Entity) {
 	settings := recordedSettings{}
 	for _, s := range lossySettings {
-		if text := s.inSection(e); text != "" {
-			settings[s.key()] = recordedSetting{Section: text}
+		last, value := r.Settings[e.Str("name")][s.key()], s.inSection(e)
+		former := slices.DeleteFunc(append([]string{last.Applied}, last.Former...), func(v string) bool { return v == "" || v == value })
+		if value != "" || len(former) > 0 {
+			settings[s.key()] = settingHistory{Applied: value, Former: former[:min(len(former), maxFormerValues)]}
 		}
 	}
-	return settings
+	r.Settings[e.Str("name")] = settings
 }
 
-// settingsBefore returns the settings that a section had before the file was read: none if it is new, and its present ones if the record
-// is from a release that has not kept them.
-func (r *appliedSections) settingsBefore(e *config.Entity) recordedSettings {
-	settings, known := r.Settings[e.Str("name")]
-	if _, applied := r.Digests[e.Str("name")]; !known && (applied || !r.found) {
-		return settingsOf(e)
+// assumeApplied records a section as applied if its settings are unknown, because an earlier release has applied it.
+func (r *appliedSections) assumeApplied(e *config.Entity) {
+	if r.Settings[e.Str("name")] == nil {
+		r.noteApplied(e)
 	}
-	return settings
 }
 
-// withoutLoss returns the section to apply in place of e. It has the stored value of each setting that would drop messages of q, unless that
-// setting differs from before. effect describes what such an edit drops. q is from storedQueues, or nil. withoutLoss warns about each
-// value that it keeps, and notes the attempt in r. The caller calls noteApplied if that succeeds.
-func (a *Agent) withoutLoss(r *appliedSections, e *config.Entity, q *broker.QueueInfo, before recordedSettings) (safe *config.Entity, effect string) {
-	last, attempt := r.Settings[e.Str("name")], settingsOf(e)
-	r.Settings[e.Str("name")] = attempt
+// isFormer reports whether a section has a setting that an edit has replaced.
+func (r *appliedSections) isFormer(e *config.Entity, s *lossySetting) bool {
+	return slices.Contains(r.Settings[e.Str("name")][s.key()].Former, s.inSection(e))
+}
+
+// noteEdit reports whether a section has an edit of a setting that is still to be applied to q, which may be nil. isNew says whether the file
+// can have an edit that has not been tried yet. That is recorded as failed, until noteApplied.
+func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.QueueInfo, isNew bool) bool {
+	name, value, stored := e.Str("name"), s.inSection(e), ""
+	last := r.Settings[name][s.key()]
+	if value == "" || value == last.Applied { // the defaults drop nothing
+		return false
+	}
+	if q != nil {
+		stored = strings.Join(s.inDefinition(&q.Definition), " ")
+	}
+	if value == last.Failed {
+		return stored == last.Replaces
+	}
+	if isNew {
+		last.Failed, last.Replaces = value, stored
+		r.Settings[name][s.key()] = last
+	}
+	return isNew
+}
+
+// withoutLoss returns the section to apply in place of e. It has the stored value of each unedited setting that would drop messages of q,
+// and withoutLoss warns about these. q is from storedQueues, or nil. isNew is for noteEdit.
+func (a *Agent) withoutLoss(r *appliedSections, e *config.Entity, q *broker.QueueInfo, isNew func(*lossySetting) bool) *config.Entity {
 	d, err := a.definitionOf(e)
-	if err != nil || q == nil || q.Definition == *d || sectionType(&q.Definition) != e.Type.Name {
-		return e, ""
+	if err != nil {
+		return e
 	}
-	safe = e
+	if r.Settings[d.Name] == nil {
+		r.Settings[d.Name] = recordedSettings{}
+	}
+	safe := e
 	for _, s := range lossySettings {
-		stored, wanted := s.inDefinition(&q.Definition), s.inDefinition(d)
-		edit := recordedSetting{Section: s.inSection(e), Replaces: strings.Join(stored, " ")}
-		switch {
-		case slices.Equal(stored, wanted):
-		case edit.Section != before[s.key()].Section || edit == last[s.key()]:
-			if attempt[s.key()] = edit; s.drops(d, q) {
-				effect = s.effect
-			}
-		case s.drops(d, q):
-			for _, name := range s.attributesOf(d) {
-				safe = withAttribute(safe, name, definitionValue(&q.Definition, name))
-			}
-			a.warnAboutDifference(e, describeAttributes(s.attributesOf(d), &q.Definition, d),
-				"The store is kept, because the file's "+s.risk+". "+howToApply(e, wanted))
+		if r.noteEdit(e, s, q, isNew(s)) || !s.wouldDrop(d, q) {
+			continue
 		}
+		attributes := s.attributesOf(d)
+		for _, name := range attributes {
+			safe = withAttribute(safe, name, definitionValue(&q.Definition, name))
+		}
+		a.warnAboutDifference(e, describeAttributes(attributes, &q.Definition, d),
+			"The stored value is kept, because the file's "+s.risk+". "+howToApply(e, s.inDefinition(d)))
 	}
-	return safe, effect
+	return safe
 }
 
 // howToApply tells the operator how to apply a setting that was kept. arguments are from inDefinition.
@@ -137,5 +168,13 @@ func howToApply(e *config.Entity, arguments []string) string {
 		safetext.NewCommand("qdmanage", "update", "--type", e.Type.Name).Option("--identity", sectionKey(e)).Words(arguments...).String()
 }
 
-// noteApplied records that no edit of a section's lossy settings is left to retry.
-func (r *appliedSections) noteApplied(e *config.Entity) { r.Settings[e.Str("name")] = settingsOf(e) }
+// lossOf describes what the definition d drops if it replaces that of q, or returns "".
+func lossOf(d *queue.Definition, q *broker.QueueInfo) string {
+	var effects []string
+	for _, s := range lossySettings {
+		if s.wouldDrop(d, q) {
+			effects = append(effects, s.effect)
+		}
+	}
+	return strings.Join(slices.Compact(effects), " and ")
+}

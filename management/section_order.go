@@ -86,7 +86,8 @@ type sectionResult struct {
 }
 
 // applyInOrder applies sections, and yields the result of each. An existing queue or topic keeps its settings while its new target
-// cannot be created. A new one is created anyway, because it may be a target itself. safe has the results of withoutLoss.
+// cannot be created. A new one is created anyway, because it may be a target itself. A section that is a key of safe
+// is replaced by its value, which is from withoutLoss.
 func (a *Agent) applyInOrder(sections []*config.Entity, safe map[*config.Entity]*config.Entity) iter.Seq2[*config.Entity, sectionResult] {
 	return func(yield func(*config.Entity, sectionResult) bool) {
 		a.declareNewQueues(sections)

@@ -51,7 +51,11 @@ func parseAppliedSections(text string) (r appliedSections) {
 
 func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
 	text, _ := json.Marshal(r) // strings and numbers only
-	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
+	b := a.server.Broker(name)
+	if string(text) == b.AppliedSections() {
+		return
+	}
+	if err := b.SetAppliedSections(string(text)); err != nil {
 		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
 	}
 }
@@ -80,7 +84,9 @@ func (a *Agent) recordChanges(records map[string]*appliedSections, changes []cha
 		r.ReadAt = max(r.ReadAt, a.entities.fileReadAt)
 		if delete(r.Failed, section); c.after == nil {
 			delete(r.Digests, section)
-			delete(r.Settings, section)
+			if !a.isStored(c.before) { // the section of a draining queue may be restored
+				delete(r.Settings, section)
+			}
 		} else if d, err := a.definitionOf(c.after); err == nil {
 			r.Digests[d.Name] = digestOf(*d)
 			r.noteApplied(c.after)

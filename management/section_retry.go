@@ -107,7 +107,7 @@ func (a *Agent) RetrySections(name string) {
 			}
 			delete(a.entities.unapplied, id)
 			sections = append(sections, e)
-			safe[e], _ = a.withoutLoss(record, e, stored[d.Name], settingsOf(e))
+			safe[e] = a.withoutLoss(record, e, stored[d.Name], func(*lossySetting) bool { return false })
 		}
 		if len(sections) == 0 {
 			return

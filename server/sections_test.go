@@ -155,8 +155,8 @@ func TestRestartAppliesTheFileAndLogsDisagreements(t *testing.T) {
 
 	r = start(t, conf+ring("2"))
 	r.awaitLog("generateQueueEvents is 2 in the store and 0 in the file. The file is applied")
-	r.awaitLog("The store is kept, because the file's limit would drop messages")
-	r.awaitLog("The store is kept, because the file's lastValueKey would drop messages")
+	r.awaitLog("The stored value is kept, because the file's limit would drop messages")
+	r.awaitLog("The stored value is kept, because the file's lastValueKey would drop messages")
 	for _, what := range []string{"queue broker/gone", "replicationSource broker/events", "replicationBridge broker/bridge"} {
 		r.awaitLog("(warning) The " + what + " is in the store and not in the file")
 	}

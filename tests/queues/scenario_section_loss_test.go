@@ -204,7 +204,7 @@ func (r *sectionRig) raiseLimits(t *simulation) {
 	r.host.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0))
 }
 
-func (r *sectionRig) makeRoom(t *simulation) {
+func (r *sectionRig) freeCapacity(t *simulation) {
 	r.host.agent(t).must("DELETE", "topic", "events.other", nil)
 }
 
@@ -224,12 +224,12 @@ func TestEditOfAnotherAttributeKeepsRaisedLimits(t *testing.T) {
 				r.raiseLimits(t)
 				r.fill()
 				if !failsFirst {
-					r.makeRoom(t)
+					r.freeCapacity(t)
 				}
 				r.edit(before, after)
 				if failsFirst {
 					r.host.awaitLog("could not be created")
-					r.makeRoom(t)
+					r.freeCapacity(t)
 					r.retry()
 				}
 				r.host.agent(t).await("queue", "ring", attributes{"deadLetterAddress": "events.dead", "maxCount": 100})
@@ -250,7 +250,7 @@ func TestRetryLowersLimitsAsTheFailedEditAsked(t *testing.T) {
 		r.edit(before, lossySections(2, 60, "events.dead"))
 		r.retry()
 		r.host.awaitLog("could not be created")
-		r.makeRoom(t)
+		r.freeCapacity(t)
 		r.retry()
 		r.host.agent(t).await("topic", "news", attributes{"subscriptionExpirySeconds": 60})
 		r.access.expectQueued("ring", numbers(3, 5)...)
@@ -270,9 +270,103 @@ func TestRetryKeepsLimitsThatWereRaisedAfterTheFailedEdit(t *testing.T) {
 		r.host.awaitLog("could not be created")
 		r.raiseLimits(t)
 		r.retry()
-		r.makeRoom(t)
+		r.freeCapacity(t)
 		r.retry()
 		r.retry()
 		r.expectNoLoss()
+	})
+}
+
+func TestRollbackOfAFailedEditIsNoEdit(t *testing.T) {
+	t.Parallel()
+	before, after := lossySections(2, 60, ""), lossySections(100, 0, "events.dead")
+	forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
+		r.raiseLimits(t)
+		r.fill()
+		r.edit(before, after)
+		r.host.awaitLog("could not be created")
+		r.edit(after, before)
+		r.expectNoLoss()
+	})
+}
+
+func TestRestoringARemovedSectionIsNoEdit(t *testing.T) {
+	t.Parallel()
+	sections, none := lossySections(2, 60, ""), queueSection("other")
+	for _, restart := range []bool{false, true} {
+		simulated(t, fmt.Sprint("restart: ", restart), func(t *simulation) {
+			r := standalone(t, storeSection(t), sections)
+			start(r)
+			rig := &sectionRig{host: r, access: r}
+			rig.raiseLimits(t)
+			rig.fill()
+			r.replaceSection(sections, none)
+			r.reloadWithFailure("the topic is kept")
+			if restart {
+				r.process.Terminate(t)
+				start(r)
+			}
+			r.replaceSection(none, sections)
+			r.reload()
+			rig.expectNoLoss()
+		})
+	}
+}
+
+func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	run := func(t *simulation, before, after string, lead func(c *cluster, late *router)) {
+		c, access := startClusterAndAccess(t, before)
+		rig := &sectionRig{host: c.awaitLeader(), access: access}
+		late := c.follower(rig.host)
+		c.reloadLeaderLast(rig.host, func(r *router) {
+			if r != late {
+				r.replaceSection(before, after)
+			}
+		})
+		rig.raiseLimits(t)
+		rig.fill()
+		lead(c, late)
+		rig.expectNoLoss()
+	}
+	makeLeader := func(c *cluster, r *router) {
+		for range 10 {
+			time.Sleep(10 * time.Second)
+			leader := c.awaitLeader()
+			if leader == r {
+				return
+			}
+			c.transferFrom(leader)
+		}
+		r.t.Fatal("the member does not become the leader")
+	}
+	low, high := lossySections(2, 60, ""), lossySections(50, 3600, "")
+	simulated(t, "it restarts with the old file", func(t *simulation) {
+		run(t, low, high, func(c *cluster, late *router) {
+			late.process.Terminate(t)
+			start(late)
+			makeLeader(c, late)
+		})
+	})
+	simulated(t, "it reloads the edit as the leader", func(t *simulation) {
+		run(t, high, low, func(c *cluster, late *router) {
+			makeLeader(c, late)
+			late.replaceSection(high, low)
+			late.reload()
+		})
+	})
+}
+
+func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), lossySections(10, 0, ""))
+		start(r)
+		r.publish("ring", numbers(0, 5)...)
+		r.agent(t).change("topic", "news", "maxCount", int64(7))
+		r.replaceSection(lossySections(10, 0, ""), lossySections(2, 60, ""))
+		r.reload()
+		r.awaitLog("maxCount is 10 in the store and 2 in the file. The file is applied, which drops the oldest messages")
+		r.awaitLog("maxCount is 7 in the store and 0 in the file")
 	})
 }

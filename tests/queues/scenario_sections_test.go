@@ -165,7 +165,7 @@ func TestRequestEndsTheRetriesOfAFailedEdit(t *testing.T) {
 	t.Parallel()
 	ring := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2})
 	edited := section("queue", attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}) + deadAuditSection
-	run := func(t *simulation, members []*router, leader, access *router, restart func() *router) {
+	run := func(t *simulation, members []*router, leader, access *router, warning string, restart func() *router) {
 		for _, r := range members {
 			r.replaceSection(ring, edited)
 			if r != leader {
@@ -177,19 +177,19 @@ func TestRequestEndsTheRetriesOfAFailedEdit(t *testing.T) {
 		leader.agent(t).must("DELETE", "topic", "events.other", nil)
 		access.publish("q", numbers(0, 5)...)
 		next := restart()
-		next.awaitLog("The store is kept")
+		next.awaitLog(warning)
 		next.reload()
 		access.expectQueued("q", numbers(0, 5)...)
 	}
 	simulated(t, "failover", func(t *simulation) {
 		c, access := startFullTemplate(t, ring)
-		run(t, c.members, c.awaitLeader(), access, c.failOver)
+		run(t, c.members, c.awaitLeader(), access, "The store is kept", c.failOver)
 	})
 	simulated(t, "restart", func(t *simulation) {
 		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), ring)
 		start(r)
 		r.connect(t).receiver("events.other").expectAttached()
-		run(t, []*router{r}, r, r, func() *router {
+		run(t, []*router{r}, r, r, "The stored value is kept", func() *router {
 			r.process.Kill()
 			start(r)
 			return r

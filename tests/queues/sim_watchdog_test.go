@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// hangLimit is the real time for which the simulated clock must stand still before a simulation is taken to hang. A goroutine that spins,
+// hangLimit is the real time for which the simulated clock must be stalled before a simulation is taken to hang. A goroutine that spins,
 // or waits for a sync.Mutex, stops that clock and with it all deadlines. The total time says nothing, because it depends on the machine's load.
 const hangLimit = 3 * time.Minute
 
 // A hangDetector watches the clock of a simulation from outside its bubble.
 type hangDetector struct{ advanced atomic.Bool }
 
-// followClock runs in the bubble. It ends after a simulated day, so that an endless wait counts as a hang too.
+// followClock runs in the bubble. It ends after a simulated hour, so that an endless wait counts as a hang too.
 func (h *hangDetector) followClock(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 24*time.Hour)
+	ctx, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()
 	for ticks := time.Tick(time.Second); ; {
 		select {
