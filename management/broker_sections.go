@@ -132,7 +132,7 @@ func describeAttributes(names []string, stored, file *queue.Definition) string {
 }
 
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
-// standalone broker gets each section, as withoutLoss returns it. In a cluster, the stored
+// standalone broker gets each section, as checkSection returns it. In a cluster, the stored
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
 // and updates the store's record of applied sections. It returns the names that matched the store and have been applied.
 func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
@@ -156,7 +156,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
-	safe, supersededBefore := map[*config.Entity]*config.Entity{}, map[string]bool{}
+	checked, supersededBefore := checkedSections{}, map[string]bool{}
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
 		if err != nil {
@@ -180,12 +180,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
-		if applied, known := record.Digests[d.Name]; !recorded || applied == digest || (known && kept == "") {
+		if !recorded || record.Digests[d.Name] == digest {
 			record.assumeApplied(e)
 		}
 		if kept == "" { // a member that has restarted has read its file later than any edit, even if that file is out of date
-			safe[e] = a.withoutLoss(record, e, q, func(s *lossySetting) bool { return !clustered || (newer && !record.isFormer(e, s)) })
-			a.warnAboutApplying(safe[e], q)
+			checked[e] = a.checkSection(record, e, q, func(s *lossySetting) bool { return !clustered || (newer && !record.isFormer(e, s)) })
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		} else {
@@ -202,11 +201,12 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
-	skipped := a.applySections(wanted, safe)
+	skipped := a.applySections(wanted, checked)
 	for _, e := range wanted {
 		section := e.Str("name")
 		if !skipped[e] {
 			record.noteApplied(e)
+			a.warnAboutApplied(checked[e])
 			continue
 		}
 		if supersededBefore[section] { // only the first failure shows that a request has changed the queue since
@@ -242,10 +242,6 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		maps.Copy(digests, record.Digests)
 		maps.Copy(digests, retried)
 	}
-	maps.DeleteFunc(record.Settings, func(section string, _ recordedSettings) bool {
-		_, known := digests[section]
-		return !known && stored[section] == nil
-	})
 	if !maps.Equal(digests, record.Digests) || !maps.Equal(failures, record.Failed) {
 		record.Digests, record.Failed = digests, failures
 		if recorded && newer {
@@ -258,8 +254,9 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	return unchanged
 }
 
-// warnAboutApplying warns if a section is about to change the stored queue q, which may be nil.
-func (a *Agent) warnAboutApplying(e *config.Entity, q *broker.QueueInfo) {
+// warnAboutApplied warns if a section has changed a stored queue.
+func (a *Agent) warnAboutApplied(c checkedSection) {
+	e, q := c.safe, c.stored
 	d, err := a.definitionOf(e)
 	if err != nil || q == nil {
 		return
@@ -292,9 +289,9 @@ func (a *Agent) logSkipped(e *config.Entity, err error) {
 
 // applySections calls applyInOrder, and returns the sections that failed. It logs each section that failed or was applied only
 // in part, and passes it to retryLater.
-func (a *Agent) applySections(sections []*config.Entity, safe map[*config.Entity]*config.Entity) (failed map[*config.Entity]bool) {
+func (a *Agent) applySections(sections []*config.Entity, checked checkedSections) (failed map[*config.Entity]bool) {
 	failed = map[*config.Entity]bool{}
-	for e, result := range a.applyInOrder(sections, safe) {
+	for e, result := range a.applyInOrder(sections, checked) {
 		notApplied, err := result.notApplied, result.err
 		if err != nil {
 			a.logSkipped(e, err)
@@ -307,6 +304,18 @@ func (a *Agent) applySections(sections []*config.Entity, safe map[*config.Entity
 		}
 	}
 	return failed
+}
+
+// followSection adds the address of a section that the cluster's leader applies.
+func (a *Agent) followSection(e *config.Entity) error {
+	if !isListedType(e.Type.Name) {
+		return nil
+	}
+	d, err := a.definitionOf(e)
+	if err != nil || !d.Waypoint {
+		return err
+	}
+	return a.addWaypoint(e.Str("broker"), d)
 }
 
 // applySection applies one section. notApplied describes a setting that the stored queue cannot take.
@@ -364,11 +373,8 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 		return "", err
 	}
 	b := a.server.Broker(name)
-	if b.Where() != nil { // the leader creates it; its address is needed here too
-		if !d.Waypoint {
-			return "", nil
-		}
-		return "", a.addWaypoint(name, d)
+	if b.Where() != nil {
+		return "", a.followSection(e)
 	}
 	info, ok := b.Queue(d.Name)
 	if !ok {

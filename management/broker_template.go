@@ -117,7 +117,7 @@ func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
 		}
 		d.Name, d.Waypoint = topic, false
 		if difference := describeDifference(&q.Definition, d); difference != "" {
-			a.warningf("The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, add the new settings to %s",
+			a.warningf("The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, run %s with the new settings",
 				name, topic, template.Str("prefix"), difference, safetext.NewCommand("qdmanage", "update", "--type", "topic").Option("--name", topic))
 		}
 	}

@@ -1,7 +1,6 @@
 package management
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -223,12 +222,16 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 		}
 	}
 	records := map[string]*appliedSections{}
-	for e, result := range a.applyInOrder(wanted, a.editsWithoutLoss(records, changes)) {
+	checked := a.checkEdits(records, changes)
+	for e, result := range a.applyInOrder(wanted, checked) {
 		switch c := edits[e]; {
 		case result.err != nil:
 			a.reportFailure(r, c, result.err)
 			failed = append(failed, e)
-		case a.server.Broker(e.Str("broker")).Where() == nil:
+		case checked[e].safe != nil && a.server.Broker(e.Str("broker")).Where() == nil:
+			if !a.isOrdinaryEdit(c.before, checked[e]) {
+				a.warnAboutApplied(checked[e])
+			}
 			applied = append(applied, c)
 			a.reportApplied(r, c, result.notApplied)
 		}
@@ -244,10 +247,9 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 	a.recordChanges(records, applied, failed)
 }
 
-// editsWithoutLoss returns the result of withoutLoss for each section that a reload applies to a broker of this router. It warns if a
-// section drops messages or undoes a request.
-func (a *Agent) editsWithoutLoss(records map[string]*appliedSections, changes []change) map[*config.Entity]*config.Entity {
-	safe, stored := map[*config.Entity]*config.Entity{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
+// checkEdits calls checkSection for each section that a reload applies to a broker of this router.
+func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change) checkedSections {
+	checked, stored := checkedSections{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
 	for _, c := range changes {
 		b := a.server.Broker(c.section().Str("broker"))
 		if c.after == nil || b == nil || b.Where() != nil {
@@ -257,25 +259,24 @@ func (a *Agent) editsWithoutLoss(records map[string]*appliedSections, changes []
 			stored[b] = storedQueues(b)
 		}
 		e, r := c.after, a.recordOf(records, c.after)
-		q := stored[b][e.Str("name")]
-		if _, known := r.Digests[e.Str("name")]; known || c.before != nil {
-			r.assumeApplied(cmp.Or(c.before, e))
+		isNew := func(s *lossySetting) bool { return !r.isFormer(e, s) }
+		if c.before != nil {
+			r.assumeApplied(c.before)
+			isNew = func(s *lossySetting) bool { return s.inSection(c.before) != s.inSection(e) }
 		}
-		safe[e] = a.withoutLoss(r, e, q, func(s *lossySetting) bool { return c.before == nil || s.inSection(c.before) != s.inSection(e) })
-		if d, err := a.definitionOf(safe[e]); err == nil && q != nil && (lossOf(d, q) != "" || !a.matchesSection(q, c.before)) {
-			a.warnAboutApplying(safe[e], q)
-		}
+		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], isNew)
 	}
-	return safe
+	return checked
 }
 
-// matchesSection reports whether a stored queue has the settings of a section, which may be nil.
-func (a *Agent) matchesSection(q *broker.QueueInfo, e *config.Entity) bool {
-	if e == nil {
+// isOrdinaryEdit reports whether a section that replaces before, which may be nil, neither drops messages nor undoes a request.
+func (a *Agent) isOrdinaryEdit(before *config.Entity, c checkedSection) bool {
+	if before == nil || c.stored == nil {
 		return false
 	}
-	d, err := a.definitionOf(e)
-	return err == nil && describeDifference(&q.Definition, d) == ""
+	was, errBefore := a.definitionOf(before)
+	is, err := a.definitionOf(c.safe)
+	return errBefore == nil && err == nil && describeDifference(&c.stored.Definition, was) == "" && lossOf(is, c.stored) == ""
 }
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.

@@ -41,7 +41,7 @@ func (a *Agent) diffSections(file *config.Config, k *entityKind, unapplied map[s
 	before, after := byKey(was), byKey(is)
 	if !k.hasObjects() {
 		for _, s := range is {
-			if e := a.entity(s.key); e != nil {
+			if e := a.entity(s.key); e != nil && e.kind == k {
 				s.KeepSecrets(e.config)
 			}
 		}
@@ -63,7 +63,7 @@ func (a *Agent) diffSections(file *config.Config, k *entityKind, unapplied map[s
 	for _, s := range is {
 		old := before[s.key]
 		if old == nil && !k.hasObjects() {
-			if e := a.entity(s.key); e != nil {
+			if e := a.entity(s.key); e != nil && e.kind == k { // the key of a queue can be the identity of another entity
 				old = e.config // created by a request in the meantime, or a log module
 			}
 		}

@@ -33,7 +33,7 @@ var lossySettings = []*lossySetting{
 		}},
 	{[]string{"lastValueKey"}, "lastValueKey would drop messages", "keeps only the newest message of each value",
 		func(d *queue.Definition, q *broker.QueueInfo) bool { return d.LastValueKey != "" && q.Count > 1 }},
-	// It does not matter whether the subscriptions have messages now, because they collect more while their consumers are away.
+	// It does not matter whether the subscriptions have messages now, because they collect more while their consumers are disconnected.
 	{[]string{"subscriptionExpirySeconds"}, "expiry would delete unused subscriptions sooner", "deletes unused subscriptions sooner",
 		func(d *queue.Definition, q *broker.QueueInfo) bool {
 			is, was := d.Topic.ExpirySeconds, q.Definition.Topic.ExpirySeconds
@@ -73,77 +73,23 @@ func (s *lossySetting) inDefinition(d *queue.Definition) (arguments []string) {
 	return arguments
 }
 
-// recordedSettings has the history of a section's lossy settings, by key.
-type recordedSettings map[string]settingHistory
-
-// A settingHistory has values of inSection.
-type settingHistory struct {
-	Applied string   `json:"applied,omitempty"` // when the section was last applied
-	Former  []string `json:"former,omitempty"`  // before that, newest first
-	Failed  string   `json:"failed,omitempty"`  // an edit that could not be applied
-	// Replaces is the stored setting when that edit failed. A retry applies the edit only if no request has changed it.
-	Replaces string `json:"replaces,omitempty"`
+// A checkedSection is a section that a leader or single broker is about to apply.
+type checkedSection struct {
+	safe   *config.Entity    // what is applied in its place
+	stored *broker.QueueInfo // its queue before that, or nil
 }
 
-// maxFormerValues is the number of edits by which a member's file can be out of date, and still be recognized as such.
-const maxFormerValues = 8
+// checkedSections has the results of checkSection, by the section in the file.
+type checkedSections map[*config.Entity]checkedSection
 
-// noteApplied records that a section has been applied.
-func (r *appliedSections) noteApplied(e *config.Entity) {
-	settings := recordedSettings{}
-	for _, s := range lossySettings {
-		last, value := r.Settings[e.Str("name")][s.key()], s.inSection(e)
-		former := slices.DeleteFunc(append([]string{last.Applied}, last.Former...), func(v string) bool { return v == "" || v == value })
-		if value != "" || len(former) > 0 {
-			settings[s.key()] = settingHistory{Applied: value, Former: former[:min(len(former), maxFormerValues)]}
-		}
-	}
-	r.Settings[e.Str("name")] = settings
-}
-
-// assumeApplied records a section as applied if its settings are unknown, because an earlier release has applied it.
-func (r *appliedSections) assumeApplied(e *config.Entity) {
-	if r.Settings[e.Str("name")] == nil {
-		r.noteApplied(e)
-	}
-}
-
-// isFormer reports whether a section has a setting that an edit has replaced.
-func (r *appliedSections) isFormer(e *config.Entity, s *lossySetting) bool {
-	return slices.Contains(r.Settings[e.Str("name")][s.key()].Former, s.inSection(e))
-}
-
-// noteEdit reports whether a section has an edit of a setting that is still to be applied to q, which may be nil. isNew says whether the file
-// can have an edit that has not been tried yet. That is recorded as failed, until noteApplied.
-func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.QueueInfo, isNew bool) bool {
-	name, value, stored := e.Str("name"), s.inSection(e), ""
-	last := r.Settings[name][s.key()]
-	if value == "" || value == last.Applied { // the defaults drop nothing
-		return false
-	}
-	if q != nil {
-		stored = strings.Join(s.inDefinition(&q.Definition), " ")
-	}
-	if value == last.Failed {
-		return stored == last.Replaces
-	}
-	if isNew {
-		last.Failed, last.Replaces = value, stored
-		r.Settings[name][s.key()] = last
-	}
-	return isNew
-}
-
-// withoutLoss returns the section to apply in place of e. It has the stored value of each unedited setting that would drop messages of q,
-// and withoutLoss warns about these. q is from storedQueues, or nil. isNew is for noteEdit.
-func (a *Agent) withoutLoss(r *appliedSections, e *config.Entity, q *broker.QueueInfo, isNew func(*lossySetting) bool) *config.Entity {
+// checkSection gives a section the stored value of each unedited setting that would drop messages of q, and warns about these. q is from
+// storedQueues, or nil. isNew is for noteEdit.
+func (a *Agent) checkSection(r *appliedSections, e *config.Entity, q *broker.QueueInfo, isNew func(*lossySetting) bool) checkedSection {
 	d, err := a.definitionOf(e)
 	if err != nil {
-		return e
+		return checkedSection{e, q}
 	}
-	if r.Settings[d.Name] == nil {
-		r.Settings[d.Name] = recordedSettings{}
-	}
+	r.assumeApplied(e)
 	safe := e
 	for _, s := range lossySettings {
 		if r.noteEdit(e, s, q, isNew(s)) || !s.wouldDrop(d, q) {
@@ -156,7 +102,7 @@ func (a *Agent) withoutLoss(r *appliedSections, e *config.Entity, q *broker.Queu
 		a.warnAboutDifference(e, describeAttributes(attributes, &q.Definition, d),
 			"The stored value is kept, because the file's "+s.risk+". "+howToApply(e, s.inDefinition(d)))
 	}
-	return safe
+	return checkedSection{safe, q}
 }
 
 // howToApply tells the operator how to apply a setting that was kept. arguments are from inDefinition.

@@ -86,16 +86,18 @@ type sectionResult struct {
 }
 
 // applyInOrder applies sections, and yields the result of each. An existing queue or topic keeps its settings while its new target
-// cannot be created. A new one is created anyway, because it may be a target itself. A section that is a key of safe
-// is replaced by its value, which is from withoutLoss.
-func (a *Agent) applyInOrder(sections []*config.Entity, safe map[*config.Entity]*config.Entity) iter.Seq2[*config.Entity, sectionResult] {
+// cannot be created. A new one is created anyway, because it may be a target itself. A section that has not been checked
+// only gets its address, even if this router has become the leader since: applyFile follows then.
+func (a *Agent) applyInOrder(sections []*config.Entity, checked checkedSections) iter.Seq2[*config.Entity, sectionResult] {
 	return func(yield func(*config.Entity, sectionResult) bool) {
-		a.declareNewQueues(sections)
+		a.declareNewQueues(sections, checked)
 		missing := map[brokerName]*config.Entity{}
 		for _, e := range targetsFirst(sections) {
 			var r sectionResult
-			if r.err = a.checkNewTargets(e, missing); r.err == nil {
-				r.notApplied, r.err = a.applySection(cmp.Or(safe[e], e))
+			if safe := checked[e].safe; safe == nil {
+				r.err = a.followSection(e)
+			} else if r.err = a.checkNewTargets(e, missing); r.err == nil {
+				r.notApplied, r.err = a.applySection(safe)
 			}
 			if r.err != nil && isListedType(e.Type.Name) && !a.isStored(e) {
 				missing[nameAt(e, e.Str("name"))], missing[nameAt(e, cmp.Or(e.Str("topic"), e.Str("name")))] = e, e
@@ -146,11 +148,11 @@ func userOf(targets map[brokerName]*config.Entity, e *config.Entity) *config.Ent
 
 // declareNewQueues creates the queues that their brokers do not have yet, with one disk write per broker. A topic thus
 // starts with its subscriptions. applySection creates any queue that it skips, and reports the errors.
-func (a *Agent) declareNewQueues(entities []*config.Entity) {
+func (a *Agent) declareNewQueues(entities []*config.Entity, checked checkedSections) {
 	missing := map[string][]queue.Definition{}
 	for _, e := range entities {
 		name := e.Str("broker")
-		if !isListedType(e.Type.Name) || a.server.Broker(name).Where() != nil || a.isStored(e) {
+		if !isListedType(e.Type.Name) || checked[e].safe == nil || a.server.Broker(name).Where() != nil || a.isStored(e) {
 			continue
 		}
 		if e.Type.Name == "subscription" && a.directory.PrimaryWithout(name, e.Str("name")) != "" {

@@ -21,7 +21,7 @@ type appliedSections struct {
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
 	// Settings tells an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops it.
-	Settings map[string]recordedSettings `json:"settings,omitempty"`
+	Settings map[string]sectionHistory `json:"settings,omitempty"`
 
 	found bool // false for a new store and for one of release 0.1.0
 }
@@ -33,7 +33,7 @@ func appliedSectionsOf(b *broker.Broker) *appliedSections {
 		r = appliedSections{Digests: map[string]string{}}
 	}
 	if r.Settings == nil {
-		r.Settings = map[string]recordedSettings{}
+		r.Settings = map[string]sectionHistory{}
 	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}
@@ -50,6 +50,7 @@ func parseAppliedSections(text string) (r appliedSections) {
 }
 
 func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
+	r.forgetRemovedSections()
 	text, _ := json.Marshal(r) // strings and numbers only
 	b := a.server.Broker(name)
 	if string(text) == b.AppliedSections() {
@@ -84,9 +85,6 @@ func (a *Agent) recordChanges(records map[string]*appliedSections, changes []cha
 		r.ReadAt = max(r.ReadAt, a.entities.fileReadAt)
 		if delete(r.Failed, section); c.after == nil {
 			delete(r.Digests, section)
-			if !a.isStored(c.before) { // the section of a draining queue may be restored
-				delete(r.Settings, section)
-			}
 		} else if d, err := a.definitionOf(c.after); err == nil {
 			r.Digests[d.Name] = digestOf(*d)
 			r.noteApplied(c.after)

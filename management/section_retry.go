@@ -87,7 +87,7 @@ func (a *Agent) RetrySections(name string) {
 			return
 		}
 		var sections []*config.Entity
-		record, stored, safe := appliedSectionsOf(b), storedQueues(b), map[*config.Entity]*config.Entity{}
+		record, stored, checked := appliedSectionsOf(b), storedQueues(b), checkedSections{}
 		for _, e := range listedSections(a.currentConfig) {
 			id := sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 			if e.Str("broker") != name || !a.entities.unapplied[id] {
@@ -107,13 +107,13 @@ func (a *Agent) RetrySections(name string) {
 			}
 			delete(a.entities.unapplied, id)
 			sections = append(sections, e)
-			safe[e] = a.withoutLoss(record, e, stored[d.Name], func(*lossySetting) bool { return false })
+			checked[e] = a.checkSection(record, e, stored[d.Name], func(*lossySetting) bool { return false })
 		}
 		if len(sections) == 0 {
 			return
 		}
 		var applied []change
-		failed := a.applySections(sections, safe)
+		failed := a.applySections(sections, checked)
 		for _, e := range sections {
 			if !failed[e] {
 				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)

@@ -40,7 +40,7 @@ func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
 
 func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
+	run := func(t *simulation, reload bool) {
 		topic := section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 60})
 		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), topic)
 		start(r)
@@ -53,14 +53,18 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 		r.process.Terminate(t)
 		start(r)
 		r.agent(t).must("DELETE", "topic", "events.other", nil)
-		r.reload()
+		if reload {
+			r.reload()
+		}
 		r.process.Terminate(t)
 		changeBrokerDefaults(r)
 		start(r)
 		time.Sleep(10 * time.Minute)
 		r.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead"})
 		r.expectArchived("news", "kept")
-	})
+	}
+	simulated(t, "restart", func(t *simulation) { run(t, false) })
+	simulated(t, "reload and restart", func(t *simulation) { run(t, true) })
 }
 
 func TestUneditedSectionThatHasFailedDropsNoMessages(t *testing.T) {
@@ -348,6 +352,34 @@ func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
 			makeLeader(c, late)
 		})
 	})
+	simulated(t, "it restarts with a section that was removed and added again", func(t *simulation) {
+		c, access := startClusterAndAccess(t, low)
+		rig, none := &sectionRig{host: c.awaitLeader(), access: access}, queueSection("other")
+		late := c.follower(rig.host)
+		for _, edit := range [][2]string{{low, none}, {none, high}} {
+			c.reloadLeaderLast(rig.host, func(r *router) {
+				if r != late {
+					r.replaceSection(edit[0], edit[1])
+				}
+			})
+		}
+		time.Sleep(10 * time.Second)
+		rig.fill()
+		late.process.Terminate(t)
+		start(late)
+		makeLeader(c, late)
+		rig.expectNoLoss()
+	})
+	simulated(t, "it restarts, and reloads the edit as the leader", func(t *simulation) {
+		old := lossySections(4, 120, "")
+		run(t, old, low, func(c *cluster, late *router) {
+			late.process.Terminate(t)
+			start(late)
+			makeLeader(c, late)
+			late.replaceSection(old, low)
+			late.reload()
+		})
+	})
 	simulated(t, "it reloads the edit as the leader", func(t *simulation) {
 		run(t, high, low, func(c *cluster, late *router) {
 			makeLeader(c, late)
@@ -368,5 +400,102 @@ func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
 		r.reload()
 		r.awaitLog("maxCount is 10 in the store and 2 in the file. The file is applied, which drops the oldest messages")
 		r.awaitLog("maxCount is 7 in the store and 0 in the file")
+	})
+}
+
+func TestAnyRequestCancelsAFailedEditThatWouldDropMessages(t *testing.T) {
+	t.Parallel()
+	before := lossySections(10, 0, "")
+	forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, lossySections(2, 60, "events.dead"))
+		r.host.awaitLog("could not be created")
+		r.host.agent(t).changeQueue("ring", "maxDeliveryAttempts", 7)
+		r.host.agent(t).change("topic", "news", "maxDeliveryAttempts", int64(7))
+		r.freeCapacity(t)
+		r.retry()
+		r.expectNoLoss()
+	})
+}
+
+func TestNewSectionDropsNoMessagesOfItsQueue(t *testing.T) {
+	t.Parallel()
+	other := queueSection("other")
+	forEachWayToApply(t, other, func(t *simulation, r *sectionRig) {
+		r.host.agent(t).mustCreate("queue", "ring", nil)
+		r.host.agent(t).mustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(other, lossySections(2, 60, ""))
+		r.host.awaitLog("The stored value is kept")
+		r.retry()
+		r.expectNoLoss()
+	})
+}
+
+func TestSectionOfAQueueWhoseKeyIsTheIdentityOfItsBroker(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t))
+		start(r)
+		r.agent(t).mustCreate("queue", "broker", nil)
+		r.sections = append(r.sections, section("queue", attributes{"name": "broker", "maxCount": 7}))
+		r.reload()
+		r.awaitLog("broker/broker created")
+		r.agent(t).await("queue", "broker", attributes{"maxCount": 7})
+	})
+}
+
+// The commits of a second cluster, which the member leads, make its reload take time.
+func TestMemberThatIsElectedDuringItsReloadDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	file := func(ackTimeout int) (text string) {
+		for i := range 50 {
+			text += section("queue", attributes{"name": fmt.Sprint("other", i), "broker": "b2", "ackTimeout": ackTimeout})
+		}
+		return text + section("queue", attributes{"name": "ring", "broker": "broker", "limitPolicy": "ring", "maxCount": 2, "ackTimeout": ackTimeout})
+	}
+	simulate(t, time.Millisecond, func(t *simulation) {
+		var members []*router
+		addresses := map[string][]string{}
+		for _, id := range []string{"A", "B", "C"} {
+			members = append(members, interior(t, id, file(100_000), storeSection(t), section("broker", attributes{"name": "b2", "dataDir": t.TempDir()})).join(members...))
+			for _, broker := range []string{"broker", "b2"} {
+				addresses[broker] = append(addresses[broker], fmt.Sprintf("%s=127.0.0.1:%d", id, t.freePort()))
+			}
+		}
+		for _, r := range members {
+			for broker, list := range addresses {
+				r.sections = append(r.sections, section("brokerCluster", attributes{"name": broker, "broker": broker, "members": strings.Join(list, ",")}))
+			}
+		}
+		start(members...)
+		time.Sleep(30 * time.Second)
+		transfer := func(broker string, to *router) {
+			for _, r := range members {
+				if p := r.process.(*simProcess); r != to && p.Broker(broker).Where() == nil {
+					if err := p.Cluster(broker).Transfer(to.id); err != nil {
+						t.Error(err)
+					}
+					return
+				}
+			}
+		}
+		first, next := members[0], members[1]
+		transfer("broker", first)
+		transfer("b2", next)
+		time.Sleep(20 * time.Second)
+		first.agent(t).changeQueue("ring", "maxCount", 100)
+		first.publish("ring", numbers(0, 5)...)
+		next.replaceSection(file(100_000), file(200_000))
+		next.writeConfig()
+		reloaded := make(chan error)
+		go func() { reloaded <- next.process.reload() }()
+		time.Sleep(5 * time.Millisecond)
+		transfer("broker", next)
+		if err := <-reloaded; err != nil {
+			t.Error(err)
+		}
+		next.agent(t).await("queue", "ring", attributes{"ackTimeout": 200_000})
+		next.expectQueued("ring", numbers(0, 5)...)
 	})
 }

@@ -56,7 +56,7 @@ func simulate(t *testing.T, latency time.Duration, test func(*simulation)) {
 		if detector.hangs(running) {
 			os.RemoveAll(scratch)
 			debug.SetTraceback("all")
-			panic(fmt.Sprintf("the clock of %s has been stalled for %v, or its test waits without end; the routers' logs are in %s", t.Name(), hangLimit, logs))
+			panic(fmt.Sprintf("the clock of %s has been stalled for %v, or its test waits indefinitely; the routers' logs are in %s", t.Name(), hangLimit, logs))
 		}
 	}()
 	t.Cleanup(func() {

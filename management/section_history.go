@@ -1,0 +1,115 @@
+package management
+
+import (
+	"slices"
+
+	"qdrouter/broker"
+	"qdrouter/config"
+)
+
+// A store remembers the values that the lossy settings of each section have had, to tell an edit from the rollback of a failed edit, a
+// second reload of the same edit, or the outdated file of a member.
+
+// A sectionHistory has the history of a section's lossy settings, by key.
+type sectionHistory map[string]settingHistory
+
+// A settingHistory has values of inSection.
+type settingHistory struct {
+	Applied string       `json:"applied,omitempty"` // the last edit that was applied
+	Former  []string     `json:"former,omitempty"`  // other values that files have had, newest first
+	Edit    *pendingEdit `json:"edit,omitempty"`
+}
+
+// A pendingEdit is being applied, or has failed.
+type pendingEdit struct {
+	Value string `json:"value,omitempty"`
+	// Replaces is the settingsDigest of the queue at the first attempt. A retry applies the edit only if no request has changed that.
+	Replaces string `json:"replaces,omitempty"`
+}
+
+const (
+	maxFormerValues    = 8   // of one setting
+	maxRemovedSections = 100 // whose history is kept
+)
+
+func (h *settingHistory) addFormer(value string) {
+	if value != "" && value != h.Applied && !slices.Contains(h.Former, value) { // the defaults drop nothing
+		h.Former = append([]string{value}, h.Former[:min(len(h.Former), maxFormerValues-1)]...)
+	}
+}
+
+// assumeApplied starts the history of a section that has none, because it is new or an earlier release has applied it. Its values are no edits.
+func (r *appliedSections) assumeApplied(e *config.Entity) {
+	if r.Settings[e.Str("name")] != nil {
+		return
+	}
+	history := sectionHistory{}
+	for _, s := range lossySettings {
+		if value := s.inSection(e); value != "" {
+			history[s.key()] = settingHistory{Applied: value}
+		}
+	}
+	r.Settings[e.Str("name")] = history
+}
+
+// isFormer reports whether a section has a value of a setting that the store has seen before, other than the one that is applied.
+func (r *appliedSections) isFormer(e *config.Entity, s *lossySetting) bool {
+	return slices.Contains(r.Settings[e.Str("name")][s.key()].Former, s.inSection(e))
+}
+
+// noteEdit records an attempt to apply a setting of a section to q, which may be nil, and reports whether it is an edit. isNew says whether
+// the file can have an edit that has not been tried yet. The edit is pending until noteApplied.
+func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.QueueInfo, isNew bool) bool {
+	history, value := r.Settings[e.Str("name")], s.inSection(e)
+	h := history[s.key()]
+	if h.Edit == nil && value == h.Applied {
+		return false
+	}
+	stored := ""
+	if q != nil {
+		stored = settingsDigest(&q.Definition)
+	}
+	if h.Edit != nil && value == h.Edit.Value {
+		return stored == h.Edit.Replaces
+	}
+	if !isNew {
+		h.addFormer(value)
+	} else if h.Edit != nil {
+		h.addFormer(h.Edit.Value)
+		h.Edit = nil
+	}
+	edited := isNew && value != h.Applied
+	if edited {
+		h.Edit = &pendingEdit{value, stored}
+	}
+	history[s.key()] = h
+	return edited
+}
+
+// noteApplied records that a section has been applied, which ends its pending edits.
+func (r *appliedSections) noteApplied(e *config.Entity) {
+	history := r.Settings[e.Str("name")]
+	for _, s := range lossySettings {
+		if h := history[s.key()]; h.Edit != nil && h.Edit.Value == s.inSection(e) {
+			replaced := h.Applied
+			h.Applied, h.Edit = h.Edit.Value, nil
+			h.Former = slices.DeleteFunc(h.Former, func(v string) bool { return v == h.Applied })
+			h.addFormer(replaced)
+			history[s.key()] = h
+		}
+	}
+}
+
+// forgetRemovedSections drops the history of sections that the file no longer has, if there are too many.
+func (r *appliedSections) forgetRemovedSections() {
+	var removed []string
+	for name := range r.Settings {
+		if _, inFile := r.Digests[name]; !inFile {
+			removed = append(removed, name)
+		}
+	}
+	slices.Sort(removed)
+	for _, name := range removed[min(len(removed), maxRemovedSections):] {
+		delete(r.Settings, name)
+	}
+}
