@@ -465,7 +465,7 @@ func TestMemberThatIsElectedDuringItsReloadDropsNoMessages(t *testing.T) {
 		}
 		for _, r := range members {
 			for broker, list := range addresses {
-				r.sections = append(r.sections, section("brokerCluster", attributes{"name": broker, "broker": broker, "members": strings.Join(list, ",")}))
+				r.sections = append(r.sections, section("brokerCluster", attributes{"name": broker + "-cluster", "broker": broker, "members": strings.Join(list, ",")}))
 			}
 		}
 		start(members...)
