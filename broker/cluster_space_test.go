@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,19 @@ func (f *testCluster) withSession(ctx context.Context, use func(*goamqp.Session)
 	}
 }
 
+// untilWhileCounting is until with a deadline that restarts whenever count grows. Under the race detector, the hundreds of MiB of these
+// tests can take minutes.
+func untilWhileCounting(t *testing.T, what string, count *atomic.Int64, ok func() bool) {
+	t.Helper()
+	for done := false; !done; {
+		before := count.Load()
+		until(t, fmt.Sprintf("%s, after %d messages", what, before), func() bool {
+			done = ok()
+			return done || count.Load() > before
+		})
+	}
+}
+
 // sendUntil sends durable messages of that size from four clients until done returns true, and returns how many were accepted.
 func (f *testCluster) sendUntil(what string, size int, done func(accepted int64) bool) int64 {
 	var accepted atomic.Int64
@@ -68,7 +82,7 @@ func (f *testCluster) sendUntil(what string, size int, done func(accepted int64)
 			})
 		})
 	}
-	until(f.t, what, func() bool { return done(accepted.Load()) })
+	untilWhileCounting(f.t, what, &accepted, func() bool { return done(accepted.Load()) })
 	return accepted.Load()
 }
 
@@ -91,7 +105,7 @@ func (f *testCluster) consumeAll(accepted int64) {
 			}
 		})
 	})
-	until(f.t, "an empty queue", func() bool { return received.Load() >= accepted && f.depth() == 0 })
+	untilWhileCounting(f.t, "an empty queue", &received, func() bool { return received.Load() >= accepted && f.depth() == 0 })
 }
 
 // A leader with a large disk pauses senders before it fills the disks of a majority. The follower with the smallest disk
