@@ -201,6 +201,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
+	for section := range record.Settings {
+		if _, inFile := digests[section]; !inFile && (!clustered || newer) {
+			record.noteRemoved(section)
+		}
+	}
 	skipped := a.applySections(wanted, checked)
 	for _, e := range wanted {
 		section := e.Str("name")

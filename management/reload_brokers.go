@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -247,24 +248,31 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 	a.recordChanges(records, applied, failed)
 }
 
-// checkEdits calls checkSection for each section that a reload applies to a broker of this router.
+// checkEdits calls checkSection for each section that a reload applies to a broker of this router. It first ends the history of those that the
+// new file or the previous one lacks.
 func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change) checkedSections {
 	checked, stored := checkedSections{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
+	var edits []change
 	for _, c := range changes {
-		b := a.server.Broker(c.section().Str("broker"))
-		if c.after == nil || b == nil || b.Where() != nil {
+		e := c.section()
+		if b := a.server.Broker(e.Str("broker")); b == nil || b.Where() != nil {
 			continue
 		}
+		if c.before == nil || c.after == nil {
+			a.recordOf(records, e).noteRemoved(e.Str("name"))
+		}
+		if c.after != nil {
+			edits = append(edits, c)
+		}
+	}
+	for _, c := range edits {
+		e, r, b := c.after, a.recordOf(records, c.after), a.server.Broker(c.after.Str("broker"))
 		if stored[b] == nil {
 			stored[b] = storedQueues(b)
 		}
-		e, r := c.after, a.recordOf(records, c.after)
-		isNew := func(s *lossySetting) bool { return !r.isFormer(e, s) }
-		if c.before != nil {
-			r.assumeApplied(c.before)
-			isNew = func(s *lossySetting) bool { return s.inSection(c.before) != s.inSection(e) }
-		}
-		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], isNew)
+		before := cmp.Or(c.before, e) // a new section has no edits
+		r.assumeApplied(before)
+		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], func(s *lossySetting) bool { return s.inSection(before) != s.inSection(e) })
 	}
 	return checked
 }

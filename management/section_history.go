@@ -1,6 +1,7 @@
 package management
 
 import (
+	"maps"
 	"slices"
 
 	"qdrouter/broker"
@@ -38,18 +39,51 @@ func (h *settingHistory) addFormer(value string) {
 	}
 }
 
+func (h *settingHistory) setApplied(value string) {
+	replaced := h.Applied
+	h.Applied = value
+	h.Former = slices.DeleteFunc(h.Former, func(v string) bool { return v == value })
+	h.addFormer(replaced)
+}
+
+// dropEdit gives up the pending edit, if there is one.
+func (h *settingHistory) dropEdit() {
+	if h.Edit != nil {
+		h.addFormer(h.Edit.Value)
+		h.Edit = nil
+	}
+}
+
 // assumeApplied starts the history of a section that has none, because it is new or an earlier release has applied it. Its values are no edits.
 func (r *appliedSections) assumeApplied(e *config.Entity) {
-	if r.Settings[e.Str("name")] != nil {
+	name := e.Str("name")
+	if r.Settings[name] != nil {
 		return
 	}
 	history := sectionHistory{}
 	for _, s := range lossySettings {
-		if value := s.inSection(e); value != "" {
-			history[s.key()] = settingHistory{Applied: value}
+		h := r.Removed[name][s.key()]
+		if h.setApplied(s.inSection(e)); h.Applied != "" || len(h.Former) > 0 {
+			history[s.key()] = h
 		}
 	}
-	r.Settings[e.Str("name")] = history
+	r.Settings[name] = history
+	delete(r.Removed, name)
+}
+
+// noteRemoved records that the file has no section of that name, so a later one is new. Its values become former ones, because the
+// outdated file of a member may still have them.
+func (r *appliedSections) noteRemoved(name string) {
+	history := r.Settings[name]
+	delete(r.Settings, name)
+	for key, h := range history {
+		h.dropEdit()
+		h.setApplied("")
+		history[key] = h
+	}
+	if len(history) > 0 {
+		r.Removed[name] = history
+	}
 }
 
 // isFormer reports whether a section has a value of a setting that the store has seen before, other than the one that is applied.
@@ -72,11 +106,10 @@ func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.
 	if h.Edit != nil && value == h.Edit.Value {
 		return stored == h.Edit.Replaces
 	}
-	if !isNew {
+	if isNew {
+		h.dropEdit()
+	} else {
 		h.addFormer(value)
-	} else if h.Edit != nil {
-		h.addFormer(h.Edit.Value)
-		h.Edit = nil
 	}
 	edited := isNew && value != h.Applied
 	if edited {
@@ -91,10 +124,8 @@ func (r *appliedSections) noteApplied(e *config.Entity) {
 	history := r.Settings[e.Str("name")]
 	for _, s := range lossySettings {
 		if h := history[s.key()]; h.Edit != nil && h.Edit.Value == s.inSection(e) {
-			replaced := h.Applied
-			h.Applied, h.Edit = h.Edit.Value, nil
-			h.Former = slices.DeleteFunc(h.Former, func(v string) bool { return v == h.Applied })
-			h.addFormer(replaced)
+			h.setApplied(h.Edit.Value)
+			h.Edit = nil
 			history[s.key()] = h
 		}
 	}
@@ -102,14 +133,8 @@ func (r *appliedSections) noteApplied(e *config.Entity) {
 
 // forgetRemovedSections drops the history of sections that the file no longer has, if there are too many.
 func (r *appliedSections) forgetRemovedSections() {
-	var removed []string
-	for name := range r.Settings {
-		if _, inFile := r.Digests[name]; !inFile {
-			removed = append(removed, name)
-		}
-	}
-	slices.Sort(removed)
+	removed := slices.Sorted(maps.Keys(r.Removed))
 	for _, name := range removed[min(len(removed), maxRemovedSections):] {
-		delete(r.Settings, name)
+		delete(r.Removed, name)
 	}
 }

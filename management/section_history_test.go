@@ -6,14 +6,16 @@ import (
 )
 
 func TestHistoryOfSectionsIsBounded(t *testing.T) {
-	r := appliedSections{Digests: map[string]string{"z": "digest"}, Settings: map[string]sectionHistory{"z": {}}}
+	r := appliedSections{Settings: map[string]sectionHistory{"z": {}}, Removed: map[string]sectionHistory{}}
 	var h settingHistory
 	for i := range 2 * maxRemovedSections {
-		r.Settings[fmt.Sprint("removed", i)] = sectionHistory{}
+		name := fmt.Sprint("removed", i)
+		r.Settings[name] = sectionHistory{"maxCount": {Applied: "maxCount=2"}}
+		r.noteRemoved(name)
 		h.addFormer(fmt.Sprint(i))
 	}
-	if r.forgetRemovedSections(); len(r.Settings) != maxRemovedSections+1 || r.Settings["z"] == nil {
-		t.Errorf("%d sections are left, and the one in the file is %v", len(r.Settings), r.Settings["z"])
+	if r.forgetRemovedSections(); len(r.Removed) != maxRemovedSections || len(r.Settings) != 1 {
+		t.Errorf("%d removed sections are left, and those in the file are %v", len(r.Removed), r.Settings)
 	}
 	if len(h.Former) != maxFormerValues || h.Former[0] != fmt.Sprint(2*maxRemovedSections-1) {
 		t.Errorf("the former values are %v", h.Former)

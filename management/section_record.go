@@ -22,6 +22,8 @@ type appliedSections struct {
 	ReadAt int64 `json:"readAt,omitempty"`
 	// Settings tells an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops it.
 	Settings map[string]sectionHistory `json:"settings,omitempty"`
+	// Removed has the former values of the sections that have left Settings.
+	Removed map[string]sectionHistory `json:"removed,omitempty"`
 
 	found bool // false for a new store and for one of release 0.1.0
 }
@@ -34,6 +36,9 @@ func appliedSectionsOf(b *broker.Broker) *appliedSections {
 	}
 	if r.Settings == nil {
 		r.Settings = map[string]sectionHistory{}
+	}
+	if r.Removed == nil {
+		r.Removed = map[string]sectionHistory{}
 	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}

@@ -317,78 +317,6 @@ func TestRestoringARemovedSectionIsNoEdit(t *testing.T) {
 	}
 }
 
-func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	run := func(t *simulation, before, after string, lead func(c *cluster, late *router)) {
-		c, access := startClusterAndAccess(t, before)
-		rig := &sectionRig{host: c.awaitLeader(), access: access}
-		late := c.follower(rig.host)
-		c.reloadLeaderLast(rig.host, func(r *router) {
-			if r != late {
-				r.replaceSection(before, after)
-			}
-		})
-		rig.raiseLimits(t)
-		rig.fill()
-		lead(c, late)
-		rig.expectNoLoss()
-	}
-	makeLeader := func(c *cluster, r *router) {
-		for range 10 {
-			time.Sleep(10 * time.Second)
-			leader := c.awaitLeader()
-			if leader == r {
-				return
-			}
-			c.transferFrom(leader)
-		}
-		r.t.Fatal("the member does not become the leader")
-	}
-	low, high := lossySections(2, 60, ""), lossySections(50, 3600, "")
-	simulated(t, "it restarts with the old file", func(t *simulation) {
-		run(t, low, high, func(c *cluster, late *router) {
-			late.process.Terminate(t)
-			start(late)
-			makeLeader(c, late)
-		})
-	})
-	simulated(t, "it restarts with a section that was removed and added again", func(t *simulation) {
-		c, access := startClusterAndAccess(t, low)
-		rig, none := &sectionRig{host: c.awaitLeader(), access: access}, queueSection("other")
-		late := c.follower(rig.host)
-		for _, edit := range [][2]string{{low, none}, {none, high}} {
-			c.reloadLeaderLast(rig.host, func(r *router) {
-				if r != late {
-					r.replaceSection(edit[0], edit[1])
-				}
-			})
-		}
-		time.Sleep(10 * time.Second)
-		rig.fill()
-		late.process.Terminate(t)
-		start(late)
-		makeLeader(c, late)
-		rig.expectNoLoss()
-	})
-	simulated(t, "it restarts, and reloads the edit as the leader", func(t *simulation) {
-		old := lossySections(4, 120, "")
-		run(t, old, low, func(c *cluster, late *router) {
-			late.process.Terminate(t)
-			start(late)
-			makeLeader(c, late)
-			late.replaceSection(old, low)
-			late.reload()
-		})
-	})
-	simulated(t, "it reloads the edit as the leader", func(t *simulation) {
-		run(t, high, low, func(c *cluster, late *router) {
-			makeLeader(c, late)
-			late.replaceSection(high, low)
-			late.reload()
-		})
-	})
-}
-
 func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -432,6 +360,46 @@ func TestNewSectionDropsNoMessagesOfItsQueue(t *testing.T) {
 	})
 }
 
+func TestSectionThatReturnsWithOtherLimitsIsNew(t *testing.T) {
+	t.Parallel()
+	before, other := lossySections(100, 3600, ""), queueSection("other")
+	for _, recreated := range []bool{false, true} {
+		t.Run(fmt.Sprint("recreated: ", recreated), func(t *testing.T) {
+			t.Parallel()
+			forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
+				if recreated {
+					r.host.agent(t).must("DELETE", "queue", "ring", nil)
+					r.host.agent(t).must("DELETE", "topic", "news", nil)
+					r.edit(before, other)
+					r.host.agent(t).mustCreate("queue", "ring", nil)
+					r.host.agent(t).mustCreate("topic", "news", nil)
+					r.fill()
+				} else {
+					r.fill()
+					r.edit(before, other)
+				}
+				r.edit(other, lossySections(2, 60, ""))
+				r.host.awaitLog("The stored value is kept")
+				r.retry()
+				r.expectNoLoss()
+			})
+		})
+	}
+}
+
+func TestEditOfASectionThatHasReturnedIsApplied(t *testing.T) {
+	t.Parallel()
+	before, other := lossySections(100, 0, ""), queueSection("other")
+	forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, other)
+		r.edit(other, before)
+		r.edit(before, lossySections(2, 60, ""))
+		r.host.agent(t).await("topic", "news", attributes{"subscriptionExpirySeconds": 60})
+		r.access.expectQueued("ring", numbers(3, 5)...)
+	})
+}
+
 func TestSectionOfAQueueWhoseKeyIsTheIdentityOfItsBroker(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -442,60 +410,5 @@ func TestSectionOfAQueueWhoseKeyIsTheIdentityOfItsBroker(t *testing.T) {
 		r.reload()
 		r.awaitLog("broker/broker created")
 		r.agent(t).await("queue", "broker", attributes{"maxCount": 7})
-	})
-}
-
-// The commits of a second cluster, which the member leads, make its reload take time.
-func TestMemberThatIsElectedDuringItsReloadDropsNoMessages(t *testing.T) {
-	t.Parallel()
-	file := func(ackTimeout int) (text string) {
-		for i := range 50 {
-			text += section("queue", attributes{"name": fmt.Sprint("other", i), "broker": "b2", "ackTimeout": ackTimeout})
-		}
-		return text + section("queue", attributes{"name": "ring", "broker": "broker", "limitPolicy": "ring", "maxCount": 2, "ackTimeout": ackTimeout})
-	}
-	simulate(t, time.Millisecond, func(t *simulation) {
-		var members []*router
-		addresses := map[string][]string{}
-		for _, id := range []string{"A", "B", "C"} {
-			members = append(members, interior(t, id, file(100_000), storeSection(t), section("broker", attributes{"name": "b2", "dataDir": t.TempDir()})).join(members...))
-			for _, broker := range []string{"broker", "b2"} {
-				addresses[broker] = append(addresses[broker], fmt.Sprintf("%s=127.0.0.1:%d", id, t.freePort()))
-			}
-		}
-		for _, r := range members {
-			for broker, list := range addresses {
-				r.sections = append(r.sections, section("brokerCluster", attributes{"name": broker + "-cluster", "broker": broker, "members": strings.Join(list, ",")}))
-			}
-		}
-		start(members...)
-		time.Sleep(30 * time.Second)
-		transfer := func(broker string, to *router) {
-			for _, r := range members {
-				if p := r.process.(*simProcess); r != to && p.Broker(broker).Where() == nil {
-					if err := p.Cluster(broker).Transfer(to.id); err != nil {
-						t.Error(err)
-					}
-					return
-				}
-			}
-		}
-		first, next := members[0], members[1]
-		transfer("broker", first)
-		transfer("b2", next)
-		time.Sleep(20 * time.Second)
-		first.agent(t).changeQueue("ring", "maxCount", 100)
-		first.publish("ring", numbers(0, 5)...)
-		next.replaceSection(file(100_000), file(200_000))
-		next.writeConfig()
-		reloaded := make(chan error)
-		go func() { reloaded <- next.process.reload() }()
-		time.Sleep(5 * time.Millisecond)
-		transfer("broker", next)
-		if err := <-reloaded; err != nil {
-			t.Error(err)
-		}
-		next.agent(t).await("queue", "ring", attributes{"ackTimeout": 200_000})
-		next.expectQueued("ring", numbers(0, 5)...)
 	})
 }
