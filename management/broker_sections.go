@@ -153,6 +153,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	record := appliedSectionsOf(b)
 	recorded, newer := record.found, a.entities.fileReadAt > record.ReadAt
+	if clustered && record.Since == 0 && len(record.Settings) == 0 {
+		record.Since = a.now().UnixMilli()
+	}
+	// A member that has restarted has read its file later than any edit, even if that file is out of date.
+	mayHaveEdits := newer && a.entities.fileReadAt > record.Since
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
@@ -183,8 +188,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if !recorded || record.Digests[d.Name] == digest {
 			record.assumeApplied(e)
 		}
-		if kept == "" { // a member that has restarted has read its file later than any edit, even if that file is out of date
-			checked[e] = a.checkSection(record, e, q, func(s *lossySetting) bool { return !clustered || (newer && !record.isFormer(e, s)) })
+		if kept == "" {
+			checked[e] = a.checkSection(record, e, q, func(s *lossySetting) bool { return !clustered || (mayHaveEdits && !record.isFormer(e, s)) })
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		} else {
@@ -201,11 +206,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
-	for section := range record.Settings {
-		if _, inFile := digests[section]; !inFile && (!clustered || newer) {
-			record.noteRemoved(section)
-		}
-	}
+	record.noteAllRemovedExcept(sections)
+	a.storeNewEdits(name, record)
 	skipped := a.applySections(wanted, checked)
 	for _, e := range wanted {
 		section := e.Str("name")
@@ -233,7 +235,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 		if t := sectionType(&stored[missing].Definition); wasInFile || !isListedType(t) {
 			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
-				t, name, missing, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--name", missing))
+				t, name, missing, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--identity", name+"/"+missing))
 		}
 		if d := &stored[missing].Definition; d.Role == queue.Log {
 			a.warnIfOpen(d)

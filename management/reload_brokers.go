@@ -1,7 +1,6 @@
 package management
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -145,8 +144,13 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 		}
 	}
 	for _, e := range opened {
+		name := e.config.Str("name")
 		a.addEntity(e)
-		a.restoreWaypoints(e.config.Str("name"), nil)
+		a.restoreWaypoints(name, nil)
+		if record := appliedSectionsOf(a.server.Broker(name)); len(record.Settings) > 0 { // the previous file had none of its sections
+			record.noteAllRemovedExcept(nil)
+			a.storeAppliedSections(name, record)
+		}
 	}
 }
 
@@ -248,31 +252,32 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 	a.recordChanges(records, applied, failed)
 }
 
-// checkEdits calls checkSection for each section that a reload applies to a broker of this router. It first ends the history of those that the
+// checkEdits calls checkSection for each section that a reload applies to a broker of this router. It ends the history of a section that the
 // new file or the previous one lacks.
 func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change) checkedSections {
 	checked, stored := checkedSections{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
-	var edits []change
 	for _, c := range changes {
 		e := c.section()
-		if b := a.server.Broker(e.Str("broker")); b == nil || b.Where() != nil {
+		b := a.server.Broker(e.Str("broker"))
+		if b == nil || b.Where() != nil {
 			continue
 		}
+		r := a.recordOf(records, e)
 		if c.before == nil || c.after == nil {
-			a.recordOf(records, e).noteRemoved(e.Str("name"))
+			r.noteRemoved(historyKey(e))
 		}
-		if c.after != nil {
-			edits = append(edits, c)
+		if c.after == nil {
+			continue
 		}
-	}
-	for _, c := range edits {
-		e, r, b := c.after, a.recordOf(records, c.after), a.server.Broker(c.after.Str("broker"))
 		if stored[b] == nil {
 			stored[b] = storedQueues(b)
 		}
-		before := cmp.Or(c.before, e) // a new section has no edits
-		r.assumeApplied(before)
-		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], func(s *lossySetting) bool { return s.inSection(before) != s.inSection(e) })
+		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], func(s *lossySetting) bool {
+			return c.before != nil && s.inSection(c.before) != s.inSection(e)
+		})
+	}
+	for name, r := range records {
+		a.storeNewEdits(name, r)
 	}
 	return checked
 }

@@ -28,6 +28,12 @@ type pendingEdit struct {
 	Replaces string `json:"replaces,omitempty"`
 }
 
+// A removedSection has the former values of a section that has left the file.
+type removedSection struct {
+	Key     string         `json:"key"`
+	History sectionHistory `json:"history"`
+}
+
 const (
 	maxFormerValues    = 8   // of one setting
 	maxRemovedSections = 100 // whose history is kept
@@ -54,47 +60,65 @@ func (h *settingHistory) dropEdit() {
 	}
 }
 
+// historyKey returns the key of a section in appliedSections.Settings.
+func historyKey(e *config.Entity) string { return e.Type.Name + " " + e.Str("name") }
+
 // assumeApplied starts the history of a section that has none, because it is new or an earlier release has applied it. Its values are no edits.
 func (r *appliedSections) assumeApplied(e *config.Entity) {
-	name := e.Str("name")
-	if r.Settings[name] != nil {
+	key := historyKey(e)
+	if r.Settings[key] != nil {
 		return
+	}
+	var former sectionHistory
+	if i := slices.IndexFunc(r.Removed, func(s removedSection) bool { return s.Key == key }); i >= 0 {
+		former = r.Removed[i].History
+		r.Removed = slices.Delete(r.Removed, i, i+1)
 	}
 	history := sectionHistory{}
 	for _, s := range lossySettings {
-		h := r.Removed[name][s.key()]
+		h := former[s.key()]
 		if h.setApplied(s.inSection(e)); h.Applied != "" || len(h.Former) > 0 {
 			history[s.key()] = h
 		}
 	}
-	r.Settings[name] = history
-	delete(r.Removed, name)
+	r.Settings[key] = history
 }
 
-// noteRemoved records that the file has no section of that name, so a later one is new. Its values become former ones, because the
+// noteRemoved records that the file has no section with that historyKey, so a later one is new. Its values become former ones, because the
 // outdated file of a member may still have them.
-func (r *appliedSections) noteRemoved(name string) {
-	history := r.Settings[name]
-	delete(r.Settings, name)
-	for key, h := range history {
+func (r *appliedSections) noteRemoved(key string) {
+	history := r.Settings[key]
+	delete(r.Settings, key)
+	for setting, h := range history {
 		h.dropEdit()
 		h.setApplied("")
-		history[key] = h
+		history[setting] = h
 	}
 	if len(history) > 0 {
-		r.Removed[name] = history
+		r.Removed = append(r.Removed[max(0, len(r.Removed)-maxRemovedSections+1):], removedSection{key, history})
+	}
+}
+
+// noteAllRemovedExcept calls noteRemoved for each section that is not among these.
+func (r *appliedSections) noteAllRemovedExcept(sections []*config.Entity) {
+	missing := maps.Clone(r.Settings)
+	for _, e := range sections {
+		delete(missing, historyKey(e))
+	}
+	for _, key := range slices.Sorted(maps.Keys(missing)) {
+		r.noteRemoved(key)
 	}
 }
 
 // isFormer reports whether a section has a value of a setting that the store has seen before, other than the one that is applied.
 func (r *appliedSections) isFormer(e *config.Entity, s *lossySetting) bool {
-	return slices.Contains(r.Settings[e.Str("name")][s.key()].Former, s.inSection(e))
+	return slices.Contains(r.Settings[historyKey(e)][s.key()].Former, s.inSection(e))
 }
 
 // noteEdit records an attempt to apply a setting of a section to q, which may be nil, and reports whether it is an edit. isNew says whether
 // the file can have an edit that has not been tried yet. The edit is pending until noteApplied.
 func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.QueueInfo, isNew bool) bool {
-	history, value := r.Settings[e.Str("name")], s.inSection(e)
+	history, value := r.Settings[historyKey(e)], s.inSection(e)
 	h := history[s.key()]
 	if h.Edit == nil && value == h.Applied {
 		return false
@@ -113,7 +137,7 @@ func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.
 	}
 	edited := isNew && value != h.Applied
 	if edited {
-		h.Edit = &pendingEdit{value, stored}
+		h.Edit, r.hasNewEdit = &pendingEdit{value, stored}, true
 	}
 	history[s.key()] = h
 	return edited
@@ -121,20 +145,12 @@ func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.
 
 // noteApplied records that a section has been applied, which ends its pending edits.
 func (r *appliedSections) noteApplied(e *config.Entity) {
-	history := r.Settings[e.Str("name")]
+	history := r.Settings[historyKey(e)]
 	for _, s := range lossySettings {
 		if h := history[s.key()]; h.Edit != nil && h.Edit.Value == s.inSection(e) {
 			h.setApplied(h.Edit.Value)
 			h.Edit = nil
 			history[s.key()] = h
 		}
-	}
-}
-
-// forgetRemovedSections drops the history of sections that the file no longer has, if there are too many.
-func (r *appliedSections) forgetRemovedSections() {
-	removed := slices.Sorted(maps.Keys(r.Removed))
-	for _, name := range removed[min(len(removed), maxRemovedSections):] {
-		delete(r.Removed, name)
 	}
 }

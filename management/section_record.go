@@ -20,12 +20,15 @@ type appliedSections struct {
 	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
 	// that do not apply them.
 	ReadAt int64 `json:"readAt,omitempty"`
-	// Settings tells an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops it.
-	Settings map[string]sectionHistory `json:"settings,omitempty"`
-	// Removed has the former values of the sections that have left Settings.
-	Removed map[string]sectionHistory `json:"removed,omitempty"`
 
-	found bool // false for a new store and for one of release 0.1.0
+	// These tell an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops them.
+	Settings map[string]sectionHistory `json:"settings,omitempty"` // by historyKey
+	Removed  []removedSection          `json:"removed,omitempty"`  // oldest first
+	// Since is when a cluster began to keep Settings, like ReadAt. A file that was read earlier may have any former value.
+	Since int64 `json:"since,omitempty"`
+
+	found      bool // false for a new store and for one of release 0.1.0
+	hasNewEdit bool // noteEdit has added a pending edit
 }
 
 // appliedSectionsOf returns a broker's record.
@@ -36,9 +39,6 @@ func appliedSectionsOf(b *broker.Broker) *appliedSections {
 	}
 	if r.Settings == nil {
 		r.Settings = map[string]sectionHistory{}
-	}
-	if r.Removed == nil {
-		r.Removed = map[string]sectionHistory{}
 	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}
@@ -55,7 +55,6 @@ func parseAppliedSections(text string) (r appliedSections) {
 }
 
 func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
-	r.forgetRemovedSections()
 	text, _ := json.Marshal(r) // strings and numbers only
 	b := a.server.Broker(name)
 	if string(text) == b.AppliedSections() {
@@ -63,6 +62,14 @@ func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
 	}
 	if err := b.SetAppliedSections(string(text)); err != nil {
 		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
+	}
+}
+
+// storeNewEdits stores a record before its pending edits are applied. After a crash in between, they would otherwise be applied again,
+// even over a later request.
+func (a *Agent) storeNewEdits(name string, r *appliedSections) {
+	if r.hasNewEdit {
+		a.storeAppliedSections(name, r)
 	}
 }
 

@@ -159,6 +159,11 @@ func TestRestartAppliesTheFileAndLogsDisagreements(t *testing.T) {
 	r.awaitLog("The stored value is kept, because the file's lastValueKey would drop messages")
 	for _, what := range []string{"queue broker/gone", "replicationSource broker/events", "replicationBridge broker/bridge"} {
 		r.awaitLog("(warning) The " + what + " is in the store and not in the file")
+		deletion := "delete --type " + strings.Replace(what, " ", " --identity ", 1)
+		r.awaitLog("to remove it, run qdmanage " + deletion)
+		if out := r.manage(deletion); out != "" {
+			t.Errorf("%s: %s", deletion, out)
+		}
 	}
 	if events, count := r.storedQueue("plain").Definition.Events, r.storedQueue("ring").Count; events != 0 || count != 5 {
 		t.Errorf("generateQueueEvents=%d and %d messages, want 0 and 5", events, count)

@@ -9,6 +9,9 @@ import (
 
 // This file has the scenarios of sections whose settings can drop stored messages.
 
+// afterExpiry is long enough for an expiry of 60 seconds to delete a subscription.
+const afterExpiry = 2 * time.Minute
+
 func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
 	t.Parallel()
 	expiring := func(seconds int) string {
@@ -25,7 +28,7 @@ func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
 			start(r)
 			r.agent(t).await("topic", "news", attributes{"maxCount": 0, "subscriptionExpirySeconds": extended})
 			r.publish("news", "kept")
-			time.Sleep(10 * time.Minute)
+			time.Sleep(afterExpiry)
 			r.expectArchived("news", "kept")
 			r.awaitLog("To use the file's value, run qdmanage update --type topic --identity broker/news subscriptionExpirySeconds=60")
 
@@ -59,7 +62,7 @@ func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
 		r.process.Terminate(t)
 		changeBrokerDefaults(r)
 		start(r)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(afterExpiry)
 		r.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead"})
 		r.expectArchived("news", "kept")
 	}
@@ -110,7 +113,7 @@ func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
 			access.publish(name, numbers(0, 5)...)
 		}
 		host = editAndRestart()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(afterExpiry)
 		host.agent(t).await("queue", "plain", attributes{"maxSize": 5_000_000})
 		access.expectQueued("ring", numbers(0, 5)...)
 		access.expectArchived("news", numbers(0, 5)...)
@@ -213,7 +216,7 @@ func (r *sectionRig) freeCapacity(t *simulation) {
 }
 
 func (r *sectionRig) expectNoLoss() {
-	time.Sleep(10 * time.Minute)
+	time.Sleep(afterExpiry)
 	r.access.expectQueued("ring", numbers(0, 5)...)
 	r.access.expectArchived("news", numbers(0, 5)...)
 }
@@ -395,8 +398,41 @@ func TestEditOfASectionThatHasReturnedIsApplied(t *testing.T) {
 		r.edit(before, other)
 		r.edit(other, before)
 		r.edit(before, lossySections(2, 60, ""))
-		r.host.agent(t).await("topic", "news", attributes{"subscriptionExpirySeconds": 60})
 		r.access.expectQueued("ring", numbers(3, 5)...)
+		time.Sleep(afterExpiry - patience)
+		r.host.agent(t).await("topic", "news", attributes{"subscriptionCount": 0})
+	})
+}
+
+func TestSectionOfAnotherTypeIsNew(t *testing.T) {
+	t.Parallel()
+	forEachWayToApply(t, queueSection("news"), func(t *simulation, r *sectionRig) {
+		r.host.agent(t).must("DELETE", "queue", "news", nil)
+		r.host.agent(t).mustCreate("queue", "ring", nil)
+		r.host.agent(t).mustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(queueSection("news"), lossySections(2, 60, ""))
+		r.expectNoLoss()
+	})
+}
+
+func TestSectionIsNewIfItsBrokerHasReturnedWithoutIt(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		store, none, before := storeSection(t), "# no broker\n", lossySections(100, 3600, "")
+		r := standalone(t, store+before)
+		start(r)
+		rig := &sectionRig{host: r, access: r}
+		rig.fill()
+		r.process.Terminate(t)
+		r.replaceSection(store+before, none)
+		start(r)
+		r.replaceSection(none, store)
+		r.reload()
+		r.process.Terminate(t)
+		r.replaceSection(store, store+lossySections(2, 60, ""))
+		start(r)
+		rig.expectNoLoss()
 	})
 }
 

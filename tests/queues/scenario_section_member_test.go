@@ -1,6 +1,8 @@
 package queues
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,6 +12,145 @@ import (
 )
 
 // This file has the scenarios of cluster members that become the leader with a file whose settings would drop stored messages.
+
+// makeLeader transfers the leadership to a member, and waits until it has applied its file.
+func (c *cluster) makeLeader(r *router) {
+	c.t.Helper()
+	rig.Eventually(c.t, patience, func() bool {
+		leader := c.awaitLeader()
+		if leader != r {
+			_ = leader.process.(*simProcess).Cluster("broker").Transfer(r.id) // The next attempt checks the result.
+		}
+		return leader == r
+	}, func() string { return r.id + " does not become the leader" })
+	time.Sleep(5 * time.Second)
+}
+
+// reloadEach replaces sections in the files of these members, and reloads one after the other.
+func reloadEach(before, after string, members ...*router) {
+	for _, r := range members {
+		time.Sleep(time.Second)
+		r.replaceSection(before, after)
+		r.writeConfig()
+		_ = r.process.reload() // It may fail.
+	}
+}
+
+func TestSectionIsNewAfterALeaderWithoutIt(t *testing.T) {
+	t.Parallel()
+	high, low, none := lossySections(100, 3600, ""), lossySections(2, 60, ""), queueSection("other")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, high)
+		first := c.awaitLeader()
+		late, third := c.followers(first)[0], c.followers(first)[1]
+		rig := &sectionRig{host: first, access: access}
+		rig.fill()
+		reloadEach(high, none, third, first)
+		c.makeLeader(late)
+		c.makeLeader(first)
+		reloadEach(high, low, late)
+		c.makeLeader(late)
+		rig.expectNoLoss()
+	})
+}
+
+func TestLateReloadIsNoEditAfterALeaderWithoutTheSection(t *testing.T) {
+	t.Parallel()
+	high, low, none := lossySections(50, 3600, ""), lossySections(2, 60, ""), queueSection("other")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, none)
+		first := c.awaitLeader()
+		late, without := c.followers(first)[0], c.followers(first)[1]
+		reloadEach(none, high, late, first)
+		reloadEach(high, low, first)
+		rig := &sectionRig{host: first, access: access}
+		rig.raiseLimits(t)
+		rig.fill()
+		without.process.Terminate(t)
+		start(without)
+		c.makeLeader(without)
+		c.makeLeader(late)
+		reloadEach(high, low, late)
+		rig.expectNoLoss()
+	})
+}
+
+func TestMemberThatMissedAnEditBeforeAnUpgradeDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	high, low := lossySections(100, 3600, ""), lossySections(2, 60, "")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, low)
+		first := c.awaitLeader()
+		late, third := c.followers(first)[0], c.followers(first)[1]
+		reloadEach(low, high, third, first)
+		rig := &sectionRig{host: first, access: access}
+		rig.fill()
+		var record struct { // as release 0.2.0 writes it
+			Digests map[string]string `json:"digests"`
+			ReadAt  int64             `json:"readAt"`
+		}
+		b := first.process.(*simProcess).Broker("broker")
+		errRead := json.Unmarshal([]byte(b.AppliedSections()), &record)
+		text, errWrite := json.Marshal(record)
+		if err := errors.Join(errRead, errWrite, b.SetAppliedSections(string(text))); err != nil {
+			t.Fatal(err)
+		}
+		late.process.Terminate(t)
+		start(late)
+		c.makeLeader(third)
+		c.makeLeader(late)
+		rig.expectNoLoss()
+	})
+}
+
+func TestNewLeaderAppliesAnEditInAClusterThatStartedWithoutSections(t *testing.T) {
+	t.Parallel()
+	none, high, low := "# no sections\n", lossySections(100, 3600, ""), lossySections(2, 60, "")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, none)
+		first := c.awaitLeader()
+		next := c.follower(first)
+		reloadEach(none, high, next, first)
+		access.publish("ring", numbers(0, 5)...)
+		reloadEach(high, low, next)
+		c.makeLeader(next)
+		access.expectQueued("ring", numbers(3, 5)...)
+	})
+}
+
+// The other sections make the reload take time.
+func TestEditIsNotRepeatedAfterACrashDuringItsReload(t *testing.T) {
+	t.Parallel()
+	file := func(maxCount int) string {
+		text := lossySections(maxCount, 0, "")
+		for i := range 30 {
+			text += section("queue", attributes{"name": fmt.Sprint("other", i), "ackTimeout": 100_000 + maxCount})
+		}
+		return text
+	}
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, file(50))
+		first := c.awaitLeader()
+		first.agent(t).await("queue", "other29", attributes{"ackTimeout": 100_050})
+		first.replaceSection(file(50), file(2))
+		first.writeConfig()
+		reloaded, process := make(chan error, 1), first.process
+		go func() { reloaded <- process.reload() }()
+		time.Sleep(20 * time.Millisecond)
+		if len(reloaded) > 0 {
+			t.Fatal("the reload has ended before the crash")
+		}
+		process.Kill()
+		others := &cluster{t: t, members: c.followers(first)}
+		rig := &sectionRig{host: others.awaitLeader(), access: access}
+		rig.host.agent(t).await("queue", "ring", attributes{"maxCount": 2})
+		rig.raiseLimits(t)
+		rig.fill()
+		start(first)
+		c.makeLeader(first)
+		rig.expectNoLoss()
+	})
+}
 
 func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
 	t.Parallel()
@@ -27,23 +168,12 @@ func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
 		lead(c, late)
 		rig.expectNoLoss()
 	}
-	makeLeader := func(c *cluster, r *router) {
-		for range 10 {
-			time.Sleep(10 * time.Second)
-			leader := c.awaitLeader()
-			if leader == r {
-				return
-			}
-			c.transferFrom(leader)
-		}
-		r.t.Fatal("the member does not become the leader")
-	}
 	low, high := lossySections(2, 60, ""), lossySections(50, 3600, "")
 	simulated(t, "it restarts with the old file", func(t *simulation) {
 		run(t, low, high, func(c *cluster, late *router) {
 			late.process.Terminate(t)
 			start(late)
-			makeLeader(c, late)
+			c.makeLeader(late)
 		})
 	})
 	simulated(t, "it restarts with a section that was removed and added again", func(t *simulation) {
@@ -61,7 +191,7 @@ func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
 		rig.fill()
 		late.process.Terminate(t)
 		start(late)
-		makeLeader(c, late)
+		c.makeLeader(late)
 		rig.expectNoLoss()
 	})
 	simulated(t, "it restarts, and reloads the edit as the leader", func(t *simulation) {
@@ -69,14 +199,14 @@ func TestMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
 		run(t, old, low, func(c *cluster, late *router) {
 			late.process.Terminate(t)
 			start(late)
-			makeLeader(c, late)
+			c.makeLeader(late)
 			late.replaceSection(old, low)
 			late.reload()
 		})
 	})
 	simulated(t, "it reloads the edit as the leader", func(t *simulation) {
 		run(t, high, low, func(c *cluster, late *router) {
-			makeLeader(c, late)
+			c.makeLeader(late)
 			late.replaceSection(high, low)
 			late.reload()
 		})
