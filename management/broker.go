@@ -10,6 +10,7 @@ func createBroker(a *Agent, e *entity) error {
 	}
 	a.setLimits(e.config)
 	a.restoreWaypoints(e.config.Str("name"), nil)
+	a.noteMissingSections(e.config.Str("name"))
 	return nil
 }
 

@@ -59,6 +59,12 @@ func listedSections(file *config.Config) []*config.Entity {
 	return slices.Concat(file.Of("queue"), file.Of("topic"), file.Of("subscription"))
 }
 
+// sectionsOf returns the sections of the running configuration that the broker of that name stores.
+func (a *Agent) sectionsOf(name string) []*config.Entity {
+	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), listedSections(a.currentConfig)),
+		func(e *config.Entity) bool { return e.Str("broker") != name })
+}
+
 // storedQueues returns a broker's queues, sources and bridges by name. A topic gets the highest count and size of its subscriptions, which
 // have its limits.
 func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
@@ -136,9 +142,7 @@ func describeAttributes(names []string, stored, file *queue.Definition) string {
 // definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
 // and updates the store's record of applied sections. It returns the names that matched the store and have been applied.
 func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
-	b := a.server.Broker(name)
-	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), listedSections(a.currentConfig)),
-		func(e *config.Entity) bool { return e.Str("broker") != name })
+	b, sections := a.server.Broker(name), a.sectionsOf(name)
 	if b.Where() != nil {
 		a.applySections(sections, nil) // only their addresses are needed here
 		for _, d := range b.UnavailableQueues() {
@@ -153,11 +157,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	}
 	record := appliedSectionsOf(b)
 	recorded, newer := record.found, a.entities.fileReadAt > record.ReadAt
-	if clustered && record.Since == 0 && len(record.Settings) == 0 {
+	startsHistory := clustered && record.Since == 0 && len(record.Settings) == 0
+	if startsHistory {
 		record.Since = a.now().UnixMilli()
 	}
-	// A member that has restarted has read its file later than any edit, even if that file is out of date.
-	mayHaveEdits := newer && a.entities.fileReadAt > record.Since
+	mayHaveEdits := !clustered || (newer && a.entities.fileReadAt > record.Since)
 	digests, unchanged := map[string]string{}, map[string]bool{}
 	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
 	var wanted []*config.Entity
@@ -187,9 +191,11 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 		if !recorded || record.Digests[d.Name] == digest {
 			record.assumeApplied(e)
+		} else if earlier := record.Digests[d.Name]; startsHistory && earlier != "" {
+			record.Earlier[d.Name] = earlier
 		}
 		if kept == "" {
-			checked[e] = a.checkSection(record, e, q, func(s *lossySetting) bool { return !clustered || (mayHaveEdits && !record.isFormer(e, s)) })
+			checked[e] = a.checkSection(record, e, q, func(*lossySetting) bool { return mayHaveEdits })
 			wanted = append(wanted, e)
 			unchanged[d.Name] = q != nil && q.Definition == *d
 		} else {
@@ -207,7 +213,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 	}
 	record.noteAllRemovedExcept(sections)
-	a.storeNewEdits(name, record)
+	a.storeAttempts(name, record)
 	skipped := a.applySections(wanted, checked)
 	for _, e := range wanted {
 		section := e.Str("name")
@@ -225,7 +231,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		delete(retried, section)
 		delete(unchanged, section)
 	}
-	for _, missing := range slices.Sorted(maps.Keys(stored)) {
+	for _, missing := range slices.Backward(slices.Sorted(maps.Keys(stored))) { // subscriptions before their topics
 		if _, inFile := digests[missing]; inFile {
 			continue
 		}

@@ -144,13 +144,9 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 		}
 	}
 	for _, e := range opened {
-		name := e.config.Str("name")
 		a.addEntity(e)
-		a.restoreWaypoints(name, nil)
-		if record := appliedSectionsOf(a.server.Broker(name)); len(record.Settings) > 0 { // the previous file had none of its sections
-			record.noteAllRemovedExcept(nil)
-			a.storeAppliedSections(name, record)
-		}
+		a.restoreWaypoints(e.config.Str("name"), nil)
+		a.noteMissingSections(e.config.Str("name"))
 	}
 }
 
@@ -277,7 +273,7 @@ func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change
 		})
 	}
 	for name, r := range records {
-		a.storeNewEdits(name, r)
+		a.storeAttempts(name, r)
 	}
 	return checked
 }

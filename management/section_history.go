@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"qdrouter/broker"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
 
 // A store remembers the values that the lossy settings of each section have had, to tell an edit from the rollback of a failed edit, a
-// second reload of the same edit, or the outdated file of a member.
+// second reload of the same edit, or the outdated file of a member. A cluster cannot tell an outdated file from a return to a former value, so
+// it takes each value for an edit at most once.
 
 // A sectionHistory has the history of a section's lossy settings, by key.
 type sectionHistory map[string]settingHistory
@@ -26,6 +28,8 @@ type pendingEdit struct {
 	Value string `json:"value,omitempty"`
 	// Replaces is the settingsDigest of the queue at the first attempt. A retry applies the edit only if no request has changed that.
 	Replaces string `json:"replaces,omitempty"`
+	// Running is set in the store while the edit is being applied. One that was interrupted may have been applied, so it is not retried.
+	Running bool `json:"running,omitempty"`
 }
 
 // A removedSection has the former values of a section that has left the file.
@@ -110,9 +114,19 @@ func (r *appliedSections) noteAllRemovedExcept(sections []*config.Entity) {
 	}
 }
 
-// isFormer reports whether a section has a value of a setting that the store has seen before, other than the one that is applied.
-func (r *appliedSections) isFormer(e *config.Entity, s *lossySetting) bool {
-	return slices.Contains(r.Settings[historyKey(e)][s.key()].Former, s.inSection(e))
+// noteMissingSections ends the history of the sections that the running configuration lacks, at a broker that a reload or request has opened.
+func (a *Agent) noteMissingSections(name string) {
+	if r := appliedSectionsOf(a.server.Broker(name)); len(r.Settings) > 0 {
+		r.noteAllRemovedExcept(a.sectionsOf(name))
+		a.storeAppliedSections(name, r)
+	}
+}
+
+// isFormer reports whether the section e, which defines d, has a value of a setting that the store has seen before, other than the one that
+// is applied.
+func (r *appliedSections) isFormer(e *config.Entity, d *queue.Definition, s *lossySetting) bool {
+	earlier, differed := r.Earlier[d.Name]
+	return (differed && earlier == digestOf(*d)) || slices.Contains(r.Settings[historyKey(e)][s.key()].Former, s.inSection(e))
 }
 
 // noteEdit records an attempt to apply a setting of a section to q, which may be nil, and reports whether it is an edit. isNew says whether
@@ -128,16 +142,20 @@ func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.
 		stored = settingsDigest(&q.Definition)
 	}
 	if h.Edit != nil && value == h.Edit.Value {
-		return stored == h.Edit.Replaces
+		if h.Edit.Running || stored != h.Edit.Replaces {
+			return false
+		}
+		r.attempts = append(r.attempts, h.Edit)
+		return true
 	}
-	if isNew {
-		h.dropEdit()
-	} else {
+	h.dropEdit()
+	if !isNew {
 		h.addFormer(value)
 	}
 	edited := isNew && value != h.Applied
 	if edited {
-		h.Edit, r.hasNewEdit = &pendingEdit{value, stored}, true
+		h.Edit = &pendingEdit{Value: value, Replaces: stored}
+		r.attempts = append(r.attempts, h.Edit)
 	}
 	history[s.key()] = h
 	return edited

@@ -83,16 +83,16 @@ type checkedSection struct {
 type checkedSections map[*config.Entity]checkedSection
 
 // checkSection gives a section the stored value of each unedited setting that would drop messages of q, and warns about these. q is from
-// storedQueues, or nil. isNew is for noteEdit.
+// storedQueues, or nil. isNew reports whether the file may have a new edit of a setting.
 func (a *Agent) checkSection(r *appliedSections, e *config.Entity, q *broker.QueueInfo, isNew func(*lossySetting) bool) checkedSection {
 	d, err := a.definitionOf(e)
 	if err != nil {
 		return checkedSection{e, q}
 	}
 	r.assumeApplied(e)
-	safe := e
+	safe, clustered := e, a.server.Cluster(e.Str("broker")) != nil
 	for _, s := range lossySettings {
-		if r.noteEdit(e, s, q, isNew(s)) || !s.wouldDrop(d, q) {
+		if r.noteEdit(e, s, q, isNew(s) && !(clustered && r.isFormer(e, d, s))) || !s.wouldDrop(d, q) {
 			continue
 		}
 		attributes := s.attributesOf(d)

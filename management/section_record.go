@@ -24,11 +24,13 @@ type appliedSections struct {
 	// These tell an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops them.
 	Settings map[string]sectionHistory `json:"settings,omitempty"` // by historyKey
 	Removed  []removedSection          `json:"removed,omitempty"`  // oldest first
-	// Since is when a cluster began to keep Settings, like ReadAt. A file that was read earlier may have any former value.
+	// Since is like ReadAt, for the start of Settings and for each attempt to apply a pending edit. A file that was read earlier has no edits.
 	Since int64 `json:"since,omitempty"`
+	// Earlier has the Digests from before the start of Settings that differed from the leader's sections. Their values are unknown.
+	Earlier map[string]string `json:"earlier,omitempty"`
 
-	found      bool // false for a new store and for one of release 0.1.0
-	hasNewEdit bool // noteEdit has added a pending edit
+	found    bool           // false for a new store and for one of release 0.1.0
+	attempts []*pendingEdit // that noteEdit has allowed
 }
 
 // appliedSectionsOf returns a broker's record.
@@ -39,6 +41,9 @@ func appliedSectionsOf(b *broker.Broker) *appliedSections {
 	}
 	if r.Settings == nil {
 		r.Settings = map[string]sectionHistory{}
+	}
+	if r.Earlier == nil {
+		r.Earlier = map[string]string{}
 	}
 	if r.Failed == nil {
 		r.Failed = map[string]string{}
@@ -65,11 +70,19 @@ func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
 	}
 }
 
-// storeNewEdits stores a record before its pending edits are applied. After a crash in between, they would otherwise be applied again,
-// even over a later request.
-func (a *Agent) storeNewEdits(name string, r *appliedSections) {
-	if r.hasNewEdit {
-		a.storeAppliedSections(name, r)
+// storeAttempts stores a record before its pending edits are applied, so that a crash cannot repeat them over a later request. The next
+// storeAppliedSections makes those that have failed available for a retry.
+func (a *Agent) storeAttempts(name string, r *appliedSections) {
+	if len(r.attempts) == 0 {
+		return
+	}
+	r.Since = max(r.Since, a.entities.fileReadAt)
+	for _, edit := range r.attempts {
+		edit.Running = true
+	}
+	a.storeAppliedSections(name, r)
+	for _, edit := range r.attempts {
+		edit.Running = false
 	}
 }
 

@@ -177,6 +177,24 @@ func TestRestartAppliesTheFileAndLogsDisagreements(t *testing.T) {
 	}
 }
 
+func TestSectionIsNewIfARequestHasOpenedItsBrokerWithoutIt(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	ring := func(limit string) string {
+		return listenerL + section("broker", "dataDir: "+dir) + section("queue", "name: ring", "limitPolicy: ring", "maxCount: "+limit)
+	}
+	r := start(t, ring("100"))
+	r.enqueue("ring", 5)
+	r.shutDown()
+	r = start(t, listenerL)
+	r.manage("create --type broker name=broker dataDir=" + dir)
+	r.shutDown()
+	r = start(t, ring("2"))
+	if n := r.storedQueue("ring").Count; n != 5 {
+		t.Errorf("%d messages, want 5", n)
+	}
+}
+
 func TestFailoverKeepsLiveChanges(t *testing.T) {
 	t.Parallel()
 	members := fmt.Sprintf("members: A=127.0.0.1:%d, B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))

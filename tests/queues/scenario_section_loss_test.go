@@ -436,6 +436,22 @@ func TestSectionIsNewIfItsBrokerHasReturnedWithoutIt(t *testing.T) {
 	})
 }
 
+func TestEditIsAppliedAfterAReloadHasReopenedItsBroker(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		before := lossySections(100, 0, "")
+		r := standalone(t, storeSection(t), before)
+		start(r)
+		r.agent(t).must("DELETE", "broker", "broker", nil)
+		r.sections = append(r.sections, queueSection("other"))
+		r.reload()
+		r.publish("ring", numbers(0, 5)...)
+		r.replaceSection(before, lossySections(2, 0, ""))
+		r.reload()
+		r.expectQueued("ring", numbers(3, 5)...)
+	})
+}
+
 func TestSectionOfAQueueWhoseKeyIsTheIdentityOfItsBroker(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

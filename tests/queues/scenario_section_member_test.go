@@ -66,40 +66,102 @@ func TestLateReloadIsNoEditAfterALeaderWithoutTheSection(t *testing.T) {
 		rig := &sectionRig{host: first, access: access}
 		rig.raiseLimits(t)
 		rig.fill()
-		without.process.Terminate(t)
-		start(without)
 		c.makeLeader(without)
+		late.process.Terminate(t)
+		start(late)
 		c.makeLeader(late)
 		reloadEach(high, low, late)
 		rig.expectNoLoss()
 	})
 }
 
-func TestMemberThatMissedAnEditBeforeAnUpgradeDropsNoMessages(t *testing.T) {
+func TestLateReloadOfAReturnToFormerLimitsIsNoEdit(t *testing.T) {
 	t.Parallel()
-	high, low := lossySections(100, 3600, ""), lossySections(2, 60, "")
+	high, low := lossySections(50, 3600, ""), lossySections(2, 60, "")
 	simulate(t, time.Millisecond, func(t *simulation) {
 		c, access := startClusterAndAccess(t, low)
 		first := c.awaitLeader()
-		late, third := c.followers(first)[0], c.followers(first)[1]
-		reloadEach(low, high, third, first)
-		rig := &sectionRig{host: first, access: access}
+		next, late := c.followers(first)[0], c.followers(first)[1]
+		reloadEach(low, high, next, late, first)
+		reloadEach(high, low, next)
+		c.makeLeader(next)
+		rig := &sectionRig{host: next, access: access}
+		rig.raiseLimits(t)
 		rig.fill()
-		var record struct { // as release 0.2.0 writes it
-			Digests map[string]string `json:"digests"`
-			ReadAt  int64             `json:"readAt"`
-		}
-		b := first.process.(*simProcess).Broker("broker")
-		errRead := json.Unmarshal([]byte(b.AppliedSections()), &record)
-		text, errWrite := json.Marshal(record)
-		if err := errors.Join(errRead, errWrite, b.SetAppliedSections(string(text))); err != nil {
-			t.Fatal(err)
-		}
+		c.makeLeader(late)
+		reloadEach(high, low, late)
+		late.awaitLog("To use the file's value, run")
+		rig.expectNoLoss()
+	})
+}
+
+func TestReturnToFormerLimitsCancelsAFailedEdit(t *testing.T) {
+	t.Parallel()
+	high, middle, failing := lossySections(100, 0, ""), lossySections(50, 3600, ""), lossySections(2, 60, "events.dead")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), high)
+		first := c.awaitLeader()
+		late := c.follower(first)
+		access.archive("events.other")
+		reloadEach(high, middle, late, first)
+		rig := &sectionRig{host: first, access: access}
+		rig.raiseLimits(t)
+		rig.fill()
+		reloadEach(middle, failing, late, first)
+		first.awaitLog("could not be created")
+		reloadEach(failing, high, first)
+		rig.freeCapacity(t)
 		late.process.Terminate(t)
 		start(late)
-		c.makeLeader(third)
 		c.makeLeader(late)
 		rig.expectNoLoss()
+	})
+}
+
+// forgetHistory gives the leader's store a record of applied sections as release 0.2.0 writes it.
+func forgetHistory(t *simulation, leader *router) {
+	var record struct {
+		Digests map[string]string `json:"digests"`
+		ReadAt  int64             `json:"readAt"`
+	}
+	b := leader.process.(*simProcess).Broker("broker")
+	errRead := json.Unmarshal([]byte(b.AppliedSections()), &record)
+	text, errWrite := json.Marshal(record)
+	if err := errors.Join(errRead, errWrite, b.SetAppliedSections(string(text))); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestUpgradeWithAMemberThatMissedAnEditDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	run := func(t *simulation, lead func(c *cluster, first, late, third *router)) {
+		old, edited := lossySections(2, 60, ""), lossySections(3, 70, "")
+		c, access := startClusterAndAccess(t, old)
+		first := c.awaitLeader()
+		late, third := c.followers(first)[0], c.followers(first)[1]
+		reloadEach(old, edited, third, first)
+		rig := &sectionRig{host: first, access: access}
+		rig.raiseLimits(t)
+		rig.fill()
+		forgetHistory(t, first)
+		late.process.Terminate(t)
+		start(late)
+		lead(c, first, late, third)
+		rig.expectNoLoss()
+	}
+	simulated(t, "it is the second leader", func(t *simulation) {
+		run(t, func(c *cluster, _, late, third *router) {
+			c.makeLeader(third)
+			c.makeLeader(late)
+		})
+	})
+	simulated(t, "it is the first leader", func(t *simulation) {
+		run(t, func(c *cluster, first, late, _ *router) {
+			c.makeLeader(late)
+			first.process.Terminate(t)
+			start(first)
+			c.makeLeader(first)
+		})
 	})
 }
 
@@ -118,36 +180,49 @@ func TestNewLeaderAppliesAnEditInAClusterThatStartedWithoutSections(t *testing.T
 	})
 }
 
-// The other sections make the reload take time.
-func TestEditIsNotRepeatedAfterACrashDuringItsReload(t *testing.T) {
+func TestCrashDuringAReloadDropsNoMessages(t *testing.T) {
 	t.Parallel()
-	file := func(maxCount int) string {
+	file := func(maxCount int) string { // The other sections make a reload take time.
 		text := lossySections(maxCount, 0, "")
 		for i := range 30 {
 			text += section("queue", attributes{"name": fmt.Sprint("other", i), "ackTimeout": 100_000 + maxCount})
 		}
 		return text
 	}
-	simulate(t, time.Millisecond, func(t *simulation) {
+	begin := func(t *simulation) (*cluster, *sectionRig) {
 		c, access := startClusterAndAccess(t, file(50))
-		first := c.awaitLeader()
-		first.agent(t).await("queue", "other29", attributes{"ackTimeout": 100_050})
-		first.replaceSection(file(50), file(2))
-		first.writeConfig()
-		reloaded, process := make(chan error, 1), first.process
+		leader := c.awaitLeader()
+		leader.agent(t).await("queue", "other29", attributes{"ackTimeout": 100_050})
+		return c, &sectionRig{host: leader, access: access}
+	}
+	crash := func(t *simulation, c *cluster, leader *router, maxCount int) (next *router) {
+		time.Sleep(time.Second)
+		leader.replaceSection(file(50), file(maxCount))
+		leader.writeConfig()
+		reloaded, process := make(chan error, 1), leader.process
 		go func() { reloaded <- process.reload() }()
 		time.Sleep(20 * time.Millisecond)
 		if len(reloaded) > 0 {
 			t.Fatal("the reload has ended before the crash")
 		}
 		process.Kill()
-		others := &cluster{t: t, members: c.followers(first)}
-		rig := &sectionRig{host: others.awaitLeader(), access: access}
-		rig.host.agent(t).await("queue", "ring", attributes{"maxCount": 2})
-		rig.raiseLimits(t)
+		return (&cluster{t: t, members: c.followers(leader)}).awaitLeader()
+	}
+	simulated(t, "a request undoes the edit", func(t *simulation) {
+		c, rig := begin(t)
+		next := crash(t, c, rig.host, 2)
+		next.agent(t).await("queue", "ring", attributes{"maxCount": 2})
+		next.agent(t).changeQueue("ring", "maxCount", 50)
 		rig.fill()
-		start(first)
-		c.makeLeader(first)
+		start(rig.host)
+		c.makeLeader(rig.host)
+		rig.expectNoLoss()
+	})
+	simulated(t, "the followers have read an older edit", func(t *simulation) {
+		c, rig := begin(t)
+		rig.fill()
+		reloadEach(file(50), file(2), c.followers(rig.host)...)
+		crash(t, c, rig.host, 200)
 		rig.expectNoLoss()
 	})
 }
