@@ -189,8 +189,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
-		if !recorded || record.Digests[d.Name] == digest {
-			record.assumeApplied(e)
+		if record.historyOf(e).New && ((!recorded && q != nil) || record.Digests[d.Name] == digest) {
+			record.noteApplied(e) // as it was before its history began
 		} else if earlier := record.Digests[d.Name]; startsHistory && earlier != "" {
 			record.Earlier[d.Name] = earlier
 		}
@@ -213,7 +213,9 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		}
 	}
 	record.noteAllRemovedExcept(sections)
-	a.storeAttempts(name, record)
+	if len(wanted) > 0 {
+		a.storeHistory(name, record)
+	}
 	skipped := a.applySections(wanted, checked)
 	for _, e := range wanted {
 		section := e.Str("name")

@@ -273,7 +273,7 @@ func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change
 		})
 	}
 	for name, r := range records {
-		a.storeAttempts(name, r)
+		a.storeHistory(name, r)
 	}
 	return checked
 }

@@ -4,32 +4,25 @@ import (
 	"maps"
 	"slices"
 
-	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 )
 
-// A store remembers the values that the lossy settings of each section have had, to tell an edit from the rollback of a failed edit, a
-// second reload of the same edit, or the outdated file of a member. A cluster cannot tell an outdated file from a return to a former value, so
-// it takes each value for an edit at most once.
+// A store remembers the values that the lossy settings of each section have had, to tell an edit from a retry, the rollback of a failed edit
+// or the outdated file of a member. An edit gets one attempt, because a later one could undo a request. A cluster cannot tell an outdated
+// file from a return to a former value, so it takes each value for an edit at most once.
 
-// A sectionHistory has the history of a section's lossy settings, by key.
-type sectionHistory map[string]settingHistory
+// A sectionHistory has the history of a section's lossy settings.
+type sectionHistory struct {
+	New    bool                      `json:"new,omitempty"`    // it has not been applied since it entered the file, so it has no edits
+	Values map[string]settingHistory `json:"values,omitempty"` // by the key of the setting
+}
 
 // A settingHistory has values of inSection.
 type settingHistory struct {
-	Applied string       `json:"applied,omitempty"` // the last edit that was applied
-	Former  []string     `json:"former,omitempty"`  // other values that files have had, newest first
-	Edit    *pendingEdit `json:"edit,omitempty"`
-}
-
-// A pendingEdit is being applied, or has failed.
-type pendingEdit struct {
-	Value string `json:"value,omitempty"`
-	// Replaces is the settingsDigest of the queue at the first attempt. A retry applies the edit only if no request has changed that.
-	Replaces string `json:"replaces,omitempty"`
-	// Running is set in the store while the edit is being applied. One that was interrupted may have been applied, so it is not retried.
-	Running bool `json:"running,omitempty"`
+	Applied string   `json:"applied,omitempty"` // in the section that was last applied
+	Tried   string   `json:"tried,omitempty"`   // in the section that was last tried, unless it has been applied
+	Former  []string `json:"former,omitempty"`  // all that files have had except Applied, newest first
 }
 
 // A removedSection has the former values of a section that has left the file.
@@ -43,64 +36,62 @@ const (
 	maxRemovedSections = 100 // whose history is kept
 )
 
+// addFormer moves a value to the front of Former.
 func (h *settingHistory) addFormer(value string) {
-	if value != "" && value != h.Applied && !slices.Contains(h.Former, value) { // the defaults drop nothing
-		h.Former = append([]string{value}, h.Former[:min(len(h.Former), maxFormerValues-1)]...)
+	if value != "" && value != h.Applied { // the defaults drop nothing
+		others := slices.DeleteFunc(h.Former, func(v string) bool { return v == value })
+		h.Former = append([]string{value}, others[:min(len(others), maxFormerValues-1)]...)
 	}
 }
 
 func (h *settingHistory) setApplied(value string) {
 	replaced := h.Applied
-	h.Applied = value
+	h.Applied, h.Tried = value, ""
 	h.Former = slices.DeleteFunc(h.Former, func(v string) bool { return v == value })
 	h.addFormer(replaced)
 }
 
-// dropEdit gives up the pending edit, if there is one.
-func (h *settingHistory) dropEdit() {
-	if h.Edit != nil {
-		h.addFormer(h.Edit.Value)
-		h.Edit = nil
+// change calls f with the history of a setting, and keeps the result unless it is empty.
+func (h *sectionHistory) change(s *lossySetting, f func(*settingHistory)) {
+	values := h.Values[s.key()]
+	if f(&values); values.Applied == "" && len(values.Former) == 0 {
+		return
 	}
+	if h.Values == nil {
+		h.Values = map[string]settingHistory{}
+	}
+	h.Values[s.key()] = values
 }
 
 // historyKey returns the key of a section in appliedSections.Settings.
 func historyKey(e *config.Entity) string { return e.Type.Name + " " + e.Str("name") }
 
-// assumeApplied starts the history of a section that has none, because it is new or an earlier release has applied it. Its values are no edits.
-func (r *appliedSections) assumeApplied(e *config.Entity) {
+// historyOf returns the history of a section, and starts one if necessary.
+func (r *appliedSections) historyOf(e *config.Entity) *sectionHistory {
 	key := historyKey(e)
-	if r.Settings[key] != nil {
-		return
+	if h := r.Settings[key]; h != nil {
+		return h
 	}
-	var former sectionHistory
+	h := &sectionHistory{New: true}
 	if i := slices.IndexFunc(r.Removed, func(s removedSection) bool { return s.Key == key }); i >= 0 {
-		former = r.Removed[i].History
+		h.Values = r.Removed[i].History.Values
 		r.Removed = slices.Delete(r.Removed, i, i+1)
 	}
-	history := sectionHistory{}
-	for _, s := range lossySettings {
-		h := former[s.key()]
-		if h.setApplied(s.inSection(e)); h.Applied != "" || len(h.Former) > 0 {
-			history[s.key()] = h
-		}
-	}
-	r.Settings[key] = history
+	r.Settings[key] = h
+	return h
 }
 
 // noteRemoved records that the file has no section with that historyKey, so a later one is new. Its values become former ones, because the
 // outdated file of a member may still have them.
 func (r *appliedSections) noteRemoved(key string) {
-	history := r.Settings[key]
-	delete(r.Settings, key)
-	for setting, h := range history {
-		h.dropEdit()
-		h.setApplied("")
-		history[setting] = h
+	h := r.Settings[key]
+	if delete(r.Settings, key); h == nil || len(h.Values) == 0 {
+		return
 	}
-	if len(history) > 0 {
-		r.Removed = append(r.Removed[max(0, len(r.Removed)-maxRemovedSections+1):], removedSection{key, history})
+	for _, s := range lossySettings {
+		h.change(s, func(values *settingHistory) { values.setApplied("") })
 	}
+	r.Removed = append(r.Removed[max(0, len(r.Removed)-maxRemovedSections+1):], removedSection{key, *h})
 }
 
 // noteAllRemovedExcept calls noteRemoved for each section that is not among these.
@@ -118,7 +109,7 @@ func (r *appliedSections) noteAllRemovedExcept(sections []*config.Entity) {
 func (a *Agent) noteMissingSections(name string) {
 	if r := appliedSectionsOf(a.server.Broker(name)); len(r.Settings) > 0 {
 		r.noteAllRemovedExcept(a.sectionsOf(name))
-		a.storeAppliedSections(name, r)
+		a.storeHistory(name, r)
 	}
 }
 
@@ -126,49 +117,29 @@ func (a *Agent) noteMissingSections(name string) {
 // is applied.
 func (r *appliedSections) isFormer(e *config.Entity, d *queue.Definition, s *lossySetting) bool {
 	earlier, differed := r.Earlier[d.Name]
-	return (differed && earlier == digestOf(*d)) || slices.Contains(r.Settings[historyKey(e)][s.key()].Former, s.inSection(e))
+	return (differed && earlier == digestOf(*d)) || slices.Contains(r.historyOf(e).Values[s.key()].Former, s.inSection(e))
 }
 
-// noteEdit records an attempt to apply a setting of a section to q, which may be nil, and reports whether it is an edit. isNew says whether
-// the file can have an edit that has not been tried yet. The edit is pending until noteApplied.
-func (r *appliedSections) noteEdit(e *config.Entity, s *lossySetting, q *broker.QueueInfo, isNew bool) bool {
-	history, value := r.Settings[historyKey(e)], s.inSection(e)
-	h := history[s.key()]
-	if h.Edit == nil && value == h.Applied {
-		return false
-	}
-	stored := ""
-	if q != nil {
-		stored = settingsDigest(&q.Definition)
-	}
-	if h.Edit != nil && value == h.Edit.Value {
-		if h.Edit.Running || stored != h.Edit.Replaces {
-			return false
+// noteAttempt records an attempt to apply a setting of a section, and reports whether it is an edit. mayBeEdit is false if the caller knows
+// that it is none.
+func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEdit bool) (edited bool) {
+	h, value := r.historyOf(e), s.inSection(e)
+	h.change(s, func(values *settingHistory) {
+		edited = mayBeEdit && !h.New && value != values.Applied && value != values.Tried
+		if values.Tried = ""; value != values.Applied {
+			values.Tried = value
+			values.addFormer(value)
 		}
-		r.attempts = append(r.attempts, h.Edit)
-		return true
-	}
-	h.dropEdit()
-	if !isNew {
-		h.addFormer(value)
-	}
-	edited := isNew && value != h.Applied
-	if edited {
-		h.Edit = &pendingEdit{Value: value, Replaces: stored}
-		r.attempts = append(r.attempts, h.Edit)
-	}
-	history[s.key()] = h
+	})
+	r.hasEdits = r.hasEdits || edited
 	return edited
 }
 
-// noteApplied records that a section has been applied, which ends its pending edits.
+// noteApplied records that a section has been applied.
 func (r *appliedSections) noteApplied(e *config.Entity) {
-	history := r.Settings[historyKey(e)]
+	h := r.historyOf(e)
+	h.New = false
 	for _, s := range lossySettings {
-		if h := history[s.key()]; h.Edit != nil && h.Edit.Value == s.inSection(e) {
-			h.setApplied(h.Edit.Value)
-			h.Edit = nil
-			history[s.key()] = h
-		}
+		h.change(s, func(values *settingHistory) { values.setApplied(s.inSection(e)) })
 	}
 }

@@ -83,16 +83,15 @@ type checkedSection struct {
 type checkedSections map[*config.Entity]checkedSection
 
 // checkSection gives a section the stored value of each unedited setting that would drop messages of q, and warns about these. q is from
-// storedQueues, or nil. isNew reports whether the file may have a new edit of a setting.
-func (a *Agent) checkSection(r *appliedSections, e *config.Entity, q *broker.QueueInfo, isNew func(*lossySetting) bool) checkedSection {
+// storedQueues, or nil. mayBeEdit reports whether the file may have a new edit of a setting.
+func (a *Agent) checkSection(r *appliedSections, e *config.Entity, q *broker.QueueInfo, mayBeEdit func(*lossySetting) bool) checkedSection {
 	d, err := a.definitionOf(e)
 	if err != nil {
 		return checkedSection{e, q}
 	}
-	r.assumeApplied(e)
 	safe, clustered := e, a.server.Cluster(e.Str("broker")) != nil
 	for _, s := range lossySettings {
-		if r.noteEdit(e, s, q, isNew(s) && !(clustered && r.isFormer(e, d, s))) || !s.wouldDrop(d, q) {
+		if r.noteAttempt(e, s, mayBeEdit(s) && !(clustered && r.isFormer(e, d, s))) || !s.wouldDrop(d, q) {
 			continue
 		}
 		attributes := s.attributesOf(d)
@@ -100,18 +99,18 @@ func (a *Agent) checkSection(r *appliedSections, e *config.Entity, q *broker.Que
 			safe = withAttribute(safe, name, definitionValue(&q.Definition, name))
 		}
 		a.warnAboutDifference(e, describeAttributes(attributes, &q.Definition, d),
-			"The stored value is kept, because the file's "+s.risk+". "+howToApply(e, s.inDefinition(d)))
+			"The stored value is kept, because the file's "+s.risk+". "+s.howToApply(e, d))
 	}
 	return checkedSection{safe, q}
 }
 
-// howToApply tells the operator how to apply a setting that was kept. arguments are from inDefinition.
-func howToApply(e *config.Entity, arguments []string) string {
+// howToApply tells the operator how to apply the setting of the section e, which defines d, after it was kept.
+func (s *lossySetting) howToApply(e *config.Entity, d *queue.Definition) string {
 	if !e.Type.Allows(opUpdate) {
-		return "To apply it, edit that setting in the file"
+		return "To apply it, give " + s.key() + " a value in the file that it has not had before"
 	}
 	return "To use the file's value, run " +
-		safetext.NewCommand("qdmanage", "update", "--type", e.Type.Name).Option("--identity", sectionKey(e)).Words(arguments...).String()
+		safetext.NewCommand("qdmanage", "update", "--type", e.Type.Name).Option("--identity", sectionKey(e)).Words(s.inDefinition(d)...).String()
 }
 
 // lossOf describes what the definition d drops if it replaces that of q, or returns "".

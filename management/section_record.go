@@ -22,25 +22,25 @@ type appliedSections struct {
 	ReadAt int64 `json:"readAt,omitempty"`
 
 	// These tell an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops them.
-	Settings map[string]sectionHistory `json:"settings,omitempty"` // by historyKey
-	Removed  []removedSection          `json:"removed,omitempty"`  // oldest first
-	// Since is like ReadAt, for the start of Settings and for each attempt to apply a pending edit. A file that was read earlier has no edits.
+	Settings map[string]*sectionHistory `json:"settings,omitempty"` // by historyKey
+	Removed  []removedSection           `json:"removed,omitempty"`  // oldest first
+	// Since is like ReadAt, for the start of Settings and for each attempt to apply an edit of them. A file that was read earlier has no edits.
 	Since int64 `json:"since,omitempty"`
 	// Earlier has the Digests from before the start of Settings that differed from the leader's sections. Their values are unknown.
 	Earlier map[string]string `json:"earlier,omitempty"`
 
-	found    bool           // false for a new store and for one of release 0.1.0
-	attempts []*pendingEdit // that noteEdit has allowed
+	found    bool // false for a new store and for one of release 0.1.0
+	hasEdits bool // noteAttempt has found one
 }
 
 // appliedSectionsOf returns a broker's record.
 func appliedSectionsOf(b *broker.Broker) *appliedSections {
 	r := parseAppliedSections(b.AppliedSections())
 	if r.found = r.Digests != nil; !r.found {
-		r = appliedSections{Digests: map[string]string{}}
+		r.Digests = map[string]string{}
 	}
 	if r.Settings == nil {
-		r.Settings = map[string]sectionHistory{}
+		r.Settings = map[string]*sectionHistory{}
 	}
 	if r.Earlier == nil {
 		r.Earlier = map[string]string{}
@@ -70,20 +70,16 @@ func (a *Agent) storeAppliedSections(name string, r *appliedSections) {
 	}
 }
 
-// storeAttempts stores a record before its pending edits are applied, so that a crash cannot repeat them over a later request. The next
-// storeAppliedSections makes those that have failed available for a retry.
-func (a *Agent) storeAttempts(name string, r *appliedSections) {
-	if len(r.attempts) == 0 {
-		return
+// storeHistory stores a record before sections are applied, so that a crash cannot make their values count as edits again.
+func (a *Agent) storeHistory(name string, r *appliedSections) {
+	if r.hasEdits {
+		r.Since = max(r.Since, a.entities.fileReadAt)
 	}
-	r.Since = max(r.Since, a.entities.fileReadAt)
-	for _, edit := range r.attempts {
-		edit.Running = true
+	stored := *r
+	if !r.found {
+		stored.Digests = nil // which still tells the next start or leader that no section has been applied
 	}
-	a.storeAppliedSections(name, r)
-	for _, edit := range r.attempts {
-		edit.Running = false
-	}
+	a.storeAppliedSections(name, &stored)
 }
 
 // digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.

@@ -112,7 +112,7 @@ func (a *Agent) RetrySections(name string) {
 		if len(sections) == 0 {
 			return
 		}
-		a.storeAttempts(name, record)
+		a.storeHistory(name, record)
 		var applied []change
 		failed := a.applySections(sections, checked)
 		for _, e := range sections {

@@ -249,22 +249,36 @@ func TestEditOfAnotherAttributeKeepsRaisedLimits(t *testing.T) {
 	}
 }
 
-func TestRetryLowersLimitsAsTheFailedEditAsked(t *testing.T) {
+func TestEditThatWouldDropMessagesGetsOneAttempt(t *testing.T) {
 	t.Parallel()
-	before := lossySections(10, 0, "")
+	before, failing := lossySections(10, 0, ""), lossySections(2, 60, "events.dead")
 	forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
 		r.fill()
-		r.edit(before, lossySections(2, 60, "events.dead"))
-		r.retry()
+		r.edit(before, failing)
 		r.host.awaitLog("could not be created")
 		r.freeCapacity(t)
 		r.retry()
-		r.host.agent(t).await("topic", "news", attributes{"subscriptionExpirySeconds": 60})
-		r.access.expectQueued("ring", numbers(3, 5)...)
+		r.host.agent(t).await("queue", "ring", attributes{"deadLetterAddress": "events.dead", "maxCount": 10})
+		r.host.agent(t).await("topic", "news", attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
+		r.host.awaitLog("run qdmanage update --type queue --identity broker/ring maxCount=2 limitPolicy=ring")
 
-		r.host.agent(t).change("topic", "news", "subscriptionExpirySeconds", int64(0)) // The edit is applied only once.
-		r.edit(lossySections(2, 60, "events.dead"), lossySections(3, 60, ""))
+		r.edit(failing, lossySections(3, 60, "")) // Only maxCount has a new value.
 		r.host.agent(t).await("topic", "news", attributes{"deadLetterAddress": nil, "subscriptionExpirySeconds": 0})
+		r.access.expectQueued("ring", numbers(2, 5)...)
+	})
+}
+
+func TestNewSectionThatHasFailedIsStillNew(t *testing.T) {
+	t.Parallel()
+	other, failing := queueSection("other"), lossySections(50, 3600, "events.dead")
+	forEachWayToApply(t, other, func(t *simulation, r *sectionRig) {
+		r.host.agent(t).mustCreate("queue", "ring", nil)
+		r.host.agent(t).mustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(other, failing)
+		r.host.awaitLog("could not be created")
+		r.edit(failing, lossySections(2, 60, ""))
+		r.expectNoLoss()
 	})
 }
 
@@ -331,21 +345,6 @@ func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
 		r.reload()
 		r.awaitLog("maxCount is 10 in the store and 2 in the file. The file is applied, which drops the oldest messages")
 		r.awaitLog("maxCount is 7 in the store and 0 in the file")
-	})
-}
-
-func TestAnyRequestCancelsAFailedEditThatWouldDropMessages(t *testing.T) {
-	t.Parallel()
-	before := lossySections(10, 0, "")
-	forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
-		r.fill()
-		r.edit(before, lossySections(2, 60, "events.dead"))
-		r.host.awaitLog("could not be created")
-		r.host.agent(t).changeQueue("ring", "maxDeliveryAttempts", 7)
-		r.host.agent(t).change("topic", "news", "maxDeliveryAttempts", int64(7))
-		r.freeCapacity(t)
-		r.retry()
-		r.expectNoLoss()
 	})
 }
 

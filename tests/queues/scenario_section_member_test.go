@@ -95,22 +95,19 @@ func TestLateReloadOfAReturnToFormerLimitsIsNoEdit(t *testing.T) {
 	})
 }
 
-func TestReturnToFormerLimitsCancelsAFailedEdit(t *testing.T) {
+func TestClusterRemembersAValueThatItHasReturnedTo(t *testing.T) {
 	t.Parallel()
-	high, middle, failing := lossySections(100, 0, ""), lossySections(50, 3600, ""), lossySections(2, 60, "events.dead")
+	limit := func(maxCount int) string { return lossySections(maxCount, 0, "") }
 	simulate(t, time.Millisecond, func(t *simulation) {
-		c, access := startClusterAndAccess(t, section("topicTemplate", attributes{"prefix": "events", "maxTopics": 1}), high)
+		c, access := startClusterAndAccess(t, limit(2))
 		first := c.awaitLeader()
-		late := c.follower(first)
-		access.archive("events.other")
-		reloadEach(high, middle, late, first)
+		late, previous := c.follower(first), 2
+		for _, maxCount := range []int{11, 12, 13, 14, 15, 16, 17, 18, 2, 100} {
+			reloadEach(limit(previous), limit(maxCount), first)
+			previous = maxCount
+		}
 		rig := &sectionRig{host: first, access: access}
-		rig.raiseLimits(t)
 		rig.fill()
-		reloadEach(middle, failing, late, first)
-		first.awaitLog("could not be created")
-		reloadEach(failing, high, first)
-		rig.freeCapacity(t)
 		late.process.Terminate(t)
 		start(late)
 		c.makeLeader(late)
@@ -195,9 +192,9 @@ func TestCrashDuringAReloadDropsNoMessages(t *testing.T) {
 		leader.agent(t).await("queue", "other29", attributes{"ackTimeout": 100_050})
 		return c, &sectionRig{host: leader, access: access}
 	}
-	crash := func(t *simulation, c *cluster, leader *router, maxCount int) (next *router) {
+	crash := func(t *simulation, c *cluster, leader *router, edited string) (next *router) {
 		time.Sleep(time.Second)
-		leader.replaceSection(file(50), file(maxCount))
+		leader.replaceSection(file(50), edited)
 		leader.writeConfig()
 		reloaded, process := make(chan error, 1), leader.process
 		go func() { reloaded <- process.reload() }()
@@ -210,7 +207,7 @@ func TestCrashDuringAReloadDropsNoMessages(t *testing.T) {
 	}
 	simulated(t, "a request undoes the edit", func(t *simulation) {
 		c, rig := begin(t)
-		next := crash(t, c, rig.host, 2)
+		next := crash(t, c, rig.host, file(2))
 		next.agent(t).await("queue", "ring", attributes{"maxCount": 2})
 		next.agent(t).changeQueue("ring", "maxCount", 50)
 		rig.fill()
@@ -222,8 +219,21 @@ func TestCrashDuringAReloadDropsNoMessages(t *testing.T) {
 		c, rig := begin(t)
 		rig.fill()
 		reloadEach(file(50), file(2), c.followers(rig.host)...)
-		crash(t, c, rig.host, 200)
+		crash(t, c, rig.host, file(200))
 		rig.expectNoLoss()
+	})
+	simulated(t, "the section is new", func(t *simulation) {
+		with := func(maxCount int) string {
+			return section("queue", attributes{"name": "added", "limitPolicy": "ring", "maxCount": maxCount}) + strings.ReplaceAll(file(50), "100050", "200000")
+		}
+		c, rig := begin(t)
+		next := crash(t, c, rig.host, with(2))
+		next.agent(t).await("queue", "added", attributes{"maxCount": 2})
+		reloadEach(file(50), with(100), next)
+		rig.access.publish("added", numbers(0, 5)...)
+		start(rig.host)
+		c.makeLeader(rig.host)
+		rig.access.expectQueued("added", numbers(0, 5)...)
 	})
 }
 
