@@ -189,10 +189,12 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 			kept = "its queue may have changed since the section failed: reload to apply it"
 			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 		}
-		if record.historyOf(e).New && ((!recorded && q != nil) || record.Digests[d.Name] == digest) {
-			record.noteApplied(e) // as it was before its history began
-		} else if earlier := record.Digests[d.Name]; startsHistory && earlier != "" {
+		earlier := record.Digests[d.Name]
+		if startsHistory && earlier != "" && earlier != digest {
 			record.Earlier[d.Name] = earlier
+		}
+		if kept != "" && record.historyOf(e).New && (earlier == digest || (q != nil && describeDifference(&q.Definition, d) == "")) {
+			record.noteApplied(e) // it was applied before its history began
 		}
 		if kept == "" {
 			checked[e] = a.checkSection(record, e, q, func(*lossySetting) bool { return mayHaveEdits })

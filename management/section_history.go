@@ -125,7 +125,8 @@ func (r *appliedSections) isFormer(e *config.Entity, d *queue.Definition, s *los
 func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEdit bool) (edited bool) {
 	h, value := r.historyOf(e), s.inSection(e)
 	h.change(s, func(values *settingHistory) {
-		edited = mayBeEdit && !h.New && value != values.Applied && value != values.Tried
+		retried := value != "" && value == values.Tried
+		edited = mayBeEdit && !h.New && value != values.Applied && !retried
 		if values.Tried = ""; value != values.Applied {
 			values.Tried = value
 			values.addFormer(value)

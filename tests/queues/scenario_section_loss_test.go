@@ -270,16 +270,22 @@ func TestEditThatWouldDropMessagesGetsOneAttempt(t *testing.T) {
 
 func TestNewSectionThatHasFailedIsStillNew(t *testing.T) {
 	t.Parallel()
-	other, failing := queueSection("other"), lossySections(50, 3600, "events.dead")
-	forEachWayToApply(t, other, func(t *simulation, r *sectionRig) {
-		r.host.agent(t).mustCreate("queue", "ring", nil)
-		r.host.agent(t).mustCreate("topic", "news", nil)
-		r.fill()
-		r.edit(other, failing)
-		r.host.awaitLog("could not be created")
-		r.edit(failing, lossySections(2, 60, ""))
-		r.expectNoLoss()
-	})
+	failing := lossySections(50, 3600, "events.dead")
+	for name, before := range map[string]string{"another section": queueSection("other"), "no section": "# no sections\n"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			forEachWayToApply(t, before, func(t *simulation, r *sectionRig) {
+				r.host.agent(t).mustCreate("queue", "ring", nil)
+				r.host.agent(t).mustCreate("topic", "news", nil)
+				r.fill()
+				r.edit(before, failing)
+				r.host.agent(t).await("queue", "ring", attributes{"maxCount": 0}) // It has failed, or a new leader has kept the store.
+				r.edit(failing, lossySections(2, 60, ""))
+				r.host.awaitLog("maxCount is 0 in the store and 2 in the file")
+				r.expectNoLoss()
+			})
+		})
+	}
 }
 
 func TestRetryKeepsLimitsThatWereRaisedAfterTheFailedEdit(t *testing.T) {

@@ -215,13 +215,16 @@ func TestCrashDuringAReloadDropsNoMessages(t *testing.T) {
 		c.makeLeader(rig.host)
 		rig.expectNoLoss()
 	})
-	simulated(t, "the followers have read an older edit", func(t *simulation) {
-		c, rig := begin(t)
-		rig.fill()
-		reloadEach(file(50), file(2), c.followers(rig.host)...)
-		crash(t, c, rig.host, file(200))
-		rig.expectNoLoss()
-	})
+	noLimit := strings.Replace(file(200), lossySections(200, 0, ""), queueSection("ring")+section("topic", attributes{"name": "news", "subscriptionExpirySeconds": 0}), 1)
+	for name, corrected := range map[string]string{"raises": file(200), "removes": noLimit} {
+		simulated(t, "it "+name+" the limit of an older edit that the followers have read", func(t *simulation) {
+			c, rig := begin(t)
+			rig.fill()
+			reloadEach(file(50), file(2), c.followers(rig.host)...)
+			crash(t, c, rig.host, corrected)
+			rig.expectNoLoss()
+		})
+	}
 	simulated(t, "the section is new", func(t *simulation) {
 		with := func(maxCount int) string {
 			return section("queue", attributes{"name": "added", "limitPolicy": "ring", "maxCount": maxCount}) + strings.ReplaceAll(file(50), "100050", "200000")
