@@ -193,8 +193,8 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if startsHistory && earlier != "" && earlier != digest {
 			record.Earlier[d.Name] = earlier
 		}
-		if kept != "" && record.historyOf(e).New && (earlier == digest || (q != nil && describeDifference(&q.Definition, d) == "")) {
-			record.noteApplied(e) // it was applied before its history began
+		if kept != "" && record.historyOf(e).New {
+			record.noteKept(e, earlier == digest || (q != nil && describeDifference(&q.Definition, d) == ""))
 		}
 		if kept == "" {
 			checked[e] = a.checkSection(record, e, q, func(*lossySetting) bool { return mayHaveEdits })

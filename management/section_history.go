@@ -136,6 +136,17 @@ func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEd
 	return edited
 }
 
+// noteKept records the values of a new section that a leader does not apply. wasApplied says whether it was applied before its history began.
+func (r *appliedSections) noteKept(e *config.Entity, wasApplied bool) {
+	if wasApplied {
+		r.noteApplied(e)
+		return
+	}
+	for _, s := range lossySettings {
+		r.noteAttempt(e, s, false)
+	}
+}
+
 // noteApplied records that a section has been applied.
 func (r *appliedSections) noteApplied(e *config.Entity) {
 	h := r.historyOf(e)

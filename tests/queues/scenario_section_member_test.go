@@ -115,6 +115,27 @@ func TestClusterRemembersAValueThatItHasReturnedTo(t *testing.T) {
 	})
 }
 
+func TestClusterRemembersAFirstSectionThatItDidNotApply(t *testing.T) {
+	t.Parallel()
+	none, low, high := "# no sections\n", lossySections(2, 60, ""), lossySections(100, 3600, "")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, none)
+		first := c.awaitLeader()
+		next, late := c.followers(first)[0], c.followers(first)[1]
+		first.agent(t).mustCreate("queue", "ring", nil)
+		first.agent(t).mustCreate("topic", "news", nil)
+		rig := &sectionRig{host: first, access: access}
+		rig.fill()
+		reloadEach(none, low, late, next)
+		c.makeLeader(next)
+		reloadEach(low, high, next)
+		late.process.Terminate(t)
+		start(late)
+		c.makeLeader(late)
+		rig.expectNoLoss()
+	})
+}
+
 // forgetHistory gives the leader's store a record of applied sections as release 0.2.0 writes it.
 func forgetHistory(t *simulation, leader *router) {
 	var record struct {
