@@ -193,7 +193,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 		if startsHistory && earlier != "" && earlier != digest {
 			record.Earlier[d.Name] = earlier
 		}
-		if kept != "" && record.historyOf(e).New {
+		if kept != "" {
 			record.noteKept(e, earlier == digest || (q != nil && describeDifference(&q.Definition, d) == ""))
 		}
 		if kept == "" {

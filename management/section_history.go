@@ -136,9 +136,9 @@ func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEd
 	return edited
 }
 
-// noteKept records the values of a new section that a leader does not apply. wasApplied says whether it was applied before its history began.
+// noteKept records the values of a section that a leader does not apply. wasApplied says whether a new one was applied before its history began.
 func (r *appliedSections) noteKept(e *config.Entity, wasApplied bool) {
-	if wasApplied {
+	if wasApplied && r.historyOf(e).New {
 		r.noteApplied(e)
 		return
 	}

@@ -136,6 +136,27 @@ func TestClusterRemembersAFirstSectionThatItDidNotApply(t *testing.T) {
 	})
 }
 
+func TestClusterRemembersAnOutdatedEditThatItDidNotApply(t *testing.T) {
+	t.Parallel()
+	old, low, high := lossySections(50, 1800, ""), lossySections(2, 60, ""), lossySections(100, 3600, "")
+	simulate(t, time.Millisecond, func(t *simulation) {
+		c, access := startClusterAndAccess(t, old)
+		first := c.awaitLeader()
+		late := c.follower(first)
+		rig := &sectionRig{host: first, access: access}
+		rig.fill()
+		reloadEach(old, low, late)
+		reloadEach(old, high, first)
+		c.makeLeader(late)
+		c.makeLeader(first)
+		late.process.Terminate(t)
+		start(late)
+		c.makeLeader(late)
+		rig.expectNoLoss()
+		late.awaitLog("To use the file's value, run")
+	})
+}
+
 // forgetHistory gives the leader's store a record of applied sections as release 0.2.0 writes it.
 func forgetHistory(t *simulation, leader *router) {
 	var record struct {
