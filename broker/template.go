@@ -325,11 +325,29 @@ func (k *core) findRemovedTemplates() {
 	}
 }
 
-// mayBeOfTemplate reports whether a template may have created the queue or topic. A store does not record that.
-func (n *node) mayBeOfTemplate() bool {
+// lacksWaypoint reports whether n is a queue or topic that routers do not list for its own sake.
+func (n *node) lacksWaypoint() bool {
 	d := n.q.Definition
-	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere()) &&
-		(n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
+	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere())
+}
+
+// mayBeOfTemplate reports whether a template may have created the queue or topic, and no operator has defined it since. A store does not
+// record the former.
+func (n *node) mayBeOfTemplate() bool {
+	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
+}
+
+// belongsToTemplate is mayBeOfTemplate, but includes the other topics that clients reach through a template. Who has defined a topic last
+// decides who is charged for it, and must not change which publishes its subscriptions get.
+func (n *node) belongsToTemplate(k *core) bool {
+	if n.mayBeOfTemplate() {
+		return true
+	}
+	if n.topic == nil || !n.lacksWaypoint() || n.isPrivateTopic() {
+		return false
+	}
+	t, ok := k.templates.Match(address.Plain(n.q.Definition.Name))
+	return ok && t.Definition.Topic.Enabled
 }
 
 // coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
@@ -340,9 +358,9 @@ func (n *node) coveringTemplate(k *core) *Template {
 	return nil
 }
 
-// creatingTemplate is coveringTemplate for a queue or topic that the template may have created. It returns nil for any other.
+// creatingTemplate is coveringTemplate for a queue or topic that belongs to the template. It returns nil for any other.
 func (n *node) creatingTemplate(k *core) *Template {
-	if !n.mayBeOfTemplate() {
+	if !n.belongsToTemplate(k) {
 		return nil
 	}
 	return n.coveringTemplate(k)
@@ -361,7 +379,7 @@ func (n *node) removedTemplate(k *core) string {
 // shadowed, or was not promoted with it. A shadowed topic is listed at all its sites, so that its publishers wait during a switchover.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
-	if !n.mayBeOfTemplate() {
+	if !n.belongsToTemplate(k) {
 		return false
 	}
 	if d.Role != queue.Live {

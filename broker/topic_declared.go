@@ -82,9 +82,9 @@ func (n *node) changeSelector(k *core, selector string) error {
 
 // errUndeclared refuses a receiver that asks for a queue of the form TOPIC::NAME, if that is only a template's topic n. For other receivers it
 // is a topic like any other name under the template.
-func (n *node) errUndeclared(src *amqp.Source) *amqp.Error {
+func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {
 	name := n.q.Definition.Name
-	if !queuelink.WantsDeclared(name, src) || !n.mayBeOfTemplate() {
+	if !queuelink.WantsDeclared(name, src) || !n.belongsToTemplate(k) {
 		return nil
 	}
 	return queuelink.NotDeclared(name)

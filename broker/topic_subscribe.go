@@ -116,7 +116,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 			return nil, e
 		}
 	}
-	if e := cmp.Or(n.errUndeclared(a.Source), n.setWildcard(k, &s, grant)); e != nil {
+	if e := cmp.Or(n.errUndeclared(k, a.Source), n.setWildcard(k, &s, grant)); e != nil {
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)

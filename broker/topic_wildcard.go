@@ -145,10 +145,10 @@ func (n *node) isArriving() bool {
 	return n.subscription.audience.wildcard != nil && n.role == queue.Copy && n.q.Definition.Claims
 }
 
-// isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: a template has created it, and its name has a
+// isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: it belongs to a template, and its name has a
 // wildcard after the subscriber's tenant.
-func (n *node) isWildcard(tenant string) bool {
-	return queuelink.IsWildcard(strings.TrimPrefix(n.q.Definition.Name, tenant)) && n.mayBeOfTemplate()
+func (n *node) isWildcard(k *core, tenant string) bool {
+	return queuelink.IsWildcard(strings.TrimPrefix(n.q.Definition.Name, tenant)) && n.belongsToTemplate(k)
 }
 
 // grantFor returns what the policy of a link's client says about the wildcard name.
@@ -176,15 +176,16 @@ func errGrant(grant queuelink.Grant, name string) *amqp.Error {
 	return nil
 }
 
-// exactBytes returns [queue.Subscription.Within] for a grant. It includes the first word, so that more grants give the same subscription.
+// exactBytes returns [queue.Subscription.Within] for a grant. It includes the first word, so that more grants give the same subscription. It
+// also includes the first slash: the text before that may be the name of a tenant, which can then read the subscription through management.
 func exactBytes(grant queuelink.Grant, name string) uint16 {
 	head, _ := address.Pattern(name).Head()
-	return uint16(max(min(int(grant), len(head)), strings.IndexAny(head, "./")))
+	return uint16(max(min(int(grant), len(head)), strings.IndexAny(head, "./"), strings.IndexByte(head, '/')+1))
 }
 
 // setWildcard makes the new subscription s to the topic n a wildcard subscription if it is one, or returns why it cannot be.
 func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant) *amqp.Error {
-	if !n.isWildcard(s.Tenant) || grant == queuelink.Literal {
+	if !n.isWildcard(k, s.Tenant) || grant == queuelink.Literal {
 		return nil
 	}
 	if e := errGrant(grant, s.Topic); e != nil {

@@ -53,6 +53,21 @@ func expectPublishes(topic string, routers []*router, subscribers ...*router) {
 	}
 }
 
+func TestBrokersMeetWithTopicsOfATemplateThatWereUpdated(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", storeSection(t), eventsTemplate)
+		b := interior(t, "B", storeSection(t), eventsTemplate).join(a)
+		heal := startApart(t, "events.eu", a, b)
+		a.agent(t).change("topic", "events.eu", "maxCount", 1000)
+		b.agent(t).change("topic", "events.eu", "maxCount", 1000)
+		heal()
+		a.awaitOnline(b)
+		b.awaitOnline(a)
+		expectPublishes("events.eu", []*router{a, b}, a, b)
+	})
+}
+
 func TestBrokersMeetWithDifferentSubscriptions(t *testing.T) {
 	t.Parallel()
 	topic, template := topicSection("news.eu"), section("topicTemplate", attributes{"prefix": "news"})
