@@ -95,7 +95,9 @@ func (n *node) prepareMessage(k *core, m *queue.Message) *amqp.Error {
 		return e
 	}
 	m.Durable = m.Durable || k.forcesDurable(n)
-	n.q.Definition.LimitTTL(m)
+	if n.topic == nil { // see copyFor
+		n.q.Definition.LimitTTL(m)
+	}
 	return nil
 }
 

@@ -47,10 +47,11 @@ func (p *publication) newShared(k *core) uint64 {
 	return k.topics.lastShared
 }
 
-// copyFor returns the message for the subscription s. A wildcard subscription has the settings of another topic than the publisher's.
+// copyFor returns the message for the subscription s, with its TTL. A wildcard subscription has the settings of another topic than the
+// publisher's.
 func (p *publication) copyFor(k *core, s *node) queue.Message {
 	m, d := p.m, s.q.Definition
-	if !d.Subscription.Wildcard {
+	if d.LimitTTL(&m); !d.Subscription.Wildcard {
 		return m
 	}
 	tenant, name := d.Subscription.Tenant, address.Plain(p.topic.q.Definition.Name)
@@ -66,8 +67,18 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 		h.Write([]byte(name))
 		m.Duplicate = max(1, m.Duplicate^h.Sum64())
 	}
-	d.LimitTTL(&m)
 	return m
+}
+
+// expiryOf returns when the audience's copies of a published message expire, for their selectors.
+func (a *audience) expiryOf(m *queue.Message) int64 {
+	n := a.owner.node
+	if n == nil || !n.q.Definition.SetsTTL() {
+		return m.Expires
+	}
+	limited := *m
+	n.q.Definition.LimitTTL(&limited)
+	return limited.Expires
 }
 
 // withTopic returns a copy of a queued payload with topicAnnotation. It also sets the property to if that is missing, because JMS shows

@@ -56,7 +56,7 @@ func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matche
 	tests := k.workQuantum
 	for _, a := range n.audiences(k) {
 		read := new(selector.Message)
-		count, ok := a.index.Read(read, m.Payload, m.DeliveryCount, m.Expires, left)
+		count, ok := a.index.Read(read, m.Payload, m.DeliveryCount, a.expiryOf(m), left)
 		k.work += read.Cost() / stepsPerMessage
 		if left, tests = left-read.Cost(), tests-count; !ok || tests < 0 {
 			clear(matched)
@@ -113,7 +113,7 @@ func (x *match) run(k *core, y yielder) (complete bool) {
 // readFor reads the message for the selectors of an audience, and finds the subscriptions that are to be tested.
 func (x *match) readFor(k *core, a *audience) {
 	x.read = selector.Message{}
-	visits, _ := a.index.Read(&x.read, x.m.Payload, x.m.DeliveryCount, x.m.Expires, math.MaxInt)
+	visits, _ := a.index.Read(&x.read, x.m.Payload, x.m.DeliveryCount, a.expiryOf(&x.m), math.MaxInt)
 	k.work += (x.read.Cost() + visits) / stepsPerMessage
 	x.untested = a.index.Candidates(nil)
 }
