@@ -197,7 +197,7 @@ func (who *principal) checkLinkLimit(a *amqp.Attach, links int) *denial {
 func (who *principal) checkTerminus(a *amqp.Attach, written string, name address.Name) *denial {
 	r, t, receives := who.rights, terminusOf(a), a.Role == amqp.RoleReceiver
 	s := r.sideOf(a)
-	listed := s.list.Allows(written, name, who.user) && (!receives || who.allowsDeclaredWildcard(name.String()))
+	listed := who.mayUse(s.list, written, name)
 	named := s.role + " link '" + written + "'"
 	switch to, _ := queuelink.ParseAddress(t.address); {
 	case to.Claimant != "" && !receives && !t.dynamic: // the link acts only for a receiver that has passed this check
@@ -222,6 +222,11 @@ func (who *principal) checkTerminus(a *amqp.Attach, written string, name address
 		return &denial{errUnauthorized, s.listName, named, " based on link " + s.terminus + " name"}
 	}
 	return nil
+}
+
+// mayUse reports whether the principal's sources or targets allow an address, given in both its forms.
+func (who *principal) mayUse(list *address.List, written string, name address.Name) bool {
+	return list.Allows(written, name, who.user) && who.allowsDeclaredWildcard(list, name.String())
 }
 
 // permitTopic reports whether policy lets the client receive from the topic of a subscription that a broker has found.

@@ -50,7 +50,7 @@ func (who *principal) permitTarget(written string) (address.Name, *amqp.Error) {
 		return name, errNotUTF8
 	}
 	full := who.tenant.Qualify(name)
-	if r := who.rights; r != nil && !r.Targets.Allows(written, name, who.user) && !r.Targets.Allows(full.String(), full, who.user) {
+	if r := who.rights; r != nil && !who.mayUse(r.Targets, written, name) && !who.mayUse(r.Targets, full.String(), full) {
 		return full, errTarget
 	}
 	return full, nil

@@ -58,13 +58,13 @@ func (m *merge) answerDeclared(r *core, s *queuelink.Subscription, action queuel
 	return brokerAnswer{found: found}
 }
 
-// allowsDeclaredWildcard reports false if a receiver's address is that of a declared wildcard subscription, and the sources neither list it
-// nor allow all its topics.
-func (who *principal) allowsDeclaredWildcard(name string) bool {
+// allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription, and the sources or targets neither list it
+// nor allow all its topics. A message that is sent there may name any topic as its own.
+func (who *principal) allowsDeclaredWildcard(list *address.List, name string) bool {
 	topic, _, ok := queuelink.SplitDeclared(name)
-	if !ok || !queuelink.IsWildcard(topic) || who.rights.Sources.HasExactly(name) {
+	if !ok || !queuelink.IsWildcard(topic) || list.HasExactly(name) {
 		return true
 	}
-	exact, covered := who.rights.Sources.Covers(address.Pattern(topic), who.user)
+	exact, covered := list.Covers(address.Pattern(topic), who.user)
 	return covered && exact <= max(0, strings.IndexAny(topic, "./")) // the subscription matches the first word exactly
 }

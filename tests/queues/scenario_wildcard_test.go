@@ -62,6 +62,49 @@ func TestWildcardObeysPolicy(t *testing.T) {
 	}
 }
 
+// A message to a declared wildcard subscription may name any topic as its own.
+func TestSenderToADeclaredWildcardNeedsAllItsTopics(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const audit, anonymously = "events.#::audit", `"allowAnonymousSender": true, `
+		r := standalone(t, eventsTemplate, section("subscription", attributes{"name": audit}), section("policy", attributes{"enableVhostPolicy": "yes"}),
+			routerVhost("$default", `"sources": "*", "targets": "*"`),
+			routerVhost("some", anonymously+`"targetPattern": "events.*"`),
+			routerVhost("all", anonymously+`"targetPattern": "events.#"`),
+			routerVhost("listed", anonymously+`"targets": "`+audit+`"`))
+		ports := map[string]int{}
+		for _, vhost := range []string{"some", "all", "listed"} {
+			ports[vhost] = r.listen(attributes{"policyVhost": vhost})
+		}
+		start(r)
+		s := dial(t, ports["some"]).session()
+		s.sender(anonymous, audit).send(text("forged")).expectOutcome(amqp.CodeRejected)
+		s.sender(named, audit).expectRefusalWith(amqp.ErrCondUnauthorizedAccess, "disallowed")
+		for _, vhost := range []string{"all", "listed"} {
+			s := dial(t, ports[vhost]).session()
+			s.sender(named, audit).put(text(vhost))
+			s.sender(anonymous, audit).put(text(vhost))
+		}
+		r.connect(t).receiver(audit).expectOnly("all", "all", "listed", "listed")
+	})
+}
+
+// A tenant manages the subscriptions whose names are in its space, whoever has created them.
+func TestWildcardInATenantsSpaceHasNoOtherMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "acme"}), section("topicTemplate", attributes{"prefix": "example.com"}))
+		start(r)
+		for _, tenant := range []string{"acme", "example.com"} {
+			r.archive(tenant + "/#")
+			for _, topic := range []string{tenant, tenant + ".billing", tenant + ".eu/news", tenant + "/news"} {
+				r.publish(topic, topic)
+			}
+			r.expectArchived(tenant+"/#", tenant+"/news")
+		}
+	})
+}
+
 func TestWildcardStaysInItsTenant(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
@@ -101,6 +144,50 @@ func TestWildcardHasItsOwnSettings(t *testing.T) {
 		r.process.Kill()
 		start(r)
 		r.expectArchived("events.*", "events.a", "events.b", "events.volatile")
+	})
+}
+
+func TestWildcardHasItsOwnTTL(t *testing.T) {
+	t.Parallel()
+	for _, setting := range []string{"defaultTtl", "maxTtl"} {
+		simulated(t, setting, func(t *simulation) {
+			r := standalone(t, storeSection(t), eventsTemplate, section("topic", attributes{"name": "events.prices", setting: 500}))
+			start(r)
+			r.archive("events.*")
+			r.archive("events.prices")
+			s := r.connect(t)
+			expiring := s.receiver("events.prices", withSelector("JMSExpiration > 0"))
+			expiring.grant(2)
+			expiring.expectAttached()
+			publisher, transaction := s.sender(named, "events.prices"), s.controller().declare()
+			publisher.put(durable("sent"))
+			transaction.post(publisher, durable("committed"))
+			transaction.commit()
+			accept(expiring.receive(2)...)
+			time.Sleep(time.Minute)
+			r.expectArchived("events.*", "sent", "committed")
+			r.expectArchived("events.prices")
+		})
+	}
+}
+
+func TestWildcardRemainsOneAfterAnUpdateOfItsTopic(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), eventsTemplate, section("subscription", attributes{"name": "events.#::audit"}))
+		start(r)
+		r.agent(t).change("topic", "events.#", "maxCount", 1000)
+		for _, name := range []string{"events.#::updated", "events.#::restarted"} {
+			r.agent(t).mustCreate("subscription", name, nil)
+			s := r.connect(t)
+			late := s.receiver("events.#")
+			late.expectAttached()
+			r.publish("events.eu", name)
+			late.expectOnly(name)
+			s.receiver(name).expectOnly(name)
+			r.process.Terminate(t)
+			start(r)
+		}
 	})
 }
 
