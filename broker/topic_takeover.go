@@ -20,6 +20,7 @@ type claimant struct {
 }
 
 // claimantOf returns the client of the link el, which a attaches. One that names no source only wants to unsubscribe, and takes nothing over.
+// Nor does the client of a link route, whose user is unknown.
 func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	who := claimant{user: c.userOf(k, a)}
 	if _, forClient := c.brokerAddress(k, a); forClient {
@@ -28,7 +29,7 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // see grantFor
 			who.since = s.Since
 		}
-	} else if n := k.findDurable(c.topicClient(k, a), a.Source); n == nil || n.subscription.resumedBy != el {
+	} else if n := k.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
 		who.since = time.Now().UnixNano()
 	}
 	return who

@@ -103,9 +103,13 @@ func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	if !q.InterRouter {
 		name += "@" + q.Container
 	}
+	desired := a.DesiredCapabilities
+	if desired.HasSymbol(queuelink.Waypoint) { // a broker exempts the router's own links from limits and time-outs
+		desired = amqp.AppendValue(nil, slices.DeleteFunc(desired.Symbols(), func(s amqp.Symbol) bool { return s == queuelink.Waypoint }))
+	}
 	return &amqp.Attach{
 		Name: name, Role: a.Role, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator,
-		OfferedCapabilities: a.OfferedCapabilities, DesiredCapabilities: a.DesiredCapabilities, Properties: a.Properties,
+		OfferedCapabilities: a.OfferedCapabilities, DesiredCapabilities: desired, Properties: a.Properties,
 	}
 }
 

@@ -178,6 +178,15 @@ func TestAckTimeout(t *testing.T) {
 		waiting.expectDetach(queuelink.AckTimeout)
 		r.expectQueued("q", "innocent")
 	})
+	simulated(t, "the client of a link route claims to be a waypoint", func(t *simulation) {
+		r := standalone(t, section("queue", attributes{"name": "q", "ackTimeout": timeout.Milliseconds()}),
+			section("linkRoute", attributes{"prefix": "q", "direction": "out", "containerId": "broker"}))
+		start(r)
+		r.publish("q", "m")
+		hung := r.connect(t).receiver("q", func(a *amqp.Attach) { a.DesiredCapabilities = symbols("other", queuelink.Waypoint) })
+		hung.fetch("m")
+		hung.expectTimeOut()
+	})
 	simulated(t, "the wait for a hung session does not grow with its consumers", func(t *simulation) {
 		r := standalone(t, section("queue", attributes{"name": "q", "ackTimeout": timeout.Milliseconds()}))
 		start(r)

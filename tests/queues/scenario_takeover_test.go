@@ -73,3 +73,19 @@ func TestUserOfARestrictedEdgeRouterTakesNothingOver(t *testing.T) {
 		owner.expectOnly("private")
 	})
 }
+
+// The broker knows neither the user of a link route's client, nor where its link name ends and its client id starts.
+func TestClientOfALinkRouteTakesNothingOver(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), topicSection("news"), section("linkRoute", attributes{"prefix": "news", "direction": "out", "containerId": "broker"}))
+		port := r.withUsers("$default")
+		start(r)
+		owner := loginAs(t, port, "alice", "app").session().receiver("news", durableSubscriber("invoices@eu"))
+		owner.expectAttached()
+		time.Sleep(time.Second)
+		loginAs(t, port, "bob", "eu|app").session().receiver("news", durableSubscriber("invoices")).expectRefusalWith(amqp.ErrCondResourceLocked, "active consumer")
+		r.publish("news", "for alice")
+		owner.expectOnly("for alice")
+	})
+}
