@@ -34,6 +34,8 @@ type Broker struct {
 	running      sync.WaitGroup // the broker's own goroutines
 	serving      sync.WaitGroup // connections and their writers
 	closeOnce    sync.Once
+
+	excessUnsettled int // maxExcessUnsettled, unless a test has lowered it; guarded by the lock
 }
 
 // New starts a broker and recovers the queues in its store.
@@ -72,6 +74,7 @@ func New(o Options) (*Broker, error) {
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum
+	b.excessUnsettled = maxExcessUnsettled
 	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
 	k.state.GroupOf, k.state.ValueOf = groupOf, valueOf
 	k.readClock()

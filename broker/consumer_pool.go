@@ -156,7 +156,7 @@ func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 func (r *readyConsumers) poolOf(l *outLink) *pool {
 	c := &l.consumer
 	switch {
-	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil:
+	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil, l.mustSettle():
 		return nil
 	case c.Standby():
 		return &r.standby

@@ -41,6 +41,13 @@ func (b *Broker) ExpireTxnClients() {
 	}
 }
 
+// LimitExcessUnsettled replaces maxExcessUnsettled.
+func (b *Broker) LimitExcessUnsettled(most int) {
+	k := b.lock()
+	defer k.unlock()
+	b.excessUnsettled = most
+}
+
 // HoldTurns keeps costly work waiting until release is called, which may be repeated.
 func (b *Broker) HoldTurns() (release func()) {
 	b.turn <- struct{}{}

@@ -115,6 +115,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 		}
 		return l.completeDrain(k)
 	}
+	if l.mustSettle() {
+		return l.completeDrain(k)
+	}
 	seq, m, ok := l.consumer.Next()
 	if !ok {
 		if l.filter != nil && l.filter.failure != nil {
@@ -162,6 +165,17 @@ func (l *outLink) deliver(k *core) deliverResult {
 		l.trackUnsettled(id, after)
 	}
 	return l.continueDelivery(k)
+}
+
+// maxExcessUnsettled is how far a consumer's unsettled deliveries may exceed the depth of its queue. The queue's limits do not bound the
+// deliveries whose messages have left it: those that were replaced, dropped by a ring queue, or removed behind a browser.
+const maxExcessUnsettled = 50_000
+
+// mustSettle reports whether the consumer gets no more messages until it settles some (QUEUE 3.14). Acknowledgements in a transaction
+// do not count, because the transaction is charged for them.
+func (l *outLink) mustSettle() bool {
+	excess := l.unsettled - int(l.acks.enlisted) - l.s.c.b.excessUnsettled
+	return excess >= 0 && int64(excess) >= l.n.q.Stats().Count
 }
 
 // closeGroupIfLast has the consumer give up the group of a message that it has acquired, if the message says so.

@@ -231,6 +231,9 @@ func (t *txn) addAck(k *core, a txnAck, shared bool) bool {
 		t.charge(k, size)
 	}
 	if a.txn != t {
+		if a.l.mustSettle() { // this acknowledgement may let it continue
+			a.l.n.schedule(k)
+		}
 		a.leaveTxn(a.at)
 		a.l.acks.enlist(1)
 	}
