@@ -23,6 +23,7 @@ type outLink struct {
 	oldestUnsettled amqp.Serial // no unsettled delivery of the link has a lower id
 	outputBlocked   bool        // waits for space in the connection's output or the session's window
 	newCredit       bool        // a flow has arrived since messages were last offered to the link
+	pauseLogged     bool        // see mustSettle
 	detached        bool
 	orderly         bool     // the peer has closed the link without an error
 	createdQueue    bool     // the link created its dynamic queue
@@ -116,6 +117,10 @@ func (l *outLink) deliver(k *core) deliverResult {
 		return l.completeDrain(k)
 	}
 	if l.mustSettle() {
+		if !l.pauseLogged {
+			l.pauseLogged = true
+			k.opts.Logf("queue %q: a consumer gets no more messages until it settles some of its %d deliveries: %v", l.n.q.Definition.Name, l.unsettled, l.describe(k))
+		}
 		return l.completeDrain(k)
 	}
 	seq, m, ok := l.consumer.Next()

@@ -2,6 +2,8 @@ package broker_test
 
 import (
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"qdrouter/amqp"
@@ -15,15 +17,21 @@ const excessLimit = 3
 // A keySender sends numbered messages with the same last-value key to the queue q.
 type keySender struct {
 	*peer
-	sent uint32
+	sent   uint32
+	pauses atomic.Int32 // that the broker has logged
 }
 
 func startKeySender(t *testing.T, d queue.Definition) (*broker.Broker, string, *keySender) {
 	t.Helper()
 	d.Name = "q"
-	b, addr := start(t, broker.Options{}, d)
+	f := &keySender{}
+	b, addr := start(t, broker.Options{Logf: func(format string, _ ...any) {
+		if strings.Contains(format, "until it settles") {
+			f.pauses.Add(1)
+		}
+	}}, d)
 	b.LimitExcessUnsettled(excessLimit)
-	f := &keySender{peer: open(t, addr)}
+	f.peer = open(t, addr)
 	f.sender(0, "q")
 	return b, addr, f
 }
@@ -83,6 +91,9 @@ func TestUnsettledDeliveriesOfRemovedMessagesAreBounded(t *testing.T) {
 			consumer.expectNext(latest)
 			replace()
 			consumer.expectDrained(excessLimit + 2)
+			if logged := f.pauses.Load(); logged != 1 {
+				t.Errorf("the pauses were logged %d times, want once", logged)
+			}
 		})
 	}
 }
