@@ -5,6 +5,8 @@
 package wildcard
 
 import (
+	"slices"
+
 	"qdrouter/address"
 	"qdrouter/internal/termindex"
 )
@@ -92,6 +94,18 @@ func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 		}
 	}
 	return found, len(candidates)
+}
+
+// Count returns the number of patterns that Find would compare with a name. Its cost does not depend on that number.
+func (x *Index[T]) Count(name string) int {
+	var terms []termindex.Term
+	texts := address.Pattern(name).Tokens()
+	for i, text := range texts {
+		if x.words[text] != nil && !slices.Contains(texts[:i], text) {
+			terms = append(terms, anywhere.Term([]byte(text)))
+		}
+	}
+	return x.entries.Count(terms)
 }
 
 // matches compares a pattern with the name that is being looked up, which has that many words.

@@ -40,7 +40,10 @@ func TestIndexAgreesWithAddressPatterns(t *testing.T) {
 				want = append(want, p)
 			}
 		}
-		got, _ := x.Find(nil, name)
+		got, tested := x.Find(nil, name)
+		if count := x.Count(name); count != tested {
+			t.Fatalf("%d patterns are counted for %q, want the %d that are tested", count, name, tested)
+		}
 		slices.Sort(got)
 		slices.Sort(want)
 		if matched += len(want); !slices.Equal(got, want) {
