@@ -131,3 +131,32 @@ func (b *Broker) CountTests(name string) *atomic.Int64 {
 	}
 	return count
 }
+
+// ServiceTopics empties the cache of audiences and services all topics. It returns the work that is done before the lock is released, and
+// the work after which the lock's holder has done its share.
+func (b *Broker) ServiceTopics() (work, share int) {
+	k := b.lock()
+	defer k.unlock()
+	k.topics.wildcards.forget()
+	for _, n := range k.nodes {
+		if n.topic != nil {
+			n.schedule(k)
+		}
+	}
+	k.serviceScheduled()
+	return k.work, k.maxDispatchWork()
+}
+
+// FoundAudiences returns how many audiences the broker has looked up for its topics since a wildcard was last added or removed.
+func (b *Broker) FoundAudiences() int {
+	k := b.lock()
+	defer k.unlock()
+	return k.topics.wildcards.size
+}
+
+// HasJobs reports whether costly work waits or runs.
+func (b *Broker) HasJobs() bool {
+	k := b.lock()
+	defer k.unlock()
+	return len(k.turns.jobs) > 0
+}

@@ -322,7 +322,8 @@ func (a *audit) checkTopic(name string, t *topic) {
 	a.require(!t.hasJob || len(a.k.turns.jobs) > 0, "the topic %q waits for a job, and none runs", name)
 	a.require(!t.proposing || a.k.interrupted > 0, "the topic %q is left with a part of a publish", name)
 	if n := t.node; n != nil {
-		a.require(n.awaitedSubscription() == nil || n.timed, "the topic %q waits for memory, and is not polled", name)
+		a.require(!n.postponed || len(a.k.turns.jobs) > 0, "the topic %q waits to be serviced by a job, and none runs", name)
+		a.require(n.awaitedSubscription() == nil || n.timed || n.postponed, "the topic %q waits for memory, and is not polled", name)
 		for i := 1; i < len(n.parked.messages); i++ {
 			p := &n.parked.messages[i]
 			a.require(p.match == nil && p.awaits == nil, "the topic %q has started to publish a message before an older one", name)

@@ -18,6 +18,7 @@ type node struct {
 	scheduled          bool       // in core.scheduledNodes
 	timed              bool       // in core.timedNodes
 	deferred           bool       // in core.deferredNodes
+	postponed          bool       // a job will service it; see postponeService
 	loading            bool       // payloads are being read for consumers
 	unclassified       bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	isAnchor           bool       // it stands for a replicated template
@@ -74,7 +75,8 @@ func (n *node) schedule(k *core) {
 }
 
 // service brings the node up to date after any change: it applies flow control, expires messages, issues credit to senders,
-// dispatches messages to consumers, and deletes the queue if its lifetime policy says so.
+// dispatches messages to consumers, and deletes the queue if its lifetime policy says so. A topic with many wildcards may leave that to
+// a job.
 func (n *node) service(k *core) {
 	if n.handoverDeadline != 0 {
 		k.tryCompleteHandovers()
@@ -94,6 +96,11 @@ func (n *node) service(k *core) {
 	if n.isAnchor && !n.q.Gone() {
 		n.serviceAnchor(k)
 	}
+	if n.mustWaitForWildcards(k) {
+		n.postponeService(k)
+		return
+	}
+	k.topics.inService = n
 	n.unpark(k)
 	n.updateFlow(k)
 	if n.log != nil {
@@ -118,6 +125,7 @@ func (n *node) service(k *core) {
 	} else if n.topic != nil {
 		n.awaitWildcard(k)
 	}
+	k.topics.inService = nil
 	if !n.timed && n.needsTicks() {
 		n.timed = true
 		k.timedNodes = append(k.timedNodes, n)

@@ -310,7 +310,7 @@ func (n *node) audienceAwaitingSubscriber(k *core, m *queue.Message) *audience {
 	if n.topic == nil {
 		return nil
 	}
-	for _, a := range n.audiences(k) {
+	for _, a := range n.audiencesToCheck(k) {
 		if a.awaited > 0 && !a.drops() && slices.ContainsFunc(a.subscriptions, func(s *node) bool {
 			return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
 		}) {

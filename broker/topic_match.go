@@ -49,7 +49,7 @@ func (n *node) isOffered(publisher string) bool {
 // matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that
 // takes more than a work quantum, or if the lock's holder has done its share of work: the message must then wait for a turn.
 func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matched []*node, ok bool) {
-	if k.work >= k.maxDispatchWork() {
+	if k.work >= k.maxDispatchWork() || n.mustWaitForWildcards(k) {
 		return nil, false
 	}
 	matched, left := k.topics.matched[:0], k.workQuantum*stepsPerMessage

@@ -27,13 +27,13 @@ func (a *audience) room() int64 {
 	return min(a.owner.node.q.Room(), a.subscriptions[0].subscription.room)
 }
 
-// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription.
+// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription; see audiencesToCheck.
 func (n *node) room(k *core) int64 {
 	if n.topic == nil {
 		return n.q.Room()
 	}
 	room := int64(math.MaxInt64)
-	for _, a := range n.audiences(k) {
+	for _, a := range n.audiencesToCheck(k) {
 		room = min(room, a.room())
 	}
 	return room

@@ -133,7 +133,11 @@ func (n *node) isPrivateTopic() bool {
 
 // errUnmatchable refuses a message to a topic whose name is too long to compare it with the wildcards. It returns nil for any other node.
 func (n *node) errUnmatchable(k *core) *amqp.Error {
-	if n.topic == nil || k.topics.wildcards.count == 0 || !n.findAudiences(k).tooLong {
+	if n.topic == nil || k.topics.wildcards.count == 0 {
+		return nil
+	}
+	name := n.q.Definition.Name
+	if strings.Count(name, ".")+strings.Count(name, "/") < queuelink.MaxWildcardWords || !n.findAudiences(k).tooLong { // the search may be costly
 		return nil
 	}
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)

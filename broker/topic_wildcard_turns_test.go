@@ -1,0 +1,137 @@
+package broker_test
+
+import (
+	"fmt"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/tuning"
+)
+
+// subscribeToWildcard attaches a receiver without credit. With a name, its subscription is durable; without one, it wants no message.
+func (r *routerPeer) subscribeToWildcard(wildcard, name string) {
+	r.t.Helper()
+	source := selectorSource(brokerLinkTo(wildcard).V, "a = 1")
+	if name != "" {
+		source = &amqp.Source{Address: source.Address, Durable: amqp.Some[uint32](2)}
+	}
+	r.handles++
+	r.send(&amqp.Attach{Name: fmt.Sprint(r.handles), Handle: r.handles, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{},
+		Properties:          queuelink.Subscriber{}.AddTo(queuelink.TopicClient{Container: "u", Name: name}.Properties("u")),
+		DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Resume})})
+	if want[*amqp.Attach](r.peer).Source == nil {
+		r.t.Fatalf("the subscription to %s is refused: %v", wildcard, want[*amqp.Detach](r.peer).Error)
+	}
+}
+
+// The work quantum of startWithWildcards, and numbers of wildcards on either side of it.
+const fewerThanQuantum, wildcardQuantum, moreThanQuantum = 90, 100, 120
+
+// allOfE is the subscription of startWithWildcards that wants every message.
+const allOfE = "e.#/$sub/u/all"
+
+// startWithWildcards starts a broker with the queue "q", and that many wildcards that match every topic "e.*". It returns a link with
+// credit for each of some such topics.
+func startWithWildcards(t *testing.T, dir string, wildcards, topics int, maxCount int64) (*broker.Broker, *routerPeer, []feed) {
+	t.Helper()
+	usual := tuning.WorkQuantum
+	tuning.WorkQuantum = wildcardQuantum
+	t.Cleanup(func() { tuning.WorkQuantum = usual })
+	b, r := startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+	b.AddTemplate(broker.Template{Prefix: "e", Definition: queue.Definition{Durable: dir != "", MaxCount: maxCount,
+		Topic: queue.Topic{Enabled: true}, Lifetime: queue.WithoutLinks}})
+	r.subscribeToWildcard("e.#", "all")
+	for i := range wildcards - 1 {
+		name := "e.#"
+		for bit := range 7 {
+			name += []string{".#", "/#"}[i>>bit&1]
+		}
+		r.subscribeToWildcard(name, "")
+	}
+	feeds := make([]feed, topics)
+	for i := range feeds {
+		f := &feeds[i]
+		*f = feed{r: r, link: r.link("u", fmt.Sprint("e.t", i))}
+		until(t, "credit", func() bool { return f.credit() > 0 })
+	}
+	return b, r, feeds
+}
+
+func TestServiceOfTopicsWithManyWildcardsIsBounded(t *testing.T) {
+	for _, wildcards := range []int{fewerThanQuantum, moreThanQuantum} {
+		t.Run(fmt.Sprint(wildcards), func(t *testing.T) {
+			b, _, _ := startWithWildcards(t, "", wildcards, 10, 0)
+			if work, share := b.ServiceTopics(); work > share+share/8 {
+				t.Errorf("the topics take %d units of work without a yield, want about %d at most", work, share)
+			}
+			until(t, "the remaining topics to be serviced", func() bool { return !b.HasJobs() })
+		})
+	}
+}
+
+func TestReaderLeavesManyWildcardsToJobs(t *testing.T) {
+	const topics = 10
+	b, r, feeds := startWithWildcards(t, "", moreThanQuantum, topics, 0)
+	until(t, "the jobs to end", func() bool { return !b.HasJobs() })
+	release := holdTurns(t, b)
+	wantNoSearch := func(after string) {
+		t.Helper()
+		r.wantOthersServed()
+		if found := b.FoundAudiences(); found > 0 {
+			t.Fatalf("%d audiences are looked up without a turn after %s, want none", found, after)
+		}
+	}
+	r.subscribeToWildcard("e.*", "")
+	late := feed{r: r, link: r.link("u", "e.late")}
+	wantNoSearch("attaches")
+	for _, f := range feeds {
+		r.post(amqp.Transfer{Handle: f.link, Settled: presettled}, message("m"))
+	}
+	wantNoSearch("publishes")
+	for _, f := range feeds {
+		r.send(&amqp.Detach{Handle: f.link, Closed: true})
+		want[*amqp.Detach](r.peer)
+	}
+	wantNoSearch("detaches")
+	release()
+	until(t, "all messages", func() bool { return depth(b, allOfE) == topics })
+	until(t, "credit for the new publisher", func() bool { return late.credit() > 0 })
+	until(t, "an unused topic to be deleted", func() bool { _, exists := b.Queue("e.t0"); return !exists })
+}
+
+func TestFullSubscriptionAmongManyWildcardsPausesAndResumesPublishers(t *testing.T) {
+	const topics, each, maxCount = 5, 4, 3
+	b, _, feeds := startWithWildcards(t, "", moreThanQuantum, topics, maxCount)
+	until(t, "all messages", func() bool {
+		for i := range feeds {
+			feeds[i].sendUpTo(each, message("m"))
+		}
+		q, _ := b.Queue(allOfE)
+		if q.Count > maxCount {
+			t.Fatalf("the subscription has %d messages, want at most %d", q.Count, maxCount)
+		}
+		if q.Count == maxCount {
+			b.Purge(allOfE, 0)
+		}
+		return q.Enqueued == topics*each
+	})
+}
+
+func TestCloseStoresTheMessagesOfTopicsWithManyWildcards(t *testing.T) {
+	dir := t.TempDir()
+	b, r, feeds := startWithWildcards(t, dir, moreThanQuantum, 1, 0)
+	release := holdTurns(t, b)
+	r.post(amqp.Transfer{Handle: feeds[0].link, Settled: presettled}, durableMessage("m"))
+	r.wantOthersServed()
+	r.nc.Close()
+	closed := make(chan error, 1)
+	go func() { closed <- b.Close() }()
+	until(t, "the connections to end", b.IsClosed)
+	release()
+	mustSucceed(t, <-closed)
+	b, _ = startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
+	wantStored(t, b, allOfE, "m")
+}
