@@ -120,7 +120,7 @@ func (l *inLink) setRefusable(k *core, refusable bool) {
 		return
 	}
 	n.unpark(k)
-	if n.room(k) > 0 {
+	if !n.isFull(k) {
 		return
 	}
 	p := &n.parked

@@ -30,7 +30,8 @@ const handoverTimeout = 5000
 // together, because one queue may be the dead-letter queue of another.
 func (k *core) tryCompleteHandovers() {
 	busy := func(n *node) bool {
-		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 || (n.topic != nil && n.topic.hasJob)
+		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 ||
+			(n.topic != nil && (n.topic.hasJob || n.hasEarlierMessages()))
 		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.pendingReturns) > 0 // see queue.Queue.RecordSuspects
 	}
 	if i := slices.IndexFunc(k.handovers, busy); i >= 0 {

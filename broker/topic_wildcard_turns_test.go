@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/tuning"
 )
@@ -118,6 +119,19 @@ func TestFullSubscriptionAmongManyWildcardsPausesAndResumesPublishers(t *testing
 		}
 		return q.Enqueued == topics*each
 	})
+}
+
+func TestSwitchoverFirstPublishesTheMessagesOfTopicsWithManyWildcards(t *testing.T) {
+	b, r, feeds := startWithWildcards(t, t.TempDir(), moreThanQuantum, 1, 0)
+	r.consume("u", "e.t0", "keeps the topic", "a = 1")
+	release := holdTurns(t, b)
+	r.post(amqp.Transfer{Handle: feeds[0].link, Settled: presettled}, durableMessage("m"))
+	r.send(&amqp.Detach{Handle: feeds[0].link, Closed: true})
+	want[*amqp.Detach](r.peer)
+	b.Demote(directory.Key{Name: "e.t0"}, 0)
+	release()
+	until(t, "the handover", func() bool { q, _ := b.Queue("e.t0"); return q.Definition.Role == queue.Former })
+	wantStored(t, b, allOfE, "m")
 }
 
 func TestCloseStoresTheMessagesOfTopicsWithManyWildcards(t *testing.T) {

@@ -156,3 +156,24 @@ func TestFailedCommitEndsAPass(t *testing.T) {
 		r.agent(t).await("topic", "events.eu.error", attributes{"flowStopped": true})
 	})
 }
+
+// The topic has more wildcards than the simulation's work quantum.
+func TestHardLimitAmongManyWildcardsRefusesAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "maxCount": 2, "flowStopCount": 0}))
+		start(r)
+		s := r.connect(t)
+		s.receiver("events.*").expectAttached()
+		for _, wildcard := range []string{"events.#", "events.#.#", "events.*.#"} {
+			s.receiver(wildcard, withSelector("a = 1")).expectAttached()
+		}
+		waiting, refused := s.sender(named, "events.eu"), s.sender(anonymous, "events.eu")
+		waiting.awaitCredit()
+		refused.put(text("first"))
+		refused.put(text("second"))
+		waiting.send(text("waits"))
+		time.Sleep(10 * time.Millisecond)
+		refused.send(text("third")).expectOutcome(amqp.CodeRejected)
+	})
+}
