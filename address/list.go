@@ -18,6 +18,7 @@ const (
 type List struct {
 	written   *itemSet // the items as the configuration writes them
 	canonical *itemSet // the items without what a Name lacks; the same set if none has that
+	patterns  bool     // the items are patterns
 }
 
 // An itemSet matches a text against the items of a List.
@@ -70,7 +71,11 @@ func NewList(items []string) *List { return newList(items, newItemSet) }
 
 // NewPatternList returns a list of patterns (CFG P20), which may start or end with UserToken. Items that CheckPatternItem rejects
 // are skipped.
-func NewPatternList(items []string) *List { return newList(items, newPatternSet) }
+func NewPatternList(items []string) *List {
+	l := newList(items, newPatternSet)
+	l.patterns = true
+	return l
+}
 
 func newList(items []string, compile func([]string) *itemSet) *List {
 	canonical := make([]string, len(items))

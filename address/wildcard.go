@@ -57,6 +57,16 @@ func (l *List) Covers(p Pattern, user string) (exact int, ok bool) {
 	return exact, ok
 }
 
+// IsExceededBy reports whether an address, taken as a pattern, matches more than any of the list's patterns does. [List.Has] takes "#" for one word,
+// so that the pattern "a.*" allows "a.#". The result is false for a list without patterns, whose items are meant as they are written.
+func (l *List) IsExceededBy(address, user string) bool {
+	if _, wild := Pattern(address).Head(); !wild || l == nil || !l.patterns {
+		return false
+	}
+	_, covered := l.Covers(Pattern(address), user)
+	return !covered
+}
+
 // HasExactly reports whether an address is itself an item of the list.
 func (l *List) HasExactly(address string) bool {
 	if l == nil || l.canonical == nil {

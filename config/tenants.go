@@ -117,9 +117,9 @@ func queueOrPrefix(e *Entity) string {
 }
 
 // checkNesting finds a tenant whose name starts with all the words of another's. Prefixes and patterns treat '.' and '/'
-// alike, so the shorter name's templates, link routes and address settings apply to both tenants.
+// alike, so the shorter name's templates, link routes and address settings apply to both tenants. It also finds a name with a slash.
 func (t *tenantCheck) checkNesting() {
-	byWords := map[string]string{}
+	byWords, reported := map[string]string{}, map[string]bool{}
 	names := slices.Sorted(maps.Keys(t.tenants))
 	for _, name := range names {
 		byWords[strings.ReplaceAll(name, "/", ".")] = name
@@ -129,7 +129,13 @@ func (t *tenantCheck) checkNesting() {
 		for i := range len(words) {
 			if outer, ok := byWords[words[:i]]; ok && words[i] == '.' && outer != name {
 				t.warn(t.tenants[name], "", "the address space of tenant '%s' overlaps that of tenant '%s'; rename one of them", name, outer)
+				reported[name], reported[outer] = true, true
 			}
+		}
+	}
+	for _, name := range names {
+		if !reported[name] && strings.Contains(name, "/") {
+			t.warn(t.tenants[name], "", "the name of tenant '%s' has a slash, so a wildcard in its address space can match topics outside it; rename it", name)
 		}
 	}
 }

@@ -34,6 +34,7 @@ func TestTenantsThatShareASpaceAreReported(t *testing.T) {
 		{"unknown host names", policy + vhost("$default") + byHost, "share the address space $default/"},
 		{"host names of a pattern", patterns + vhost("*.example") + byHost, "match the vhost '*.example' share one address space"},
 		{"nested by slash", tenant("acme") + tenant("acme/eu"), "tenant 'acme/eu' overlaps that of tenant 'acme'"},
+		{"a slash", tenant("org/x"), "tenant 'org/x' has a slash"},
 		{"nested by dot", policy + vhost("example.com") + vhost("example.com.au") + byHost, "tenant 'example.com.au' overlaps that of tenant 'example.com'"},
 		{"the same words", tenant("a.b") + tenant("a/b"), "overlaps"},
 		{"dead letters", two + "queue {\n name: acme/q\n deadLetterAddress: acme2/dead\n}\n", "messages of tenant 'acme' go to a queue of tenant 'acme2'"},

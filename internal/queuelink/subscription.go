@@ -261,6 +261,7 @@ type Subscription struct {
 	User            string // whose quotas it counts against
 	Grant           Grant
 	Declared        bool // Client.Name is its address, and only Topic is set besides
+	Replica         bool // it is live at another site, and only Client is set besides
 }
 
 // Source returns the subscription's source, without an address.

@@ -126,6 +126,14 @@ const (
 	Literal                   // the link is for the one topic that has this name
 )
 
+// ExactBytes returns how many bytes of a wildcard's text the topics of a subscription with this grant start with. That includes the first word,
+// so that more grants give the same subscription. It also includes the first slash: the text before that may be the name of a tenant, which
+// can then read the subscription through management.
+func (g Grant) ExactBytes(wildcard string) uint16 {
+	head, _ := address.Pattern(wildcard).Head()
+	return uint16(max(min(int(g), len(head)), strings.IndexAny(head, "./"), strings.IndexByte(head, '/')+1))
+}
+
 // GrantOf returns the grant for a client's wildcard. sources are those of its policy, unless unrestricted is set. name includes the tenant.
 func GrantOf(name string, tenant address.Space, sources *address.List, unrestricted bool, user string) Grant {
 	own, inTenant := strings.CutPrefix(name, string(tenant))
