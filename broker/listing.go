@@ -137,12 +137,15 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 			if s.Wildcard {
 				grant = queuelink.Grant(s.Within)
 			}
-			if s.Declared && n.role == queue.Live {
+			switch client := (queuelink.TopicClient{Tenant: s.Tenant, Container: s.Client, Name: s.Name}); {
+			case !s.Durable && !s.Declared:
+			case n.role != queue.Live:
+				all = append(all, queuelink.Subscription{Client: client, Replica: true})
+			case s.Declared:
 				all = append(all, queuelink.Subscription{Client: queuelink.TopicClient{Name: n.q.Definition.Name}, Topic: address.Plain(s.Topic), Declared: true})
-			} else if s.Durable && n.role == queue.Live {
+			default:
 				all = append(all, queuelink.Subscription{
-					Client: queuelink.TopicClient{Tenant: s.Tenant, Container: s.Client, Name: s.Name},
-					Topic:  address.Plain(s.Topic), Selector: s.Selector, NoLocal: s.NoLocal, Shared: s.Shared, User: user, Grant: grant,
+					Client: client, Topic: address.Plain(s.Topic), Selector: s.Selector, NoLocal: s.NoLocal, Shared: s.Shared, User: user, Grant: grant,
 				})
 			}
 		}

@@ -198,6 +198,9 @@ func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Er
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}
+		if err := n.checkWildcardUpdate(k, &d); err != nil {
+			return false, err
+		}
 		restore := n.definitionRestorer(k)
 		if e := recharge(k, n); e != nil {
 			return false, e

@@ -112,6 +112,10 @@ func (k *core) selectTemplate(key string) {
 	k.topics.wildcards.forget()
 	if t := k.configured[key]; t != nil {
 		k.templates.Set(key, t)
+		if n := k.nodes[anchorPrefix+key]; n != nil && n.q.Definition.Role == queue.Copy && t.Definition.Events != queue.AllEvents {
+			k.opts.Logf("the template %q is replicated from another site, but is live here too, so its clients may wait: "+
+				"set its generateQueueEvents to 2 here, or remove its section", t.Prefix)
+		}
 	} else if t := k.inherited[key]; t != nil {
 		k.templates.Set(key, t)
 	} else {
@@ -183,6 +187,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	}
 	needed := map[string]bool{}
 	for _, n := range k.nodes {
+		n.followTemplateEvents(k)
 		record := n.removedTemplate(k)
 		needed[record] = true
 		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {
@@ -337,17 +342,25 @@ func (n *node) mayBeOfTemplate() bool {
 	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
 }
 
-// belongsToTemplate is mayBeOfTemplate, but includes the other topics that clients reach through a template. Who has defined a topic last
-// decides who is charged for it, and must not change which publishes its subscriptions get.
+// belongsToTemplate is mayBeOfTemplate, but includes the other queues and topics that clients reach through a template, or did until it was
+// removed. Who has defined one last decides who is charged for it, and must not change where its messages go.
 func (n *node) belongsToTemplate(k *core) bool {
 	if n.mayBeOfTemplate() {
 		return true
 	}
-	if n.topic == nil || !n.lacksWaypoint() || n.isPrivateTopic() {
+	if !n.lacksWaypoint() || n.isPrivateTopic() {
 		return false
 	}
 	t, ok := k.templates.Match(address.Plain(n.q.Definition.Name))
-	return ok && t.Definition.Topic.Enabled
+	return (ok && t.Definition.Topic.Enabled == (n.topic != nil)) || n.matchRemoved(k) != ""
+}
+
+// matchRemoved returns the name of the record of a removed template that has covered the queue or topic, or "".
+func (n *node) matchRemoved(k *core) (record string) {
+	if k.removed != nil {
+		record, _ = k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
+	}
+	return record
 }
 
 // coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
@@ -368,11 +381,10 @@ func (n *node) creatingTemplate(k *core) *Template {
 
 // removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
 func (n *node) removedTemplate(k *core) string {
-	if k.removed == nil || !n.mayBeOfTemplate() || n.coveringTemplate(k) != nil {
+	if k.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
 		return ""
 	}
-	record, _ := k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
-	return record
+	return n.matchRemoved(k)
 }
 
 // isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
@@ -425,9 +437,10 @@ func (n *node) shadowByContent() listingState {
 	return shadowedAndEmpty
 }
 
-// isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone.
+// isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone. One that an
+// operator has defined since stays.
 func (n *node) isLeftover(k *core) bool {
-	return n.removedTemplate(k) != "" && !k.discardTargets[address.Plain(n.q.Definition.Name)]
+	return n.mayBeOfTemplate() && n.removedTemplate(k) != "" && !k.discardTargets[address.Plain(n.q.Definition.Name)]
 }
 
 // checkTemplateSite returns why a template creates no queue for a client here, or nil.

@@ -103,7 +103,8 @@ func (n *node) findAudiences(k *core) foundAudiences {
 	case len(words) <= queuelink.MaxWildcardWords:
 		f.all = append(f.all, k.match(&x.patterns, name, name)...)
 	default:
-		f.tooLong = len(k.match(&x.heads, strings.Join(words[:queuelink.MaxWildcardWords], "."), name)) > 0
+		head := strings.Join(words[:queuelink.MaxWildcardWords], ".")
+		f.tooLong = x.heads.Count(head) > k.workQuantum || len(k.match(&x.heads, head, name)) > 0 // the search does not wait for a turn
 	}
 	if x.size += len(f.all); x.found == nil || x.size > maxFoundAudiences {
 		x.found, x.size = map[*node]foundAudiences{}, len(f.all)
@@ -131,13 +132,19 @@ func (n *node) isPrivateTopic() bool {
 	return d.Lifetime == queue.WithLink || (d.Lifetime != queue.Manual && n.onDemand != nil && n.onDemand.dynamic)
 }
 
+// hasLongName reports whether the name of n has too many words for a comparison with wildcards.
+func (n *node) hasLongName() bool {
+	name := n.q.Definition.Name
+	return strings.Count(name, ".")+strings.Count(name, "/") >= queuelink.MaxWildcardWords &&
+		len(queuelink.WordsOf(address.Plain(name))) > queuelink.MaxWildcardWords
+}
+
 // errUnmatchable refuses a message to a topic whose name is too long to compare it with the wildcards. It returns nil for any other node.
 func (n *node) errUnmatchable(k *core) *amqp.Error {
 	if n.topic == nil || k.topics.wildcards.count == 0 {
 		return nil
 	}
-	name := n.q.Definition.Name
-	if strings.Count(name, ".")+strings.Count(name, "/") < queuelink.MaxWildcardWords || !n.findAudiences(k).tooLong { // the search may be costly
+	if !n.hasLongName() || !n.findAudiences(k).tooLong { // the search for a shorter name may be costly
 		return nil
 	}
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
@@ -180,13 +187,6 @@ func errGrant(grant queuelink.Grant, name string) *amqp.Error {
 	return nil
 }
 
-// exactBytes returns [queue.Subscription.Within] for a grant. It includes the first word, so that more grants give the same subscription. It
-// also includes the first slash: the text before that may be the name of a tenant, which can then read the subscription through management.
-func exactBytes(grant queuelink.Grant, name string) uint16 {
-	head, _ := address.Pattern(name).Head()
-	return uint16(max(min(int(grant), len(head)), strings.IndexAny(head, "./"), strings.IndexByte(head, '/')+1))
-}
-
 // setWildcard makes the new subscription s to the topic n a wildcard subscription if it is one, or returns why it cannot be.
 func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant) *amqp.Error {
 	if !n.isWildcard(k, s.Tenant) || grant == queuelink.Literal {
@@ -198,7 +198,7 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 	if !queuelink.FitsWildcards(s.Topic) {
 		return errNotAllowed("a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes)
 	}
-	s.Wildcard, s.Within = true, exactBytes(grant, s.Topic)
+	s.Wildcard, s.Within = true, grant.ExactBytes(s.Topic)
 	if e := n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil); e != nil {
 		return e
 	}
@@ -211,7 +211,7 @@ func (n *node) checkGrant(grant queuelink.Grant) *amqp.Error {
 	if !s.Wildcard {
 		return nil
 	}
-	if e := errGrant(grant, s.Topic); e != nil || exactBytes(grant, s.Topic) <= s.Within {
+	if e := errGrant(grant, s.Topic); e != nil || grant.ExactBytes(s.Topic) <= s.Within {
 		return e
 	}
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: the subscription %q "+

@@ -1,11 +1,6 @@
 package broker
 
-import (
-	"strings"
-
-	"qdrouter/address"
-	"qdrouter/internal/queuelink"
-)
+import "qdrouter/address"
 
 // Each of many topics may match many wildcards. To find or visit the audiences of such a topic is costly work, so it is done in turns
 // (see turns.go), both for the topic's messages and for its flow control.
@@ -31,14 +26,10 @@ func (n *node) countWildcards(k *core) int {
 	if f := x.found[n]; f.definition == n.q.Definition {
 		return len(f.all) - 1
 	}
-	if n.isPrivateTopic() {
+	if n.isPrivateTopic() || n.hasLongName() {
 		return 0
 	}
-	name := address.Plain(n.q.Definition.Name)
-	if words := address.Pattern(name).Tokens(); len(words) > queuelink.MaxWildcardWords {
-		return x.heads.Count(strings.Join(words[:queuelink.MaxWildcardWords], "."))
-	}
-	return x.patterns.Count(name)
+	return x.patterns.Count(address.Plain(n.q.Definition.Name))
 }
 
 // audiencesToCheck returns the audiences of the topic n that decide whether a message waits for space. It omits the wildcards if the

@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp"
@@ -101,6 +102,22 @@ func TestReaderLeavesManyWildcardsToJobs(t *testing.T) {
 	until(t, "all messages", func() bool { return depth(b, allOfE) == topics })
 	until(t, "credit for the new publisher", func() bool { return late.credit() > 0 })
 	until(t, "an unused topic to be deleted", func() bool { _, exists := b.Queue("e.t0"); return !exists })
+}
+
+// None of the wildcards matches, but only a costly search could tell.
+func TestLongNameIsNotComparedWithManyWildcards(t *testing.T) {
+	b, r, _ := startWithWildcards(t, "", 1, 0, 0)
+	b.AddTemplate(broker.Template{Prefix: "f", Definition: queue.Definition{Topic: queue.Topic{Enabled: true}}})
+	r.wantAccepted(r.post(amqp.Transfer{Handle: r.link("u", "f"+strings.Repeat(".x", queuelink.MaxWildcardWords))}, message("m")))
+	for i := range moreThanQuantum {
+		r.subscribeToWildcard("f.x.f"+strings.Repeat(".", i+1)+"#", "")
+	}
+	f := feed{r: r, link: r.link("u", "f"+strings.Repeat(".x", queuelink.MaxWildcardWords+1))}
+	until(t, "credit", func() bool { return f.credit() > 0 })
+	r.post(amqp.Transfer{Handle: f.link}, message("m"))
+	if outcome := want[*amqp.Disposition](r.peer).State; !strings.Contains(string(outcome), "may have at most") {
+		t.Errorf("the outcome is %q, want the refusal of a long name", outcome)
+	}
 }
 
 func TestFullSubscriptionAmongManyWildcardsPausesAndResumesPublishers(t *testing.T) {

@@ -156,7 +156,7 @@ func (who *principal) permitAttach(a *amqp.Attach, links int) permit {
 	p := permit{name: who.tenant.Qualify(name), routable: true}
 	if who.rights != nil {
 		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), who.checkTerminus(a, written, name))
-		p.deniedIfRouted = who.checkClientID(a, true)
+		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name))
 	}
 	reserved := slices.ContainsFunc([]string{t.address, name.String(), p.name.String()}, isDirectoryAddress)
 	if p.denied == nil && reserved && (!isBrokerLink || !who.isRouter || t.dynamic) {
@@ -222,6 +222,15 @@ func (who *principal) checkTerminus(a *amqp.Attach, written string, name address
 		return &denial{errUnauthorized, s.listName, named, " based on link " + s.terminus + " name"}
 	}
 	return nil
+}
+
+// checkRoutedWildcard returns nil unless a receiver's address is a wildcard that matches more than the principal's sources. The broker behind a
+// link route would apply only the policy of this router's connection to it.
+func (who *principal) checkRoutedWildcard(a *amqp.Attach, name address.Name) *denial {
+	if a.Role != amqp.RoleReceiver || !who.rights.Sources.IsExceededBy(name.String(), who.user) {
+		return nil
+	}
+	return &denial{queuelink.ErrWildcardDenied(name.String()), "sources", "receiver link '" + name.String() + "'", " based on link source name"}
 }
 
 // mayUse reports whether the principal's sources or targets allow an address, given in both its forms.

@@ -75,7 +75,17 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	case rec.Kind.OfTemplate():
 		return rights.receivesTemplate(rec.Name, c.o.User)
 	}
+	if topic, _, declared := queuelink.SplitDeclared(rec.Name); declared && rights.Sources.IsExceededBy(topic, c.o.User) {
+		return false
+	}
 	return rights.Sources.Has(rec.Name, c.o.User)
+}
+
+// isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
+// subscribers, but not its publishes.
+func isBareWildcard(name string) bool {
+	_, _, declared := queuelink.SplitDeclared(name)
+	return !declared && queuelink.IsWildcard(name)
 }
 
 // mayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
@@ -118,6 +128,8 @@ func (d *queueDirectory) edgeRecordHandler(c *Conn) func(rec queuelink.Record, a
 		case sponsor != "" && (len(rec.Host) > directory.MaxSponsoredHostBytes || safetext.Escape(id+":"+broker) != id+":"+broker):
 			reason = fmt.Sprintf("the id of an edge router under a policy and the name of its broker must be printable UTF-8, and take at most %d bytes "+
 				"when percent-encoded", directory.MaxSponsoredHostBytes)
+		case sponsor != "" && named && !key.Template && isBareWildcard(rec.Name):
+			reason, name = "a restricted edge router may host a wildcard only with its template", rec.Name
 		case !c.mayHost(rec):
 			reason, name = "an edge router may host only queues that are among the sources of "+rights.Group, rec.Name
 			if key.Template {

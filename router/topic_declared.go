@@ -2,7 +2,6 @@ package router
 
 import (
 	"slices"
-	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -66,5 +65,5 @@ func (who *principal) allowsDeclaredWildcard(list *address.List, name string) bo
 		return true
 	}
 	exact, covered := list.Covers(address.Pattern(topic), who.user)
-	return covered && exact <= max(0, strings.IndexAny(topic, "./")) // the subscription matches the first word exactly
+	return covered && exact <= max(0, int(queuelink.Grant(0).ExactBytes(string(who.tenant)+topic))-len(who.tenant))
 }

@@ -168,12 +168,16 @@ func (m *merge) copyAll(copied map[queuelink.Subscription]struct{}) error {
 		if !ok {
 			return fmt.Errorf("the broker %q cannot list its subscriptions", m.broker)
 		}
-		ended := maps.Clone(copied)
+		ended, replicas := maps.Clone(copied), map[queuelink.TopicClient]bool{}
 		missing := slices.DeleteFunc(all, func(s queuelink.Subscription) bool {
 			_, done := copied[s]
-			delete(ended, s)
-			return done
+			if delete(ended, s); s.Replica {
+				replicas[s.Client] = true
+			}
+			return done || s.Replica
 		})
+		// A bridge may have made a subscription the replica of its own copy.
+		maps.DeleteFunc(ended, func(s queuelink.Subscription, _ struct{}) bool { return replicas[s.Client] })
 		if len(missing)+len(ended) == 0 {
 			return nil
 		}

@@ -68,6 +68,23 @@ func TestBrokersMeetWithTopicsOfATemplateThatWereUpdated(t *testing.T) {
 	})
 }
 
+// The second site replicates its copy back, and the first site's empty subscription becomes the replica of that.
+func TestMergeKeepsTheCopyOfASubscriptionThatBecomesItsReplica(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{replicatedSection("topicTemplate", "events")}, nil)
+		time.Sleep(5 * time.Second)
+		p.hub.archive("events.eu")
+		p.first.agent(t).change("topic", "events.eu", "generateQueueEvents", 0)
+		time.Sleep(10 * time.Second)
+		p.second.agent(t).must("DELETE", "topic", "events.eu", nil) // the stale replica
+		p.second.promoteAll(false)
+		time.Sleep(20 * time.Second)
+		p.hub.publish("events.eu", "after")
+		p.hub.expectArchived("events.eu", "after")
+	})
+}
+
 func TestBrokersMeetWithDifferentSubscriptions(t *testing.T) {
 	t.Parallel()
 	topic, template := topicSection("news.eu"), section("topicTemplate", attributes{"prefix": "news"})

@@ -191,6 +191,23 @@ func TestWildcardRemainsOneAfterAnUpdateOfItsTopic(t *testing.T) {
 	})
 }
 
+func TestWildcardIsReplicatedWithItsTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{eventsTemplate}, nil)
+		p.hub.archive("events.#")
+		p.hub.publish("events.eu", "before")
+		p.first.replaceSection(eventsTemplate, replicatedSection("topicTemplate", "events"))
+		p.first.reload()
+		p.second.agent(t).awaitSubscriptions("events.#", attributes{"msgDepth": 1})
+		_, err := p.first.agent(t).update("topic", "events.#", attributes{"generateQueueEvents": 0})
+		t.expectError(err, "must have the template's generateQueueEvents")
+		p.second.promoteAll(false)
+		p.hub.publish("events.us", "after")
+		p.hub.expectArchived("events.#", "before", "after")
+	})
+}
+
 func TestWildcardThatCannotBeServedIsRefused(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

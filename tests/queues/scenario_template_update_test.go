@@ -1,0 +1,70 @@
+package queues
+
+import (
+	"testing"
+	"time"
+)
+
+// This file has the scenarios of a template's queues and topics whose settings differ from those of the template (QUEUE 2.12).
+
+var updatedJobsTemplate = section("queueTemplate", attributes{"prefix": "jobs"})
+
+func TestUpdatedQueuesAndTopicsOutlastTheirTemplates(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), eventsTemplate, updatedJobsTemplate)
+		start(r)
+		r.archive("events.eu")
+		r.archive("events.#")
+		r.publish("jobs.eu", "before")
+		r.agent(t).change("topic", "events.eu", "maxCount", 1000)
+		r.agent(t).change("topic", "events.#", "maxCount", 1000)
+		r.agent(t).change("queue", "jobs.eu", "maxCount", 1000)
+		r.replaceSection(eventsTemplate, "")
+		r.replaceSection(updatedJobsTemplate, "")
+		r.reload()
+		time.Sleep(90 * time.Second)
+		r.expectQueued("jobs.eu", "before")
+		for _, when := range []string{"reloaded", "restarted"} {
+			time.Sleep(90 * time.Second)
+			r.publish("events.eu", when)
+			r.publish("jobs.eu", when)
+			r.expectArchived("events.eu", when)
+			r.expectArchived("events.#", when)
+			r.expectQueued("jobs.eu", when)
+			r.process.Terminate(t)
+			start(r)
+		}
+	})
+}
+
+func TestUpdatedQueueDrainsBehindALongerTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", storeSection(t), updatedJobsTemplate)
+		b := interior(t, "B", storeSection(t), section("queueTemplate", attributes{"prefix": "jobs.eu"})).join(a)
+		start(a)
+		a.publish("jobs.eu", "before")
+		a.agent(t).change("queue", "jobs.eu", "maxCount", 1000)
+		start(b)
+		a.awaitOnline(b)
+		b.awaitOnline(a)
+		time.Sleep(30 * time.Second)
+		b.expectQueued("jobs.eu", "before")
+	})
+}
+
+func TestSiteReportsItsUnreplicatedSectionForAReplicatedTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		replicated := replicatedSection("topicTemplate", "events")
+		p := startSitePair(t, []string{replicated}, []string{eventsTemplate})
+		p.second.awaitLog(`the template "events" is replicated from another site, but is live here too`)
+		p.second.replaceSection(eventsTemplate, replicated)
+		p.second.reload()
+		time.Sleep(10 * time.Second)
+		p.hub.archive("events.eu")
+		p.hub.publish("events.eu", "corrected")
+		p.hub.expectArchived("events.eu", "corrected")
+	})
+}

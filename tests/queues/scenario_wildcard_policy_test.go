@@ -1,0 +1,72 @@
+package queues
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// This file has the scenarios in which the text of a wildcard is among a peer's sources, but some of its topics are not (QUEUE 7.11).
+
+func TestLinkRoutedWildcardObeysPolicy(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		far := standalone(t, eventsTemplate)
+		r := standalone(t, vhostPolicy, section("linkRoute", attributes{"prefix": "events", "direction": "out", "connection": "far"}),
+			section("connector", attributes{"name": "far", "host": "127.0.0.1", "port": far.listen(attributes{"role": "broker"}), "role": "route-container"}))
+		words, listed := r.group("words", "normal", `"sourcePattern": "events.*"`), r.group("listed", "normal", `"sources": "events.#"`)
+		start(far, r)
+		time.Sleep(5 * time.Second)
+		s := dial(t, words).session()
+		s.expectRefused("events.#", "not among this user's sources")
+		some, all := s.receiver("events.*"), dial(t, listed).session().receiver("events.#")
+		some.expectAttached()
+		all.expectAttached()
+		far.publish("events.eu", "open")
+		far.publish("events.eu.secret", "secret")
+		some.expectOnly("open")
+		all.expectOnly("open", "secret")
+	})
+}
+
+func TestRestrictedEdgeRouterTakesNoWildcardOver(t *testing.T) {
+	t.Parallel()
+	for name, sources := range map[string]string{"some topics": "events.*", "all topics": "events.#"} {
+		simulated(t, name, func(t *simulation) {
+			const audit = "events.#::audit"
+			hub := interior(t, "H", vhostPolicy, eventsTemplate)
+			site := edge(t, "E", eventsTemplate)
+			site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sourcePattern": "_$qd.#, E, $subscription, `+sources+`"`))
+			start(site)
+			site.archive("events.#")
+			site.replaceSection(eventsTemplate, queueSection(audit))
+			site.reload()
+			start(hub)
+			time.Sleep(30 * time.Second)
+			l := hub.connect(t).receiver("events.#")
+			l.expectAttached()
+			hub.publish("events.eu.secret", "secret")
+			l.expectOnly("secret")
+			if sources == "events.*" {
+				hub.agent(t).mustCreate("subscription", audit, nil)
+				hub.publish("events.eu", "declared")
+				hub.connect(t).receiver(audit).expectOnly("declared")
+			}
+		})
+	}
+}
+
+func TestDeclaredWildcardNeedsTheSourcesOfAllThatItMatches(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("policy", attributes{"enableVhostPolicy": "yes"}), section("topicTemplate", attributes{"prefix": "*"}),
+			section("subscription", attributes{"name": "acme/events.#::audit"}), section("subscription", attributes{"name": "events/#::audit"}),
+			routerVhost("$default", `"sources": "*", "targets": "*"`), routerVhost("acme", `"sources": "events*"`), routerVhost("slash", `"sources": "events/*"`))
+		tenant, slash := r.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"}), r.listen(attributes{"policyVhost": "slash"})
+		start(r)
+		dial(t, tenant).session().receiver("events.#::audit").expectRefusalWith(amqp.ErrCondUnauthorizedAccess, "disallowed") // it matches acme/.events
+		r.publish("events/eu", "allowed")
+		dial(t, slash).session().receiver("events/#::audit").expectOnly("allowed")
+	})
+}
