@@ -1,6 +1,9 @@
 package address
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Head returns the text of a pattern before its first wildcard token. ok is false if it has none.
 func (p Pattern) Head() (head string, ok bool) {
@@ -60,11 +63,15 @@ func (l *List) Covers(p Pattern, user string) (exact int, ok bool) {
 // IsExceededBy reports whether an address, taken as a pattern, matches more than any of the list's patterns does. [List.Has] takes "#" for one word,
 // so that the pattern "a.*" allows "a.#". The result is false for a list without patterns, whose items are meant as they are written.
 func (l *List) IsExceededBy(address, user string) bool {
-	if _, wild := Pattern(address).Head(); !wild || l == nil || !l.patterns {
+	if l == nil || !l.patterns || !slices.Contains(splitTokens(address), "#") {
 		return false
 	}
-	_, covered := l.Covers(Pattern(address), user)
-	return !covered
+	if _, covered := l.Covers(Pattern(address), user); covered {
+		return false
+	}
+	rest, found := strings.CutSuffix(address, user) // Covers allows no separator in such a name
+	_, wild := Pattern(user).Head()
+	return !found || wild || user == "" || rest == "" || !isSeparator(rest[len(rest)-1]) || !l.canonical.beforeUser.contain(rest)
 }
 
 // HasExactly reports whether an address is itself an item of the list.

@@ -81,3 +81,26 @@ func TestCoveredWildcardMatchesOnlyAllowedNames(t *testing.T) {
 		t.Fatal("no item covers a pattern")
 	}
 }
+
+func TestListIsExceededBy(t *testing.T) {
+	for _, c := range []struct {
+		pattern, address, user string
+		want                   bool
+	}{
+		{"a.*", "a.#", "u", true},
+		{"a.*", "a.*", "u", false},
+		{"a.#", "a.b.#", "u", false},
+		{"in.*.${user}", "in.*.u@example.com", "u@example.com", false},
+		{"in.#.${user}", "in.#.u@example.com", "u@example.com", false},
+		{"in.*.${user}", "in.#.u@example.com", "u@example.com", true},
+		{"in.#.${user}", "in.#.xu@example.com", "u@example.com", true},
+		{"in.${user}", "in.#", "#", true},
+	} {
+		if got := NewPatternList([]string{c.pattern}).IsExceededBy(c.address, c.user); got != c.want {
+			t.Errorf("%q is exceeded by %q for %q: %v, want %v", c.pattern, c.address, c.user, got, c.want)
+		}
+	}
+	if NewList([]string{"a.#"}).IsExceededBy("a.#", "u") {
+		t.Error("an item that is no pattern is exceeded by itself")
+	}
+}

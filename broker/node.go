@@ -11,21 +11,22 @@ type node struct {
 	lastBatch *batch // the latest store batch that involves this queue, while it is pending
 
 	// The small fields are together because an idle queue may take 2 KB in all.
-	pendingBatches     int32      // uncommitted store batches that involve this queue
-	transactions       int32      // open transactions that use the queue; they keep it from deleting itself
-	suspended          int32      // operations in progress whose partial effect consumers must not see
-	role               queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	scheduled          bool       // in core.scheduledNodes
-	timed              bool       // in core.timedNodes
-	deferred           bool       // in core.deferredNodes
-	postponed          bool       // a job will service it; see postponeService
-	loading            bool       // payloads are being read for consumers
-	unclassified       bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	isAnchor           bool       // it stands for a replicated template
-	listing            listingState
-	atHardLimit        bool // as last reported to limitWatchers
-	flowStopped        bool // flow control has stopped the senders
-	hasUnclaimedOffers bool // a consumer has detached or was paused, so offered messages may have no consumer
+	pendingBatches      int32      // uncommitted store batches that involve this queue
+	transactions        int32      // open transactions that use the queue; they keep it from deleting itself
+	suspended           int32      // operations in progress whose partial effect consumers must not see
+	role                queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
+	scheduled           bool       // in core.scheduledNodes
+	timed               bool       // in core.timedNodes
+	deferred            bool       // in core.deferredNodes
+	postponed           bool       // a job will service it; see postponeService
+	loading             bool       // payloads are being read for consumers
+	unclassified        bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	updatedFromTemplate bool       // a template has created it, and an operator has updated it since
+	isAnchor            bool       // it stands for a replicated template
+	listing             listingState
+	atHardLimit         bool // as last reported to limitWatchers
+	flowStopped         bool // flow control has stopped the senders
+	hasUnclaimedOffers  bool // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 

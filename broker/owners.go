@@ -18,6 +18,7 @@ const (
 	ownerOfTemplateQueue = 't'
 	ownerOfOtherQueue    = 'o'
 	ownerIsOperator      = 'x' // no user follows
+	ownerHasUpdated      = 'u' // the same, for a queue that a template has created
 )
 
 // ownerKeySize is the length of the result of ownerKey.
@@ -53,11 +54,15 @@ func (n *node) passToOperator(k *core) {
 	if n.onDemand == nil && !n.unclassified {
 		return
 	}
-	declared := n.onDemand == nil && n.q.Definition.Waypoint
+	k.classifyQueues()
+	declared, kind := n.onDemand == nil && n.q.Definition.Waypoint, byte(ownerIsOperator)
+	if n.onDemand != nil && !n.onDemand.dynamic {
+		n.updatedFromTemplate, kind = true, ownerHasUpdated
+	}
 	if n.stopMetering(k); n.role != queue.Live || declared {
 		return
 	}
-	if entry := n.appendOwner(k, ownerIsOperator, ""); entry != 0 {
+	if entry := n.appendOwner(k, kind, ""); entry != 0 {
 		k.quotas.exempt[n] = entry
 	}
 }
@@ -78,8 +83,8 @@ func (k *core) recoverOwners() error {
 			obsolete = append(obsolete, seq)
 			return
 		}
-		if n.unclassified, k.quotas.stale = false, true; entry[0] == ownerIsOperator {
-			k.quotas.exempt[n] = seq
+		if n.unclassified, k.quotas.stale = false, true; entry[0] == ownerIsOperator || entry[0] == ownerHasUpdated {
+			k.quotas.exempt[n], n.updatedFromTemplate = seq, entry[0] == ownerHasUpdated
 			return
 		}
 		n.meter(k, &onDemand{account: account{user: string(entry[1+ownerKeySize:])}, dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})

@@ -187,7 +187,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	}
 	needed := map[string]bool{}
 	for _, n := range k.nodes {
-		n.followTemplateEvents(k)
+		n.warnIfLeftBehind(k)
 		record := n.removedTemplate(k)
 		needed[record] = true
 		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {
@@ -342,25 +342,19 @@ func (n *node) mayBeOfTemplate() bool {
 	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
 }
 
-// belongsToTemplate is mayBeOfTemplate, but includes the other queues and topics that clients reach through a template, or did until it was
-// removed. Who has defined one last decides who is charged for it, and must not change where its messages go.
+// belongsToTemplate is mayBeOfTemplate, but includes those that an operator has updated, and the other topics that clients reach through a
+// template. Who has defined one last decides who is charged for it, and must not change where its messages go.
 func (n *node) belongsToTemplate(k *core) bool {
-	if n.mayBeOfTemplate() {
+	switch {
+	case !n.lacksWaypoint():
+		return false
+	case n.updatedFromTemplate || n.mayBeOfTemplate():
 		return true
-	}
-	if !n.lacksWaypoint() || n.isPrivateTopic() {
+	case n.topic == nil || n.isPrivateTopic():
 		return false
 	}
 	t, ok := k.templates.Match(address.Plain(n.q.Definition.Name))
-	return (ok && t.Definition.Topic.Enabled == (n.topic != nil)) || n.matchRemoved(k) != ""
-}
-
-// matchRemoved returns the name of the record of a removed template that has covered the queue or topic, or "".
-func (n *node) matchRemoved(k *core) (record string) {
-	if k.removed != nil {
-		record, _ = k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
-	}
-	return record
+	return ok && t.Definition.Topic.Enabled
 }
 
 // coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
@@ -384,7 +378,8 @@ func (n *node) removedTemplate(k *core) string {
 	if k.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
 		return ""
 	}
-	return n.matchRemoved(k)
+	record, _ := k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
+	return record
 }
 
 // isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is

@@ -6,42 +6,28 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A wildcard moves between sites with its template, or it would miss the publishes at the other site. It therefore always has the template's
-// Events (QUEUE 7.11).
+// A wildcard must move between sites with its template, or it misses the publishes at the other site (QUEUE 7.11).
 
-// eventsOfWildcard returns the Events that n must have. ok is false unless n is the wildcard of a listed template.
-func (n *node) eventsOfWildcard(k *core) (_ queue.Events, ok bool) {
-	if n.topic == nil || !n.isWildcard(k, "") {
-		return 0, false
-	}
-	t := n.coveringTemplate(k)
-	if t == nil {
-		return 0, false
-	}
-	return t.Definition.Events, true
-}
-
-// checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its template.
+// checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its template. It returns nil for any other node.
 func (n *node) checkWildcardUpdate(k *core, d *queue.Definition) error {
-	if events, ok := n.eventsOfWildcard(k); ok && d.Events != events && d.Events != n.q.Definition.Events {
+	if n.topic == nil || d.Events == n.q.Definition.Events || d.Events == queue.AllEvents || !n.isWildcard(k, "") {
+		return nil
+	}
+	if t := n.coveringTemplate(k); t != nil && t.Definition.Events == queue.AllEvents {
 		return fmt.Errorf("cannot update %q: a wildcard moves between sites with its template, so it must have the template's generateQueueEvents", d.Name)
 	}
 	return nil
 }
 
-// followTemplateEvents gives a live wildcard the Events of its template, after an edit of that.
-func (n *node) followTemplateEvents(k *core) {
-	d := *n.q.Definition
-	events, ok := n.eventsOfWildcard(k)
-	if !ok || events == d.Events || d.Role != queue.Live || n.handoverDeadline != 0 || n.storeFailed(k) {
+// warnIfLeftBehind logs once that n is a subscribed wildcard whose template has become replicated without it. The broker cannot change that by
+// itself: both sites may have the wildcard, and their bridges would stop.
+func (n *node) warnIfLeftBehind(k *core) {
+	if n.topic == nil || len(n.topic.wildcards) == 0 || n.topic.leftBehind || n.q.Definition.Events == queue.AllEvents {
 		return
 	}
-	d.Events = events
-	var err error
-	for done := false; !done && err == nil; {
-		done, err = n.redefine(k, d)
-	}
-	if err != nil {
-		k.opts.Logf("the wildcard %q cannot get the generateQueueEvents of its template: %v", d.Name, err)
+	if t := n.coveringTemplate(k); t != nil && k.anchorOf(t) != nil {
+		n.topic.leftBehind = true
+		k.opts.Logf("the wildcard %q is not replicated with its template, so it would miss publishes after a promotion: "+
+			"set its generateQueueEvents to 2 at the site where the template is live", n.q.Definition.Name)
 	}
 }

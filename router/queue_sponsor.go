@@ -84,8 +84,10 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 // isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
 // subscribers, but not its publishes.
 func isBareWildcard(name string) bool {
-	_, _, declared := queuelink.SplitDeclared(name)
-	return !declared && queuelink.IsWildcard(name)
+	if _, subscription, declared := queuelink.SplitDeclared(name); declared {
+		name = subscription
+	}
+	return queuelink.IsWildcard(name)
 }
 
 // mayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name

@@ -38,6 +38,26 @@ func TestUpdatedQueuesAndTopicsOutlastTheirTemplates(t *testing.T) {
 	})
 }
 
+func TestRemovedTemplateListsNoQueueThatItHasNotCreated(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), updatedJobsTemplate)
+		start(r)
+		r.publish("jobs.old", "left")
+		r.replaceSection(updatedJobsTemplate, "")
+		r.reload()
+		r.sections = append(r.sections, section("queue", attributes{"name": "jobs.private", "waypoint": "no"}))
+		r.reload()
+		for range 2 {
+			time.Sleep(90 * time.Second)
+			r.expectOrdinary("jobs.private")
+			r.process.Terminate(t)
+			start(r)
+		}
+		r.expectQueued("jobs.old", "left")
+	})
+}
+
 func TestUpdatedQueueDrainsBehindALongerTemplate(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

@@ -199,6 +199,8 @@ func TestWildcardIsReplicatedWithItsTemplate(t *testing.T) {
 		p.hub.publish("events.eu", "before")
 		p.first.replaceSection(eventsTemplate, replicatedSection("topicTemplate", "events"))
 		p.first.reload()
+		p.first.awaitLog(`the wildcard "events.#" is not replicated with its template`)
+		p.first.agent(t).change("topic", "events.#", "generateQueueEvents", 2)
 		p.second.agent(t).awaitSubscriptions("events.#", attributes{"msgDepth": 1})
 		_, err := p.first.agent(t).update("topic", "events.#", attributes{"generateQueueEvents": 0})
 		t.expectError(err, "must have the template's generateQueueEvents")
