@@ -27,7 +27,7 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 	switch {
 	case a.mayWait && (n.mustPark(k) || n.audienceAwaitingSubscriber(k, &a.m) != nil):
 	case n.hasEarlierMessages():
-		if !a.mayWait && n.isFull(k) {
+		if !a.mayWait && n.isKnownToBeFull(k) {
 			return errFull(n, queue.FullCount)
 		}
 	default:

@@ -103,6 +103,7 @@ func (n *node) service(k *core) {
 	}
 	k.topics.inService = n
 	n.unpark(k)
+	n.refuseIfFull(k)
 	n.updateFlow(k)
 	if n.log != nil {
 		n.continueSync(k)

@@ -120,17 +120,23 @@ func (l *inLink) setRefusable(k *core, refusable bool) {
 		return
 	}
 	n.unpark(k)
-	if !n.isFull(k) {
-		return
+	if n.isKnownToBeFull(k) {
+		n.refuseParked(k, func(a *incomingMessage) bool { return a.l == l })
 	}
+}
+
+// refuseParked gives some of the parked messages of a full queue the outcome of its limit policy.
+func (n *node) refuseParked(k *core, selects func(*incomingMessage) bool) {
 	p := &n.parked
-	for i := range p.messages {
-		if a := &p.messages[i]; a.l == l {
-			p.charge(k, a, -int64(a.m.Size)-parkOverhead)
-			l.refuseByPolicy(k, n, a.id, a.settled, errFull(n, queue.FullCount))
+	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
+		if !selects(&a) {
+			return false
 		}
-	}
-	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool { return a.l == l })
+		if p.charge(k, &a, -int64(a.m.Size)-parkOverhead); !a.l.detached {
+			a.l.refuseByPolicy(k, n, a.id, a.settled, errFull(n, queue.FullCount))
+		}
+		return true
+	})
 }
 
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.

@@ -27,6 +27,7 @@ type topic struct {
 	published       uint64        // messages
 	subscribed      bool          // it has had a subscription since the broker was opened
 	recentSize      int64         // of the larger among the latest messages, in bytes; 0 = there was none
+	owesRefusals    bool          // see isKnownToBeFull
 	leftBehind      bool          // see warnIfLeftBehind
 	hasJob          bool          // a job publishes the oldest parked message
 	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies

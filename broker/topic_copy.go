@@ -1,7 +1,8 @@
 package broker
 
 import (
-	"hash/fnv"
+	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 	"strings"
 
@@ -62,10 +63,9 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 		k.work += int(m.Size >> 14)
 	}
 	m.Payload, m.Size, m.Shared = p.marked[i].payload, uint32(len(p.marked[i].payload)), p.marked[i].shared
-	if m.Duplicate != 0 { // the same id in another topic is no duplicate
-		h := fnv.New64a()
-		h.Write([]byte(name))
-		m.Duplicate = max(1, m.Duplicate^h.Sum64())
+	if m.Duplicate != 0 { // the same id in another topic is no duplicate; a publisher must not be able to choose a topic for which it is one
+		sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, m.Duplicate), name...))
+		m.Duplicate = max(1, binary.BigEndian.Uint64(sum[:]))
 	}
 	return m
 }

@@ -3,7 +3,6 @@ package broker
 import (
 	"container/heap"
 	"math"
-	"slices"
 
 	"qdrouter/broker/queue"
 )
@@ -38,15 +37,6 @@ func (n *node) room(k *core) int64 {
 		room = min(room, a.room())
 	}
 	return room
-}
-
-// isFull reports whether the node takes no more messages. Unlike room, it checks all audiences of a topic, however costly that is: a message
-// that may not wait cannot be left to a job, which sees only the oldest.
-func (n *node) isFull(k *core) bool {
-	if n.topic == nil {
-		return n.q.Room() == 0
-	}
-	return slices.ContainsFunc(n.audiences(k), func(a *audience) bool { return a.room() == 0 })
 }
 
 // updateRoom moves n, if it is a subscription, to its place in its audience's heap. Code that adds messages calls it at once, because the next

@@ -41,6 +41,28 @@ func (n *node) audiencesToCheck(k *core) []*audience {
 	return n.audiences(k)
 }
 
+// isKnownToBeFull reports whether messages that may not wait must be refused now. If only a job can tell, refuseIfFull does so later.
+func (n *node) isKnownToBeFull(k *core) bool {
+	if n.room(k) == 0 {
+		return true
+	}
+	if n.mustWaitForWildcards(k) {
+		n.topic.owesRefusals = true
+		n.schedule(k)
+	}
+	return false
+}
+
+// refuseIfFull completes isKnownToBeFull while n is serviced. Otherwise those messages would wait behind the oldest one.
+func (n *node) refuseIfFull(k *core) {
+	if n.topic == nil || !n.topic.owesRefusals {
+		return
+	}
+	if n.topic.owesRefusals = false; n.room(k) == 0 {
+		n.refuseParked(k, func(a *incomingMessage) bool { return !a.mayWait || (a.l.sender.Refusable && n.hasHardLimit()) })
+	}
+}
+
 // postponeService has the topic n serviced by a job. Unlike a deferred node, a job delays only its own user's work, and a broker that stops
 // waits for it, so the topic's parked messages are not lost.
 func (n *node) postponeService(k *core) {

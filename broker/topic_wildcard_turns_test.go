@@ -120,6 +120,20 @@ func TestLongNameIsNotComparedWithManyWildcards(t *testing.T) {
 	}
 }
 
+func TestReaderLeavesManyWildcardsToJobsAtAHardLimit(t *testing.T) {
+	b, r, feeds := startWithWildcards(t, "", moreThanQuantum, 1, 0)
+	until(t, "the jobs to end", func() bool { return !b.HasJobs() })
+	holdTurns(t, b)
+	r.subscribeToWildcard("e.*", "")
+	for range feeds[0].credit() + 1 { // the last one may not wait
+		r.post(amqp.Transfer{Handle: feeds[0].link, Settled: presettled}, message("m"))
+	}
+	r.wantOthersServed()
+	if found := b.FoundAudiences(); found > 0 {
+		t.Fatalf("%d audiences are looked up without a turn, want none", found)
+	}
+}
+
 func TestFullSubscriptionAmongManyWildcardsPausesAndResumesPublishers(t *testing.T) {
 	const topics, each, maxCount = 5, 4, 3
 	b, _, feeds := startWithWildcards(t, "", moreThanQuantum, topics, maxCount)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -75,8 +76,12 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	case rec.Kind.OfTemplate():
 		return rights.receivesTemplate(rec.Name, c.o.User)
 	}
-	if topic, _, declared := queuelink.SplitDeclared(rec.Name); declared && rights.Sources.IsExceededBy(topic, c.o.User) {
-		return false
+	if who := (principal{user: c.o.User}); !who.allowsDeclaredWildcard(rights.Sources, rec.Name) {
+		topic, _, _ := queuelink.SplitDeclared(rec.Name)
+		head, _ := address.Pattern(topic).Head()
+		if !rights.receivesTemplate(queuelink.TemplatePrefix(head), c.o.User) { // otherwise it may host all those topics
+			return false
+		}
 	}
 	return rights.Sources.Has(rec.Name, c.o.User)
 }

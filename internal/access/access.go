@@ -82,7 +82,8 @@ func (p *Permissions) Confined() bool { return p.Scope == Tenant }
 
 // Owns reports whether a full address, prefix or pattern lies in the client's address space.
 func (p *Permissions) Owns(name string) bool {
-	return p.Space != "" && strings.HasPrefix(name, string(p.Space))
+	return p.Space != "" && strings.HasPrefix(name, string(p.Space)) &&
+		!strings.HasPrefix(name[len(p.Space):], "$sub/") // a subscription to the topic with the tenant's bare name; see queuelink.SubscriptionMark
 }
 
 // A Requester is the sender of a management request.

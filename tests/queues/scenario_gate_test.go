@@ -433,3 +433,23 @@ func expectChargedToAcme(t *simulation, r *router, queue string) {
 		t.Errorf("the queue %s is charged to %v: %v", queue, owner, err)
 	}
 }
+
+// The name of the subscription's queue starts with "acme/".
+func TestTenantDoesNotOwnTheSubscriptionsOfATopicWithItsBareName(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), topicSection("acme"), topicSection("acme/news"))
+		acme := r.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"})
+		start(r)
+		manager := dial(t, acme).session().agentAt("_local/$management")
+		for topic, owned := range map[string]bool{"acme": false, "acme/news": true} {
+			r.archive(topic)
+			r.publish(topic, "m")
+			name := r.agent(t).subscriptions(topic, "name")[0]["name"].(string)
+			if _, err := manager.call("PURGE", "queue", name, nil); (err == nil) != owned {
+				t.Errorf("the tenant's purge of %q has the error %v, want success: %v", name, err, owned)
+			}
+		}
+		r.expectArchived("acme", "m")
+	})
+}

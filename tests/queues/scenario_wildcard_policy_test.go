@@ -32,23 +32,29 @@ func TestLinkRoutedWildcardObeysPolicy(t *testing.T) {
 
 func TestRestrictedEdgeRouterTakesNoWildcardOver(t *testing.T) {
 	t.Parallel()
-	for name, sources := range map[string]string{"some topics": "events.*", "all topics": "events.#"} {
+	for name, sources := range map[string]string{
+		"some topics": `"sourcePattern": "_$qd.#, E, $subscription, events.*"`,
+		"a prefix":    `"sources": "_$qd.*, E, $subscription, events.*"`,
+		"all topics":  `"sourcePattern": "_$qd.#, E, $subscription, events.#"`,
+	} {
 		simulated(t, name, func(t *simulation) {
 			const audit = "events.#::audit"
 			hub := interior(t, "H", vhostPolicy, eventsTemplate)
 			site := edge(t, "E", eventsTemplate)
-			site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sourcePattern": "_$qd.#, E, $subscription, `+sources+`"`))
+			site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", `+sources))
 			start(site)
 			site.archive("events.#")
-			site.replaceSection(eventsTemplate, queueSection(audit))
+			site.replaceSection(eventsTemplate, "")
 			site.reload()
+			site.agent(t).mustCreate("queue", audit, nil)
+			site.publish(audit, "forged")
 			start(hub)
 			time.Sleep(30 * time.Second)
 			l := hub.connect(t).receiver("events.#")
 			l.expectAttached()
 			hub.publish("events.eu.secret", "secret")
 			l.expectOnly("secret")
-			if sources == "events.*" {
+			if name != "all topics" {
 				hub.agent(t).mustCreate("subscription", audit, nil)
 				hub.publish("events.eu", "declared")
 				hub.connect(t).receiver(audit).expectOnly("declared")
@@ -68,5 +74,37 @@ func TestDeclaredWildcardNeedsTheSourcesOfAllThatItMatches(t *testing.T) {
 		dial(t, tenant).session().receiver("events.#::audit").expectRefusalWith(amqp.ErrCondUnauthorizedAccess, "disallowed") // it matches acme/.events
 		r.publish("events/eu", "allowed")
 		dial(t, slash).session().receiver("events/#::audit").expectOnly("allowed")
+	})
+}
+
+func TestRestrictedEdgeRouterHostsTheDeclaredWildcardOfItsTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const audit = "site/events.#::audit"
+		hub := interior(t, "H", vhostPolicy)
+		site := edge(t, "E", section("topicTemplate", attributes{"prefix": "site/events"}), section("subscription", attributes{"name": audit}))
+		site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sources": "_$qd.*, E, site/events*"`))
+		start(hub, site)
+		time.Sleep(10 * time.Second)
+		hub.publish("site/events.eu", "hosted")
+		hub.connect(t).receiver(audit).expectOnly("hosted")
+	})
+}
+
+// The two names have the same FNV-1a hash.
+func TestNoTopicSuppressesAnothersMessageAsADuplicate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("topicTemplate", attributes{"prefix": "events", "duplicateWindow": 10}))
+		start(r)
+		s := r.connect(t)
+		all := s.receiver("events.#")
+		all.expectAttached()
+		for i, topic := range []string{"events.2\u0006\u0001\u0003\u001e\f\u0006\u000f\u001a\u001b\u000f\f\u0001\u0002r", "events.eu.secret"} {
+			m := number(i)
+			m.Properties = &amqp.Properties{MessageID: "same"}
+			s.sender(named, topic).put(m)
+		}
+		all.expectOnly("0", "1")
 	})
 }
