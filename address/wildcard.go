@@ -63,15 +63,16 @@ func (l *List) Covers(p Pattern, user string) (exact int, ok bool) {
 // IsExceededBy reports whether an address, taken as a pattern, matches more than any of the list's patterns does. [List.Has] takes "#" for one word,
 // so that the pattern "a.*" allows "a.#". The result is false for a list without patterns, whose items are meant as they are written.
 func (l *List) IsExceededBy(address, user string) bool {
-	if l == nil || !l.patterns || !slices.Contains(splitTokens(address), "#") {
+	_, wildAddress := Pattern(address).Head()
+	_, wildUser := Pattern(user).Head()
+	if l == nil || !l.patterns || !wildAddress || !(wildUser || slices.Contains(splitTokens(address), "#")) {
 		return false
 	}
 	if _, covered := l.Covers(Pattern(address), user); covered {
 		return false
 	}
 	rest, found := strings.CutSuffix(address, user) // Covers allows no separator in such a name
-	_, wild := Pattern(user).Head()
-	return !found || wild || user == "" || rest == "" || !isSeparator(rest[len(rest)-1]) || !l.canonical.beforeUser.contain(rest)
+	return !found || wildUser || user == "" || rest == "" || !isSeparator(rest[len(rest)-1]) || !l.canonical.beforeUser.contain(rest)
 }
 
 // HasExactly reports whether an address is itself an item of the list.

@@ -95,6 +95,7 @@ func TestListIsExceededBy(t *testing.T) {
 		{"in.*.${user}", "in.#.u@example.com", "u@example.com", true},
 		{"in.#.${user}", "in.#.xu@example.com", "u@example.com", true},
 		{"in.${user}", "in.#", "#", true},
+		{"in.${user}", "in.*", "*", true},
 	} {
 		if got := NewPatternList([]string{c.pattern}).IsExceededBy(c.address, c.user); got != c.want {
 			t.Errorf("%q is exceeded by %q for %q: %v, want %v", c.pattern, c.address, c.user, got, c.want)

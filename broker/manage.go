@@ -81,7 +81,7 @@ func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
 func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	return b.executeCreation(func(k *core) (*node, error) {
 		if space == "" {
-			return creationResult(k.declare(&d))
+			return creationResult(k.declareForOperator(&d))
 		}
 		return creationResult(k.createOnDemand(&d, nil, &account{user: tenantUser(space)}))
 	})
@@ -150,7 +150,7 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 				k.declareSubscription("", d.Name, d.Subscription)
 			} else if e := checkTargets(&d); e != nil {
 				return e
-			} else if _, err := k.declare(&d); err != nil {
+			} else if _, err := k.declareForOperator(&d); err != nil {
 				return err
 			}
 		}

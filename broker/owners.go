@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -54,17 +55,30 @@ func (n *node) passToOperator(k *core) {
 	if n.onDemand == nil && !n.unclassified {
 		return
 	}
-	k.classifyQueues()
 	declared, kind := n.onDemand == nil && n.q.Definition.Waypoint, byte(ownerIsOperator)
-	if n.onDemand != nil && !n.onDemand.dynamic {
+	if n.mayBeOfTemplate() && (n.onDemand != nil || n.coveringTemplate(k) != nil || n.removedTemplate(k) != "") {
 		n.updatedFromTemplate, kind = true, ownerHasUpdated
 	}
 	if n.stopMetering(k); n.role != queue.Live || declared {
 		return
 	}
+	n.storeExemption(k, kind)
+}
+
+// storeExemption proposes an entry that no user follows.
+func (n *node) storeExemption(k *core, kind byte) {
 	if entry := n.appendOwner(k, kind, ""); entry != 0 {
 		k.quotas.exempt[n] = entry
 	}
+}
+
+// declareForOperator is declare for an operator's definition. Without a waypoint or an entry, it would pass for a template's after a restart.
+func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
+	n, e := k.declare(d)
+	if e == nil && n.role == queue.Live && n.lacksWaypoint() && k.templates.Len()+len(k.removed) > 0 {
+		n.storeExemption(k, ownerIsOperator)
+	}
+	return n, e
 }
 
 // forgetOwner proposes to remove an entry; 0 = none.

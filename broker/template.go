@@ -187,7 +187,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	}
 	needed := map[string]bool{}
 	for _, n := range k.nodes {
-		n.warnIfLeftBehind(k)
+		n.warnIfSeparated(k)
 		record := n.removedTemplate(k)
 		needed[record] = true
 		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {

@@ -28,7 +28,7 @@ type topic struct {
 	subscribed      bool          // it has had a subscription since the broker was opened
 	recentSize      int64         // of the larger among the latest messages, in bytes; 0 = there was none
 	owesRefusals    bool          // see isKnownToBeFull
-	leftBehind      bool          // see warnIfLeftBehind
+	separated       bool          // see warnIfSeparated
 	hasJob          bool          // a job publishes the oldest parked message
 	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies
 	retryAt         int64         // in ticks; before then, a message that waits for memory is not tried again

@@ -10,24 +10,26 @@ import (
 
 // checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its template. It returns nil for any other node.
 func (n *node) checkWildcardUpdate(k *core, d *queue.Definition) error {
-	if n.topic == nil || d.Events == n.q.Definition.Events || d.Events == queue.AllEvents || !n.isWildcard(k, "") {
+	if n.topic == nil || d.Events == n.q.Definition.Events || !n.isWildcard(k, "") {
 		return nil
 	}
-	if t := n.coveringTemplate(k); t != nil && t.Definition.Events == queue.AllEvents {
+	if t := n.coveringTemplate(k); t != nil && d.Events != t.Definition.Events {
 		return fmt.Errorf("cannot update %q: a wildcard moves between sites with its template, so it must have the template's generateQueueEvents", d.Name)
 	}
 	return nil
 }
 
-// warnIfLeftBehind logs once that n is a subscribed wildcard whose template has become replicated without it. The broker cannot change that by
-// itself: both sites may have the wildcard, and their bridges would stop.
-func (n *node) warnIfLeftBehind(k *core) {
-	if n.topic == nil || len(n.topic.wildcards) == 0 || n.topic.leftBehind || n.q.Definition.Events == queue.AllEvents {
+// warnIfSeparated logs once that n is a subscribed wildcard whose template has got another replication by an edit. The broker cannot follow
+// that by itself: both sites may have the wildcard, and their bridges would stop.
+func (n *node) warnIfSeparated(k *core) {
+	if n.topic == nil || len(n.topic.wildcards) == 0 || n.role != queue.Live {
 		return
 	}
-	if t := n.coveringTemplate(k); t != nil && k.anchorOf(t) != nil {
-		n.topic.leftBehind = true
-		k.opts.Logf("the wildcard %q is not replicated with its template, so it would miss publishes after a promotion: "+
-			"set its generateQueueEvents to 2 at the site where the template is live", n.q.Definition.Name)
+	t := n.coveringTemplate(k)
+	separated := t != nil && t.Definition.Events != n.q.Definition.Events
+	if separated && !n.topic.separated {
+		k.opts.Logf("the wildcard %q is not replicated as its template is, so it would miss publishes after a promotion: "+
+			"set its generateQueueEvents to %d at the site where the template is live", n.q.Definition.Name, t.Definition.Events)
 	}
+	n.topic.separated = separated
 }

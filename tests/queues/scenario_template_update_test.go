@@ -58,6 +58,38 @@ func TestRemovedTemplateListsNoQueueThatItHasNotCreated(t *testing.T) {
 	})
 }
 
+func TestQueueWithoutAWaypointDoesNotPassForItsTemplates(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), updatedJobsTemplate, section("queue", attributes{"name": "jobs.private", "waypoint": "no"}))
+		start(r)
+		r.process.Terminate(t)
+		start(r)
+		r.replaceSection(updatedJobsTemplate, "")
+		r.reload()
+		time.Sleep(90 * time.Second)
+		r.expectOrdinary("jobs.private")
+	})
+}
+
+// The store has no owner for a promoted queue.
+func TestPromotedQueueOfARemovedTemplateOutlastsAnUpdate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		template := replicatedSection("queueTemplate", "jobs")
+		p := startSitePair(t, []string{template}, nil)
+		time.Sleep(5 * time.Second)
+		p.hub.publish("jobs.eu", "left")
+		p.first.replaceSection(template, "")
+		p.first.reload()
+		time.Sleep(90 * time.Second)
+		p.second.promoteAll(false)
+		p.second.agent(t).change("queue", "jobs.eu", "maxCount", 1000)
+		time.Sleep(90 * time.Second)
+		p.hub.expectQueued("jobs.eu", "left")
+	})
+}
+
 func TestUpdatedQueueDrainsBehindALongerTemplate(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
