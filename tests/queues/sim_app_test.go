@@ -127,7 +127,8 @@ func (a *app) pauseAfterFailure() {
 // reportFailure records why an attempt has failed. The end of a connection is no violation if its router had an outage.
 func (a *app) reportFailure(hadOutage bool) {
 	kind := history.Stuck
-	if len(a.conns) == 0 || a.failure == syscall.ECONNREFUSED.Error() { // a draining router takes no further connection
+	// A draining or paused router takes no further connection, although the earlier ones are still open.
+	if len(a.conns) == 0 || a.failure == syscall.ECONNREFUSED.Error() || a.failure == syscall.ETIMEDOUT.Error() {
 		kind = history.Disconnected
 	}
 	for _, c := range a.conns {
