@@ -31,6 +31,11 @@ func (r *run) addDamage(d damage) {
 	for _, d := range r.damages {
 		d.fault.CutOff = append(d.fault.CutOff, cutOff...)
 	}
+	for _, link := range r.links {
+		if link[0].isEdge() && link[1] == d.router {
+			d.fault.Behind = append(d.fault.Behind, link[0].id)
+		}
+	}
 	d.fault.LosesMemory = d.fault.LosesMemory || r.losesMemory(d)
 }
 

@@ -13,6 +13,10 @@ const (
 	fencingLag = 10 * time.Second
 	// ReconnectLag is how long after a fault's end its links may still be down: a connector's pause, and the routing protocol.
 	ReconnectLag = 7 * time.Second
+	// uplinkPatience bounds the time in which an edge router leaves a silent uplink, and gets the directory from another.
+	uplinkPatience = 10 * time.Second
+	// wavePatience is how long a creation waits for all routers to confirm it. Its reply then has a warning.
+	wavePatience = 3 * time.Second
 	// nodeGrace is how long a client may be cut off and keep a non-durable subscription, allowing for the time to reconnect.
 	nodeGrace = 45 * time.Second
 	// hostPatience is how long a broker may be away until a temporary queue moves to another one, allowing for the same.
@@ -126,6 +130,9 @@ func (c *checker) missedCreation(s *Send) bool {
 			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+ReconnectLag
 		}
 		isReconnecting := !c.Clustered && s.Router != f.Where && f.End <= s.Sent && s.Sent < f.End+ReconnectLag
+		if slices.Contains(f.Behind, s.Router) && f.Start < created+wavePatience && s.Sent < f.Start+uplinkPatience {
+			return true
+		}
 		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && (isReconnecting || slices.ContainsFunc(faults, stopsAgain)))
 	})
 }
@@ -145,16 +152,28 @@ func (c *checker) mayLoseVolatile(r *Reader, from, to Time) bool {
 	if r.Of.Kind == Temporary && c.SeveralBrokers {
 		patience = hostPatience
 	}
+	if slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return f.LosesMemory }) {
+		return true
+	}
 	var apart Time
-	for _, f := range c.faultsBetween(from, to) {
-		if f.LosesMemory {
-			return true
-		}
+	for _, f := range c.faultsBetween(c.cutOffSince(r.Router, from), to) {
 		if slices.Contains(f.CutOff, r.Router) || (f.StopsBroker && r.Of.Kind == Temporary) {
 			apart += f.End - f.Start
 		}
 	}
 	return apart > patience
+}
+
+// cutOffSince returns the start of the outage that a router is in at a time, or that time. A fault continues the outage of one that has
+// ended too recently for the router to reconnect.
+func (c *checker) cutOffSince(router string, at Time) Time {
+	since := at
+	for _, f := range slices.Backward(c.faults) {
+		if f.Start < since && f.End+ReconnectLag > since && slices.Contains(f.CutOff, router) {
+			since = f.Start
+		}
+	}
+	return since
 }
 
 // settled returns when the application learned the result of a send, or when it sent the message if it never did.

@@ -281,6 +281,17 @@ func TestExemptions(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			s.send(Released, func(m *Send) { m.Router = "here" })
 		}, UnacceptedLost},
+		{"uplink silent", Destination{Created: time.Second}, Fault{Behind: []string{"here"}}, Fault{Behind: []string{"there"}}, releasedSoon, UnacceptedLost},
+		{"one outage of two faults", topic, lasting(nodeGrace, here), lasting(Recovery, here), func(s *script, f Fault) {
+			end := f.End
+			s.AddFault(&f).End = end
+			time.Sleep(nodeGrace + time.Second)
+			s.AddFault(new(here)).End = s.Now() + 2*Recovery
+			time.Sleep(Recovery + time.Second)
+			s.send(Accepted)
+			time.Sleep(time.Second)
+			s.receive(s.send(Accepted))
+		}, SubscriberGap},
 		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
 		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},
 		{"another router apart", topic, lasting(time.Hour, here), lasting(time.Hour, there), gap, SubscriberGap},

@@ -189,6 +189,8 @@ type Fault struct {
 	StopsBroker bool
 	// CutOff has the routers that are stopped, or lack a path to a broker, at some time during the fault.
 	CutOff []string
+	// Behind has the edge routers with an uplink to a router that is out. They hear nothing until they have changed to another.
+	Behind []string
 
 	Start, End Time // End is never while the fault lasts
 }
