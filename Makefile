@@ -219,7 +219,7 @@ ifdef SEED
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.seed $(SEED) -sim.logs
 else
 	$(SIMULATE) -run '^Test(LargeNetwork|ListenersAgree)$$' -sim.routers 200 -sim.scripts 300
-	$(SIMULATE) -run '^TestTopicAtRandomBrokers$$' -sim.time 1m
+	$(SIMULATE) -run '^Test(Topic|Wildcards)AtRandomBrokers$$' -sim.time 1m
 	$(SIMULATE) -run '^Test(HostileTenant|AddressesReachOnlyAllowedNames)$$' -sim.time 2m
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
 endif

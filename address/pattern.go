@@ -190,6 +190,16 @@ func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bo
 	return n.value, true
 }
 
+// MatchPattern is [Patterns.Match] for the text of another pattern, whose '#' no '*' matches.
+func (p *Patterns[T]) MatchPattern(other Pattern) (v T, ok bool) {
+	m := patternSearch[T]{ofPattern: true}
+	n := m.find(&p.root, strings.TrimLeft(string(other), separators))
+	if n == nil {
+		return v, false
+	}
+	return n.value, true
+}
+
 // cutToken splits off the first token. text must not start with a separator, and rest never does.
 func cutToken(text string) (token, rest string) {
 	for i := range len(text) {

@@ -86,6 +86,6 @@ func (l *List) HasExactly(address string) bool {
 
 // contain reports whether one of the patterns matches every address that another pattern does.
 func (p *Patterns[T]) contain(other string) bool {
-	m := patternSearch[T]{ofPattern: true}
-	return m.find(&p.root, strings.Join(normalPattern(splitTokens(other)), ".")) != nil
+	_, ok := p.MatchPattern(Pattern(strings.Join(normalPattern(splitTokens(other)), ".")))
+	return ok
 }

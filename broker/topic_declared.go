@@ -56,6 +56,9 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	if e := topic.setWildcard(k, &s, queuelink.Grant(exact)); e != nil {
 		return nil, e
 	}
+	if e := topic.errBeyondReach(k, &s); e != nil {
+		return nil, e
+	}
 	d := topic.q.Definition.ForSubscription(name, s)
 	if space == "" {
 		creator = nil
@@ -90,7 +93,8 @@ func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {
 	return queuelink.NotDeclared(name)
 }
 
-// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions that have begun to miss their topic's publishes.
+// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions, and wildcards that are listed by
+// name, that have begun to miss publishes.
 func (k *core) reportBypassedSubscriptions() {
 	if k.opts.BypassedSubscriptions == nil {
 		return
@@ -99,10 +103,16 @@ func (k *core) reportBypassedSubscriptions() {
 	k.topics.bypassed = map[*node]bool{}
 	for _, key := range k.opts.BypassedSubscriptions() {
 		n := k.lookupConfigured(key.Name)
-		if n == nil || !n.q.Definition.Subscription.Declared || n.role != queue.Live {
+		if n == nil || (n.topic == nil && !n.q.Definition.Subscription.Declared) || n.role != queue.Live {
 			continue
 		}
 		if k.topics.bypassed[n] = true; reported[n] {
+			continue
+		}
+		if n.topic != nil {
+			for _, a := range n.topic.wildcards {
+				a.warnOfMiss(k, errLeftBehind(key.Name))
+			}
 			continue
 		}
 		why := fmt.Sprintf("the publishes of the topic %q go to a broker that lacks the subscription: declare it there too, after an upgrade "+

@@ -199,9 +199,6 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 		return errNotAllowed("a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes)
 	}
 	s.Wildcard, s.Within = true, grant.ExactBytes(s.Topic)
-	if e := n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil); e != nil {
-		return e
-	}
 	return k.requireFormat(4, "wildcard subscriptions")
 }
 

@@ -24,10 +24,27 @@ type topicsBeyond struct {
 	version uint64            // from wildcardIndex.lastVersion
 }
 
-// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none.
+// errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil.
+func (n *node) errBeyondReach(k *core, s *queue.Subscription) *amqp.Error {
+	switch {
+	case !s.Wildcard:
+		return nil
+	case k.topics.bypassed[n]:
+		return errLeftBehind(s.Topic)
+	}
+	return n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil)
+}
+
+func errLeftBehind(wildcard string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf("the wildcard %q matches topics that are served by "+
+		"another broker, and no topicTemplate takes it there: have one broker serve both, or use a narrower wildcard", wildcard)}
+}
+
+// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none. One that is listed by name no longer
+// depends on that template; see reportBypassedSubscriptions.
 func (n *node) beyondTemplate(k *core) *topicsBeyond {
 	t, x := n.coveringTemplate(k), &k.topics.wildcards
-	if t == nil || k.opts.TopicsBeyond == nil {
+	if t == nil || k.opts.TopicsBeyond == nil || n.isListedByName(k) {
 		return nil
 	}
 	prefix := t.key()
@@ -96,12 +113,17 @@ func (k *core) reportMissingTopics() {
 			}
 			why := b.missedBy(t.name, a.wildcard.within, a.wildcard.compared)
 			if a.wildcard.compared = b; why != nil {
-				k.opts.Logf("subscriptions miss messages, because %s", why.Description)
-				for _, n := range a.subscriptions {
-					n.subscription.missed = why
-					n.schedule(k)
-				}
+				a.warnOfMiss(k, why)
 			}
 		}
+	}
+}
+
+// warnOfMiss logs why wildcard subscriptions miss messages, and detaches their consumers once.
+func (a *audience) warnOfMiss(k *core, why *amqp.Error) {
+	k.opts.Logf("subscriptions miss messages, because %s", why.Description)
+	for _, n := range a.subscriptions {
+		n.subscription.missed = why
+		n.schedule(k)
 	}
 }

@@ -28,7 +28,7 @@ func (n *node) warnIfSeparated(k *core) {
 	t := n.coveringTemplate(k)
 	separated := t != nil && t.Definition.Events != n.q.Definition.Events
 	if separated && !n.topic.separated {
-		k.opts.Logf("the wildcard %q is not replicated as its template is, so it would miss publishes after a promotion: "+
+		k.opts.Logf("the wildcard %q is not replicated as its template is, so a promotion may lose it or leave it behind: "+
 			"set its generateQueueEvents to %d at the site where the template is live", n.q.Definition.Name, t.Definition.Events)
 	}
 	n.topic.separated = separated

@@ -86,6 +86,8 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	}
 	if q.Hidden != nil && len(q.Hidden.Online) == 0 {
 		away = q.Hidden
+	} else if q.Stray != nil && len(q.Stray.At.Online) == 0 {
+		away = q.Stray.At
 	}
 	switch other := q.OtherKind(); {
 	case len(q.Holders) == 0:
@@ -110,6 +112,8 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 		}
 		if away == q.Hidden {
 			who = "may have subscriptions under the template of a broker that is stopped or unreachable. Publishers"
+		} else if q.Stray != nil && away == q.Stray.At {
+			who = fmt.Sprintf("may have subscriptions to the wildcard %s at a broker that is stopped or unreachable. Publishers", q.Stray.Wildcard)
 		}
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
@@ -122,6 +126,8 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 			"Publishers of the topic %s wait until %v has said whether it has subscriptions under its template", name, q.Hidden.Host)}
 	case len(rivals) > 0:
 		s.blocked = d.describeMerge(name, q, rivals[0])
+	case q.Stray != nil:
+		s.blocked = d.describeMerge(name, &directory.Name{Key: directory.Key{Name: q.Stray.Wildcard}, Holders: q.Holders}, q.Stray.At)
 	case len(q.Used(false)) == 0:
 		router, _ := q.Holders[0].Host.Names()
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(

@@ -272,7 +272,7 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action) ([]
 			x := &brokerRequest{r: r, near: m.near, host: m.To, topic: s.Topic}
 			x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(s.User)}
 			if queuelink.IsWildcard(s.Topic) {
-				x.attach.Properties, x.attach.DesiredCapabilities = queuelink.Subscriber{Grant: s.Grant}.AddTo(x.attach.Properties), queuelink.ResumeCapabilities
+				x.attach.Properties, x.attach.DesiredCapabilities = queuelink.Subscriber{Grant: s.Grant, Copy: true}.AddTo(x.attach.Properties), queuelink.ResumeCapabilities
 			}
 			x.done = func(found *amqp.Source, err *amqp.Error) { answer(i, brokerAnswer{found: found, err: err}) }
 			x.send()

@@ -27,6 +27,7 @@ type Directory struct {
 	removedAt   map[string]int64         // by prefix, when each template has left templates, for routeGrace
 	shardGoneAt map[Key]int64            // when a broker last gave up a key that others still have
 	contested   map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
+	strays      strayIndex
 
 	ownLineages      map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
 	doubtfulReceipts map[Key]struct{}          // the keys with a receipt that have changed
@@ -69,7 +70,8 @@ func New(c Config) *Directory {
 		Config: c, lists: map[ID]*list{}, ofRouter: map[string][]*list{}, usages: map[string]usage{},
 		holders: map[Key][]*list{}, contested: map[Key]struct{}{}, ownLineages: map[listedKey]*ownLineage{},
 		doubtfulReceipts: map[Key]struct{}{}, removedAt: map[string]int64{}, shardGoneAt: map[Key]int64{},
-		hosts: map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
+		strays: strayIndex{map[string]Key{}, map[Key]map[string]struct{}{}},
+		hosts:  map[queuelink.Host]*host{}, serving: map[ID][]queuelink.Host{}, sources: map[Source]*source{},
 		peers: map[*Peer]struct{}{}, waves: map[string]*wave{},
 		dirtyHosts: map[queuelink.Host]struct{}{}, dirtySources: map[*source]struct{}{},
 	}
@@ -84,6 +86,9 @@ func (d *Directory) Update() Changes {
 	d.restoreLineages()
 	d.dropReceipts()
 	d.reviewClaims()
+	for d.findStrays() {
+		d.reviewClaims()
+	}
 	d.updateHostsAndSources()
 	d.advanceWaves()
 	c := d.changes
@@ -233,6 +238,7 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	} else {
 		delete(d.contested, key)
 	}
+	d.noteWildcard(key, e)
 	if key.isReceipt() {
 		d.changes.All = true
 		return true

@@ -36,6 +36,7 @@ type Name struct {
 	Holders []Holder
 	// Hidden is a broker whose template may have created the topic, and that has not said so yet. Publishers and new durable subscriptions wait.
 	Hidden *Holder
+	Stray  *Stray // publishers wait for it too
 }
 
 // Covers reports whether a name is that of a queue or topic, or matches a template. live means that a broker lists the name itself
@@ -74,6 +75,7 @@ func (d *Directory) Resolve(name string) *Name {
 		if h := d.findHidden(name, shadow); h != nil && !slices.ContainsFunc(n.Holders, func(o Holder) bool { return o.list == h.list }) {
 			n.Hidden = h
 		}
+		n.Stray = d.strayFor(name)
 	}
 	return n
 }
@@ -236,7 +238,7 @@ func (n *Name) OtherKind() *Holder {
 
 // AsKind returns the name with only the brokers at which it is a topic, or with only the others.
 func (n *Name) AsKind(topic bool) *Name {
-	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic }), n.Hidden}
+	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic }), n.Hidden, n.Stray}
 }
 
 // Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use its primary,
@@ -254,9 +256,9 @@ func (n *Name) Used(sender bool) (used []*Holder) {
 }
 
 // Hosts returns the reachable hosts to which a sender or a receiver must be connected. A publisher has none while there are [Name.Rivals],
-// or a broker is hidden.
+// a hidden broker or a stray.
 func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
-	if sender && n.IsTopic() && (len(n.Rivals()) > 0 || n.Hidden != nil) {
+	if sender && n.IsTopic() && (len(n.Rivals()) > 0 || n.Hidden != nil || n.Stray != nil) {
 		return nil
 	}
 	for _, h := range n.Used(sender) {
@@ -354,8 +356,8 @@ type Standing struct {
 // StandingOf returns the standing of a list's entry.
 func (d *Directory) StandingOf(id ID, key Key) Standing {
 	_, contested := d.contested[key]
-	hidden := !key.Template && d.findHidden(key.Name, key) != nil
-	if !contested && !hidden {
+	waits := !key.Template && (d.findHidden(key.Name, key) != nil || d.strayFor(key.Name) != nil)
+	if !contested && !waits {
 		return Standing{}
 	}
 	n := d.resolveKey(key)
@@ -367,7 +369,7 @@ func (d *Directory) StandingOf(id ID, key Key) Standing {
 		case h.list.ID != id:
 		case h.Replaced:
 			return Standing{Replaced: true, Epoch: h.Epoch}
-		case h.Topic && h.Role == Live && (i > 0 || len(n.Rivals()) > 0 || hidden):
+		case h.Topic && h.Role == Live && (i > 0 || len(n.Rivals()) > 0 || waits):
 			return Standing{Secondary: true}
 		}
 	}

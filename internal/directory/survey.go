@@ -65,7 +65,7 @@ func (d *Directory) TopicsBeyond() map[string][]Key {
 				continue
 			}
 			note := func(t surveyedTemplate) (stop bool) {
-				if t.primary != l && d.takesPublishes(l, key, t.scope) {
+				if t.primary != l && t.reaches(key) && d.takesPublishes(l, key) {
 					beyond[t.prefix] = append(beyond[t.prefix], key)
 				}
 				return false
@@ -82,21 +82,30 @@ func (d *Directory) TopicsBeyond() map[string][]Key {
 	return beyond
 }
 
-// takesPublishes reports whether a list's topic or topic template is the primary for a name in the scope.
-func (d *Directory) takesPublishes(l *list, key Key, scope *queuelink.WildcardScope) bool {
+// reaches reports whether a topic or topic template may take publishes from the template's wildcards.
+func (t *surveyedTemplate) reaches(key Key) bool {
 	if key.Template {
-		return scope.YieldsTo(key.Name) && d.resolveKey(key).primaryList() == l
+		return t.scope.YieldsTo(key.Name)
 	}
-	return scope.Has(key.Name) && d.Resolve(key.Name).primaryList() == l
+	return t.scope.Has(key.Name)
 }
 
-// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them,
-// sorted (QUEUE 7.13).
+// takesPublishes reports whether a list's topic or topic template is the primary.
+func (d *Directory) takesPublishes(l *list, key Key) bool {
+	if key.Template {
+		return d.resolveKey(key).primaryList() == l
+	}
+	return d.Resolve(key.Name).primaryList() == l
+}
+
+// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them
+// (QUEUE 7.13), and likewise the wildcards that they list by name (QUEUE 7.11), sorted.
 func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	for _, l := range d.sharingTopics() {
 		if !l.owned {
 			continue
 		}
+		keys = append(keys, d.bypassedWildcards(l)...)
 		for key, e := range l.entries {
 			if !key.Template && !e.Topic && e.Role == Live && d.isBypassed(key) {
 				keys = append(keys, key)
@@ -104,6 +113,37 @@ func (d *Directory) BypassedSubscriptions() (keys []Key) {
 		}
 	}
 	slices.SortFunc(keys, func(a, b Key) int { return cmp.Compare(a.Name, b.Name) })
+	return keys
+}
+
+// bypassedWildcards returns the wildcards that a list has by name, that no template takes over, and that match a topic of another broker.
+func (d *Directory) bypassedWildcards(own *list) (keys []Key) {
+	left := map[Key]queuelink.Words{}
+	for name, strayOf := range d.strays.wildcards {
+		key := Key{Name: name}
+		if e := own.entries[key]; e.OfTemplate && e.Role == Live && e.Use != Unused && !strayOf.Template {
+			if n := d.resolveWithTemplate(key); n.primaryList() == own || n.HasOlderBroker() {
+				left[key] = queuelink.WordsOf(name)
+			}
+		}
+	}
+	for _, l := range d.sharingTopics() {
+		if l == own || len(left) == 0 {
+			continue
+		}
+		for other, e := range l.entries {
+			if !e.Topic || e.isWildcard(other) || !d.takesPublishes(l, other) {
+				continue
+			}
+			words := queuelink.WordsOf(other.Name)
+			for key, wildcard := range left {
+				if (other.Template && wildcard.Overlaps(words)) || (!other.Template && wildcard.Matches(words)) {
+					keys = append(keys, key)
+					delete(left, key)
+				}
+			}
+		}
+	}
 	return keys
 }
 

@@ -2,6 +2,8 @@ package directory
 
 import (
 	"slices"
+
+	"qdrouter/internal/queuelink"
 )
 
 // This file relates names to the templates that match them (QUEUE 2.6, 2.12).
@@ -40,8 +42,15 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
 		all, templates := slices.Clone(n.Holders), d.resolveKey(match).Holders
 		d.awaitSwitchover(templates, match)
+		if primary := &templates[0]; primary.Topic && primary.Role == Live && queuelink.IsWildcard(key.Name) && len(all) > 1 {
+			// A wildcard must be where its template's publishes go, even if that broker lists it by name too.
+			if i := slices.IndexFunc(all, func(h Holder) bool { return h.list == primary.list && h.Role == Live }); i >= 0 {
+				all[i], all[i].byPrefix = *primary, true
+			}
+		}
 		for _, h := range templates {
-			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, h.replicatesWith) {
+			isItsReplica := func(o Holder) bool { return o.replicatesWith(h) }
+			if _, has := h.list.entries[key]; !has && h.Role == Live && h.Topic == n.IsTopic() && !slices.ContainsFunc(n.Holders, isItsReplica) {
 				h.byPrefix = true
 				all = append(all, h)
 			}
@@ -65,10 +74,12 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	return n
 }
 
-// replicatesWith reports whether a template and another broker's queue or topic are replicated between their two sites.
-func (h *Holder) replicatesWith(o Holder) bool {
-	return h.Queue != 0 && o.Queue != 0 &&
-		(h.list.follows(o.list) || o.list.follows(h.list) || slices.Contains(o.list.Logs, h.From) || slices.Contains(h.list.Logs, o.From))
+// replicatesWith reports whether a broker's queue or topic and another's template are replicated between their two sites, or the former
+// was promoted from the template's site.
+func (h *Holder) replicatesWith(template Holder) bool {
+	own, other := h.list, template.list
+	return h.Queue != 0 && (slices.Contains(other.Logs, h.From) ||
+		(template.Queue != 0 && (own.follows(other) || other.follows(own) || slices.Contains(own.Logs, template.From))))
 }
 
 // isLeftBehind reports whether a list's entry is a replicated queue or topic of a template that has since been promoted at another site. That

@@ -9,13 +9,14 @@ type Subscriber struct {
 	Since   int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
 	Grant   Grant
 	Sponsor string // set by a relay, to tell the users of a restricted edge router from all others
+	Copy    bool   // the link is a merge's, so the subscription exists elsewhere
 }
 
 const propertySubscriber amqp.Symbol = "qd.subscriber"
 
 // AddTo returns link properties with s added, in place of any other.
 func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor})
+	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy})
 }
 
 // WithoutSubscriber undoes [Subscriber.AddTo].
@@ -26,7 +27,7 @@ func WithoutSubscriber(properties amqp.Raw) amqp.Raw {
 // ParseSubscriber reads the result of [Subscriber.AddTo]. Without the property, the grant is [NoGrant].
 func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
-	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2))}
+	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)), Copy: field[bool](f, 3)}
 	if len(f) > 1 {
 		if grant, ok := f[1].(int64); ok && grant >= int64(Literal) && grant <= MaxWildcardBytes {
 			s.Grant = Grant(grant)

@@ -104,7 +104,7 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 		return value, false
 	}
 	var best string
-	alike, ok := t.words.Match(name)
+	alike, ok := t.matchWords(name)
 	if ok {
 		best = alike[0]
 	}
@@ -115,6 +115,16 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 		return value, false
 	}
 	return t.values[best], true
+}
+
+// matchWords prefers for a wildcard the prefixes that match all its topics: "a" wins "a.#.b" from "a.*.b".
+func (t *Templates[T]) matchWords(name string) (alike []string, ok bool) {
+	if strings.Contains(name, "#") {
+		if alike, ok = t.words.MatchPattern(address.Pattern(name)); ok {
+			return alike, true
+		}
+	}
+	return t.words.Match(name)
 }
 
 // Any reports whether f returns true for a template that matches a name without decoration.

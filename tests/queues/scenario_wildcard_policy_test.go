@@ -108,3 +108,19 @@ func TestNoTopicSuppressesAnothersMessageAsADuplicate(t *testing.T) {
 		all.expectOnly("0", "1")
 	})
 }
+
+// The * of the edge router's prefix matches the word #, but its sources lack most of the wildcard's topics.
+func TestRestrictedEdgeRoutersTemplateTakesNoWiderWildcard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub := interior(t, "H", vhostPolicy, eventsTemplate)
+		site := edge(t, "E", section("queueTemplate", attributes{"prefix": "events.*.public"}))
+		site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sourcePattern": "_$qd.#, E, events.*.public.#"`))
+		start(hub, site)
+		time.Sleep(15 * time.Second)
+		l := hub.connect(t).receiver("events.#.public")
+		l.expectAttached()
+		hub.publish("events.eu.paris.public", "published")
+		l.expectOnly("published")
+	})
+}

@@ -17,10 +17,21 @@ import (
 // publishes.
 func TestTopicAtRandomBrokers(t *testing.T) {
 	t.Parallel()
+	simulateMeetings(t, false)
+}
+
+// TestWildcardsAtRandomBrokers is [TestTopicAtRandomBrokers] with wildcard subscriptions, whose template moves between the brokers (QUEUE 7.11).
+func TestWildcardsAtRandomBrokers(t *testing.T) {
+	t.Parallel()
+	simulateMeetings(t, true)
+}
+
+func simulateMeetings(t *testing.T, wildcards bool) {
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		simulate(t, pick(random, time.Millisecond, 20*time.Millisecond, 40*time.Millisecond), func(s *simulation) {
 			m := &meeting{simulation: s, random: random, start: time.Now(), senders: map[*router][]*sender{}, faults: map[*router]*routerFault{}}
+			m.wildcards = wildcards
 			defer func() {
 				if s.Failed() {
 					s.Logf("%s\nrepeat it with: -sim.seed %d", strings.Join(m.trace, "\n"), seed)
@@ -34,7 +45,12 @@ func TestTopicAtRandomBrokers(t *testing.T) {
 	})
 }
 
-var meetingTopics = []string{"site/news/eu", "site/news/us"}
+var (
+	meetingTopics   = []string{"site/news/eu", "site/news/us"}
+	meetingTemplate = section("topicTemplate", attributes{"prefix": "site/news"})
+)
+
+const meetingWildcard = "site/news/*"
 
 // A meeting is one run of TestTopicAtRandomBrokers. It uses a single goroutine, whose clients act in [meeting.wait].
 type meeting struct {
@@ -42,6 +58,8 @@ type meeting struct {
 	random *rand.Rand
 	start  time.Time
 	trace  []string
+
+	wildcards bool // most subscriptions are to meetingWildcard, and the brokers have only meetingTemplate
 
 	hub     *router
 	routers []*router
@@ -98,6 +116,9 @@ func (m *meeting) build() {
 	hub, restrictedPort := restrictingHub(m.simulation)
 	m.hub, m.routers = hub, []*router{hub}
 	kinds := []string{"interior", "interior", "edge", "restricted", "cluster", "sites"}
+	if m.wildcards { // a restricted edge router's wildcard does not outlast its template
+		kinds[3] = "interior"
+	}
 	for i, k := range m.random.Perm(len(kinds))[:2+m.random.IntN(2)] {
 		id, kind := string(rune('P'+i)), kinds[k]
 		sections := m.randomSections(id, kind)
@@ -130,7 +151,9 @@ func (m *meeting) build() {
 // randomSections returns the sections by which a broker has the topics.
 func (m *meeting) randomSections(id, kind string) (sections []string) {
 	entity, key, names := "topicTemplate", "prefix", pick(m.random, meetingTopics, []string{"site/news"}, []string{"site/news"})
-	if chance(m.random, 3) {
+	if m.wildcards {
+		names = []string{"site/news"}
+	} else if chance(m.random, 3) {
 		entity, key, names = "topic", "name", meetingTopics
 	}
 	m.note("%s: %s with %s %v", id, kind, entity, names)
@@ -188,6 +211,9 @@ func (m *meeting) runs(r *router) bool { return m.faults[r] == nil || !m.faults[
 // disturb applies random events, and then ends all faults.
 func (m *meeting) disturb() {
 	for range 4 + m.random.IntN(10) {
+		if m.wildcards && chance(m.random, 2) {
+			m.moveTemplate()
+		}
 		switch r, event := pick(m.random, m.routers...), m.random.IntN(12); {
 		case event < 3:
 			m.heal(pick(m.random, m.routers...), r)
@@ -244,6 +270,25 @@ func (m *meeting) heal(routers ...*router) {
 	}
 }
 
+// moveTemplate gives a broker the template or removes it there, unless no other has it.
+func (m *meeting) moveTemplate() {
+	if len(m.singles) == 0 {
+		return
+	}
+	r := pick(m.random, m.singles...)
+	hasIt := func(o *router) bool { return slices.Contains(o.sections, meetingTemplate) }
+	switch {
+	case !m.runs(r):
+		return
+	case !hasIt(r):
+		r.sections = append(r.sections, meetingTemplate)
+	case m.sites != nil || slices.ContainsFunc(m.routers, func(o *router) bool { return o != r && hasIt(o) }):
+		r.replaceSection(meetingTemplate, "")
+	}
+	m.note("%s has the template: %v", r.id, hasIt(r))
+	r.reload()
+}
+
 func (m *meeting) switchSites() {
 	if m.sites == nil || m.faults[m.sites[0]] != nil || m.faults[m.sites[1]] != nil {
 		return
@@ -288,6 +333,9 @@ func (m *meeting) attach(s *durableClient, r *router) {
 func (m *meeting) subscribe(r *router) {
 	s := &durableClient{
 		name: fmt.Sprint("s", len(m.subscriptions)), topic: pick(m.random, meetingTopics...), stays: chance(m.random, 3), received: map[string]bool{},
+	}
+	if m.wildcards && !chance(m.random, 4) {
+		s.topic = meetingWildcard
 	}
 	m.note("subscribe %s to %s at %s", s.name, s.topic, r.id)
 	m.attach(s, r)
@@ -415,7 +463,7 @@ func (m *meeting) checkReceipts(s *durableClient) {
 	for _, p := range m.publishes {
 		state := locked(p.link.conn, func() amqp.Raw { return p.peerState })
 		accepted := state != nil && parseOutcome(state).code == amqp.CodeAccepted
-		if accepted && p.link.address == s.topic && p.at.After(s.confirmed) && !s.received[p.body] {
+		if accepted && (p.link.address == s.topic || s.topic == meetingWildcard) && p.at.After(s.confirmed) && !s.received[p.body] {
 			lost = append(lost, p.body)
 		}
 	}
