@@ -210,7 +210,8 @@ func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Er
 		}
 		before := n.depth()
 		done, err = n.redefine(k, d)
-		dropped = dropped || n.depth() < before
+		willScan := before > 0 && err == nil && d.LastValueKey != "" && d.LastValueKey != was.LastValueKey // before the definition is stored
+		dropped = dropped || n.depth() < before || willScan
 		return done, err
 	})
 	if err == nil || revert == nil || dropped {

@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
 
@@ -37,6 +39,41 @@ func TestRequestThatTheDiskDoesNotAnswerIsCancelled(t *testing.T) {
 				(<-s.held)(nil)
 			}
 			synctest.Wait()
+		}
+	})
+}
+
+func TestNewLastValueKeyIsNotCancelledOnceItRemovesMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := heldStore{make(chan func(error), 10)}
+		b, err := New(Options{Name: "b", Store: s})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		go func() { (<-s.held)(nil); (<-s.held)(nil) }()
+		if err := b.Create(queue.Definition{Name: "q", Durable: true}); err != nil {
+			t.Fatal(err)
+		}
+		payload := (&amqp.Message{ApplicationProperties: amqp.Map{{Key: "k", Value: "a"}}}).Append(nil)
+		if err := b.executeOnQueue("q", func(k *core, n *node) error {
+			for range 2 {
+				batch := k.batchFor(n, true)
+				batch.ops, _ = n.q.Propose(batch.ops, &queue.Message{Payload: payload, Size: uint32(len(payload)), Durable: true})
+			}
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.Update(queue.Definition{Name: "q", Durable: true, LastValueKey: "k"}); !errors.Is(err, errDiskTimeout) {
+			t.Errorf("got the error %v, want %v", err, errDiskTimeout)
+		}
+		for len(s.held) > 0 {
+			(<-s.held)(nil)
+			synctest.Wait()
+		}
+		if q, _ := b.Queue("q"); q.Count != 1 || q.Definition.LastValueKey != "k" {
+			t.Errorf("the queue has %d messages and the key %q, want 1 and k", q.Count, q.Definition.LastValueKey)
 		}
 	})
 }

@@ -59,8 +59,12 @@ func (q *Queue) newestOf(v Value) (Seq, uint32) {
 	return 0, 0
 }
 
-// checkLimitsFor returns whether the queue has space for a message with the value v, if the one that it replaces leaves.
+// checkLimitsFor returns whether the queue has space for a message with the value v, if the one that it replaces leaves. Until the scan has
+// ended, any message may replace one, so the limits are doubled.
 func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
+	if d := q.Definition; q.HasUnscanned() && d.checkLimits(max(0, q.count-d.MaxCount), max(0, q.size-d.MaxSize), size) == OK {
+		return OK
+	}
 	if old, oldSize := q.newestOf(v); old != 0 {
 		if size <= oldSize { // the queue may be above a limit that was lowered
 			return OK

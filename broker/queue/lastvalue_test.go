@@ -70,3 +70,31 @@ func TestOnlyFractionsNeedVersion4(t *testing.T) {
 		}
 	}
 }
+
+func TestFullQueueTakesReplacementsDuringItsScan(t *testing.T) {
+	for _, ring := range []bool{false, true} {
+		s := State{ValueOf: func(payload []byte, _ *Definition) Value { return Value{payload[0]} }}
+		ops, q, _ := s.Declare(nil, &Definition{Name: "q", LastValueKey: "k", MaxCount: 2, Ring: ring})
+		s.Apply(ops)
+		propose := func(value byte) Verdict {
+			ops, v := q.Propose(nil, &Message{Payload: []byte{value}, Size: 1})
+			s.Apply(ops)
+			return v
+		}
+		propose(1)
+		propose(2)
+		q.resetValues() // as after a start
+		if v := propose(2); v != OK {
+			t.Fatalf("ring %t: the replacement got the verdict %d", ring, v)
+		}
+		if !ring && (propose(3) != OK || propose(4) != FullCount) {
+			t.Errorf("the queue takes %d messages during its scan, want twice its limit", q.Stats().Count)
+		}
+		q.Scan(10, func(seq Seq) { s.Apply(q.Remove(nil, seq, Replaced)) })
+		for value, want := range map[byte]Seq{1: 1, 2: 3} {
+			if got, _ := q.newestOf(Value{value}); got != want {
+				t.Errorf("ring %t: the value %d has message %d, want %d", ring, value, got, want)
+			}
+		}
+	}
+}
