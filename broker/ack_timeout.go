@@ -147,7 +147,12 @@ func (l *outLink) timeOut(k *core) {
 	}
 	l.acks.expired = true
 	defer l.s.noteTimeOut(l.s.progress(l.oldestUnsettled))
-	defer n.suspend(k)()
+	l.detachAndRollBack(k, e, txns, acks)
+}
+
+// detachAndRollBack ends a link and returns its messages in their order, with those of a result of enlistedAcks. Its transactions fail.
+func (l *outLink) detachAndRollBack(k *core, e *amqp.Error, txns []*txn, acks []txnAck) {
+	defer l.n.suspend(k)()
 	l.detachWithError(k, e)
 	for i := range acks {
 		a := &acks[i]

@@ -66,12 +66,13 @@ func (who claimant) isUserOf(l *outLink) bool {
 }
 
 // evictConsumer ends the link that the subscription n has yielded. Its client may have processed the unsettled messages, so they return as
-// after a loss.
+// after a loss. Its open transactions would hold others until its dead connection times out.
 func (n *node) evictConsumer(k *core) {
 	for l := range n.receivers {
 		if !l.leaving {
 			l.end = clientLost
-			l.detachWithError(k, queuelink.ErrTakenOver)
+			txns, acks := l.enlistedAcks(k)
+			l.detachAndRollBack(k, queuelink.ErrTakenOver, txns, acks)
 		}
 	}
 }

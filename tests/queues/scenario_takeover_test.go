@@ -89,3 +89,19 @@ func TestClientOfALinkRouteTakesNothingOver(t *testing.T) {
 		owner.expectOnly("for alice")
 	})
 }
+
+func TestTakeoverRollsBackTheOpenTransactionOfTheEarlierLink(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), topicSection("news"))
+		start(r)
+		dead := dialAs(t, r.clients, "app").session()
+		earlier := dead.receiver("news", durableSubscriber("s"))
+		r.publish("news", "1", "2")
+		txn := dead.controller().declare()
+		txn.acknowledge(earlier.fetch("1"))
+		time.Sleep(time.Second)
+		dialAs(t, r.clients, "app").session().receiver("news", durableSubscriber("s")).expectOnly("1", "2")
+		txn.expectFailedCommit()
+	})
+}
