@@ -58,6 +58,7 @@ const (
 	asCorrelationID            // like asMessageID, but a string gets no ID:AMQP_NO_PREFIX: prefix
 	asRedelivered              // whether the number is above 0
 	asCountPlusOne             // the number plus one
+	asSigned                   // an unsigned 32-bit number as a Java int
 	asTimeOrZero               // a time, or 0 if it is not set
 )
 
@@ -68,7 +69,7 @@ var fields = map[string]identifier{
 	"JMSDestination": {section: properties, field: 2}, "JMSReplyTo": {section: properties, field: 4},
 	"JMSDeliveryMode": {section: header, field: 0, conversion: asDeliveryMode}, "JMSPriority": {section: header, field: 1},
 	"JMSRedelivered": {section: delivery, conversion: asRedelivered}, "JMSXDeliveryCount": {section: delivery, conversion: asCountPlusOne},
-	"JMSXUserID": {section: properties, field: 1}, "JMSXGroupID": {section: properties, field: 10}, "JMSXGroupSeq": {section: properties, field: 11},
+	"JMSXUserID": {section: properties, field: 1}, "JMSXGroupID": {section: properties, field: 10}, "JMSXGroupSeq": {section: properties, field: 11, conversion: asSigned},
 
 	"amqp.durable": {section: header, field: 0}, "amqp.delivery_mode": {section: header, field: 0, conversion: asDeliveryMode}, "amqp.priority": {section: header, field: 1},
 	"amqp.ttl": {section: header, field: 2}, "amqp.first_acquirer": {section: header, field: 3},

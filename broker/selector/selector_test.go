@@ -11,7 +11,7 @@ import (
 func message() []byte {
 	return (&amqp.Message{
 		Header:     &amqp.Header{Priority: amqp.Some[uint8](7), Durable: true},
-		Properties: &amqp.Properties{Subject: amqp.Some("news"), GroupSequence: amqp.Some[uint32](3), MessageID: uint64(5)},
+		Properties: &amqp.Properties{Subject: amqp.Some("news"), GroupSequence: amqp.Some[uint32](1<<32 - 1), MessageID: uint64(5)},
 		ApplicationProperties: amqp.Map{
 			{Key: "colour", Value: "red"}, {Key: "size", Value: int32(5)}, {Key: "weight", Value: 2.5}, {Key: "hot", Value: true},
 			{Key: "rate", Value: "50%_x"}, {Key: "price", Value: float32(1.1)}, {Key: "quote", Value: "it's"}, {Key: "größe", Value: "süß"},
@@ -45,7 +45,7 @@ func TestSelectorsAreTrueFalseOrUnknown(t *testing.T) {
 		{"quote = 'it''s'", "true"}, {"größe LIKE 's_ß'", "true"},
 		{"JMSPriority = 7 AND JMSDeliveryMode = 'PERSISTENT' AND amqp.durable", "true"}, {"JMSType = 'news' AND amqp.subject = 'news'", "true"},
 		{"JMSMessageID = 'ID:AMQP_ULONG:5' AND amqp.message_id = 5", "true"}, {"JMSRedelivered AND JMSXDeliveryCount = 3 AND amqp.delivery_count = 2", "true"},
-		{"JMSXGroupSeq = 3", "true"}, {"JMSCorrelationID IS NULL", "true"},
+		{"JMSXGroupSeq = -1 AND amqp.group_sequence = 4294967295", "true"}, {"JMSCorrelationID IS NULL", "true"},
 	} {
 		s, err := Parse(tt.text)
 		if err != nil {

@@ -91,6 +91,8 @@ func (a conversion) apply(v value) value {
 		return boolean(v.integer > 0)
 	case a == asTimeOrZero:
 		return number(max(0, v.integer))
+	case a == asSigned:
+		return number(int64(int32(v.integer)))
 	case a == asCountPlusOne:
 		return number(v.integer + 1)
 	}
