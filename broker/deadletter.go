@@ -20,6 +20,8 @@ const (
 	DeadLetterDescription = deadLetterPrefix + "description" // the consumer's error, or the broker's explanation
 	DeadLetterTime        = deadLetterPrefix + "time"        // timestamp
 	DeadLetterAttempts    = deadLetterPrefix + "attempts"    // deliveries that failed or were rejected
+
+	deadLetterTopic = deadLetterPrefix + "topic" // its topicAnnotation, which a wildcard subscription to dead letters replaces
 )
 
 // A cause is why a message is discarded.
@@ -78,13 +80,20 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	if c.reason == queue.DeadLettered {
 		attempts++ // the last one is not in the delivery count
 	}
-	annotations := amqp.AppendValue(nil, amqp.Map{
+	marks := amqp.Map{
 		{Key: amqp.Symbol(DeadLetterQueue), Value: n.q.Definition.Name},
 		{Key: amqp.Symbol(DeadLetterReason), Value: c.name},
 		{Key: amqp.Symbol(DeadLetterDescription), Value: c.description},
 		{Key: amqp.Symbol(DeadLetterTime), Value: amqp.Timestamp(k.now)},
 		{Key: amqp.Symbol(DeadLetterAttempts), Value: attempts},
-	})
+	}
+	if n.q.Definition.Subscription.Wildcard {
+		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
+		if topic, ok := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), topicAnnotation).Text(); ok {
+			marks = append(marks, amqp.Map{{Key: amqp.Symbol(deadLetterTopic), Value: string(topic)}}...)
+		}
+	}
+	annotations := amqp.AppendValue(nil, marks)
 	if m.Annotations != nil {
 		annotations = mergeAnnotations(m.Annotations, annotations)
 	}
@@ -139,7 +148,10 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 		case refused[origin]:
 			r.Skipped++
 		default:
-			m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
+			topic, hadTopic := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), deadLetterTopic).Text()
+			if m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation); hadTopic {
+				m.Payload = withTopic(m.Payload, string(topic))
+			}
 			e := n.replayMessage(k, origin, seq, m, o.Space)
 			if e == nil {
 				return true, nil

@@ -172,6 +172,9 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 			return n.keepInTenant(k, space)
 		}
 		n.passToOperator(k)
+		if !d.Waypoint && n.q.Definition.Waypoint && n.role == queue.Live && k.quotas.exempt[n] == 0 { // see declareForOperator
+			n.storeExemption(k, ownerIsOperator)
+		}
 		return nil
 	})
 }

@@ -90,6 +90,10 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			report(e, attrErrorf(e.Type, "topic", "a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes))
 			continue
 		}
+		if queuelink.IsWildcard(topic[:strings.IndexByte(topic, '/')+1]) {
+			report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would match the topics of several tenants: no wildcard may precede its first slash", topic))
+			continue
+		}
 		if other := missedSection(queuelink.WordsOf(topic), newTopicSection(found), topics); other != nil {
 			report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would miss the messages of the %s '%s', which is at the broker '%s': "+
 				"declare both at one broker only, or use a narrower wildcard", topic, other.typeName, other.name, other.broker))

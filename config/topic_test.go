@@ -19,6 +19,7 @@ func TestBadTopicSettingsAreRefusedWithTheirLine(t *testing.T) {
 		{"queue {\n name: a\n}\nsubscription {\n name: s\n topic: a\n}", ":6", "no topic 'a'"},
 		{"topic {\n name: a\n}\nsubscription {\n name: a::s\n durable: no\n}", ":6", "durable cannot be set"},
 		{"topicTemplate {\n prefix: a\n}\nsubscription {\n name: s\n topic: a" + strings.Repeat(".*", 32) + "\n}", ":6", "at most 32 words"},
+		{"topicTemplate {\n prefix: a\n}\nsubscription {\n name: s\n topic: a.*/b\n}", ":6", "no wildcard may precede its first slash"},
 		{"broker {\n name: x\n}\nbroker {\n name: y\n}\ntopicTemplate {\n prefix: a\n broker: x\n}\ntopic {\n name: a.z\n broker: y\n}\n" +
 			"subscription {\n name: s\n topic: a.*\n broker: x\n}", ":17", "would miss the messages of the topic 'a.z'"},
 		{"broker {\n name: x\n}\nbroker {\n name: y\n}\ntopicTemplate {\n prefix: a\n broker: x\n}\ntopicTemplate {\n prefix: a.z\n broker: y\n}\n" +

@@ -341,9 +341,26 @@ func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 		return a.applyQueue(e)
 	}
 	if e.Type.Name == "subscription" {
-		return "", a.applySubscription(e, "")
+		if err := a.applySubscription(e, ""); err != nil {
+			return "", err
+		}
+		return a.describeKeptDurability(e), nil
 	}
 	return "", a.applyReplication(e)
+}
+
+// describeKeptDurability returns why a subscription lacks the durability that the file gives its template's topics, or "".
+func (a *Agent) describeKeptDurability(e *config.Entity) string {
+	b := a.server.Broker(e.Str("broker"))
+	topic, ok := b.Queue(e.Str("topic"))
+	if !ok || b.Where() != nil || topic.Definition.Waypoint { // applyQueue reports a topic section
+		return ""
+	}
+	if d, err := a.definitionOf(e); err != nil || d.Durable == topic.Definition.Durable {
+		return ""
+	}
+	return fmt.Sprintf("subscription %s/%s keeps durable=%t, which its topic was created with: to change durable, "+
+		"delete the topic %s when its subscriptions are empty, then reload", e.Str("broker"), e.Str("name"), topic.Definition.Durable, e.Str("topic"))
 }
 
 // asLoadError wraps one problem in a *config.LoadError.

@@ -86,6 +86,17 @@ func createTemplate(a *Agent, e *entity) error {
 	return nil
 }
 
+// templatesOf returns the templates of a broker.
+func (a *Agent) templatesOf(name string) *queuelink.Templates[*config.Entity] {
+	templates := new(queuelink.Templates[*config.Entity])
+	for e := range a.entities.list.All() {
+		if e.config.IsTemplate() && e.config.Str("broker") == name {
+			templates.Set(e.config.Str("prefix"), e.config)
+		}
+	}
+	return templates
+}
+
 // warnOfKeptSettings names the topics of a broker's subscription sections that a template has created with other settings. Those subscriptions
 // keep them in existence, so they never get the new ones. created, if not nil, is a new template, and the only one to look at.
 func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
@@ -93,12 +104,7 @@ func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
 	if len(subscriptions) == 0 {
 		return
 	}
-	var templates queuelink.Templates[*config.Entity]
-	for other := range a.entities.list.All() {
-		if other.config.IsTemplate() && other.config.Str("broker") == name {
-			templates.Set(other.config.Str("prefix"), other.config)
-		}
-	}
+	templates := a.templatesOf(name)
 	if created != nil {
 		templates.Set(created.Str("prefix"), created)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"qdrouter/broker"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/safetext"
 )
@@ -201,8 +202,16 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 			removals = append(removals, c)
 		}
 	}
+	kept := map[string]map[string]*queue.Definition{} // by broker
 	remove := func(c change) {
-		if err := a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c); err != nil {
+		name := nameAt(c.before, c.before.Str("name"))
+		if kept[name.broker] == nil {
+			kept[name.broker] = a.keptTargets(name.broker)
+		}
+		if user := kept[name.broker][name.name]; user != nil && !names[name] && isListedType(c.kind.Name) {
+			a.reportFailure(r, c, fmt.Errorf("it is kept, because the %s '%s' has it from its template and still sends messages to it: "+
+				"update or delete that, then reload", sectionType(user), user.Name))
+		} else if err := a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c); err != nil {
 			a.reportFailure(r, c, err)
 		} else {
 			applied = append(applied, c)

@@ -261,3 +261,56 @@ func TestDeclaredSubscriptionReportsThatThePrimaryLacksIt(t *testing.T) {
 		consumer.expectDetach(amqp.ErrCondNotImplemented)
 	})
 }
+
+func TestReloadReportsThatASubscriptionStaysInMemory(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		inMemory := section("topicTemplate", attributes{"prefix": "events", "durable": "no"})
+		r := standalone(t, storeSection(t), inMemory, section("subscription", attributes{"name": "events.#::audit"}))
+		start(r)
+		r.replaceSection(inMemory, eventsTemplate)
+		r.reload()
+		r.awaitLog("subscription broker/events.#::audit keeps durable=false")
+	})
+}
+
+func TestReloadKeepsTheDeadLetterQueueOfATemplatesTopic(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const audit = "events.#::audit"
+		withTarget := func(name string) string {
+			return section("topicTemplate", attributes{"prefix": "events", "deadLetterAddress": name}) + section("queue", attributes{"name": name})
+		}
+		r := standalone(t, storeSection(t), withTarget("old"), section("subscription", attributes{"name": audit}))
+		start(r)
+		r.replaceSection(withTarget("old"), withTarget("new"))
+		r.reload()
+		r.awaitLog("the topic 'events.#' has it from its template")
+		r.publish("events.eu", "poison")
+		r.connect(t).receiver(audit).fetch("poison").settle(stateRejected)
+		r.expectQueued("old", "poison")
+		r.agent(t).change("topic", "events.#", "deadLetterAddress", "new")
+		r.reload()
+		r.awaitAbsence("queue", "old")
+	})
+}
+
+func TestReplayRestoresTheTopicOfAWildcardsMessage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const audit, dead = "events.#::audit", "dead.#::all"
+		r := standalone(t, storeSection(t), section("topicTemplate", attributes{"prefix": "dead"}),
+			section("topicTemplate", attributes{"prefix": "events", "lastValueKey": "symbol", "deadLetterAddress": "dead.events"}),
+			section("subscription", attributes{"name": audit}), section("subscription", attributes{"name": dead}))
+		start(r)
+		s := r.connect(t)
+		l := s.receiver(audit)
+		for _, topic := range []string{"events.eu", "events.us"} {
+			s.sender(named, topic).put(quotes(topic)...) // with one value
+			l.fetch(topic).settle(stateRejected)
+		}
+		r.agent(t).await("queue", dead, attributes{"msgDepth": 2})
+		r.agent(t).must("REPLAY", "queue", dead, nil)
+		l.expectOnly("events.eu", "events.us")
+	})
+}

@@ -60,16 +60,29 @@ func TestRemovedTemplateListsNoQueueThatItHasNotCreated(t *testing.T) {
 
 func TestQueueWithoutAWaypointDoesNotPassForItsTemplates(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		r := standalone(t, storeSection(t), updatedJobsTemplate, section("queue", attributes{"name": "jobs.private", "waypoint": "no"}))
-		start(r)
-		r.process.Terminate(t)
-		start(r)
-		r.replaceSection(updatedJobsTemplate, "")
-		r.reload()
-		time.Sleep(90 * time.Second)
-		r.expectOrdinary("jobs.private")
-	})
+	private := section("queue", attributes{"name": "jobs.private", "waypoint": "no"})
+	for name, declare := range map[string]func(*simulation, *router){
+		"with the template": func(_ *simulation, r *router) {
+			r.sections = append(r.sections, updatedJobsTemplate)
+			r.addSection(private)
+		},
+		"by an update": func(t *simulation, r *router) {
+			r.addSection(updatedJobsTemplate)
+			r.agent(t).mustCreate("queue", "jobs.private", nil)
+			r.agent(t).change("queue", "jobs.private", "waypoint", false)
+		},
+	} {
+		simulated(t, name, func(t *simulation) {
+			r := standalone(t, storeSection(t))
+			start(r)
+			declare(t, r)
+			r.process.Terminate(t)
+			start(r)
+			r.removeSection(updatedJobsTemplate)
+			time.Sleep(90 * time.Second)
+			r.expectOrdinary("jobs.private")
+		})
+	}
 }
 
 // The store has no owner for a promoted queue.
