@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -49,11 +48,10 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	}
 	topic.schedule(k)
 	s.Topic, s.Tenant = topic.q.Definition.Name, space
-	exact := max(len(space), strings.IndexByte(s.Topic, '/')+1) // the text before a slash may be a tenant's name
-	if queuelink.IsWildcard(s.Topic[:exact]) {
-		return nil, errNotAllowed("the wildcard %q would match the topics of several tenants: no wildcard may precede its first slash", s.Topic)
+	if err := queuelink.CheckDeclaredWildcard(s.Topic, space); err != nil {
+		return nil, errNotAllowed("%v", err)
 	}
-	if e := topic.setWildcard(k, &s, queuelink.Grant(exact)); e != nil {
+	if e := topic.setWildcard(k, &s, queuelink.Grant(len(space))); e != nil {
 		return nil, e
 	}
 	if e := topic.errBeyondReach(k, &s); e != nil {

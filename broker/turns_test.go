@@ -205,6 +205,18 @@ func TestWaitingMessageOfALostLinkIsDropped(t *testing.T) {
 	wantStored(t, b, "news/$sub/u/s", "stored", "again")
 }
 
+// closeDuringTurns closes a broker whose turns are held, and calls release once its connections have ended.
+func closeDuringTurns(t *testing.T, b *broker.Broker, r *routerPeer, release func()) {
+	t.Helper()
+	r.wantOthersServed()
+	r.nc.Close()
+	closed := make(chan error, 1)
+	go func() { closed <- b.Close() }()
+	until(t, "the connections to end", b.IsClosed)
+	release()
+	mustSucceed(t, <-closed)
+}
+
 func TestCloseStoresTheMessagesThatWaitForTheirTurn(t *testing.T) {
 	dir := t.TempDir()
 	b, r := startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
@@ -213,13 +225,7 @@ func TestCloseStoresTheMessagesThatWaitForTheirTurn(t *testing.T) {
 	for _, body := range []string{"a", "b", "c"} {
 		r.post(amqp.Transfer{Handle: l, Settled: presettled}, costlyMessage(body))
 	}
-	r.wantOthersServed()
-	r.nc.Close()
-	closed := make(chan error, 1)
-	go func() { closed <- b.Close() }()
-	until(t, "the connections to end", b.IsClosed)
-	release()
-	mustSucceed(t, <-closed)
+	closeDuringTurns(t, b, r, release)
 	b, _ = startWithTopic(t, dir, broker.Limits{}, queue.Topic{})
 	wantStored(t, b, "news/$sub/u/s", "a", "b", "c")
 }

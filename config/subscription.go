@@ -90,8 +90,8 @@ func checkSubscribedTopics(entities []*Entity, report func(*Entity, error)) {
 			report(e, attrErrorf(e.Type, "topic", "a wildcard may have at most %d words and %d bytes", queuelink.MaxWildcardWords, queuelink.MaxWildcardBytes))
 			continue
 		}
-		if queuelink.IsWildcard(topic[:strings.IndexByte(topic, '/')+1]) {
-			report(e, attrErrorf(e.Type, "topic", "the wildcard '%s' would match the topics of several tenants: no wildcard may precede its first slash", topic))
+		if err := queuelink.CheckDeclaredWildcard(topic, ""); err != nil {
+			report(e, attrErrorf(e.Type, "topic", "%v", err))
 			continue
 		}
 		if other := missedSection(queuelink.WordsOf(topic), newTopicSection(found), topics); other != nil {

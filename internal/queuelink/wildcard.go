@@ -115,6 +115,17 @@ func (s *WildcardScope) YieldsTo(prefix string) bool {
 	return s.Has(prefix) || (IsOpenPrefix(s.prefix) && !IsLiteralPrefix(prefix) && len(prefix) >= len(s.prefix))
 }
 
+// TenantPart returns a name up to and including its first slash, or "". That may be the address space of a tenant.
+func TenantPart(name string) string { return name[:strings.IndexByte(name, '/')+1] }
+
+// CheckDeclaredWildcard returns why no subscription to a wildcard can be declared in an address space, or nil. space may be empty.
+func CheckDeclaredWildcard(name, space string) error {
+	if IsWildcard(TenantPart(name)) || IsWildcard(space) {
+		return fmt.Errorf("the wildcard %q would match the topics of several tenants: no wildcard may precede its first slash", name)
+	}
+	return nil
+}
+
 // A Grant is what a client's policy says about a wildcard (QUEUE 7.11). One of 0 or more allows the topics that match the wildcard and start
 // with that many bytes of its text.
 type Grant int
@@ -127,11 +138,11 @@ const (
 )
 
 // ExactBytes returns how many bytes of a wildcard's text the topics of a subscription with this grant start with. That includes the first word,
-// so that more grants give the same subscription. It also includes the first slash: the text before that may be the name of a tenant, which
-// can then read the subscription through management.
+// so that more grants give the same subscription. It also includes the [TenantPart], because that tenant can read the subscription
+// through management.
 func (g Grant) ExactBytes(wildcard string) uint16 {
 	head, _ := address.Pattern(wildcard).Head()
-	return uint16(max(min(int(g), len(head)), strings.IndexAny(head, "./"), strings.IndexByte(head, '/')+1))
+	return uint16(max(min(int(g), len(head)), strings.IndexAny(head, "./"), len(TenantPart(head))))
 }
 
 // GrantOf returns the grant for a client's wildcard. sources are those of its policy, unless unrestricted is set. name includes the tenant.

@@ -77,17 +77,15 @@ func (x *Index[T]) Add(p address.Pattern, item T) (remove func()) {
 // has compared.
 func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 	texts := address.Pattern(name).Tokens()
-	var terms []termindex.Term
 	for i, text := range texts {
 		if w := x.words[text]; w != nil {
 			if w.positions == 0 {
-				terms = append(terms, anywhere.Term([]byte(text)))
 				defer func() { w.positions = 0 }()
 			}
 			w.positions |= 1 << i
 		}
 	}
-	candidates := x.entries.Find(nil, terms)
+	candidates := x.entries.Find(nil, x.termsOf(texts))
 	for _, e := range candidates {
 		if matches(e.words, len(texts)) {
 			found = append(found, e.item)
@@ -98,14 +96,17 @@ func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 
 // Count returns the number of patterns that Find would compare with a name. Its cost does not depend on that number.
 func (x *Index[T]) Count(name string) int {
-	var terms []termindex.Term
-	texts := address.Pattern(name).Tokens()
+	return x.entries.Count(x.termsOf(address.Pattern(name).Tokens()))
+}
+
+// termsOf returns a term for each different word of a name that some pattern has.
+func (x *Index[T]) termsOf(texts []string) (terms []termindex.Term) {
 	for i, text := range texts {
 		if x.words[text] != nil && !slices.Contains(texts[:i], text) {
 			terms = append(terms, anywhere.Term([]byte(text)))
 		}
 	}
-	return x.entries.Count(terms)
+	return terms
 }
 
 // matches compares a pattern with the name that is being looked up, which has that many words.
