@@ -32,7 +32,7 @@ func (r *run) addDamage(d damage) {
 		d.fault.CutOff = append(d.fault.CutOff, cutOff...)
 	}
 	for _, link := range r.links {
-		if link[0].isEdge() && link[1] == d.router {
+		if link[0].isEdge() && link[1] == d.router && !d.stopped {
 			d.fault.Behind = append(d.fault.Behind, link[0].id)
 		}
 	}

@@ -258,7 +258,7 @@ func deployTopics(a *app) {
 		topic := &history.Destination{Name: fmt.Sprint("deployed-", n), Kind: history.Topic, Created: a.history.Now()}
 		sub := &subscription{topic: topic, name: fmt.Sprint("audit-", n)}
 		began := a.history.Now()
-		a.manage("CREATE", topic.Name, "exists")
+		_, topic.Unconfirmed = a.manage("CREATE", topic.Name, "exists").Get("warning")
 		for !subscribeToNewTopic(a, sub, began) {
 			a.think(a.retry)
 		}
@@ -299,7 +299,8 @@ func subscribeToNewTopic(a *app, sub *subscription, began history.Time) (subscri
 
 // manage repeats a request about a topic until it succeeds, or fails with a text that shows that an earlier attempt did.
 // A DELETE is first sent to any router, which forwards it.
-func (a *app) manage(operation, topic, repeated string) {
+// It returns the reply to a CREATE that has succeeded.
+func (a *app) manage(operation, topic, repeated string) (reply amqp.Map) {
 	done, broker := false, a.hosting.brokerNames()[0]
 	if operation == "DELETE" {
 		a.tryAt(pick(a.random, a.nodes...), func(s *session) {
@@ -311,7 +312,7 @@ func (a *app) manage(operation, topic, repeated string) {
 		a.tryAt(a.leader(broker), func(s *session) {
 			var err error
 			if operation == "CREATE" {
-				_, err = s.agent().create("topic", topic, attributes{"broker": broker})
+				reply, err = s.agent().create("topic", topic, attributes{"broker": broker})
 			} else {
 				_, err = s.agent().call(operation, "topic", topic, nil)
 			}
@@ -324,6 +325,7 @@ func (a *app) manage(operation, topic, repeated string) {
 			a.think(2 * time.Second)
 		}
 	}
+	return reply
 }
 
 // catchUp reads a subscription up to a new message.

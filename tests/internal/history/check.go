@@ -15,8 +15,6 @@ const (
 	ReconnectLag = 7 * time.Second
 	// uplinkPatience bounds the time in which an edge router leaves a silent uplink, and gets the directory from another.
 	uplinkPatience = 10 * time.Second
-	// wavePatience is how long a creation waits for all routers to confirm it. Its reply then has a warning.
-	wavePatience = 3 * time.Second
 	// nodeGrace is how long a client may be cut off and keep a non-durable subscription, allowing for the time to reconnect.
 	nodeGrace = 45 * time.Second
 	// hostPatience is how long a broker may be away until a temporary queue moves to another one, allowing for the same.
@@ -130,7 +128,7 @@ func (c *checker) missedCreation(s *Send) bool {
 			return next.StopsBroker && f.End <= next.Start && next.Start < f.End+ReconnectLag
 		}
 		isReconnecting := !c.Clustered && s.Router != f.Where && f.End <= s.Sent && s.Sent < f.End+ReconnectLag
-		if slices.Contains(f.Behind, s.Router) && f.Start < created+wavePatience && s.Sent < f.Start+uplinkPatience {
+		if s.To.Unconfirmed && slices.Contains(f.Behind, s.Router) && s.Sent < f.Start+uplinkPatience {
 			return true
 		}
 		return slices.Contains(f.CutOff, s.Router) || (f.StopsBroker && f.Start < created && (isReconnecting || slices.ContainsFunc(faults, stopsAgain)))
@@ -155,10 +153,10 @@ func (c *checker) mayLoseVolatile(r *Reader, from, to Time) bool {
 	if slices.ContainsFunc(c.faultsBetween(from, to), func(f *Fault) bool { return f.LosesMemory }) {
 		return true
 	}
-	var apart Time
+	var apart, counted Time
 	for _, f := range c.faultsBetween(c.cutOffSince(r.Router, from), to) {
 		if slices.Contains(f.CutOff, r.Router) || (f.StopsBroker && r.Of.Kind == Temporary) {
-			apart += f.End - f.Start
+			apart, counted = apart+max(0, f.End-max(f.Start, counted)), max(counted, f.End)
 		}
 	}
 	return apart > patience

@@ -281,7 +281,7 @@ func TestExemptions(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			s.send(Released, func(m *Send) { m.Router = "here" })
 		}, UnacceptedLost},
-		{"uplink silent", Destination{Created: time.Second}, Fault{Behind: []string{"here"}}, Fault{Behind: []string{"there"}}, releasedSoon, UnacceptedLost},
+		{"uplink silent", Destination{Created: time.Second, Unconfirmed: true}, Fault{Behind: []string{"here"}}, Fault{Behind: []string{"there"}}, releasedSoon, UnacceptedLost},
 		{"one outage of two faults", topic, lasting(nodeGrace, here), lasting(Recovery, here), func(s *script, f Fault) {
 			end := f.End
 			s.AddFault(&f).End = end
@@ -291,6 +291,10 @@ func TestExemptions(t *testing.T) {
 			s.send(Accepted)
 			time.Sleep(time.Second)
 			s.receive(s.send(Accepted))
+		}, SubscriberGap},
+		{"faults overlap", topic, lasting(2*nodeGrace, here), lasting(nodeGrace, here), func(s *script, f Fault) {
+			s.AddFault(new(here)).End = nodeGrace
+			gap(s, lasting(f.End-time.Second, f))
 		}, SubscriberGap},
 		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
 		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},

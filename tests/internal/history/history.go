@@ -44,6 +44,8 @@ type Destination struct {
 	Created   Time // if an application has created it
 	Sharded   bool // several brokers have it, so it keeps order only within a group
 	Exclusive bool // it has a single active consumer
+
+	Unconfirmed bool // the reply to its creation has warned that not every router knows it
 }
 
 // A DestinationKind says what a destination promises.
@@ -189,7 +191,7 @@ type Fault struct {
 	StopsBroker bool
 	// CutOff has the routers that are stopped, or lack a path to a broker, at some time during the fault.
 	CutOff []string
-	// Behind has the edge routers with an uplink to a router that is out. They hear nothing until they have changed to another.
+	// Behind has the edge routers with an uplink to a router that is silent. They hear nothing until they have changed to another.
 	Behind []string
 
 	Start, End Time // End is never while the fault lasts
