@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"qdrouter/broker"
-	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/safetext"
 )
@@ -152,7 +151,7 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 }
 
 // removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained. A broker stays if the
-// reload has kept one of its topics or subscriptions.
+// reload has kept one of its queues, topics or subscriptions.
 func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	for _, c := range changes {
 		e := a.entity(c.key)
@@ -173,10 +172,10 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 	}
 }
 
-// keptSection returns a topic or subscription section of a broker that the current reload has failed to remove, or nil.
+// keptSection returns a queue, topic or subscription section of a broker that the current reload has failed to remove, or nil.
 func (a *Agent) keptSection(broker string) *config.Entity {
 	for _, c := range a.entities.unremoved {
-		if (c.kind.Name == "topic" || c.kind.Name == "subscription") && c.before.Str("broker") == broker {
+		if isListedType(c.kind.Name) && c.before.Str("broker") == broker {
 			return c.before
 		}
 	}
@@ -202,13 +201,9 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 			removals = append(removals, c)
 		}
 	}
-	kept := map[string]map[string]*queue.Definition{} // by broker
+	kept := a.keptTargets(removals, names)
 	remove := func(c change) {
-		name := nameAt(c.before, c.before.Str("name"))
-		if kept[name.broker] == nil {
-			kept[name.broker] = a.keptTargets(name.broker)
-		}
-		if user := kept[name.broker][name.name]; user != nil && !names[name] && isListedType(c.kind.Name) {
+		if user := kept[c.before]; user != nil {
 			a.reportFailure(r, c, fmt.Errorf("it is kept, because the %s '%s' has it from its template and still sends messages to it: "+
 				"update or delete that, then reload", sectionType(user), user.Name))
 		} else if err := a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c); err != nil {

@@ -141,29 +141,6 @@ func (a *Agent) formerTargets(sections []*config.Entity) map[brokerName]*config.
 	return former
 }
 
-// keptTargets returns the targets that a broker's templates have given their queues and topics, which an edit does not change. It leaves out
-// those that a template would create again. The value is one such queue or topic.
-func (a *Agent) keptTargets(name string) map[string]*queue.Definition {
-	kept, templates, declared := map[string]*queue.Definition{}, a.templatesOf(name), map[string]bool{}
-	for _, e := range slices.Concat(a.currentConfig.Of("queue"), a.currentConfig.Of("topic")) {
-		declared[e.Str("name")] = declared[e.Str("name")] || e.Str("broker") == name
-	}
-	queues := a.server.Broker(name).Queues()
-	for i := range queues {
-		d := &queues[i].Definition
-		if _, templated := templates.Match(address.Plain(d.Name)); !templated || d.Waypoint || d.Subscription.Topic != "" || declared[d.Name] {
-			continue
-		}
-		for _, target := range []string{address.Plain(d.DeadLetterAddress), address.Plain(d.ExpiryAddress)} {
-			if _, templated := templates.Match(target); target != "" && !templated {
-				topic, _, _ := queuelink.SplitDeclared(target)
-				kept[target], kept[topic] = d, d
-			}
-		}
-	}
-	return kept
-}
-
 // userOf looks up a section, or the topic of a subscription, in a result of formerTargets.
 func userOf(targets map[brokerName]*config.Entity, e *config.Entity) *config.Entity {
 	return cmp.Or(targets[nameAt(e, e.Str("name"))], targets[nameAt(e, e.Str("topic"))])

@@ -295,6 +295,45 @@ func TestReloadKeepsTheDeadLetterQueueOfATemplatesTopic(t *testing.T) {
 	})
 }
 
+func TestReloadKeepsEveryKindOfTargetOfATemplatesTopic(t *testing.T) {
+	t.Parallel()
+	template := func(target string) string {
+		return section("topicTemplate", attributes{"prefix": "events", "deadLetterAddress": target})
+	}
+	declared := func(name string) string { return section("subscription", attributes{"name": name}) }
+	dead, edited := section("topicTemplate", attributes{"prefix": "dead"}), template("new")+queueSection("new")
+	for name, c := range map[string]struct{ before, after, target string }{
+		"a topic":              {template("old") + topicSection("old") + declared("old::keep"), edited, "old::keep"},
+		"under a template":     {template("dead.x::keep") + dead + declared("dead.x::keep"), edited + dead, "dead.x::keep"},
+		"without its template": {template("old") + queueSection("old"), "", "old"},
+	} {
+		simulated(t, name, func(t *simulation) {
+			r := standalone(t, storeSection(t), c.before)
+			start(r)
+			l := r.connect(t).receiver("events.eu", durableSubscriber("s"))
+			r.replaceSection(c.before, c.after)
+			r.reload()
+			r.publish("events.eu", "poison")
+			l.fetch("poison").settle(stateRejected)
+			r.expectQueued(c.target, "poison")
+		})
+	}
+}
+
+func TestReloadKeepsTheBrokerOfAKeptTarget(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		sections := storeSection(t) + queueSection("dead")
+		r := standalone(t, sections)
+		start(r)
+		r.agent(t).mustCreate("queueTemplate", "jobs", attributes{"prefix": "jobs", "deadLetterAddress": "dead"})
+		r.publish("jobs.eu", "job")
+		r.publish("dead", "letter")
+		r.removeSection(sections)
+		r.expectQueued("dead", "letter")
+	})
+}
+
 func TestReplayRestoresTheTopicOfAWildcardsMessage(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
