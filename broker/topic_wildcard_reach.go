@@ -31,6 +31,8 @@ func (n *node) errBeyondReach(k *core, s *queue.Subscription) *amqp.Error {
 		return nil
 	case k.topics.bypassed[n]:
 		return errLeftBehind(s.Topic)
+	case n.isListedByName(k): // it no longer depends on its template here
+		return nil
 	}
 	return n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil)
 }
@@ -40,11 +42,10 @@ func errLeftBehind(wildcard string) *amqp.Error {
 		"another broker, and no topicTemplate takes it there: have one broker serve both, or use a narrower wildcard", wildcard)}
 }
 
-// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none. One that is listed by name no longer
-// depends on that template; see reportBypassedSubscriptions.
+// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none.
 func (n *node) beyondTemplate(k *core) *topicsBeyond {
 	t, x := n.coveringTemplate(k), &k.topics.wildcards
-	if t == nil || k.opts.TopicsBeyond == nil || n.isListedByName(k) {
+	if t == nil || k.opts.TopicsBeyond == nil {
 		return nil
 	}
 	prefix := t.key()
@@ -112,7 +113,7 @@ func (k *core) reportMissingTopics() {
 				b = t.node.beyondTemplate(k)
 			}
 			why := b.missedBy(t.name, a.wildcard.within, a.wildcard.compared)
-			if a.wildcard.compared = b; why != nil {
+			if a.wildcard.compared = b; why != nil && !t.node.isListedByName(k) { // see errBeyondReach
 				a.warnOfMiss(k, why)
 			}
 		}

@@ -55,6 +55,21 @@ func TestWildcardFollowsItsTemplate(t *testing.T) {
 	}
 }
 
+func TestWildcardMissesNothingWhileALongerTemplateComesAndGoes(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a, b := startWithOneTemplate(t)
+		l := a.connect(t).receiver("events.eu.#", durableSubscriber("s"))
+		l.acceptAll()
+		for _, change := range []func(string){b.addSection, b.removeSection} {
+			change(section("topicTemplate", attributes{"prefix": "events.eu"}))
+			time.Sleep(10 * time.Second)
+			a.publish("events.eu.paris", "m")
+			l.expectOnly("m")
+		}
+	})
+}
+
 func TestPublishersWaitForAWildcardOfAnOfflineBroker(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
