@@ -149,7 +149,8 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 			r.Skipped++
 		default:
 			topic, hadTopic := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), deadLetterTopic).Text()
-			if m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation); hadTopic {
+			m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
+			if target := k.lookupConfigured(origin); hadTopic && target != nil && target.q.Definition.Subscription.Wildcard {
 				m.Payload = withTopic(m.Payload, string(topic))
 			}
 			e := n.replayMessage(k, origin, seq, m, o.Space)

@@ -61,7 +61,7 @@ type Options struct {
 	TopicsBeyond func(prefix string) []directory.Key
 
 	// BypassedSubscriptions, if not nil, returns the declared subscriptions whose topic's publishes go to a broker that lacks them, and
-	// likewise the wildcards that are listed by name. It is called under the broker's lock.
+	// the wildcards that have lost their template. It is called under the broker's lock.
 	BypassedSubscriptions func() []directory.Key
 
 	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of this broker. It is called under the broker's

@@ -171,8 +171,10 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		k.dropAnchorIfUnwanted(key)
 	}
 	k.noteVolatileTopics()
-	k.reportMissingTopics()
 	k.reportBypassedSubscriptions()
+	if k.topics.wildcards.count > 0 {
+		k.reportMissingTopics()
+	}
 	templates = map[directory.Key]directory.Entry{}
 	for _, from := range []map[string]*Template{k.inherited, k.configured} {
 		for key := range from {
@@ -383,14 +385,15 @@ func (n *node) removedTemplate(k *core) string {
 }
 
 // isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
-// shadowed, or was not promoted with it. A shadowed topic is listed at all its sites, so that its publishers wait during a switchover.
+// shadowed, or was not promoted with it. In the first two cases, a subscribed topic is listed at all its sites, so that its publishers
+// wait during a switchover.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
 	if !n.belongsToTemplate(k) {
 		return false
 	}
 	if d.Role != queue.Live {
-		return n.topic != nil && n.listing == shadowedWithContent
+		return n.topic != nil && n.topic.count() > 0 && (n.isShadowed() || n.removedTemplate(k) != "")
 	}
 	t := n.coveringTemplate(k)
 	if t == nil {

@@ -91,8 +91,8 @@ func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {
 	return queuelink.NotDeclared(name)
 }
 
-// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions, and wildcards that are listed by
-// name, that have begun to miss publishes.
+// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions that have begun to miss their topic's publishes.
+// It only notes the wildcards that may do so; see beyondTemplate.
 func (k *core) reportBypassedSubscriptions() {
 	if k.opts.BypassedSubscriptions == nil {
 		return
@@ -104,13 +104,7 @@ func (k *core) reportBypassedSubscriptions() {
 		if n == nil || (n.topic == nil && !n.q.Definition.Subscription.Declared) || n.role != queue.Live {
 			continue
 		}
-		if k.topics.bypassed[n] = true; reported[n] {
-			continue
-		}
-		if n.topic != nil {
-			for _, a := range n.topic.wildcards {
-				a.warnOfMiss(k, errLeftBehind(key.Name))
-			}
+		if k.topics.bypassed[n] = true; reported[n] || n.topic != nil {
 			continue
 		}
 		why := fmt.Sprintf("the publishes of the topic %q go to a broker that lacks the subscription: declare it there too, after an upgrade "+

@@ -35,6 +35,7 @@ type wildcardIndex struct {
 
 	beyond      map[string]*topicsBeyond // by the template's prefix
 	lastVersion uint64
+	checkDue    bool // see reportMissingTopics
 }
 
 type foundAudiences struct {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"qdrouter/amqp"
@@ -24,31 +25,51 @@ type topicsBeyond struct {
 	version uint64            // from wildcardIndex.lastVersion
 }
 
+// maxKeysAtAttach bounds the comparisons for a new subscription, which hold the lock. With more, it may be detached instead of refused.
+const maxKeysAtAttach = 1024
+
 // errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil.
 func (n *node) errBeyondReach(k *core, s *queue.Subscription) *amqp.Error {
-	switch {
-	case !s.Wildcard:
-		return nil
-	case k.topics.bypassed[n]:
-		return errLeftBehind(s.Topic)
-	case n.isListedByName(k): // it no longer depends on its template here
+	if !s.Wildcard || n.followsAnotherTemplate(k) {
 		return nil
 	}
-	return n.beyondTemplate(k).missedBy(s.Topic, s.Topic[:s.Within], nil)
+	b := n.beyondTemplate(k)
+	if b == nil {
+		return nil
+	}
+	first := *b
+	first.since = b.since[:min(len(b.since), maxKeysAtAttach)]
+	k.work += len(first.since) / 8
+	e := first.missedBy(s.Topic, s.Topic[:s.Within], nil)
+	if e == nil && len(first.since) < len(b.since) {
+		for _, a := range n.topic.wildcards {
+			a.wildcard.compared = nil
+		}
+		k.reportMissingTopics()
+	}
+	return e
 }
 
-func errLeftBehind(wildcard string) *amqp.Error {
-	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf("the wildcard %q matches topics that are served by "+
-		"another broker, and no topicTemplate takes it there: have one broker serve both, or use a narrower wildcard", wildcard)}
+// followsAnotherTemplate reports whether the wildcard n is listed by name, and the broker that takes it over checks its reach.
+func (n *node) followsAnotherTemplate(k *core) bool {
+	return n.isListedByName(k) && !k.topics.bypassed[n]
 }
 
-// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none.
+// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none. If n has lost its template and no other
+// takes it over, those are all topics of other brokers.
 func (n *node) beyondTemplate(k *core) *topicsBeyond {
 	t, x := n.coveringTemplate(k), &k.topics.wildcards
-	if t == nil || k.opts.TopicsBeyond == nil {
+	var prefix string
+	switch {
+	case k.opts.TopicsBeyond == nil:
 		return nil
+	case k.topics.bypassed[n]:
+		prefix = directory.AllBeyond(k.host())
+	case t == nil:
+		return nil
+	default:
+		prefix = t.key()
 	}
-	prefix := t.key()
 	keys, was := k.opts.TopicsBeyond(prefix), x.beyond[prefix]
 	if len(keys) == 0 {
 		return nil
@@ -74,11 +95,8 @@ func (n *node) beyondTemplate(k *core) *topicsBeyond {
 }
 
 // missedBy explains why a wildcard cannot get all its topics that start with within, or returns nil. It ignores the keys that b has had since
-// an earlier result. Either may be nil.
+// an earlier result, which may be nil.
 func (b *topicsBeyond) missedBy(wildcard, within string, earlier *topicsBeyond) *amqp.Error {
-	if b == nil || b == earlier {
-		return nil
-	}
 	var version uint64
 	if earlier != nil && earlier.prefix == b.prefix {
 		version = earlier.version
@@ -102,29 +120,46 @@ func (b *topicsBeyond) missedBy(wildcard, within string, earlier *topicsBeyond) 
 	return nil
 }
 
+// reachChecker is the pseudo-user whose job compares wildcards with other brokers' topics.
+const reachChecker = "the check of wildcards"
+
 // reportMissingTopics tells the operator and the consumers about wildcard subscriptions to which another broker has since added a topic.
+// Clients can choose many names that are costly to compare, so a job does that without the lock.
 func (k *core) reportMissingTopics() {
 	x := &k.topics.wildcards
 	maps.DeleteFunc(x.beyond, func(prefix string, _ *topicsBeyond) bool { return len(k.opts.TopicsBeyond(prefix)) == 0 })
-	for _, t := range k.topics.byName {
-		for _, a := range t.wildcards {
-			var b *topicsBeyond
-			if t.node != nil && t.node.q.Definition.Role == queue.Live {
-				b = t.node.beyondTemplate(k)
-			}
-			why := b.missedBy(t.name, a.wildcard.within, a.wildcard.compared)
-			if a.wildcard.compared = b; why != nil && !t.node.isListedByName(k) { // see errBeyondReach
-				a.warnOfMiss(k, why)
+	if x.checkDue || k.closed {
+		return
+	}
+	x.checkDue = true
+	k.addJob(reachChecker, func(k *core, y yielder) {
+		x.checkDue = false
+		for _, t := range slices.Collect(maps.Values(k.topics.byName)) {
+			for _, a := range slices.Clone(t.wildcards) {
+				a.checkReach(k, y)
 			}
 		}
-	}
+	})
 }
 
-// warnOfMiss logs why wildcard subscriptions miss messages, and detaches their consumers once.
-func (a *audience) warnOfMiss(k *core, why *amqp.Error) {
+// checkReach logs why wildcard subscriptions have begun to miss messages, and detaches their consumers once.
+func (a *audience) checkReach(k *core, y yielder) {
+	n, w := a.owner.node, a.wildcard
+	if n == nil || n.q.Definition.Role != queue.Live || k.closed {
+		w.compared = nil
+		return
+	}
+	b, earlier := n.beyondTemplate(k), w.compared
+	if w.compared = b; b == nil || b == earlier || n.followsAnotherTemplate(k) {
+		return
+	}
+	var why *amqp.Error
+	if y.unlocked(func() { why = b.missedBy(a.owner.name, w.within, earlier) }); why == nil || k.closed {
+		return
+	}
 	k.opts.Logf("subscriptions miss messages, because %s", why.Description)
-	for _, n := range a.subscriptions {
-		n.subscription.missed = why
-		n.schedule(k)
+	for _, s := range a.subscriptions {
+		s.subscription.missed = why
+		s.schedule(k)
 	}
 }

@@ -53,6 +53,11 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := b.r.queues.onlineHosts(q, b.name, false)
+	if q.Hidden != nil { // it is about to list the topic, and a non-durable subscription would end with its link
+		hosts = append(hosts, slices.DeleteFunc(slices.Clone(q.Hidden.Online), func(h queuelink.Host) bool {
+			return !b.hasLinkTo(h) || slices.Contains(hosts, h)
+		})...)
+	}
 	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) { // a switchover is polled
 		b.Search = bindstate.NotSearched
 	}

@@ -80,14 +80,15 @@ func (h *Holder) succession(holders []Holder) (order int) {
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
 
 // inheritUse returns an entry with the use that a list already has for the same topic. A topic that has subscriptions when it starts to
-// serve claims the publishes, because nothing says who else has them.
+// serve claims the publishes, because nothing says who else has them. One that is first listed as a standby has its template's claim.
 func (l *list) inheritUse(key Key, e Entry) Entry {
 	old := l.entries[key]
 	same := e.Topic && old.Topic && old.Since == e.Since
 	if same {
 		e.Use, e.CopiedTo = max(e.Use, old.Use), old.CopiedTo
 	}
-	if e.Use == Subscribed && e.serves() && !(same && old.serves()) {
+	wasHandedOver := !same && e.OfTemplate && e.Role == Standby && l.templateOf(key.Name).Use == Primary
+	if e.Use == Subscribed && (wasHandedOver || (e.serves() && !(same && old.serves()))) {
 		e.Use, e.CopiedTo = Primary, Ref{}
 	}
 	return e

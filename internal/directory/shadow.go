@@ -52,7 +52,8 @@ func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	d.templates.Any(name, func(match Key) bool {
 		holders := d.resolveKey(match).Holders
 		i := slices.IndexFunc(holders, func(h Holder) bool {
-			return h.Use != Unused && h.serves() && h.list.lacksReceipt(key) && d.expectsReceipts(&h)
+			mayHaveIt := (h.Use != Unused && h.serves()) || (h.Role == Standby && d.isSwitchingOver(match))
+			return mayHaveIt && h.list.lacksReceipt(key) && d.expectsReceipts(&h)
 		})
 		if i >= 0 {
 			hidden = &holders[i]

@@ -37,6 +37,10 @@ type surveyedTemplate struct {
 	scope   *queuelink.WildcardScope
 }
 
+// AllBeyond returns the prefix under which [Directory.TopicsBeyond] has all topics of other brokers than that of a host. It has them only while
+// that broker has a wildcard without a template.
+func AllBeyond(host queuelink.Host) string { return "#/" + string(host) } // no prefix in normal form has a slash
+
 // TopicsBeyond returns, for the prefix of each topic template of this router's brokers, the topics and topic templates whose publishes go to
 // another broker than its own, sorted. Its wildcard subscriptions may not get them. If a broker of an earlier release has the template, the
 // result is the template itself.
@@ -60,8 +64,13 @@ func (d *Directory) TopicsBeyond() map[string][]Key {
 		}
 	}
 	for _, l := range d.sharingTopics() {
+		if l.owned && len(d.leftWildcards(l)) > 0 {
+			irregular = append(irregular, surveyedTemplate{AllBeyond(l.Host), l, queuelink.NewWildcardScope("#")})
+		}
+	}
+	for _, l := range d.sharingTopics() {
 		for key, e := range l.entries {
-			if !e.Topic {
+			if !e.Topic || e.isWildcard(key) {
 				continue
 			}
 			note := func(t surveyedTemplate) (stop bool) {
@@ -99,13 +108,13 @@ func (d *Directory) takesPublishes(l *list, key Key) bool {
 }
 
 // BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them
-// (QUEUE 7.13), and likewise the wildcards that they list by name (QUEUE 7.11), sorted.
+// (QUEUE 7.13), and their wildcards for which [AllBeyond] counts (QUEUE 7.11), sorted.
 func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	for _, l := range d.sharingTopics() {
 		if !l.owned {
 			continue
 		}
-		keys = append(keys, d.bypassedWildcards(l)...)
+		keys = append(keys, d.leftWildcards(l)...)
 		for key, e := range l.entries {
 			if !key.Template && !e.Topic && e.Role == Live && d.isBypassed(key) {
 				keys = append(keys, key)
@@ -116,31 +125,13 @@ func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	return keys
 }
 
-// bypassedWildcards returns the wildcards that a list has by name, that no template takes over, and that match a topic of another broker.
-func (d *Directory) bypassedWildcards(own *list) (keys []Key) {
-	left := map[Key]queuelink.Words{}
+// leftWildcards returns the wildcards that an owned list has by name, and that no other broker's template takes over.
+func (d *Directory) leftWildcards(own *list) (keys []Key) {
 	for name, strayOf := range d.strays.wildcards {
 		key := Key{Name: name}
 		if e := own.entries[key]; e.OfTemplate && e.Role == Live && e.Use != Unused && !strayOf.Template {
 			if n := d.resolveWithTemplate(key); n.primaryList() == own || n.HasOlderBroker() {
-				left[key] = queuelink.WordsOf(name)
-			}
-		}
-	}
-	for _, l := range d.sharingTopics() {
-		if l == own || len(left) == 0 {
-			continue
-		}
-		for other, e := range l.entries {
-			if !e.Topic || e.isWildcard(other) || !d.takesPublishes(l, other) {
-				continue
-			}
-			words := queuelink.WordsOf(other.Name)
-			for key, wildcard := range left {
-				if (other.Template && wildcard.Overlaps(words)) || (!other.Template && wildcard.Matches(words)) {
-					keys = append(keys, key)
-					delete(left, key)
-				}
+				keys = append(keys, key)
 			}
 		}
 	}

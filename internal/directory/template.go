@@ -2,6 +2,7 @@ package directory
 
 import (
 	"slices"
+	"strings"
 
 	"qdrouter/internal/queuelink"
 )
@@ -23,11 +24,26 @@ func (d *Directory) IsTemplateRoute(prefix string) bool {
 	return d.Lists(Key{Name: prefix, Template: true}) || (removed && d.Now()-at < routeGrace)
 }
 
-func (d *Directory) matchTemplate(name string) (_ Key, ok bool) {
+func (d *Directory) matchTemplate(name string) (Key, bool) {
 	if d.templates.Len() == 0 {
 		return Key{}, false
 	}
-	return d.templates.Match(name)
+	key, ok := d.templates.Match(name)
+	if ok && strings.Contains(name, "#") && d.exceedsSponsor(key, name) {
+		d.templates.Any(name, func(other Key) bool {
+			if d.exceedsSponsor(other, name) {
+				return false
+			}
+			key = other
+			return true
+		})
+	}
+	return key, ok
+}
+
+// exceedsSponsor reports whether only restricted edge routers have a template, and a wildcard has topics beyond it. Their policy may not allow those.
+func (d *Directory) exceedsSponsor(template Key, wildcard string) bool {
+	return !slices.ContainsFunc(d.holders[template], func(l *list) bool { return l.Author != BySponsor }) && !queuelink.CoversAll(template.Name, wildcard)
 }
 
 // resolveWithTemplate is resolveKey with two rules for what a template has created. If no broker has declared the name, it adds the

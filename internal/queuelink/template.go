@@ -46,6 +46,17 @@ func IsLiteralPrefix(prefix string) bool {
 
 func wordPattern(prefix string) address.Pattern { return address.Pattern(prefix + "/#") }
 
+// CoversAll reports whether a prefix in normal form that matches the text of a wildcard matches all its topics too.
+func CoversAll(prefix, wildcard string) bool {
+	if IsLiteralPrefix(prefix) {
+		return true
+	}
+	var one address.Patterns[bool]
+	one.Set(wordPattern(prefix), true)
+	_, ok := one.MatchPattern(address.Pattern(wildcard))
+	return ok
+}
+
 // Len returns the number of templates.
 func (t *Templates[T]) Len() int { return len(t.values) }
 

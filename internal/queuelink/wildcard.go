@@ -55,7 +55,7 @@ func (words Words) Matches(name Words) bool {
 // LosesTo reports whether the template with the prefix other may get a name that a wildcard of the template own matches. other must be one
 // that its [WildcardScope] yields to.
 func (words Words) LosesTo(own, other Words) bool {
-	if !words.Overlaps(other) {
+	if !words.overlaps(other) {
 		return false
 	}
 	exceeds := slices.Contains(words[:min(len(words), len(own))], "#") // it may match names that own does not
@@ -74,8 +74,8 @@ func (words Words) LosesTo(own, other Words) bool {
 	return true
 }
 
-// Overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
-func (words Words) Overlaps(fixed Words) bool {
+// overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
+func (words Words) overlaps(fixed Words) bool {
 	for i, p := range fixed {
 		switch {
 		case p == "#" || slices.Contains(words[:min(i+1, len(words))], "#"):

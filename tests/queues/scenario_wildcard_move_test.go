@@ -2,11 +2,13 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // startWithOneTemplate starts two brokers, of which the first has eventsTemplate and the given sections.
@@ -122,7 +124,7 @@ func TestWildcardWithoutATemplateReportsATopicElsewhere(t *testing.T) {
 			a.removeSection(eventsTemplate)
 			b.addSection(other)
 			l.expectDetach(amqp.ErrCondNotImplemented)
-			a.awaitLog(`subscriptions miss messages, because the wildcard "events.#" matches topics that are served by another broker`)
+			a.awaitLog(`subscriptions miss messages, because the wildcard "events.#" matches the topic`)
 			unrelated.expectOnly()
 		})
 	}
@@ -158,5 +160,100 @@ func TestTopicIsPromotedWithoutItsTemplate(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		p.hub.publish("events.eu", "after")
 		p.hub.expectArchived("events.eu", "before", "after")
+	})
+}
+
+// slowDown delays the traffic between a router and the others.
+func (t *simulation) slowDown(r *router, delay time.Duration) {
+	t.network.Delay(func(from, to string) bool {
+		return simnet.Around(r.id)(from, to) && !simnet.Around(clientHost)(from, to)
+	}, delay)
+}
+
+// While neither site is live, the topics must not pass to the template of a third broker that lacks their subscriptions.
+func TestSwitchoverKeepsSubscriptionsFromAnotherTemplate(t *testing.T) {
+	t.Parallel()
+	replicated := replicatedSection("topicTemplate", "events")
+	for _, source := range []string{"events.eu.#", "events.eu.paris"} {
+		for name, c := range map[string]struct{ prefix, when string }{
+			"moved before": {"events", "before"}, "moved meanwhile": {"events", "meanwhile"}, "longer meanwhile": {"events.eu", "meanwhile"},
+		} {
+			simulated(t, source+" "+name, func(t *simulation) {
+				hub := interior(t, "H")
+				a, b, third := interior(t, "A", replicated).join(hub), interior(t, "B").join(hub), interior(t, "C", storeSection(t)).join(hub)
+				formSites(a, b)
+				start(hub, a, b, third)
+				hub.awaitOnline(a, b, third)
+				hub.archive(source)
+				time.Sleep(5 * time.Second)
+				if c.prefix == "events" {
+					a.removeSection(replicated)
+				}
+				add := func(when string) {
+					if when == c.when {
+						third.addSection(section("topicTemplate", attributes{"prefix": c.prefix}))
+					}
+				}
+				add("before")
+				time.Sleep(10 * time.Second)
+				t.slowDown(b, 200*time.Millisecond)
+				manager, promoted := b.agent(t), make(chan error)
+				go func() { _, err := manager.call("PROMOTE", "replicationBridge", "bridge", nil); promoted <- err }()
+				time.Sleep(300 * time.Millisecond)
+				add("meanwhile")
+				time.Sleep(100 * time.Millisecond)
+				hub.connect(t).sender(anonymous, "events.eu.paris").put(durable("during"))
+				if err := <-promoted; err != nil {
+					t.Fatal(err)
+				}
+				hub.consumeInAnyOrder(source, []linkOption{durableSubscriber(source)}, "during")
+			})
+		}
+	}
+}
+
+func TestAttachedSubscriberMissesNothingWhenALongerTemplateAppears(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"events.eu.#", "events.eu.paris"} {
+		simulated(t, source, func(t *simulation) {
+			a, b := interior(t, "A", storeSection(t), eventsTemplate), interior(t, "B", storeSection(t))
+			far := interior(t, "F").join(a)
+			start(a, b.join(a), far)
+			far.awaitOnline(a, b)
+			l := far.connect(t).receiver(source)
+			l.acceptAll()
+			t.slowDown(far, 50*time.Millisecond)
+			publisher, want := a.connect(t).sender(anonymous, "events.eu.paris"), numbers(1, 200)
+			for i, body := range want {
+				if i == len(want)/2 {
+					b.addSection(section("topicTemplate", attributes{"prefix": "events.eu"}))
+				}
+				publisher.send(durable(body))
+				time.Sleep(2 * time.Millisecond)
+			}
+			time.Sleep(10 * time.Second)
+			if got := bodies(l.unread()); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) { // brokers keep no common order
+				t.Errorf("got %d of %d messages: %v", len(got), len(want), got)
+			}
+		})
+	}
+}
+
+// Only the first names are compared while the subscriber attaches.
+func TestWildcardReportsOneOfManyTopicsElsewhere(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", storeSection(t), eventsTemplate)
+		b := interior(t, "B", topicSection("events.last")).join(a)
+		for i := range 1100 {
+			b.sections = append(b.sections, topicSection(fmt.Sprint("events.far.", i)))
+		}
+		start(a, b)
+		a.awaitOnline(b)
+		time.Sleep(3 * time.Second)
+		l := a.connect(t).receiver("events.*", durableSubscriber("s"))
+		l.grant(1)
+		l.expectDetach(amqp.ErrCondNotImplemented)
+		a.awaitLog(`the wildcard "events.*" matches the topic "events.last"`)
 	})
 }

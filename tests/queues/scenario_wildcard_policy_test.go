@@ -112,15 +112,17 @@ func TestNoTopicSuppressesAnothersMessageAsADuplicate(t *testing.T) {
 // The * of the edge router's prefix matches the word #, but its sources lack most of the wildcard's topics.
 func TestRestrictedEdgeRoutersTemplateTakesNoWiderWildcard(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		hub := interior(t, "H", vhostPolicy, eventsTemplate)
-		site := edge(t, "E", section("queueTemplate", attributes{"prefix": "events.*.public"}))
-		site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sourcePattern": "_$qd.#, E, events.*.public.#"`))
-		start(hub, site)
-		time.Sleep(15 * time.Second)
-		l := hub.connect(t).receiver("events.#.public")
-		l.expectAttached()
-		hub.publish("events.eu.paris.public", "published")
-		l.expectOnly("published")
-	})
+	for _, prefix := range []string{"events", "events.*"} {
+		simulated(t, prefix, func(t *simulation) {
+			hub := interior(t, "H", vhostPolicy, section("topicTemplate", attributes{"prefix": prefix}))
+			site := edge(t, "E", section("queueTemplate", attributes{"prefix": "events.*.public"}))
+			site.connectTo(hub.group("site", "edge", `"targets": "*", "managementScope": "none", "sourcePattern": "_$qd.#, E, events.*.public.#"`))
+			start(hub, site)
+			time.Sleep(15 * time.Second)
+			l := hub.connect(t).receiver("events.#.public")
+			l.expectAttached()
+			hub.publish("events.eu.paris.public", "published")
+			l.expectOnly("published")
+		})
+	}
 }
