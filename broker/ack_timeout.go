@@ -175,7 +175,7 @@ func (l *outLink) enlistedAcks(k *core) (txns []*txn, acks []txnAck) {
 		txns = slices.AppendSeq(txns, maps.Values(c.txns))
 	}
 	txns = slices.DeleteFunc(txns, func(t *txn) bool {
-		if t.queues[l.n] == nil {
+		if t.discharging || t.queues[l.n] == nil {
 			return true
 		}
 		before := len(acks)

@@ -172,9 +172,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	}
 	k.noteVolatileTopics()
 	k.reportBypassedSubscriptions()
-	if k.topics.wildcards.count > 0 {
-		k.reportMissingTopics()
-	}
+	k.reportMissingTopics()
 	templates = map[directory.Key]directory.Entry{}
 	for _, from := range []map[string]*Template{k.inherited, k.configured} {
 		for key := range from {

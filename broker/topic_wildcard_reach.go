@@ -128,7 +128,7 @@ const reachChecker = "the check of wildcards"
 func (k *core) reportMissingTopics() {
 	x := &k.topics.wildcards
 	maps.DeleteFunc(x.beyond, func(prefix string, _ *topicsBeyond) bool { return len(k.opts.TopicsBeyond(prefix)) == 0 })
-	if x.checkDue || k.closed {
+	if x.checkDue || k.closed || (x.count == 0 && len(x.beyond) == 0) { // the first subscription may be on its way
 		return
 	}
 	x.checkDue = true
