@@ -12,35 +12,47 @@ import (
 // A queue or topic keeps the dead-letter and expiry addresses with which its template has created it, whatever the file says later. This file
 // keeps a reload from removing those targets.
 
-// keptTargets returns the removed sections that such a queue or topic needs, each with one of them. wanted has the names that pass to
-// another section.
+// keptTargets returns the removed sections that such a queue or topic needs, directly or through another kept one, each with one of them.
+// wanted has the names that pass to another section.
 func (a *Agent) keptTargets(removals []change, wanted map[brokerName]bool) map[*config.Entity]*queue.Definition {
-	removed, users := map[brokerName]bool{}, map[string]map[string]*queue.Definition{}
+	removed, brokers := map[brokerName]bool{}, map[string]bool{}
 	for _, c := range removals {
 		name := nameAt(c.before, c.before.Str("name"))
-		removed[name] = isListedType(c.kind.Name) && !wanted[name]
+		removed[name], brokers[name.broker] = isListedType(c.kind.Name) && !wanted[name], true
+	}
+	users := map[brokerName]*queue.Definition{}
+	for name := range brokers {
+		a.findFormerTargets(name, removed, users)
 	}
 	kept := map[*config.Entity]*queue.Definition{}
-	for _, c := range removals {
-		name, topic := nameAt(c.before, c.before.Str("name")), nameAt(c.before, c.before.Str("topic"))
-		if !removed[name] {
-			continue
-		}
-		if users[name.broker] == nil {
-			users[name.broker] = a.templateTargets(name.broker, removed)
-		}
-		if kept[c.before] = users[name.broker][name.name]; removed[topic] { // a kept topic needs its subscriptions
-			kept[c.before] = cmp.Or(kept[c.before], users[name.broker][topic.name])
+	for more := true; more; {
+		more = false
+		for _, c := range removals {
+			e := c.before
+			name := nameAt(e, e.Str("name"))
+			if user := cmp.Or(users[name], users[nameAt(e, e.Str("topic"))]); user != nil && removed[name] && kept[e] == nil {
+				kept[e], more = user, true
+				addTargets(users, a.storedTargetsOf(e), user)
+			}
 		}
 	}
 	return kept
 }
 
-// templateTargets returns the targets of the queues and topics that a broker's templates have created, each with one of those. It leaves
-// out the queues that a template would create again, and ignores the empty ones that end with their template or with a removed section.
-func (a *Agent) templateTargets(name string, removed map[brokerName]bool) map[string]*queue.Definition {
-	targets, templates := map[string]*queue.Definition{}, a.templatesOf(name)
-	queues, created := a.server.Broker(name).Queues(), map[string]*queue.Definition{}
+// addTargets notes the user of targets, and of the topics of those that are subscriptions.
+func addTargets(users map[brokerName]*queue.Definition, targets []brokerName, user *queue.Definition) {
+	for _, target := range targets {
+		users[target] = user
+		if topic, _, declared := queuelink.SplitDeclared(target.name); declared {
+			users[brokerName{target.broker, topic}] = user
+		}
+	}
+}
+
+// findFormerTargets adds to users the targets that a broker's templates have given their queues and topics, and no longer have or are about to lose. It ignores
+// the unused ones that end with their template or with a removed section, and the targets that a queue template would create again.
+func (a *Agent) findFormerTargets(name string, removed map[brokerName]bool, users map[brokerName]*queue.Definition) {
+	templates, queues, created := a.templatesOf(name), a.server.Broker(name).Queues(), map[string]*queue.Definition{}
 	for i := range queues {
 		if d := &queues[i].Definition; !d.Waypoint && d.Subscription.Topic == "" {
 			created[d.Name] = d
@@ -57,20 +69,18 @@ func (a *Agent) templateTargets(name string, removed map[brokerName]bool) map[st
 		if d == nil {
 			continue
 		}
-		_, templated := templates.Match(address.Plain(d.Name))
+		own, templated := templates.Match(address.Plain(d.Name))
 		staysSubscribed := q.Definition.Subscription.Durable && !removed[brokerName{name, address.Plain(q.Definition.Name)}]
-		if !templated && !staysSubscribed && q.Count == 0 {
+		if !templated && !staysSubscribed && q.Count == 0 && q.Producers+q.Consumers == 0 {
 			continue
 		}
 		for _, target := range []string{address.Plain(d.DeadLetterAddress), address.Plain(d.ExpiryAddress)} {
-			topic, _, declared := queuelink.SplitDeclared(target)
-			if t, ok := templates.Match(target); target != "" && (!ok || declared || t.Type.Name != "queueTemplate") {
-				targets[target] = d
-			}
-			if declared {
-				targets[topic] = d
+			isCurrent := templated && !removed[brokerName{name, target}] &&
+				(target == address.Plain(own.Str("deadLetterAddress")) || target == address.Plain(own.Str("expiryAddress")))
+			_, _, declared := queuelink.SplitDeclared(target)
+			if t, ok := templates.Match(target); target != "" && !isCurrent && (!ok || declared || t.Type.Name != "queueTemplate") {
+				addTargets(users, []brokerName{{name, target}}, d)
 			}
 		}
 	}
-	return targets
 }

@@ -305,6 +305,7 @@ func TestReloadKeepsEveryKindOfTargetOfATemplatesTopic(t *testing.T) {
 	for name, c := range map[string]struct{ before, after, target string }{
 		"a topic":              {template("old") + topicSection("old") + declared("old::keep"), edited, "old::keep"},
 		"under a template":     {template("dead.x::keep") + dead + declared("dead.x::keep"), edited + dead, "dead.x::keep"},
+		"a template's topic":   {template("dead.x") + dead + declared("dead.x::keep"), edited + dead, "dead.x::keep"},
 		"without its template": {template("old") + queueSection("old"), "", "old"},
 	} {
 		simulated(t, name, func(t *simulation) {
@@ -318,6 +319,23 @@ func TestReloadKeepsEveryKindOfTargetOfATemplatesTopic(t *testing.T) {
 			r.expectQueued(c.target, "poison")
 		})
 	}
+}
+
+func TestReloadKeepsTheTargetsOfAnEmptyQueueInUse(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		sections := section("queueTemplate", attributes{"prefix": "jobs", "deadLetterAddress": "dead"}) +
+			section("queue", attributes{"name": "dead", "deadLetterAddress": "parked"}) + queueSection("parked")
+		r := standalone(t, storeSection(t), sections)
+		start(r)
+		s := r.connect(t)
+		consumer, producer := s.receiver("jobs.eu"), s.sender(named, "jobs.eu")
+		r.removeSection(sections)
+		producer.put(durable("poison"))
+		consumer.fetch("poison").settle(stateRejected)
+		s.receiver("dead").fetch("poison").settle(stateRejected)
+		r.expectQueued("parked", "poison")
+	})
 }
 
 func TestReloadKeepsTheBrokerOfAKeptTarget(t *testing.T) {
