@@ -67,7 +67,13 @@ func (n *node) family(k *core) (all []*node) {
 // followParent promotes a replica whose family is live here. A subscription cannot wait for a handover, because its topic takes messages.
 func (n *node) followParent(k *core) {
 	d, feed := n.q.Definition, k.bridgeOf(n.q)
-	if d.Role != queue.Copy || n.storeFailed(k) || !k.inherits(d.Feed.Bridge, d) {
+	if d.Role != queue.Copy || n.storeFailed(k) {
+		return
+	}
+	if !k.inherits(d.Feed.Bridge, d) {
+		if n.blocksTemplate(k) {
+			n.delete(k)
+		}
 		return
 	}
 	switch state := k.replicaState(n.q); {
@@ -87,6 +93,15 @@ func (n *node) followParent(k *core) {
 	if feed != nil {
 		feed.sendRequest(k)
 	}
+}
+
+// blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a template would create here.
+func (n *node) blocksTemplate(k *core) bool {
+	if k.replicaState(n.q) != ReplicaOrphaned || !n.lacksWaypoint() || (n.topic != nil && n.topic.count() > 0) {
+		return false
+	}
+	t := n.coveringTemplate(k)
+	return t != nil && k.checkTemplateSite(t) == nil
 }
 
 // inherits reports whether a queue belongs to a family that is live here because it was promoted from a bridge.

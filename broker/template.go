@@ -196,7 +196,7 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		if n.checkShadow(k); n.isListedByName(k) {
 			byName = append(byName, *n.q.Definition)
 		}
-		if record != "" {
+		if record != "" || n.blocksTemplate(k) {
 			n.schedule(k)
 		}
 	}
@@ -434,9 +434,12 @@ func (n *node) shadowByContent() listingState {
 }
 
 // isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone. One that an
-// operator has defined since stays.
+// operator has defined since stays. So does a promoted topic that a wildcard matches, because its entry fences the former site's.
 func (n *node) isLeftover(k *core) bool {
-	return n.mayBeOfTemplate() && n.removedTemplate(k) != "" && !k.discardTargets[address.Plain(n.q.Definition.Name)]
+	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.discardTargets[address.Plain(n.q.Definition.Name)] {
+		return false
+	}
+	return n.topic == nil || n.q.Definition.Feed.Bridge == "" || len(n.audiences(k)) == 1
 }
 
 // checkTemplateSite returns why a template creates no queue for a client here, or nil.

@@ -54,7 +54,7 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	if e := topic.setWildcard(k, &s, queuelink.Grant(len(space))); e != nil {
 		return nil, e
 	}
-	if e := topic.errBeyondReach(k, &s); e != nil {
+	if e := topic.errBeyondReach(k, &s, false); e != nil {
 		return nil, e
 	}
 	d := topic.q.Definition.ForSubscription(name, s)

@@ -119,7 +119,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 	if e := cmp.Or(n.errUndeclared(k, a.Source), n.setWildcard(k, &s, grant)); e != nil {
 		return nil, e
 	}
-	if e := n.errBeyondReach(k, &s); e != nil && !queuelink.ParseSubscriber(a.Properties).Copy { // publishers wait for a merge
+	if e := n.errBeyondReach(k, &s, queuelink.ParseSubscriber(a.Properties).Copy); e != nil {
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)

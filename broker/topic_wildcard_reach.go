@@ -28,8 +28,9 @@ type topicsBeyond struct {
 // maxKeysAtAttach bounds the comparisons for a new subscription, which hold the lock. With more, it may be detached instead of refused.
 const maxKeysAtAttach = 1024
 
-// errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil.
-func (n *node) errBeyondReach(k *core, s *queue.Subscription) *amqp.Error {
+// errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil. The copy of an existing one is only reported,
+// because a refusal would keep its consumer from its messages, or publishers waiting for a merge.
+func (n *node) errBeyondReach(k *core, s *queue.Subscription, isCopy bool) *amqp.Error {
 	if !s.Wildcard || n.followsAnotherTemplate(k) {
 		return nil
 	}
@@ -39,6 +40,9 @@ func (n *node) errBeyondReach(k *core, s *queue.Subscription) *amqp.Error {
 	}
 	first := *b
 	first.since = b.since[:min(len(b.since), maxKeysAtAttach)]
+	if isCopy {
+		first.since = nil
+	}
 	k.work += len(first.since) / 8
 	e := first.missedBy(s.Topic, s.Topic[:s.Within], nil)
 	if e == nil && len(first.since) < len(b.since) {

@@ -32,7 +32,8 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string) amqp.Raw {
 		s.Since = b.attachedAt
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
-		s.Grant = who.grant(topic)
+		b := l.binding
+		s.Grant, s.Copy = who.grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
 	} else if s.Since == 0 {
 		return properties
 	}

@@ -34,10 +34,15 @@ func (e *Entry) isWildcard(key Key) bool {
 }
 
 // strayHolder returns a broker that must copy its subscriptions to a wildcard to the primary of the covering template, or nil. An older
-// broker cannot take them, and the network does not hear of those at a restricted edge router.
+// broker cannot take them, nor can a site with their replicas. The network does not hear of those at a restricted edge router.
 func (d *Directory) strayHolder(wildcard string) *Holder {
 	n := d.resolveWithTemplate(Key{Name: wildcard})
-	if n == nil || n.HasOlderBroker() || !slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.byPrefix }) {
+	template, covered := d.matchTemplate(wildcard)
+	if n == nil || !covered || n.HasOlderBroker() {
+		return nil
+	}
+	primary := d.resolveKey(template).primaryList()
+	if !slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.byPrefix && h.list == primary }) {
 		return nil
 	}
 	i := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.claims && h.OfTemplate && !(h.list.owned && d.restricted) })

@@ -9,7 +9,7 @@ type Subscriber struct {
 	Since   int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
 	Grant   Grant
 	Sponsor string // set by a relay, to tell the users of a restricted edge router from all others
-	Copy    bool   // the link is a merge's, so the subscription exists elsewhere
+	Copy    bool   // the subscription exists at another broker already
 }
 
 const propertySubscriber amqp.Symbol = "qd.subscriber"

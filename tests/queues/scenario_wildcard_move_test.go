@@ -111,6 +111,27 @@ func TestWildcardFollowsItsTemplateAwayFromATopic(t *testing.T) {
 	})
 }
 
+func TestNewBrokerKeepsNoWildcardSubscriberFromItsMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a, b := startWithOneTemplate(t)
+		a.archive("events.#")
+		a.publish("events.eu", "backlog")
+		b.addSection(eventsTemplate + topicSection("events.far"))
+		a.awaitLog("subscriptions miss messages")
+		time.Sleep(5 * time.Second)
+		for range 2 { // each broker reports that once
+			s := dialAs(t, a.clients, "archive").session()
+			l := s.receiver("events.#", durableSubscriber("events.#"))
+			l.expectAttached()
+			l.grant(1)
+			time.Sleep(15 * time.Second)
+			s.conn.cut()
+		}
+		a.expectArchived("events.#", "backlog")
+	})
+}
+
 func TestWildcardWithoutATemplateReportsATopicElsewhere(t *testing.T) {
 	t.Parallel()
 	for name, other := range map[string]string{
@@ -255,5 +276,72 @@ func TestWildcardReportsOneOfManyTopicsElsewhere(t *testing.T) {
 		l.grant(1)
 		l.expectDetach(amqp.ErrCondNotImplemented)
 		a.awaitLog(`the wildcard "events.*" matches the topic "events.last"`)
+	})
+}
+
+// startSitesAndRemoveTemplate leaves a subscription and the topic events.eu at two sites that have lost their replicated template.
+func startSitesAndRemoveTemplate(t *simulation, source string) (p sitePair, template string) {
+	template = replicatedSection("topicTemplate", "events")
+	p = startSitePair(t, []string{template}, nil)
+	p.hub.archive(source)
+	p.hub.connect(t).sender(named, "events.eu").put(durable("before"))
+	time.Sleep(5 * time.Second)
+	p.first.removeSection(template)
+	time.Sleep(5 * time.Second)
+	return p, template
+}
+
+func TestPromotedWildcardIsNoStrayOfItsOwnBrokersTemplate(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p, template := startSitesAndRemoveTemplate(t, "events.#")
+		p.second.promoteAll(false)
+		p.second.addSection(template)
+		time.Sleep(5 * time.Second)
+		p.hub.addSection(storeSection(t) + eventsTemplate)
+		time.Sleep(5 * time.Second)
+		p.hub.publish("events.us", "after")
+		p.hub.consumeInAnyOrder("events.#", []linkOption{durableSubscriber("events.#")}, "before", "after")
+	})
+}
+
+// No merge can reach the site with the wildcard's replica, so publishers must not wait for one.
+func TestWildcardReportsATemplateAtTheSiteOfItsReplica(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p, template := startSitesAndRemoveTemplate(t, "events.#")
+		p.second.addSection(template)
+		time.Sleep(5 * time.Second)
+		p.hub.addSection(storeSection(t) + eventsTemplate)
+		p.first.awaitLog(`subscriptions miss messages, because the wildcard "events.#" matches the topicTemplate "events"`)
+		p.hub.publish("events.us", "accepted")
+	})
+}
+
+func TestRestoredTemplateReplacesAnOrphanedReplica(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p, template := startSitesAndRemoveTemplate(t, "events.us")
+		p.second.promoteAll(false)
+		time.Sleep(5 * time.Second)
+		p.first.addSection(template)
+		time.Sleep(5 * time.Second)
+		p.hub.archive("events.eu")
+		p.hub.publish("events.eu", "after")
+		p.hub.expectArchived("events.eu", "after")
+	})
+}
+
+func TestReturningSiteTakesNoPublishesFromItsFencedWildcard(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p, _ := startSitesAndRemoveTemplate(t, "events.#")
+		p.failOver()
+		time.Sleep(5 * time.Second)
+		d := p.hub.connect(t).sender(anonymous, "events.eu").send(durable("after"))
+		start(p.first)
+		d.expectOutcome(amqp.CodeAccepted)
+		time.Sleep(20 * time.Second)
+		p.hub.expectArchived("events.#", "before", "after")
 	})
 }
