@@ -97,11 +97,11 @@ func (n *node) followParent(k *core) {
 
 // blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a template would create here.
 func (n *node) blocksTemplate(k *core) bool {
-	if k.replicaState(n.q) != ReplicaOrphaned || !n.lacksWaypoint() || (n.topic != nil && n.topic.count() > 0) {
+	if k.replicaState(n.q) != ReplicaOrphaned || n.subscription != nil || n.isAnchor || (n.topic != nil && n.topic.count() > 0) {
 		return false
 	}
-	t := n.coveringTemplate(k)
-	return t != nil && k.checkTemplateSite(t) == nil
+	t, ok := k.templates.Match(address.Plain(n.q.Definition.Name))
+	return ok && !t.Unlisted && k.checkTemplateSite(t) == nil
 }
 
 // inherits reports whether a queue belongs to a family that is live here because it was promoted from a bridge.

@@ -30,7 +30,7 @@ func (a *Agent) keptTargets(removals []change, wanted map[brokerName]bool) map[*
 		for _, c := range removals {
 			e := c.before
 			name := nameAt(e, e.Str("name"))
-			if user := cmp.Or(users[name], users[nameAt(e, e.Str("topic"))]); user != nil && removed[name] && kept[e] == nil {
+			if user := cmp.Or(users[name], users[nameAt(e, e.Str("topic"))], users[asParent(name)]); user != nil && removed[name] && kept[e] == nil {
 				kept[e], more = user, true
 				addTargets(users, a.storedTargetsOf(e), user)
 			}
@@ -39,12 +39,15 @@ func (a *Agent) keptTargets(removals []change, wanted map[brokerName]bool) map[*
 	return kept
 }
 
+// asParent returns the key for a topic that is needed only for one of its subscriptions, so that the others may go.
+func asParent(topic brokerName) brokerName { return brokerName{topic.broker, topic.name + "::"} }
+
 // addTargets notes the user of targets, and of the topics of those that are subscriptions.
 func addTargets(users map[brokerName]*queue.Definition, targets []brokerName, user *queue.Definition) {
 	for _, target := range targets {
 		users[target] = user
 		if topic, _, declared := queuelink.SplitDeclared(target.name); declared {
-			users[brokerName{target.broker, topic}] = user
+			users[asParent(brokerName{target.broker, topic})] = user
 		}
 	}
 }

@@ -58,10 +58,11 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	if match, ok := d.matchTemplate(key.Name); ok && !slices.ContainsFunc(n.Holders, func(h Holder) bool { return !isLeft(h) }) {
 		all, templates := slices.Clone(n.Holders), d.resolveKey(match).Holders
 		d.awaitSwitchover(templates, match)
+		atPrimary := false
 		if primary := &templates[0]; primary.Topic && primary.Role == Live && queuelink.IsWildcard(key.Name) {
 			// A wildcard must be where its template's publishes go, even if that broker lists it by name too.
 			if i := slices.IndexFunc(all, func(h Holder) bool { return h.list == primary.list && h.Role == Live }); i >= 0 {
-				all[i], all[i].byPrefix = *primary, true
+				all[i], all[i].byPrefix, atPrimary = *primary, true, true
 			}
 		}
 		for _, h := range templates {
@@ -74,7 +75,7 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 		if anyServes(all) {
 			d.awaitSwitchover(all, key)
 		}
-		if !slices.ContainsFunc(all, func(h Holder) bool { return isLeft(h) && h.serves() }) {
+		if !atPrimary && !slices.ContainsFunc(all, func(h Holder) bool { return isLeft(h) && h.serves() }) {
 			return n // Resolve then uses the template alone
 		}
 		n.Holders = all

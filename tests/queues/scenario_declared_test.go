@@ -321,6 +321,22 @@ func TestReloadKeepsEveryKindOfTargetOfATemplatesTopic(t *testing.T) {
 	}
 }
 
+func TestReloadKeepsOnlyTheSubscriptionThatIsATarget(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		before := section("topicTemplate", attributes{"prefix": "events", "deadLetterAddress": "dead::keep"}) + topicSection("dead") +
+			section("subscription", attributes{"name": "dead::keep"}) + section("subscription", attributes{"name": "dead::other"})
+		r := standalone(t, storeSection(t), before)
+		start(r)
+		l := r.connect(t).receiver("events.eu", durableSubscriber("s"))
+		r.removeSection(before)
+		r.awaitAbsence("queue", "dead::other")
+		r.publish("events.eu", "poison")
+		l.fetch("poison").settle(stateRejected)
+		r.expectQueued("dead::keep", "poison")
+	})
+}
+
 func TestReloadKeepsTheTargetsOfAnEmptyQueueInUse(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {

@@ -332,6 +332,42 @@ func TestRestoredTemplateReplacesAnOrphanedReplica(t *testing.T) {
 	})
 }
 
+func TestTemplateReplacesTheOrphanedReplicaOfADeclaredName(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"queue", "topic"} {
+		simulated(t, kind, func(t *simulation) {
+			declared := replicatedSection(kind, "events.eu")
+			p := startSitePair(t, []string{declared}, nil)
+			time.Sleep(5 * time.Second)
+			p.first.removeSection(declared)
+			time.Sleep(5 * time.Second)
+			p.second.addSection(eventsTemplate)
+			time.Sleep(5 * time.Second)
+			p.hub.archive("events.eu")
+			p.hub.publish("events.eu", "m")
+			p.hub.expectArchived("events.eu", "m")
+		})
+	}
+}
+
+func TestPromotedWildcardMeetsAnotherBrokersBacklog(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p, template := startSitesAndRemoveTemplate(t, "events.#")
+		p.second.promoteAll(false)
+		p.second.addSection(template)
+		port, third := p.hub.listen(attributes{"role": p.hub.role()}), interior(t, "C", storeSection(t), eventsTemplate)
+		p.hub.reload()
+		start(third)
+		third.archive("events.#")
+		third.publish("events.us", "backlog")
+		third.connectTo(port)
+		third.reload()
+		time.Sleep(30 * time.Second)
+		p.hub.consumeInAnyOrder("events.#", []linkOption{durableSubscriber("events.#")}, "before", "backlog")
+	})
+}
+
 func TestReturningSiteTakesNoPublishesFromItsFencedWildcard(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
