@@ -19,6 +19,8 @@ type core struct {
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
 
+	hasConfiguration bool // see Options.AwaitsConfiguration
+
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
 	records         map[string]*node // by name; see isRecord
 	appliedInMemory string           // see Broker.SetAppliedSections

@@ -43,10 +43,20 @@ func (d *discardState) backlogged(k *core) bool {
 	return d.expiring >= maxExpiring || len(d.unread)+int(d.publishing) >= k.chunkMessages()
 }
 
+// MarkConfigured reports that the broker has its templates and queues; see [Options.AwaitsConfiguration].
+func (b *Broker) MarkConfigured() {
+	k := b.lock()
+	defer k.unlock()
+	k.hasConfiguration = true
+}
+
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
 // nothing: its source site does. While the queue waits for a consumer, suspect messages do not expire.
 func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
+		return
+	}
+	if n.q.Definition.ExpiryAddress != "" && (n.handoverDeadline != 0 || (k.opts.AwaitsConfiguration && !k.hasConfiguration)) { // it may be out of reach
 		return
 	}
 	expired := n.q.Expired
@@ -133,7 +143,7 @@ func (n *node) startDiscardRead(k *core) {
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one. The move is deferred if the payload is only on disk, and the message is lost if the move is
-// refused. A queue that is live at another site releases the message instead.
+// refused. A queue that is live at another site releases the message instead, and so does one without a target during its handover.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
@@ -165,6 +175,10 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
 		err = target.checkRole(amqp.RoleSender, false)
+	}
+	if err != nil && n.handoverDeadline != 0 { // the target may have gone ahead
+		n.q.Release(seq, nil, false)
+		return
 	}
 	if err == nil && target.topic != nil {
 		n.discardToTopic(k, target, seq, m, c)

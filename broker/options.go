@@ -71,6 +71,10 @@ type Options struct {
 	// Reconnecting, if not nil, reports whether a process of a router may still return to the broker, which has opened and has waited for
 	// its consumers. Without it, they get 2 seconds. It is called under the broker's lock.
 	Reconnecting func(router string, process uint64, waited time.Duration) bool
+
+	// AwaitsConfiguration keeps expired messages from moving until [Broker.MarkConfigured], because a template or a queue in memory may be their
+	// destination.
+	AwaitsConfiguration bool
 }
 
 // A Store persists the operations on durable queues. [store.Store] documents the methods.

@@ -42,8 +42,8 @@ type miss struct {
 
 // isOffered reports whether the subscription n may get a message from the given container, if its selector agrees.
 func (n *node) isOffered(publisher string) bool {
-	d := &n.q.Definition.Subscription
-	return n.role == queue.Live && !n.q.Gone() && !(d.NoLocal && d.Client == publisher)
+	d := n.q.Definition // n.role lags behind a promotion
+	return d.Role == queue.Live && !n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
 }
 
 // matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that

@@ -11,6 +11,7 @@ func createBroker(a *Agent, e *entity) error {
 	a.setLimits(e.config)
 	a.restoreWaypoints(e.config.Str("name"), nil)
 	a.noteMissingSections(e.config.Str("name"))
+	a.server.Broker(e.config.Str("name")).MarkConfigured()
 	return nil
 }
 

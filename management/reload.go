@@ -119,6 +119,9 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	}
 	a.mu.unwatch()
 	a.reloadQueues(&r, stored)
+	for _, e := range opened {
+		a.server.Broker(e.config.Str("name")).MarkConfigured()
+	}
 	a.reloading = false
 	a.updateLists()
 	release()

@@ -41,7 +41,7 @@ const syncInterval = 20 * time.Millisecond
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
-		Name: name, Router: s.cfg.Router().Str("id"), Dir: e.Str("dataDir"), DefaultMemory: s.brokerLimit.Load,
+		Name: name, Router: s.cfg.Router().Str("id"), Dir: e.Str("dataDir"), DefaultMemory: s.brokerLimit.Load, AwaitsConfiguration: true,
 		Logf: func(format string, args ...any) {
 			text := fmt.Sprintf(format, args...)
 			s.logf(logging.Container, logging.Warning, "Broker %s: %s", name, text)

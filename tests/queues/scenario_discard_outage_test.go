@@ -1,0 +1,93 @@
+package queues
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+// The tests in this file have a message expire or be rejected while its destination is starting or moving.
+
+func TestMessageThatExpiresDuringAnOutageReachesItsTemplate(t *testing.T) {
+	t.Parallel()
+	sections := section("queue", attributes{"name": "q", "maxTtl": 500, "expiryAddress": "dead.q"}) + section("queueTemplate", attributes{"prefix": "dead"})
+	simulated(t, "restart", func(t *simulation) {
+		r := standalone(t, storeSection(t), sections)
+		start(r)
+		r.publish("q", "m")
+		r.process.Kill()
+		time.Sleep(5 * time.Second)
+		start(r)
+		r.expectQueued("dead.q", "m")
+	})
+	simulated(t, "failover", func(t *simulation) {
+		c, access := startClusterAndAccess(t, sections)
+		access.publish("q", "m")
+		c.failOver()
+		access.expectQueued("dead.q", "m")
+	})
+	simulated(t, "reload", func(t *simulation) {
+		store := storeSection(t)
+		r := standalone(t, store, sections)
+		start(r)
+		r.publish("q", "m")
+		r.process.Kill()
+		r.replaceSection(store, "")
+		r.replaceSection(sections, "")
+		start(r)
+		time.Sleep(5 * time.Second)
+		r.addSection(store + sections)
+		r.expectQueued("dead.q", "m")
+	})
+}
+
+func TestMessagesThatExpireDuringASwitchoverReachTheirTopic(t *testing.T) {
+	t.Parallel()
+	for run := range 6 { // the nodes are promoted in a random order
+		simulated(t, fmt.Sprint(run), func(t *simulation) {
+			t.diskLatency = 3 * time.Millisecond
+			p := startSitePair(t, []string{
+				section("queue", attributes{"name": "q", "maxTtl": 1000, "expiryAddress": "dead", "generateQueueEvents": 2}),
+				replicatedSection("topic", "dead"), section("subscription", attributes{"name": "dead::all"}),
+			}, nil)
+			time.Sleep(5 * time.Second)
+			l, want := p.hub.connect(t).sender(named, "q"), numbers(1, 200)
+			for _, body := range want {
+				l.send(durable(body))
+				time.Sleep(2 * time.Millisecond)
+			}
+			time.Sleep(620 * time.Millisecond)
+			p.second.promoteAll(false)
+			p.hub.consumeInAnyOrder("dead::all", nil, want...)
+		})
+	}
+}
+
+func TestMessageThatIsRejectedAtADemotedSiteIsKept(t *testing.T) {
+	t.Parallel()
+	for run := range 8 { // the queues are demoted in a random order
+		simulated(t, fmt.Sprint(run), func(t *simulation) {
+			source := section("queue", attributes{"name": "q", "deadLetterAddress": "dead", "generateQueueEvents": 2})
+			p := startSitePair(t, []string{replicatedSection("queue", "dead"), source}, nil)
+			p.hub.publish("q", "m")
+			d := p.first.connect(t).receiver("q").fetch("m")
+			p.second.awaitReplica("q", 1)
+			heal := t.cutOff(p.second)
+			time.Sleep(5 * time.Second)
+			p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+			heal()
+			p.first.awaitLog(`queue "q": handing it over`)
+			time.Sleep(time.Second)
+			d.settle(stateRejected)
+			s := p.hub.connect(t)
+			queued, dead := s.receiver("q"), s.receiver("dead")
+			queued.grant(1)
+			dead.grant(1)
+			time.Sleep(20 * time.Second)
+			if !slices.Contains(bodies(append(queued.unread(), dead.unread()...)), "m") {
+				t.Error("the message is in neither queue")
+			}
+		})
+	}
+}
