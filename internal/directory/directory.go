@@ -24,6 +24,7 @@ type Directory struct {
 	usages      map[string]usage         // of each sponsor; see ID.sponsorPart
 	holders     map[Key][]*list          // the lists that have an entry for a key
 	templates   queuelink.Templates[Key] // the templates that a list has, other than as a fence
+	unsponsored queuelink.Templates[Key] // those that a list has which is not sponsored
 	removedAt   map[string]int64         // by prefix, when each template has left templates, for routeGrace
 	shardGoneAt map[Key]int64            // when a broker last gave up a key that others still have
 	contested   map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
@@ -252,6 +253,11 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 		} else {
 			d.templates.Remove(key.Name)
 			d.removedAt[key.Name] = d.Now()
+		}
+		if slices.ContainsFunc(holders, func(x *list) bool { return x.Author != BySponsor && x.entries[key].Role != deleted }) {
+			d.unsponsored.Set(key.Name, key)
+		} else {
+			d.unsponsored.Remove(key.Name)
 		}
 		d.changes.All, d.changes.Templates = true, true
 		return true

@@ -29,21 +29,12 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 		return Key{}, false
 	}
 	key, ok := d.templates.Match(name)
-	if ok && strings.Contains(name, "#") && d.exceedsSponsor(key, name) {
-		d.templates.Any(name, func(other Key) bool {
-			if d.exceedsSponsor(other, name) {
-				return false
-			}
-			key = other
-			return true
-		})
+	if ok && strings.Contains(name, "#") && !queuelink.CoversAll(key.Name, name) { // a restricted edge router's policy may lack the other topics
+		if other, found := d.unsponsored.Match(name); found {
+			return other, true
+		}
 	}
 	return key, ok
-}
-
-// exceedsSponsor reports whether only restricted edge routers have a template, and a wildcard has topics beyond it. Their policy may not allow those.
-func (d *Directory) exceedsSponsor(template Key, wildcard string) bool {
-	return !slices.ContainsFunc(d.holders[template], func(l *list) bool { return l.Author != BySponsor }) && !queuelink.CoversAll(template.Name, wildcard)
 }
 
 // resolveWithTemplate is resolveKey with two rules for what a template has created. If no broker has declared the name, it adds the
