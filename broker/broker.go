@@ -76,7 +76,11 @@ func New(o Options) (*Broker, error) {
 	k.workQuantum = tuning.WorkQuantum
 	b.excessUnsettled = maxExcessUnsettled
 	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
-	k.state.GroupOf, k.state.ValueOf = groupOf, valueOf
+	k.state.GroupOf = groupOf
+	k.state.ValueOf = func(payload []byte, d *queue.Definition) queue.Value {
+		k.work += len(payload) >> 14
+		return valueOf(payload, d)
+	}
 	k.readClock()
 	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[templateShare]int{},
 		exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}

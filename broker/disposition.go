@@ -94,10 +94,10 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 }
 
 // loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
-// that the consumer's settlement waits for. It reads only if it may release the lock meanwhile.
+// that the consumer's settlement waits for. It reads only if it may release the lock meanwhile, and no dead letter waits for a job.
 func (d *delivery) loadForDeadLetter(k *core, y yielder, outcome amqp.Raw) {
 	n := d.l.n
-	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || y == neverYield {
+	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || y == neverYield || n.discards.publishing > 0 {
 		return
 	}
 	m, ok := n.q.Get(d.seq)

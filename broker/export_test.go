@@ -160,3 +160,20 @@ func (b *Broker) HasJobs() bool {
 	defer k.unlock()
 	return len(k.turns.jobs) > 0
 }
+
+// WaitingJobs returns the number of costly jobs that have not ended.
+func (b *Broker) WaitingJobs() (count int) {
+	k := b.lock()
+	defer k.unlock()
+	for _, jobs := range k.turns.jobs {
+		count += len(jobs)
+	}
+	return count
+}
+
+// HasFullDiscardReads reports whether the payloads of further dead letters must stay on disk.
+func (b *Broker) HasFullDiscardReads() bool {
+	k := b.lock()
+	defer k.unlock()
+	return k.discardReads.inFlight >= maxDiscardReads && len(k.discardReads.waiting) > 0
+}

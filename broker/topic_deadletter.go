@@ -45,7 +45,8 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 		user = n.onDemand.user
 	}
 	n.discards.publishing++
-	x := topic.newMatch(k, &letter, "")
+	x, size := topic.newMatch(k, &letter, ""), int(letter.Size)
+	k.discardReads.inFlight += size // the job holds a copy, which no quota counts
 	k.addJob(user, func(k *core, y yielder) {
 		complete := x.run(k, y)
 		n.discards.publishing--
@@ -57,6 +58,8 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 			k.recordMisses(x.missed)
 			n.publishDeadLetter(k, topic, seq, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered("") }))
 		}
+		k.discardReads.inFlight -= size
+		n.readDiscards(k)
 		n.schedule(k)
 	})
 }

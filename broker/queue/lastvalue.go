@@ -33,6 +33,31 @@ func (q *Queue) valueOf(payload []byte) Value {
 	return q.state.ValueOf(payload, q.Definition)
 }
 
+// A sharedKey identifies the value that the copies of one published message have under a key.
+type sharedKey struct {
+	shared   uint64
+	key      string
+	wildcard bool
+}
+
+const maxSharedValues = 1024
+
+// valueOfNew is valueOf for a message that is about to be proposed. It reads a payload once for all its copies, because that may be costly.
+func (q *Queue) valueOfNew(m *Message) Value {
+	if m.Shared == 0 || !q.KeepsLastValues() {
+		return q.valueOf(m.Payload)
+	}
+	s, key := q.state, sharedKey{m.Shared, q.Definition.LastValueKey, q.Definition.Subscription.Wildcard}
+	v, known := s.sharedValues[key]
+	if !known {
+		if v = q.valueOf(m.Payload); s.sharedValues == nil || len(s.sharedValues) >= maxSharedValues {
+			s.sharedValues = map[sharedKey]Value{}
+		}
+		s.sharedValues[key] = v
+	}
+	return v
+}
+
 // values returns the queue's index, or nil if it has none.
 func (q *Queue) values() *lastValues {
 	if q.extras == nil {
@@ -79,12 +104,12 @@ func (q *Queue) FitsValue(m *Message) Verdict {
 	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
 		return OK
 	}
-	return q.checkLimitsFor(q.valueOf(m.Payload), m.Size)
+	return q.checkLimitsFor(q.valueOfNew(m), m.Size)
 }
 
 // Replaces returns the message that m would replace, or false if there is none.
 func (q *Queue) Replaces(m *Message) (Message, bool) {
-	old, _ := q.newestOf(q.valueOf(m.Payload))
+	old, _ := q.newestOf(q.valueOfNew(m))
 	return q.Get(old)
 }
 

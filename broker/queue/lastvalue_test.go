@@ -98,3 +98,23 @@ func TestFullQueueTakesReplacementsDuringItsScan(t *testing.T) {
 		}
 	}
 }
+
+func TestValueIsReadOnceForAllCopies(t *testing.T) {
+	reads := 0
+	s := State{ValueOf: func(payload []byte, _ *Definition) Value { reads++; return Value{payload[0]} }}
+	var queues []*Queue
+	for _, name := range []string{"a", "b", "c"} {
+		ops, q, _ := s.Declare(nil, &Definition{Name: name, LastValueKey: "k"})
+		s.Apply(ops)
+		queues = append(queues, q)
+	}
+	for i, value := range []byte{1, 2, 1} {
+		for _, q := range queues {
+			ops, _ := q.Propose(nil, &Message{Payload: []byte{value}, Size: 1, Shared: uint64(i + 1)})
+			s.Apply(ops)
+		}
+	}
+	if count := queues[2].Stats().Count; reads != 3 || count != 2 {
+		t.Errorf("three messages took %d reads and left %d values, want 3 and 2", reads, count)
+	}
+}

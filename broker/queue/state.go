@@ -30,6 +30,8 @@ type State struct {
 	// ValueOf returns the value that a payload has in a queue with that definition. With nil there are no last-value queues.
 	ValueOf func(payload []byte, d *Definition) Value
 
+	sharedValues map[sharedKey]Value // a cache
+
 	skipped  int // messages skipped since Refresh
 	queues   map[ID]*Queue
 	names    map[string]*Queue
