@@ -11,8 +11,15 @@ func createBroker(a *Agent, e *entity) error {
 	a.setLimits(e.config)
 	a.restoreWaypoints(e.config.Str("name"), nil)
 	a.noteMissingSections(e.config.Str("name"))
-	a.server.Broker(e.config.Str("name")).MarkConfigured()
+	a.markConfigured(e.config.Str("name"))
 	return nil
+}
+
+// markConfigured lets a broker's messages expire into other queues. A request may have deleted it while the lock was released.
+func (a *Agent) markConfigured(name string) {
+	if b := a.server.Broker(name); b != nil {
+		b.MarkConfigured()
+	}
 }
 
 // updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.

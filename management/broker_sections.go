@@ -393,7 +393,7 @@ func (a *Agent) LoadQueues() error {
 	a.entities.fileReadAt = a.now().UnixMilli()
 	for _, b := range a.brokers() {
 		a.restoreWaypoints(b.Str("name"), a.applyFile(b.Str("name")))
-		a.server.Broker(b.Str("name")).MarkConfigured()
+		a.markConfigured(b.Str("name"))
 	}
 	a.updateLists()
 	return nil

@@ -204,7 +204,7 @@ func (a *Agent) BrokerOpened(name string) {
 			a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 		}
 		a.restoreWaypoints(name, a.applyFile(name))
-		a.server.Broker(name).MarkConfigured()
+		a.markConfigured(name)
 	})
 }
 

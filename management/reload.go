@@ -120,7 +120,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.mu.unwatch()
 	a.reloadQueues(&r, stored)
 	for _, e := range opened {
-		a.server.Broker(e.config.Str("name")).MarkConfigured()
+		a.markConfigured(e.config.Str("name"))
 	}
 	a.reloading = false
 	a.updateLists()
