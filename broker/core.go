@@ -45,6 +45,7 @@ type core struct {
 	templateSet
 	resumption
 	discardReads discardReads
+	scanReads    scanReads
 
 	startTime       time.Time
 	now             int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry

@@ -177,3 +177,10 @@ func (b *Broker) HasFullDiscardReads() bool {
 	defer k.unlock()
 	return k.discardReads.inFlight >= maxDiscardReads && len(k.discardReads.waiting) > 0
 }
+
+// WaitingScans returns the number of last-value queues that wait to read their payloads.
+func (b *Broker) WaitingScans() int {
+	k := b.lock()
+	defer k.unlock()
+	return len(k.scanReads.waiting)
+}

@@ -49,11 +49,45 @@ func (n *node) scanValues(k *core) bool {
 	case !n.q.HasUnscanned():
 		return true
 	case missing:
-		n.prefetch(k, n.q.MissingForScan, &n.loading)
+		if !n.loading {
+			n.loading, k.scanReads.waiting = true, append(k.scanReads.waiting, n)
+			k.startScanReads()
+		}
 	default:
 		n.deferService(k)
 	}
 	return false
+}
+
+// scanReads schedules the reads of all scans. No quota counts them, and each subscription reads its own copy of a payload.
+type scanReads struct {
+	waiting  []*node
+	inFlight int
+}
+
+const maxScanReads = 4
+
+// startScanReads starts reads for the waiting queues, oldest first.
+func (k *core) startScanReads() {
+	for r := &k.scanReads; len(r.waiting) > 0 && r.inFlight < maxScanReads && !k.closed; {
+		n := r.waiting[0]
+		r.waiting[0], r.waiting = nil, r.waiting[1:]
+		var seqs []queue.Seq
+		if !n.q.Gone() && n.q.HasUnscanned() {
+			seqs = n.limitReadAhead(n.q.MissingForScan(nil, 256))
+		}
+		if len(seqs) == 0 {
+			n.loading = false
+			n.schedule(k)
+			continue
+		}
+		r.inFlight++
+		n.readPayloads(k, seqs, n.restorePayload, func() {
+			n.loading = false
+			r.inFlight--
+			k.startScanReads()
+		})
+	}
 }
 
 // mayReplaceStored reports whether any new message, even a transient one, may dequeue a stored one.

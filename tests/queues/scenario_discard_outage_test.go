@@ -91,3 +91,28 @@ func TestMessageThatIsRejectedAtADemotedSiteIsKept(t *testing.T) {
 		})
 	}
 }
+
+// It needs real time, because a simulated request cannot arrive while the reload pauses between two sections.
+func TestRequestDeletesABrokerThatARunningReloadHasAdded(t *testing.T) {
+	t.Parallel()
+	r := standalone(t)
+	start(r)
+	manager, reloaded := r.agent(t), make(chan error, 1)
+	r.sections = append(r.sections, storeSection(t))
+	for i := range 2000 {
+		r.sections = append(r.sections, section("address", attributes{"prefix": fmt.Sprint("p", i)}))
+	}
+	r.writeConfig()
+	go func() { reloaded <- r.process.reload() }()
+	for deadline := time.Now().Add(patience); ; {
+		if _, err := manager.call("DELETE", "broker", "broker", nil); err == nil {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+	if err := <-reloaded; err != nil {
+		t.Fatal(err)
+	}
+	r.awaitLog("Configuration read again")
+}
