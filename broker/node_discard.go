@@ -143,7 +143,7 @@ func (n *node) startDiscardRead(k *core) {
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one. The move is deferred if the payload is only on disk, and the message is lost if the move is
-// refused. A queue that is live at another site releases the message instead, and so does one without a target during its handover.
+// refused. A queue that is live at another site releases the message instead, and so does one that may lack its target during its handover.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
@@ -174,9 +174,10 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
+		target.promoteIfLate(k)
 		err = target.checkRole(amqp.RoleSender, false)
 	}
-	if err != nil && n.handoverDeadline != 0 { // the target may have gone ahead
+	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may have gone ahead
 		n.q.Release(seq, nil, false)
 		return
 	}

@@ -95,6 +95,23 @@ func (n *node) followParent(k *core) {
 	}
 }
 
+// promoteIfLate makes a replica live at once if its family is live here, because a dead letter cannot wait for its handover.
+func (n *node) promoteIfLate(k *core) {
+	if d := n.q.Definition; d.Role != queue.Copy || n.storeFailed(k) || !k.inherits(d.Feed.Bridge, d) {
+		return
+	}
+	for _, m := range n.family(k) {
+		if k.replicaState(m.q) != ReplicaOrphaned || m.subscription == nil {
+			m.promote(k, false)
+			m.applyRoleChange(k)
+			m.schedule(k)
+		}
+	}
+	if feed := k.bridgeOf(n.q); feed != nil {
+		feed.sendRequest(k)
+	}
+}
+
 // blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a template would create here.
 func (n *node) blocksTemplate(k *core) bool {
 	if k.replicaState(n.q) != ReplicaOrphaned || n.subscription != nil || n.isAnchor || (n.topic != nil && n.topic.count() > 0) {

@@ -64,31 +64,65 @@ func TestMessagesThatExpireDuringASwitchoverReachTheirTopic(t *testing.T) {
 	}
 }
 
+// replicatedTargets has sections that provide the address dead.q, by the address from which its messages are read.
+var replicatedTargets = map[string]string{
+	"dead.q":      replicatedSection("queueTemplate", "dead"),
+	"dead.#::all": replicatedSection("topicTemplate", "dead") + section("subscription", attributes{"name": "dead.#::all"}),
+}
+
+// The template creates the destination after the other site has asked for the handover.
+func TestMessagesExpireIntoALateMemberOfAPromotedTemplate(t *testing.T) {
+	t.Parallel()
+	for read, target := range replicatedTargets {
+		simulated(t, read, func(t *simulation) {
+			t.diskLatency = 3 * time.Millisecond
+			p := startSitePair(t, []string{target, section("queue", attributes{
+				"name": "q", "maxTtl": 2000, "expiryAddress": "dead.q", "deadLetterAddress": "dead.q", "generateQueueEvents": 2,
+			})}, nil)
+			time.Sleep(5 * time.Second)
+			p.hub.publish("orders", "busy")
+			p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover outlasts the TTL
+			manager, want := p.second.agent(t), numbers(1, 20)
+			p.hub.publish("q", want...)
+			d := p.hub.connect(t).receiver("q").fetch("1")
+			time.Sleep(100 * time.Millisecond)
+			d.settle(stateRejected)
+			manager.must("PROMOTE", "replicationBridge", "bridge", nil)
+			time.Sleep(30 * time.Second)
+			p.hub.consumeInAnyOrder(read, nil, want...)
+		})
+	}
+}
+
 func TestMessageThatIsRejectedAtADemotedSiteIsKept(t *testing.T) {
 	t.Parallel()
-	for run := range 8 { // the queues are demoted in a random order
-		simulated(t, fmt.Sprint(run), func(t *simulation) {
-			source := section("queue", attributes{"name": "q", "deadLetterAddress": "dead", "generateQueueEvents": 2})
-			p := startSitePair(t, []string{replicatedSection("queue", "dead"), source}, nil)
-			p.hub.publish("q", "m")
-			d := p.first.connect(t).receiver("q").fetch("m")
-			p.second.awaitReplica("q", 1)
-			heal := t.cutOff(p.second)
-			time.Sleep(5 * time.Second)
-			p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
-			heal()
-			p.first.awaitLog(`queue "q": handing it over`)
-			time.Sleep(time.Second)
-			d.settle(stateRejected)
-			s := p.hub.connect(t)
-			queued, dead := s.receiver("q"), s.receiver("dead")
-			queued.grant(1)
-			dead.grant(1)
-			time.Sleep(20 * time.Second)
-			if !slices.Contains(bodies(append(queued.unread(), dead.unread()...)), "m") {
-				t.Error("the message is in neither queue")
-			}
-		})
+	targets := map[string]string{"dead.q": replicatedSection("queue", "dead.q"), "dead.#::all": replicatedTargets["dead.#::all"]}
+	for read, target := range targets {
+		for run := range 6 { // the queues are demoted in a random order
+			simulated(t, fmt.Sprint(read, " ", run), func(t *simulation) {
+				p := startSitePair(t, []string{target, section("queue", attributes{"name": "q", "deadLetterAddress": "dead.q", "generateQueueEvents": 2})}, nil)
+				time.Sleep(5 * time.Second)
+				p.hub.publish("q", "m")
+				d := p.first.connect(t).receiver("q").fetch("m")
+				p.second.awaitReplica("q", 1)
+				heal := t.cutOff(p.second)
+				time.Sleep(5 * time.Second)
+				p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+				heal()
+				p.first.awaitLog(`queue "q": handing it over`)
+				time.Sleep(time.Second)
+				d.settle(stateRejected)
+				time.Sleep(20 * time.Second)
+				s := p.hub.connect(t)
+				queued, dead := s.receiver("q"), s.receiver(read)
+				queued.grant(1)
+				dead.grant(1)
+				time.Sleep(10 * time.Second)
+				if !slices.Contains(bodies(append(queued.unread(), dead.unread()...)), "m") {
+					t.Error("the message is in neither queue")
+				}
+			})
+		}
 	}
 }
 
