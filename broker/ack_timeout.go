@@ -19,6 +19,7 @@ type ackClock struct {
 	since, atTick  int64     // core.elapsed and core.ticks when it was first seen there
 	enlisted       int32     // the link's acknowledgements in open transactions
 	enlistments    uint32    // counts those that have entered or left one
+	delivered      uint64    // the link's count of deliveries when position was found
 	expired        bool      // the link is detached for that reason
 	overdueMessage queue.Seq // what the consumer was working on then; 0 = a transaction, or another link's message
 }
@@ -41,16 +42,24 @@ func (c *ackClock) enlist(n int32) {
 // timesAcks reports whether the queue has consumers and limits their time.
 func (n *node) timesAcks() bool { return n.q.Definition.AckTimeout > 0 && len(n.receivers) > 0 }
 
+// maxAckWalk bounds the deliveries that one check of a queue visits behind the acknowledgements in transactions. Those of other links may lie
+// between them.
+const maxAckWalk = 1 << 18
+
 // checkAcks detaches the consumers that have exceeded the queue's AckTimeout. A waypoint's link is exempt, because it stands for many
 // clients, which would not learn of it.
 func (n *node) checkAcks(k *core) {
-	limit := int64(n.q.Definition.AckTimeout)
-	for l := range n.receivers {
+	limit, walked := int64(n.q.Definition.AckTimeout), 0
+	defer func() { k.work += walked / 16 }()
+	for l := range n.receivers { // in a random order, so a link that is skipped gets its turn
 		if k.work++; l.waypoint || l.consumer.Browse || l.leaving || l.expectsClaims {
 			continue
 		}
 		c := &l.acks
-		switch at := l.ackPosition(); {
+		if c.enlisted > 0 && walked > maxAckWalk {
+			continue
+		}
+		switch at := l.ackPosition(&walked); {
 		case at != c.position || n.suspended > 0:
 			c.position, c.since, c.atTick = at, k.elapsed, k.ticks
 		case at.busy && min(k.elapsed-c.since, (k.ticks-c.atTick)*tickInterval.Milliseconds()) >= limit: // a suspended process has no ticks
@@ -59,13 +68,17 @@ func (n *node) checkAcks(k *core) {
 	}
 }
 
-// ackPosition returns the consumer's present position. It may advance oldestUnsettled.
-func (l *outLink) ackPosition() ackPosition {
+// ackPosition returns the consumer's present position. It may advance oldestUnsettled, and adds the deliveries that it visits to walked.
+func (l *outLink) ackPosition(walked *int) ackPosition {
 	if l.unsettled == 0 && l.acks.enlisted == 0 {
 		return ackPosition{}
 	}
 	at := ackPosition{enlistments: l.acks.enlistments, busy: true}
-	for next, seen := l.oldestUnsettled, 0; seen < l.unsettled; {
+	if at == l.acks.position && l.counts.Deliveries == l.acks.delivered { // all its deliveries are still in transactions
+		return at
+	}
+	l.acks.delivered = l.counts.Deliveries
+	for next, seen := l.oldestUnsettled, 0; seen < l.unsettled; *walked++ {
 		id, d, ok := l.s.unsettled.Next(next, next+1<<31-1)
 		if !ok {
 			break
