@@ -174,7 +174,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
-		target.promoteIfLate(k)
+		target.promoteLateTakers(k)
 		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may have gone ahead

@@ -82,5 +82,7 @@ func TestOnlyFewQueuesReadTheirValuesAtOnce(t *testing.T) {
 	t.Cleanup(release)
 	until(t, "most scans to wait", func() bool { return gated.reads.Load() > 0 && b.WaitingScans() > queues*4/5 })
 	release()
-	until(t, "all scans", func() bool { return !slices.ContainsFunc(b.Queues(), func(q broker.QueueInfo) bool { return q.Count != 1 }) })
+	until(t, "all scans", func() bool {
+		return !slices.ContainsFunc(b.Queues(), func(q broker.QueueInfo) bool { return q.Count != 1 })
+	})
 }

@@ -95,12 +95,28 @@ func (n *node) followParent(k *core) {
 	}
 }
 
-// promoteIfLate makes a replica live at once if its family is live here, because a dead letter cannot wait for its handover.
+// promoteLateTakers calls promoteIfLate for the destination n of a dead letter, which cannot wait for a handover, and for its wildcards.
+func (n *node) promoteLateTakers(k *core) {
+	if n.promoteIfLate(k); n.topic == nil {
+		return
+	}
+	for _, a := range n.audiences(k) {
+		if a.owner.node != nil {
+			a.owner.node.promoteIfLate(k)
+		}
+	}
+}
+
+// promoteIfLate makes a complete replica live at once if its family is live here.
 func (n *node) promoteIfLate(k *core) {
 	if d := n.q.Definition; d.Role != queue.Copy || n.storeFailed(k) || !k.inherits(d.Feed.Bridge, d) {
 		return
 	}
-	for _, m := range n.family(k) {
+	family := n.family(k)
+	if slices.ContainsFunc(family, func(m *node) bool { return m.checkPromotion(k) != nil }) { // its source's messages would be lost
+		return
+	}
+	for _, m := range family {
 		if k.replicaState(m.q) != ReplicaOrphaned || m.subscription == nil {
 			m.promote(k, false)
 			m.applyRoleChange(k)

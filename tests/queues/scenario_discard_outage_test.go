@@ -3,6 +3,7 @@ package queues
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -92,6 +93,55 @@ func TestMessagesExpireIntoALateMemberOfAPromotedTemplate(t *testing.T) {
 			p.hub.consumeInAnyOrder(read, nil, want...)
 		})
 	}
+}
+
+func TestMessagesExpireIntoALateWildcardSubscription(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		t.diskLatency = 3 * time.Millisecond
+		p := startSitePair(t, []string{
+			replicatedSection("topicTemplate", "dead"), section("queue", attributes{"name": "q", "maxTtl": 3000, "expiryAddress": "dead.q", "generateQueueEvents": 2}),
+		}, nil)
+		time.Sleep(5 * time.Second)
+		p.hub.publish("orders", "busy")
+		p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover outlasts the TTL
+		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+		p.hub.publish("q", "m")
+		promoted := make(chan error)
+		time.AfterFunc(time.Millisecond, func() { _, err := atSecond.call("PROMOTE", "replicationBridge", "bridge", nil); promoted <- err })
+		atFirst.mustCreate("subscription", "dead.#::all", nil)
+		if err := <-promoted; err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(30 * time.Second)
+		p.hub.expectQueued("dead.#::all", "m")
+	})
+}
+
+func TestDeadLetterPromotesNoIncompleteReplica(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const backlog = 3000
+		unreplicated := section("queueTemplate", attributes{"prefix": "dead"})
+		p := startSitePair(t, []string{unreplicated, section("queue", attributes{"name": "q", "deadLetterAddress": "dead.q", "generateQueueEvents": 2})}, nil)
+		p.hub.publish("dead.q", slices.Repeat([]string{strings.Repeat("x", 10_000)}, backlog)...)
+		p.first.replaceSection(unreplicated, replicatedSection("queueTemplate", "dead"))
+		p.first.reload()
+		p.hub.publish("q", "m")
+		time.Sleep(5 * time.Second)
+		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+		t.slowDown(p.second, 100*time.Millisecond)
+		atFirst.change("queue", "dead.q", "generateQueueEvents", 2)
+		atSecond.must("PROMOTE", "replicationBridge", "bridge", nil) // before it has heard of dead.q
+		time.Sleep(time.Second)
+		d := p.second.connect(t).receiver("q").fetch("m")
+		atSecond.await("queue", "dead.q", attributes{"replicaState": "syncing"})
+		d.settle(stateRejected)
+		time.Sleep(2 * time.Minute)
+		l := p.second.connect(t).receiver("dead.q")
+		l.grant(backlog)
+		l.receive(backlog)
+	})
 }
 
 func TestMessageThatIsRejectedAtADemotedSiteIsKept(t *testing.T) {
