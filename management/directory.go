@@ -35,6 +35,7 @@ type queueDirectory interface {
 	NameConflicts() []directory.Conflict
 	BrokerOf(name string) string
 	PrimaryWithout(broker, subscription string) queuelink.Host
+	BypassedWithout(broker, subscription string) queuelink.Host
 	NameStatus(name string) (noun string, blocked *router.Blocked)
 	ConflictWith(broker string, key directory.Key, e directory.Entry) *directory.Conflict
 }
@@ -53,6 +54,7 @@ func (noDirectory) AddReceipts(string, []directory.Key)                         
 func (noDirectory) NeedsWaypoint(string) bool                                        { return true }
 func (noDirectory) BrokerOf(string) string                                           { return "" }
 func (noDirectory) PrimaryWithout(string, string) queuelink.Host                     { return "" }
+func (noDirectory) BypassedWithout(string, string) queuelink.Host                    { return "" }
 func (noDirectory) HasNeighbours() bool                                              { return false }
 func (noDirectory) ConfirmNames(string, time.Duration) <-chan directory.Confirmation { return nil }
 func (noDirectory) KnownBrokers() []directory.Broker                                 { return nil }

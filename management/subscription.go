@@ -121,7 +121,12 @@ func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 }
 
 // removeSubscriptionSection deletes the subscription of a section that the file no longer has. One with messages is kept, which is an error.
+// So is one that takes the publishes for another broker's.
 func (a *Agent) removeSubscriptionSection(b *broker.Broker, q *queueRow) error {
+	if other := a.directory.BypassedWithout(q.broker, q.Definition.Name); other != "" {
+		return fmt.Errorf("it is kept, because %v declares it too and its topic's publishes go to this broker: "+
+			"remove it there first, or reload once they have moved or the topic is deleted here", other)
+	}
 	err := b.Delete(q.Definition.Name, true, false)
 	if kept := a.followBroker(q.broker, q.Definition.Name); err != nil && kept {
 		return fmt.Errorf("it has messages, so it is kept and continues to collect them: to remove it, run %s",

@@ -44,6 +44,23 @@ func (r *Router) PrimaryWithout(broker, subscription string) (primary queuelink.
 	return primary
 }
 
+// BypassedWithout returns another broker whose declared subscription would miss publishes if the given one of this router lacked it, or "".
+func (r *Router) BypassedWithout(broker, subscription string) (other queuelink.Host) {
+	topic, _, _ := queuelink.SplitDeclared(subscription)
+	r.callCore(func(r *core) {
+		own, q := queuelink.NewHost(r.opts.ID, broker), r.queues.names.Resolve(subscription)
+		if primary := r.queues.lookupTopic(topic).Used(true); q == nil || q.Template || len(primary) == 0 || !primary[0].IsAt(own) {
+			return
+		}
+		for _, h := range q.Used(true) {
+			if !h.IsAt(own) {
+				other = h.Host
+			}
+		}
+	})
+	return other
+}
+
 // answerDeclared stands in for the answer of a merge's other broker about a declared subscription, which only an operator can create there.
 func (m *merge) answerDeclared(r *core, s *queuelink.Subscription, action queuelink.Action) brokerAnswer {
 	if action != queuelink.Find {

@@ -72,6 +72,29 @@ func TestWildcardMissesNothingWhileALongerTemplateComesAndGoes(t *testing.T) {
 	})
 }
 
+func TestReloadKeepsADeclaredSubscriptionUntilItsPublishesHaveMoved(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const audit = "events.#::audit"
+		declared := section("subscription", attributes{"name": audit})
+		a, b := startWithOneTemplate(t, declared)
+		b.addSection(eventsTemplate + declared)
+		time.Sleep(5 * time.Second)
+		a.replaceSection(declared, "")
+		a.reload()
+		a.awaitLog("declares it too and its topic's publishes go to this broker")
+		b.publish("events.eu", "before")
+		b.expectQueued(audit, "before")
+		a.removeSection(eventsTemplate)
+		b.publish("events.eu", "after")
+		a.reload()
+		if left := a.query(t, "subscription", "name"); len(left) > 0 {
+			t.Errorf("the first broker still has %v", left)
+		}
+		b.expectQueued(audit, "after")
+	})
+}
+
 func TestPublishersWaitForAWildcardOfAnOfflineBroker(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
