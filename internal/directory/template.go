@@ -118,7 +118,8 @@ func (d *Directory) Shadows(name, prefix string) bool {
 		if !e.OfTemplate {
 			return e.Role != deleted
 		}
-		return e.Use == Primary && l.templateOf(name).Use != Primary && (l.owned || d.isLocal(l.Host))
+		template := l.templateOf(name) // without one, l is another broker of this router
+		return e.Use == Primary && template.Topic && template.Use != Primary && (l.owned || d.isLocal(l.Host))
 	})
 }
 

@@ -57,6 +57,32 @@ func TestWildcardFollowsItsTemplate(t *testing.T) {
 	}
 }
 
+func TestTopicsFollowTheirTemplateWithinOneRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		at := func(broker string) string { return section("topicTemplate", attributes{"prefix": "events", "broker": broker}) }
+		r := standalone(t, section("broker", attributes{"name": "a"}), section("broker", attributes{"name": "b"}), at("a"))
+		start(r)
+		r.archive("events.#")
+		r.archive("events.eu")
+		r.publish("events.eu", "backlog")
+		r.replaceSection(at("a"), at("b"))
+		r.reload()
+		time.Sleep(10 * time.Second)
+		r.expectArchived("events.#", "backlog")
+		r.expectArchived("events.eu", "backlog")
+		r.connect(t).receiver("events.*").expectAttached()
+		r.publish("events.eu", "m")
+		for _, row := range r.query(t, "subscription", "identity", "msgDepth") {
+			if strings.HasPrefix(fmt.Sprint(row["identity"]), "a/") && fmt.Sprint(row["msgDepth"]) != "0" {
+				t.Errorf("the publish went to the former broker: %v", row)
+			}
+		}
+		r.expectArchived("events.#", "m")
+		r.expectArchived("events.eu", "m")
+	})
+}
+
 func TestWildcardMissesNothingWhileALongerTemplateComesAndGoes(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
