@@ -73,6 +73,8 @@ func (n *node) followParent(k *core) {
 	if !k.inherits(d.Feed.Bridge, d) {
 		if n.blocksTemplate(k) {
 			n.delete(k)
+		} else if t := k.parentOf(d); n.subscription != nil && t != nil && d.Until == 0 && t.role == queue.Copy && !t.q.Definition.Claims {
+			t.followParent(k) // it may have waited for this subscription's sync
 		}
 		return
 	}
@@ -84,6 +86,9 @@ func (n *node) followParent(k *core) {
 		n.promote(k, false)
 		n.applyRoleChange(k)
 	case state == ReplicaFollowing || (state == ReplicaInterrupted && d.Until == 0):
+		if slices.ContainsFunc(n.family(k), func(m *node) bool { return m.q.Definition.Until != 0 }) { // it would be promoted with its topic
+			return
+		}
 		for _, m := range n.family(k) { // see isArriving
 			m.claim(k, feed)
 		}
@@ -95,8 +100,11 @@ func (n *node) followParent(k *core) {
 	}
 }
 
-// promoteLateTakers calls promoteIfLate for the destination n of a dead letter, which cannot wait for a handover, and for its wildcards.
+// promoteLateTakers calls promoteIfLate for the destination n of a dead letter, which cannot wait for a handover, and for its topic or wildcards.
 func (n *node) promoteLateTakers(k *core) {
+	if s := n.subscription; s != nil && s.topic.node != nil {
+		s.topic.node.promoteIfLate(k)
+	}
 	if n.promoteIfLate(k); n.topic == nil {
 		return
 	}

@@ -174,7 +174,7 @@ func (n *node) serviceSubscription(k *core) {
 	if t != nil && t.awaitedSubscription() == n {
 		s.topic.retryAt = 0
 	}
-	stopped := ((n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()) || n.isArriving()
+	stopped := ((n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()) || n.isArriving(k)
 	if n.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}

@@ -1,6 +1,10 @@
 package broker
 
-import "slices"
+import (
+	"slices"
+
+	"qdrouter/broker/queue"
+)
 
 // A wildcard subscription does not know its topics, so those whose publishers it limits wait in a line. They are woken one after the other
 // while it has room, so that a message's cost does not depend on their number.
@@ -65,7 +69,8 @@ func (t *topic) isStoppedBy(a *audience) bool {
 func (n *node) refusesPasses() bool {
 	d, s := n.q.Definition, n.q.Stats()
 	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
-	return n.isArriving() || n.subscription.short || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
+	arriving := n.role == queue.Copy && n.subscription.stopped
+	return arriving || n.subscription.short || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
 }
 
 // endPasses has the topic n stopped again by the wildcards for which it has a pass.

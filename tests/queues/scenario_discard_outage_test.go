@@ -95,27 +95,29 @@ func TestMessagesExpireIntoALateMemberOfAPromotedTemplate(t *testing.T) {
 	}
 }
 
-func TestMessagesExpireIntoALateWildcardSubscription(t *testing.T) {
+func TestMessageExpiresIntoALateSubscription(t *testing.T) {
 	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		t.diskLatency = 3 * time.Millisecond
-		p := startSitePair(t, []string{
-			replicatedSection("topicTemplate", "dead"), section("queue", attributes{"name": "q", "maxTtl": 3000, "expiryAddress": "dead.q", "generateQueueEvents": 2}),
-		}, nil)
-		time.Sleep(5 * time.Second)
-		p.hub.publish("orders", "busy")
-		p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover outlasts the TTL
-		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
-		p.hub.publish("q", "m")
-		promoted := make(chan error)
-		time.AfterFunc(time.Millisecond, func() { _, err := atSecond.call("PROMOTE", "replicationBridge", "bridge", nil); promoted <- err })
-		atFirst.mustCreate("subscription", "dead.#::all", nil)
-		if err := <-promoted; err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(30 * time.Second)
-		p.hub.expectQueued("dead.#::all", "m")
-	})
+	for subscription, address := range map[string]string{"dead.#::all": "dead.q", "dead.q::all": "dead.q::all"} {
+		simulated(t, subscription, func(t *simulation) {
+			t.diskLatency = 3 * time.Millisecond
+			p := startSitePair(t, []string{
+				replicatedSection("topicTemplate", "dead"), section("queue", attributes{"name": "q", "maxTtl": 3000, "generateQueueEvents": 2}),
+			}, nil)
+			time.Sleep(5 * time.Second)
+			p.hub.publish("orders", "busy")
+			p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover outlasts the TTL
+			atFirst, atSecond, promoted := p.first.agent(t), p.second.agent(t), make(chan error)
+			p.hub.publish("q", "m")
+			time.AfterFunc(time.Millisecond, func() { _, err := atSecond.call("PROMOTE", "replicationBridge", "bridge", nil); promoted <- err })
+			atFirst.mustCreate("subscription", subscription, nil)
+			atFirst.change("queue", "q", "expiryAddress", address)
+			if err := <-promoted; err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(30 * time.Second)
+			p.hub.expectQueued(subscription, "m")
+		})
+	}
 }
 
 func TestDeadLetterPromotesNoIncompleteReplica(t *testing.T) {

@@ -215,6 +215,30 @@ func TestUnreplicatedWildcardFollowsASwitchover(t *testing.T) {
 	})
 }
 
+// The topic becomes replicated just before the promotion, so the other site hears of it late.
+func TestLateTopicWaitsForTheSyncOfItsSubscription(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"events.eu", "events.#"} {
+		simulated(t, source, func(t *simulation) {
+			const backlog = 1000
+			p := startSitePair(t, []string{eventsTemplate}, nil)
+			p.hub.archive(source)
+			p.hub.publish("events.eu", slices.Repeat([]string{strings.Repeat("x", 10_000)}, backlog)...)
+			p.first.replaceSection(eventsTemplate, replicatedSection("topicTemplate", "events"))
+			p.first.reload()
+			time.Sleep(5 * time.Second)
+			atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+			t.slowDown(p.second, 100*time.Millisecond)
+			atFirst.change("topic", source, "generateQueueEvents", 2)
+			atSecond.must("PROMOTE", "replicationBridge", "bridge", nil)
+			time.Sleep(time.Second)
+			p.second.publish("events.eu", "during the sync")
+			time.Sleep(2 * time.Minute)
+			atSecond.awaitSubscriptions(source, attributes{"msgDepth": backlog + 1})
+		})
+	}
+}
+
 func TestTopicIsPromotedWithoutItsTemplate(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
