@@ -158,7 +158,7 @@ func (n *node) isArriving(k *core) bool {
 		return false
 	}
 	d, t, state := n.q.Definition, n.subscription.topic.node, k.replicaState(n.q)
-	return d.Claims || (t != nil && (state == ReplicaSyncing || state == ReplicaFollowing) && k.inherits(d.Feed.Bridge, t.q.Definition))
+	return d.Claims || (t != nil && state != ReplicaStale && state != ReplicaOrphaned && k.inherits(d.Feed.Bridge, t.q.Definition))
 }
 
 // isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: it belongs to a template, and its name has a

@@ -60,7 +60,9 @@ func TestWildcardFollowsItsTemplate(t *testing.T) {
 func TestTopicsFollowTheirTemplateWithinOneRouter(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		at := func(broker string) string { return section("topicTemplate", attributes{"prefix": "events", "broker": broker}) }
+		at := func(broker string) string {
+			return section("topicTemplate", attributes{"prefix": "events", "broker": broker})
+		}
 		r := standalone(t, section("broker", attributes{"name": "a"}), section("broker", attributes{"name": "b"}), at("a"))
 		start(r)
 		r.archive("events.#")
@@ -215,7 +217,7 @@ func TestUnreplicatedWildcardFollowsASwitchover(t *testing.T) {
 	})
 }
 
-// The topic becomes replicated just before the promotion, so the other site hears of it late.
+// The topic becomes replicated just before the promotion, so the other site hears of it late. A crash interrupts its sync.
 func TestLateTopicWaitsForTheSyncOfItsSubscription(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"events.eu", "events.#"} {
@@ -232,8 +234,13 @@ func TestLateTopicWaitsForTheSyncOfItsSubscription(t *testing.T) {
 			atFirst.change("topic", source, "generateQueueEvents", 2)
 			atSecond.must("PROMOTE", "replicationBridge", "bridge", nil)
 			time.Sleep(time.Second)
-			p.second.publish("events.eu", "during the sync")
+			p.first.process.Kill()
+			time.Sleep(5 * time.Second)
+			d := p.second.connect(t).sender(anonymous, "events.eu").send(durable("during the sync"))
+			time.Sleep(5 * time.Second)
+			start(p.first)
 			time.Sleep(2 * time.Minute)
+			d.expectOutcome(amqp.CodeAccepted)
 			atSecond.awaitSubscriptions(source, attributes{"msgDepth": backlog + 1})
 		})
 	}
