@@ -182,18 +182,16 @@ func (p *Patterns[T]) Match(address string) (v T, ok bool) { return p.MatchFunc(
 
 // MatchFunc is [Patterns.Match] among the patterns whose value accept returns true for. A nil function accepts all.
 func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bool) {
-	m := patternSearch[T]{accept: accept}
-	n := m.find(&p.root, strings.TrimLeft(address, separators))
-	if n == nil {
-		return v, false
-	}
-	return n.value, true
+	return p.search(&patternSearch[T]{accept: accept}, address)
 }
 
 // MatchPattern is [Patterns.Match] for the text of another pattern, whose '#' no '*' matches.
 func (p *Patterns[T]) MatchPattern(other Pattern) (v T, ok bool) {
-	m := patternSearch[T]{ofPattern: true}
-	n := m.find(&p.root, strings.TrimLeft(string(other), separators))
+	return p.search(&patternSearch[T]{ofPattern: true}, string(other))
+}
+
+func (p *Patterns[T]) search(m *patternSearch[T], text string) (v T, ok bool) {
+	n := m.find(&p.root, strings.TrimLeft(text, separators))
 	if n == nil {
 		return v, false
 	}
