@@ -114,11 +114,7 @@ func (q *linkQueue) markOld(before uint32) (more bool) {
 // entries.
 func (q *linkQueue) push(it queuedDelivery) {
 	if q.n == len(q.ring) {
-		ring := make([]queuedDelivery, max(4, 2*len(q.ring)))
-		for i := range q.n {
-			ring[i] = *q.at(i)
-		}
-		q.ring, q.head = ring, 0
+		q.resize(max(4, 2*len(q.ring)))
 	}
 	it.setPosition(q.base + uint32(q.n))
 	if it.old { // moved from another ring, where all entries before it were old too
@@ -127,6 +123,15 @@ func (q *linkQueue) push(it queuedDelivery) {
 	}
 	q.ring[(q.head+q.n)&(len(q.ring)-1)] = it
 	q.n++
+}
+
+// resize moves the entries to a ring of another size, which is a power of two. They keep their positions.
+func (q *linkQueue) resize(size int) {
+	ring := make([]queuedDelivery, size)
+	for i := range q.n {
+		ring[i] = *q.at(i)
+	}
+	q.ring, q.head = ring, 0
 }
 
 // setPosition stores the entry's position in the copy and the stream that refer to it.
@@ -156,8 +161,12 @@ func (q *linkQueue) pop() {
 		q.gaps--
 		q.advanceHead()
 	}
-	if q.n == 0 && len(q.ring) > 1024 {
+	switch size := len(q.ring); { // no limit counts the free slots
+	case size <= 1024:
+	case q.n == 0:
 		q.ring, q.head = nil, 0
+	case size > 2048 && q.n <= size/8:
+		q.resize(size / 4)
 	}
 	q.compact()
 }

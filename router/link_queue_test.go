@@ -77,3 +77,17 @@ func TestLargeRingIsFreed(t *testing.T) {
 		t.Error("the queue does not work after its ring was freed")
 	}
 }
+
+func TestLinkQueueShrinksBeforeItIsEmpty(t *testing.T) {
+	var q linkQueue
+	const burst = 16_000
+	for i := range uint32(burst) {
+		q.push(queuedDelivery{arrivedAt: i})
+	}
+	for range burst - 1 {
+		q.pop()
+	}
+	if last := q.find(burst - 1); last == nil || last.arrivedAt != burst-1 || len(q.ring) > 2048 {
+		t.Errorf("the ring has %d slots for the entry %+v", len(q.ring), last)
+	}
+}
