@@ -215,6 +215,8 @@ func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 		case it.creditTo != nil && out.isStalled():
 			b.returnCredit(it.creditTo, false)
 			it.creditTo = nil
+		case it.own && !out.isStalled():
+			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo != nil {
 			if !out.watched {

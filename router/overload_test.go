@@ -193,13 +193,16 @@ func TestOwnMessagesBehindABacklog(t *testing.T) {
 				s.transfer(&amqp.OutDelivery{Settled: settled}, plain("client"))
 			}
 			g.run()
-			for range 10 {
+			for range overloadFromRouters {
 				g.r.Send("q", plain("own"))
 			}
-			if i := r.info(); i.Undelivered != 40 || i.DroppedPresettled != 0 {
-				t.Errorf("settled %v: %d are queued and %d dropped, want 40 and 0", settled, i.Undelivered, i.DroppedPresettled)
+			if i := r.info(); i.Undelivered != 30+overloadFromRouters || i.DroppedPresettled != 0 {
+				t.Errorf("settled %v: %d are queued and %d dropped, want %d and 0", settled, i.Undelivered, i.DroppedPresettled, 30+overloadFromRouters)
 			}
-			for range 1000 {
+			for n := 0; r.info().DroppedPresettled == 0; n++ {
+				if n > overloadFromRouters/4 { // see isOverloaded
+					t.Fatalf("settled %v: %d are queued and none is dropped", settled, r.info().Undelivered)
+				}
 				g.r.Send("q", plain("own"))
 			}
 			r.grant(2000)
@@ -208,6 +211,46 @@ func TestOwnMessagesBehindABacklog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The router's own messages wait for credit beyond the link capacity, even when a multicast copy follows them (RT F93).
+func TestOwnMessagesBeyondTheCapacity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil, AddressConfig{Prefix: "multi", Distribution: Multicast, Priority: -1})
+		var receivers []*end
+		for range 2 {
+			receivers = append(receivers, g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 10 }).receiver("multi", 0))
+		}
+		s := g.peer(nil).sender("multi")
+		for range 100 {
+			g.r.Send("multi", plain("own"))
+		}
+		s.sendSettled("client") // only one of its copies holds credit
+		g.run()
+		for _, r := range receivers {
+			if i := r.info(); i.Undelivered != 101 || i.DroppedPresettled != 0 {
+				t.Errorf("%d are queued and %d dropped, want 101 and 0", i.Undelivered, i.DroppedPresettled)
+			}
+		}
+	})
+}
+
+// A stalled link keeps no more of the router's own messages than its capacity (RT F93).
+func TestOwnMessagesOnAStalledLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		b := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 10 })
+		r := b.receiver("q", 0)
+		g.peer(nil).sender("q").sendSettled("client")
+		g.run()
+		b.stall()
+		for range 100 {
+			g.r.Send("q", plain("own"))
+		}
+		if n := r.info().Undelivered; n > 10 {
+			t.Errorf("%d are queued, want at most 10", n)
+		}
+	})
 }
 
 // The deliveries of another router hold no credit, and keep their limit when a message of this router follows them (RT F93).

@@ -62,7 +62,8 @@ func (s *slowTracker) resume(canSend bool) {
 }
 
 // Limits on the queued presettled deliveries that hold no publisher's credit, in addition to the link's capacity (RT F93). More may
-// come from another router: its link has that much credit, and a consumer several hops away must survive a burst.
+// come from another router: its link has that much credit, and a consumer several hops away must survive a burst. As many
+// may come from this router: a request's credit returns before its reply is sent, so no credit limits the replies that wait.
 const (
 	overloadBytes       = 8 << 20
 	overloadFromRouters = 8 * routerCapacity
@@ -312,13 +313,13 @@ func (c *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 }
 
 // isOverloadedWithoutCredit reports whether the deliveries that hold no credit exceed the limits of isOverloaded by themselves. While
-// one of them is from another router, the larger limit applies to all. If they do not, it postpones the next scan.
+// one of them is from this or another router, the larger limit applies to all. If they do not, it postpones the next scan.
 func (c *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 	n, bytes := out.queue.len(), out.queuedBytes
 	for it := range out.queue.all() {
 		if it.holdsCredit() {
 			n, bytes = n-1, bytes-it.bytes()
-		} else if it.relayed {
+		} else if it.relayed || it.own {
 			most = max(most, overloadFromRouters)
 		}
 	}

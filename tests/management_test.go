@@ -290,6 +290,29 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 	p.stopAndCheck(t)
 }
 
+// A client with 2,000 requests in flight gets every reply, even if it starts to receive only after the agent has taken them all (FC U26).
+func TestManagementRepliesWaitForCredit(t *testing.T) {
+	r := rig.Start(t, rig.Config{})
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	a := newManagementClient(t, ctx, r.URL(t), nil)
+	const requests = 2000
+	for i := range uint64(requests) {
+		if err := a.send(a.replies.Address(), i, map[string]any{"operation": "READ"}, map[string]any{}); err != nil {
+			t.Fatalf("request %d: %v", i, err)
+		}
+	}
+	for i := range uint64(requests) {
+		reply, err := a.receive()
+		if err != nil {
+			t.Fatalf("reply %d: %v", i, err)
+		}
+		if id := reply.Properties.CorrelationID; id != i {
+			t.Fatalf("got the reply to request %v, want %d", id, i)
+		}
+	}
+}
+
 // createAddresses creates n entities with all requests in flight at once, and checks the replies.
 func createAddresses(a *managementClient, name string, n int) {
 	address := a.replies.Address()
