@@ -290,7 +290,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
 	a.require(n.firstReturning == 0 || len(n.pendingReturns) > 0, "the queue %q holds messages back although none is being requeued", name)
-	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading || n.discards.publishing > 0
+	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading || n.discards.publishing > 0 || n.discards.held != nil
 	running := n.role == queue.Live && a.k.storeErr == nil && !a.k.closed
 	if acquired := n.q.Stats().Acquired; running && !inUse {
 		a.require(acquired == 0, "the queue %q has %d acquired messages and no consumer", name, acquired)

@@ -111,6 +111,7 @@ func (n *node) service(k *core) {
 	if n.subscription != nil {
 		n.reportMiss(k)
 	}
+	n.retryHeld(k)
 	n.expire(k)
 	n.balanceCredit(k)
 	if n.log != nil {
@@ -140,10 +141,10 @@ func (n *node) needsTicks() bool {
 }
 
 // needsPolling reports whether the node is serviced at every tick: for a handover deadline, for credit to rebalance, for memory that
-// other queues may release, or to report a missed message.
+// other queues may release, for the destination of a dead letter, or to report a missed message.
 func (n *node) needsPolling() bool {
 	s := n.subscription
-	return n.handoverDeadline != 0 || n.budget.Waits() || n.awaitedSubscription() != nil ||
+	return n.handoverDeadline != 0 || n.budget.Waits() || n.awaitedSubscription() != nil || n.discards.held != nil ||
 		(s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 

@@ -14,6 +14,7 @@ import (
 // discardState is the progress of discarding in one queue.
 type discardState struct {
 	unread     []unreadMessage // acquired, and waiting for their payloads
+	held       *heldMessages   // nil unless some wait for their destination
 	reading    bool            // the queue is in discardReads.waiting, or one of its reads is in flight
 	publishing int32           // jobs that publish one to a topic
 	expiring   int32           // batches of expired messages that the store has not committed yet
@@ -63,7 +64,7 @@ func (n *node) expire(k *core) {
 	if n.awaited > 0 {
 		expired = n.q.ExpiredUnlessSuspect
 	}
-	for !n.discards.backlogged(k) {
+	for !n.discards.backlogged(k) && !n.holdsExpiry() {
 		seq, ok := expired(k.now)
 		if !ok {
 			return
@@ -142,20 +143,23 @@ func (n *node) startDiscardRead(k *core) {
 }
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
-// address, if the queue has one. The move is deferred if the payload is only on disk, and the message is lost if the move is
-// refused. A queue that is live at another site releases the message instead, and so does one that may lack its target during its handover.
+// address, if the queue has one. The move is deferred if the payload is only on disk, or the target is not live here yet; see hold.
+// The message is lost if the move is refused. A queue that is live at another site releases the message instead, and so does one that
+// may lack its target during its handover.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
 		n.q.Release(seq, nil, false)
 		return
 	}
-	to := n.q.Definition.DeadLetterAddress
-	if c.reason == queue.Expired {
-		to = n.q.Definition.ExpiryAddress
-	}
+	to := n.discardAddress(c)
 	if to == "" {
 		n.removeMessage(k, seq, m.Durable, c.reason)
+		return
+	}
+	name := address.NameOf(to)
+	if awaited := n.awaitedDestination(k, name); awaited != nil {
+		n.hold(k, heldMessage{seq, c, to, awaited})
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
@@ -164,7 +168,6 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	var target *node
-	name := address.NameOf(to)
 	err := n.admitDeadLetterQueue(k, name)
 	if err == nil {
 		target, err = k.findOrCreate(name, nil)
@@ -174,7 +177,11 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
-		target.promoteLateTakers(k)
+		if awaited := target.arrivingWildcard(k); awaited != nil {
+			n.hold(k, heldMessage{seq, c, to, awaited})
+			target.schedule(k) // a template may have created it
+			return
+		}
 		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may have gone ahead
@@ -199,6 +206,14 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		n.countUndeliverable(k, to, err)
 		n.removeMessage(k, seq, m.Durable, c.reason)
 	}
+}
+
+// discardAddress returns where the messages go that are discarded for a cause, or "".
+func (n *node) discardAddress(c *cause) string {
+	if c.reason == queue.Expired {
+		return n.q.Definition.ExpiryAddress
+	}
+	return n.q.Definition.DeadLetterAddress
 }
 
 // expiresEndlessly reports whether a message in the queue d would expire from one queue to the next without end, because each gives

@@ -69,6 +69,11 @@ func (k *core) removeNode(n *node) {
 	if b := n.bridge; b != nil {
 		k.bridges = slices.DeleteFunc(k.bridges, func(o *bridge) bool { return o == b })
 		b.detach(k)
+		for _, q := range b.fedQueues(k) { // they are stale now; see isArriving
+			if fed := k.nodes[q.Definition.Name]; fed != nil {
+				fed.schedule(k)
+			}
+		}
 	}
 }
 
@@ -171,6 +176,7 @@ func (n *node) delete(k *core) {
 	if n.isListedByName(k) || n.q.Definition.Subscription.Declared {
 		k.opts.Moved(n.q.Definition.Name)
 	}
+	n.announceDeletion(k)
 	k.proposeOps(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
 	n.notifyDeleted(k)

@@ -64,32 +64,37 @@ func (n *node) family(k *core) (all []*node) {
 	return append(all, n)
 }
 
-// followParent promotes a replica whose family is live here. A subscription cannot wait for a handover, because its topic takes messages.
+// followParent moves the replica n on if it is late: its family is live here. Like any other, it asks for its handover once it is
+// complete, with its own descendants. Whatever is meant for it waits until then; see isArriving.
 func (n *node) followParent(k *core) {
-	d, feed := n.q.Definition, k.bridgeOf(n.q)
+	d, feed, state := n.q.Definition, k.bridgeOf(n.q), k.replicaState(n.q)
 	if d.Role != queue.Copy || n.storeFailed(k) {
 		return
 	}
-	if !k.inherits(d.Feed.Bridge, d) {
+	var topic *node
+	if n.subscription != nil {
+		topic = n.subscription.topic.node
+	}
+	switch {
+	case !k.inherits(d.Feed.Bridge, d):
 		if n.blocksTemplate(k) {
 			n.delete(k)
-		} else if t := k.parentOf(d); n.subscription != nil && t != nil && d.Until == 0 && t.role == queue.Copy && !t.q.Definition.Claims {
-			t.followParent(k) // it may have waited for this subscription's sync
+		} else if topic != nil && d.Until == 0 && !topic.q.Definition.Claims && k.inherits(d.Feed.Bridge, topic.q.Definition) {
+			topic.schedule(k) // it may have waited for this subscription's sync
 		}
 		return
-	}
-	switch state := k.replicaState(n.q); {
-	case n.subscription != nil && n.subscription.topic.node != nil && state != ReplicaOrphaned:
-		n.promote(k, n.subscription.topic.node.q.Definition.Claims)
+	case topic != nil && state != ReplicaOrphaned: // it cannot wait, because its topic takes messages
+		n.promote(k, topic.q.Definition.Claims)
 		n.applyRoleChange(k)
-	case state == ReplicaOrphaned && n.subscription == nil: // it would block its name
+	case n.subscription == nil && state == ReplicaOrphaned: // the source has nothing to hand over
 		n.promote(k, false)
 		n.applyRoleChange(k)
-	case state == ReplicaFollowing || (state == ReplicaInterrupted && d.Until == 0):
-		if slices.ContainsFunc(n.family(k), func(m *node) bool { return m.q.Definition.Until != 0 }) { // it would be promoted with its topic
+	case state == ReplicaFollowing || state == ReplicaInterrupted:
+		family := n.family(k)
+		if slices.ContainsFunc(family, func(m *node) bool { return m.q.Definition.Until != 0 }) {
 			return
 		}
-		for _, m := range n.family(k) { // see isArriving
+		for _, m := range family {
 			m.claim(k, feed)
 		}
 	default:
@@ -100,40 +105,18 @@ func (n *node) followParent(k *core) {
 	}
 }
 
-// promoteLateTakers calls promoteIfLate for the destination n of a dead letter, which cannot wait for a handover, and for its topic or wildcards.
-func (n *node) promoteLateTakers(k *core) {
-	if s := n.subscription; s != nil && s.topic.node != nil {
-		s.topic.node.promoteIfLate(k)
+// isArriving reports whether n is a replica that becomes live without a further command: it or its family has been promoted, or
+// waits for a handover. The publishers of a wildcard's topics wait for such a replica, and so do dead letters.
+func (n *node) isArriving(k *core) bool {
+	d := n.q.Definition
+	if d.Role != queue.Copy || n.q.Gone() || k.replicaState(n.q) == ReplicaStale {
+		return false
 	}
-	if n.promoteIfLate(k); n.topic == nil {
-		return
+	if d.Claims || k.inherits(d.Feed.Bridge, d) {
+		return true
 	}
-	for _, a := range n.audiences(k) {
-		if a.owner.node != nil {
-			a.owner.node.promoteIfLate(k)
-		}
-	}
-}
-
-// promoteIfLate makes a complete replica live at once if its family is live here.
-func (n *node) promoteIfLate(k *core) {
-	if d := n.q.Definition; d.Role != queue.Copy || n.storeFailed(k) || !k.inherits(d.Feed.Bridge, d) {
-		return
-	}
-	family := n.family(k)
-	if slices.ContainsFunc(family, func(m *node) bool { return m.checkPromotion(k) != nil }) { // its source's messages would be lost
-		return
-	}
-	for _, m := range family {
-		if k.replicaState(m.q) != ReplicaOrphaned || m.subscription == nil {
-			m.promote(k, false)
-			m.applyRoleChange(k)
-			m.schedule(k)
-		}
-	}
-	if feed := k.bridgeOf(n.q); feed != nil {
-		feed.sendRequest(k)
-	}
+	parent := k.parentOf(d)
+	return parent != nil && parent.isArriving(k)
 }
 
 // blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a template would create here.

@@ -38,12 +38,42 @@ func (k *core) tryCompleteHandovers() {
 		k.handovers[0], k.handovers[i] = k.handovers[i], k.handovers[0] // so that the next call finds it at once
 		return
 	}
+	if k.extendHandovers() {
+		return
+	}
 	for _, n := range k.handovers {
 		if !n.storeFailed(k) && !n.q.Gone() {
 			n.completeHandover(k)
 		}
 	}
 	k.handovers = nil
+}
+
+// extendHandovers keeps families together, and reports whether the handovers must wait for that. It adds the members that have become
+// live since the start. One that is still arriving would end up live at neither site, so its sync postpones the deadline.
+func (k *core) extendHandovers() (wait bool) {
+	if k.ticks < k.familiesDueAt {
+		return true
+	}
+	before := len(k.handovers)
+	for _, n := range k.handovers[:before] {
+		if n.q.Gone() {
+			continue
+		}
+		for _, c := range n.children(k) {
+			c.startHandover(k, "its topic or template")
+			if !c.isArriving(k) {
+				continue
+			}
+			if slices.ContainsFunc(c.family(k), func(m *node) bool { return k.replicaState(m.q) == ReplicaSyncing }) {
+				n.handoverDeadline = k.elapsed + handoverTimeout
+			}
+			if k.elapsed < n.handoverDeadline {
+				wait, k.familiesDueAt = true, k.ticks+1
+			}
+		}
+	}
+	return wait || len(k.handovers) > before
 }
 
 // completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. The replica gets

@@ -229,6 +229,15 @@ func (n *node) reportUnreplicated(k *core, replicas []string) {
 	k.writeEventsTo(k.replicationBatch(), []*node{n})
 }
 
+// announceDeletion tells the attached bridges that n is deleted, if it is a former queue. Any other bridge asks when it attaches, and an
+// event that none reads would keep this site from following the promoted one.
+func (n *node) announceDeletion(k *core) {
+	if n.q.Definition.Role == queue.Former && k.replicates(n.q) {
+		k.recorder.Abandon(n.q)
+		k.writeEventsTo(k.replicationBatch(), slices.DeleteFunc(slices.Clone(k.replicationLogs), func(l *node) bool { return len(l.receivers) == 0 }))
+	}
+}
+
 // announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
 // Turning it on also starts a sync of the queue's messages.
 func (n *node) announceEvents(k *core, was queue.Events) {

@@ -151,16 +151,6 @@ func (n *node) errUnmatchable(k *core) *amqp.Error {
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
 }
 
-// isArriving reports whether n is the replica of a wildcard subscription whose handover is requested, or will be after a sync. A topic
-// of another family may be live here first.
-func (n *node) isArriving(k *core) bool {
-	if n.subscription.audience.wildcard == nil || n.role != queue.Copy {
-		return false
-	}
-	d, t, state := n.q.Definition, n.subscription.topic.node, k.replicaState(n.q)
-	return d.Claims || (t != nil && state != ReplicaStale && state != ReplicaOrphaned && k.inherits(d.Feed.Bridge, t.q.Definition))
-}
-
 // isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: it belongs to a template, and its name has a
 // wildcard after the subscriber's tenant.
 func (n *node) isWildcard(k *core, tenant string) bool {

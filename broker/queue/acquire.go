@@ -21,6 +21,37 @@ func (q *Queue) acquire(b *block, i int, s Seq) Message {
 	return m
 }
 
+// SetAside records that no consumer has the acquired message s, although it may stay acquired for long. It then delays neither its
+// group nor the next active consumer.
+func (q *Queue) SetAside(s Seq) {
+	if b, i := q.index.find(s); b == nil || b.entries[i].state&(acquired|dequeuing) != acquired {
+		return
+	}
+	x := q.ensureExtras()
+	if x.aside == nil {
+		x.aside = map[Seq]bool{}
+	}
+	x.aside[s] = true
+	if q.groups != nil {
+		q.leaveGroup(s)
+	}
+}
+
+// endAside undoes the count of SetAside, if there is one.
+func (q *Queue) endAside(s Seq) {
+	if q.extras != nil {
+		delete(q.extras.aside, s)
+	}
+}
+
+// CountAside returns the number of messages that were set aside, and are neither released nor removed.
+func (q *Queue) CountAside() int {
+	if q.extras == nil {
+		return 0
+	}
+	return len(q.extras.aside)
+}
+
 // Release makes an acquired message available again at its original position, and ignores any other message. c is the consumer that
 // returns it, or nil. With notHere, c does not get it again.
 func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
@@ -29,6 +60,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 		return // it was dequeued meanwhile
 	}
 	q.uncountSettling(&b.entries[i])
+	q.endAside(s)
 	b.entries[i].state &^= acquired
 	q.stats.Acquired--
 	q.stats.Releases++

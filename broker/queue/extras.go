@@ -6,6 +6,7 @@ type extras struct {
 	annotationSize     int64          // see Queue.AnnotationSize
 	annotationsDropped uint64
 	formats            map[Seq]uint32 // of the messages whose message-format is not 0
+	aside              map[Seq]bool   // see Queue.SetAside
 
 	lastValues *lastValues // nil until a message needs it
 	replaced   uint64      // see Stats.Replaced

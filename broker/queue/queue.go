@@ -261,6 +261,7 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 	q.makeUnavailable(blk, i, s, dequeuing)
 	if blk.entries[i].state&acquired != 0 {
 		q.settling++
+		q.endAside(s)
 	}
 	q.count--
 	q.size -= int64(blk.entries[i].size)
@@ -420,6 +421,7 @@ func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 	if q.extras != nil {
 		q.setAnnotations(s, nil)
 		delete(q.extras.formats, s)
+		delete(q.extras.aside, s)
 	}
 	if x := q.values(); x != nil {
 		x.forgetValue(s, false)

@@ -2,10 +2,13 @@ package queues
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // The tests in this file have a message expire or be rejected while its destination is starting or moving.
@@ -120,30 +123,152 @@ func TestMessageExpiresIntoALateSubscription(t *testing.T) {
 	}
 }
 
-func TestDeadLetterPromotesNoIncompleteReplica(t *testing.T) {
+func TestDeadLetterWaitsForAnIncompleteReplica(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ kind, source string }{{"queue", "events.eu"}, {"topic", "events.eu"}, {"topic", "events.#"}} {
+		simulated(t, c.kind+" "+c.source, func(t *simulation) {
+			p := promoteBeforeSync(t, c.kind, c.source, section("queue", attributes{"name": "q", "deadLetterAddress": "events.eu", "generateQueueEvents": 2}))
+			p.first.process.Kill()
+			p.second.publish("q", "m")
+			p.second.connect(t).receiver("q").fetch("m").settle(stateRejected)
+			time.Sleep(time.Minute)
+			start(p.first)
+			time.Sleep(2 * time.Minute)
+			atSecond, all := p.second.agent(t), attributes{"msgDepth": lateBacklog + 1}
+			if c.kind == "topic" {
+				atSecond.awaitSubscriptions(c.source, all)
+			} else {
+				atSecond.await("queue", c.source, all)
+			}
+			atSecond.await("queue", "q", attributes{"msgDepth": 0})
+		})
+	}
+}
+
+// holdDeadLetter rejects the message "bad" of the group "g" in the queue q, whose destination events.eu waits for a lost site.
+func holdDeadLetter(t *simulation, settings attributes) sitePair {
+	all := attributes{"name": "q", "deadLetterAddress": "events.eu", "generateQueueEvents": 2}
+	maps.Copy(all, settings)
+	p := promoteBeforeSync(t, "queue", "events.eu", section("queue", all))
+	p.first.process.Kill()
+	p.second.connect(t).sender(named, "q").put(inGroup("g", "bad"))
+	s := p.second.connect(t)
+	s.receiver("q").fetch("bad").settle(stateRejected)
+	p.second.awaitLog(`messages for "events.eu" wait until "events.eu" is live at this site`)
+	s.conn.cut()
+	return p
+}
+
+func TestWaitingDeadLetterDelaysNoConsumer(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]attributes{"single active consumer": {"singleActiveConsumer": true}, "group": nil} {
+		simulated(t, name, func(t *simulation) {
+			p := holdDeadLetter(t, settings)
+			p.second.connect(t).sender(named, "q").put(inGroup("g", "good"))
+			p.second.connect(t).receiver("q").fetch("good")
+		})
+	}
+}
+
+func TestWaitingDeadLetterOutlastsTheBridge(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		const backlog = 3000
-		unreplicated := section("queueTemplate", attributes{"prefix": "dead"})
-		p := startSitePair(t, []string{unreplicated, section("queue", attributes{"name": "q", "deadLetterAddress": "dead.q", "generateQueueEvents": 2})}, nil)
-		p.hub.publish("dead.q", slices.Repeat([]string{strings.Repeat("x", 10_000)}, backlog)...)
-		p.first.replaceSection(unreplicated, replicatedSection("queueTemplate", "dead"))
-		p.first.reload()
-		p.hub.publish("q", "m")
-		time.Sleep(5 * time.Second)
-		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
-		t.slowDown(p.second, 100*time.Millisecond)
-		atFirst.change("queue", "dead.q", "generateQueueEvents", 2)
-		atSecond.must("PROMOTE", "replicationBridge", "bridge", nil) // before it has heard of dead.q
-		time.Sleep(time.Second)
-		d := p.second.connect(t).receiver("q").fetch("m")
-		atSecond.await("queue", "dead.q", attributes{"replicaState": "syncing"})
-		d.settle(stateRejected)
-		time.Sleep(2 * time.Minute)
-		l := p.second.connect(t).receiver("dead.q")
-		l.grant(backlog)
-		l.receive(backlog)
+		manager := holdDeadLetter(t, nil).second.agent(t)
+		manager.must("DELETE", "replicationBridge", "bridge", nil)
+		time.Sleep(time.Minute)
+		manager.must("PROMOTE", "queue", "events.eu", attributes{"force": true})
+		manager.await("queue", "q", attributes{"msgDepth": 0, "undeliverable": 0})
 	})
+}
+
+func TestWaitingDeadLettersKeepLimitedErrors(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const count, kept = 4200, 4095 // errors of 1,024 bytes, after the short one of "bad"
+		p := holdDeadLetter(t, nil)
+		p.second.publish("q", numbers(0, count)...)
+		l := p.second.connect(t).receiver("q")
+		l.grant(count)
+		for _, d := range l.receive(count) {
+			d.settle(amqp.AppendRejected(nil, &amqp.Error{Condition: "app:failed", Description: strings.Repeat("e", 2000)}))
+		}
+		time.Sleep(time.Second)
+		manager := p.second.agent(t)
+		manager.must("PROMOTE", "queue", "events.eu", attributes{"force": true})
+		manager.await("queue", "q", attributes{"msgDepth": 0, "undeliverable": 0})
+		dead, got := p.second.connect(t).receiver("events.eu"), 0
+		dead.acceptAll()
+		time.Sleep(10 * time.Second)
+		for _, d := range dead.unread() {
+			if description, _ := d.message.MessageAnnotations.Get("x-opt-dead-letter-description"); strings.HasPrefix(fmt.Sprint(description), "app:failed") {
+				got++
+			}
+		}
+		if got != kept {
+			t.Errorf("%d dead letters have their error, want %d", got, kept)
+		}
+	})
+}
+
+func TestRemovedWaitingDeadLetterIsReported(t *testing.T) {
+	t.Parallel()
+	const logged = `a message is lost because it could not be moved to "events.eu": it was replaced, displaced or deleted`
+	simulated(t, "displaced", func(t *simulation) {
+		p := holdDeadLetter(t, attributes{"maxCount": 1, "limitPolicy": "ring"})
+		p.second.publish("q", "next")
+		p.second.awaitLog(logged)
+		p.second.agent(t).await("queue", "q", attributes{"undeliverable": 1})
+	})
+	simulated(t, "deleted", func(t *simulation) {
+		p := holdDeadLetter(t, nil)
+		p.second.agent(t).must("DELETE", "queue", "q", nil)
+		p.second.awaitLog(logged)
+	})
+}
+
+func TestDeadLetterWaitsForASeparatePromotionOfItsDestination(t *testing.T) {
+	t.Parallel()
+	targets := map[string]string{"queue": replicatedSection("queue", "dead.q"), "template": replicatedTargets["dead.q"]}
+	for name, target := range targets {
+		simulated(t, name, func(t *simulation) {
+			p := startSitePair(t, []string{target, section("queue", attributes{"name": "q", "deadLetterAddress": "dead.q", "generateQueueEvents": 2})}, nil)
+			p.hub.publish("q", "m")
+			p.second.awaitReplica("q", 1)
+			manager := p.second.agent(t)
+			manager.must("PROMOTE", "queue", "q", nil)
+			manager.await("queue", "q", attributes{"site": "live"})
+			p.hub.connect(t).receiver("q").fetch("m").settle(stateRejected)
+			p.second.awaitLog(`messages for "dead.q" wait until`)
+			p.second.promoteAll(false)
+			p.hub.expectQueued("dead.q", "m")
+		})
+	}
+}
+
+func TestDeadLettersAtBothSitesCreateTheirQueueOnce(t *testing.T) {
+	t.Parallel()
+	for read, target := range replicatedTargets {
+		simulated(t, read, func(t *simulation) {
+			queue := func(name string) string {
+				return section("queue", attributes{"name": name, "deadLetterAddress": "dead.q", "generateQueueEvents": 2})
+			}
+			p := startSitePair(t, []string{target, queue("qa")}, []string{queue("qb")})
+			time.Sleep(5 * time.Second)
+			p.hub.publish("orders", "busy")
+			p.hub.publish("qa", "a")
+			p.hub.publish("qb", "b")
+			p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover takes five seconds
+			a, b := p.hub.connect(t).receiver("qa").fetch("a"), p.hub.connect(t).receiver("qb").fetch("b")
+			p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+			time.Sleep(time.Second)
+			a.settle(stateRejected)
+			b.settle(stateRejected)
+			time.Sleep(time.Minute)
+			p.second.agent(t).await("replicationBridge", "bridge", attributes{"state": "running"})
+			p.hub.publish("orders", "after")
+			p.second.agent(t).await("queue", "qb", attributes{"msgDepth": 0, "undeliverable": 0})
+		})
+	}
 }
 
 func TestMessageThatIsRejectedAtADemotedSiteIsKept(t *testing.T) {

@@ -218,32 +218,119 @@ func TestUnreplicatedWildcardFollowsASwitchover(t *testing.T) {
 }
 
 // The topic becomes replicated just before the promotion, so the other site hears of it late. A crash interrupts its sync.
+const lateBacklog = 1000
+
+// promoteBeforeSync promotes the template "events" just before the second site hears of its member source, of the kind "queue" or "topic",
+// and returns during the sync of that member's backlog.
+func promoteBeforeSync(t *simulation, kind, source string, sections ...string) sitePair {
+	unreplicated := section(kind+"Template", attributes{"prefix": "events"})
+	p := startSitePair(t, append(sections, unreplicated), nil)
+	if kind == "topic" {
+		p.hub.archive(source)
+	}
+	p.hub.publish("events.eu", slices.Repeat([]string{strings.Repeat("x", 10_000)}, lateBacklog)...)
+	p.first.replaceSection(unreplicated, replicatedSection(kind+"Template", "events"))
+	p.first.reload()
+	time.Sleep(5 * time.Second)
+	atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+	t.slowDown(p.second, 100*time.Millisecond)
+	atFirst.change(kind, source, "generateQueueEvents", 2)
+	atSecond.must("PROMOTE", "replicationBridge", "bridge", nil)
+	time.Sleep(time.Second)
+	return p
+}
+
 func TestLateTopicWaitsForTheSyncOfItsSubscription(t *testing.T) {
 	t.Parallel()
 	for _, source := range []string{"events.eu", "events.#"} {
 		simulated(t, source, func(t *simulation) {
-			const backlog = 1000
-			p := startSitePair(t, []string{eventsTemplate}, nil)
-			p.hub.archive(source)
-			p.hub.publish("events.eu", slices.Repeat([]string{strings.Repeat("x", 10_000)}, backlog)...)
-			p.first.replaceSection(eventsTemplate, replicatedSection("topicTemplate", "events"))
-			p.first.reload()
-			time.Sleep(5 * time.Second)
-			atFirst, atSecond := p.first.agent(t), p.second.agent(t)
-			t.slowDown(p.second, 100*time.Millisecond)
-			atFirst.change("topic", source, "generateQueueEvents", 2)
-			atSecond.must("PROMOTE", "replicationBridge", "bridge", nil)
-			time.Sleep(time.Second)
+			p := promoteBeforeSync(t, "topic", source)
 			p.first.process.Kill()
 			time.Sleep(5 * time.Second)
 			d := p.second.connect(t).sender(anonymous, "events.eu").send(durable("during the sync"))
+			if source == "events.#" {
+				p.second.awaitLog("publishers wait for the subscription")
+			}
 			time.Sleep(5 * time.Second)
 			start(p.first)
 			time.Sleep(2 * time.Minute)
 			d.expectOutcome(amqp.CodeAccepted)
-			atSecond.awaitSubscriptions(source, attributes{"msgDepth": backlog + 1})
+			p.second.agent(t).awaitSubscriptions(source, attributes{"msgDepth": lateBacklog + 1})
 		})
 	}
+}
+
+func TestLateTopicDoesNotWaitForADeletedSubscription(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"events.eu", "events.#"} {
+		for _, attached := range []bool{true, false} {
+			simulated(t, fmt.Sprint(source, " attached ", attached), func(t *simulation) {
+				p, heal := promoteBeforeSync(t, "topic", source), func() {}
+				if !attached {
+					heal = t.cutOff(p.second)
+					time.Sleep(time.Minute)
+				}
+				p.first.agent(t).must("DELETE", "subscription", archiveOf(source), nil)
+				heal()
+				p.second.connect(t).sender(anonymous, "events.eu").put(durable("after"))
+			})
+		}
+	}
+}
+
+func TestFailbackTakesAMemberThatIsStillArriving(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ kind, source string }{{"queue", "events.eu"}, {"topic", "events.eu"}, {"topic", "events.#"}} {
+		simulated(t, c.kind+" "+c.source, func(t *simulation) {
+			p := promoteBeforeSync(t, c.kind, c.source)
+			atFirst, all := p.first.agent(t), attributes{"site": "live", "msgDepth": lateBacklog + 1}
+			atFirst.await("queue", "orders", attributes{"replicaState": "following"})
+			atFirst.must("PROMOTE", "replicationBridge", "bridge", nil)
+			time.Sleep(2 * time.Minute)
+			p.hub.publish("events.eu", "after")
+			if c.kind == "topic" {
+				atFirst.await("queue", archiveOf(c.source), all)
+			} else {
+				atFirst.await("queue", c.source, all)
+			}
+		})
+	}
+}
+
+func TestPublishersDoNotWaitForTheWildcardOfADeletedBridge(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := promoteBeforeSync(t, "topic", "events.#")
+		p.first.process.Kill()
+		time.Sleep(30 * time.Second)
+		d := p.second.connect(t).sender(anonymous, "events.eu").send(durable("m"))
+		time.Sleep(5 * time.Second)
+		p.second.agent(t).must("DELETE", "replicationBridge", "bridge", nil)
+		d.expectOutcome(amqp.CodeAccepted)
+	})
+}
+
+func TestDeletedFormerQueueDoesNotBlockTheFailback(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", storeSection(t), section("replicationSource", attributes{"name": "events-of-A"}),
+			replicatedSection("queue", "orders"), replicatedSection("queue", "other"))
+		b := interior(t, "B", storeSection(t), section("replicationSource", attributes{"name": "events-of-B"})).join(a)
+		start(a, b)
+		b.awaitOnline(a)
+		b.agent(t).mustCreate("replicationBridge", "bridge", attributes{"source": "events-of-A"})
+		b.awaitReplica("orders", 0)
+		b.awaitReplica("other", 0)
+		a.process.Kill()
+		b.promoteAll(true)
+		start(a)
+		time.Sleep(time.Minute)
+		b.agent(t).must("DELETE", "replicationBridge", "bridge", nil)
+		time.Sleep(5 * time.Second)
+		a.agent(t).must("DELETE", "queue", "other", nil)
+		a.agent(t).mustCreate("replicationBridge", "back", attributes{"source": "events-of-B"})
+		a.awaitReplica("orders", 0)
+	})
 }
 
 func TestTopicIsPromotedWithoutItsTemplate(t *testing.T) {
