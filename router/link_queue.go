@@ -70,6 +70,7 @@ type linkQueue struct {
 	n          int // entries and gaps
 	gaps       int
 	base       uint32 // position of the head
+	shrinks    bool   // the ring has been large since the queue was last empty
 	oldCount   int    // entries known to be old
 	ageChecked int    // slots from the head that markOld has checked
 }
@@ -161,12 +162,12 @@ func (q *linkQueue) pop() {
 		q.gaps--
 		q.advanceHead()
 	}
-	switch size := len(q.ring); { // no limit counts the free slots
-	case size <= 1024:
+	switch q.shrinks = q.shrinks || len(q.ring) > 1024; { // no limit counts the free slots
+	case !q.shrinks:
 	case q.n == 0:
-		q.ring, q.head = nil, 0
-	case size > 2048 && q.n <= size/8:
-		q.resize(size / 4)
+		q.ring, q.head, q.shrinks = nil, 0, false
+	case q.n <= len(q.ring)/8:
+		q.resize(len(q.ring) / 4)
 	}
 	q.compact()
 }

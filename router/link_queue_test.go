@@ -87,7 +87,7 @@ func TestLinkQueueShrinksBeforeItIsEmpty(t *testing.T) {
 	for range burst - 1 {
 		q.pop()
 	}
-	if last := q.find(burst - 1); last == nil || last.arrivedAt != burst-1 || len(q.ring) > 2048 {
+	if last := q.find(burst - 1); last == nil || last.arrivedAt != burst-1 || len(q.ring) > 16 {
 		t.Errorf("the ring has %d slots for the entry %+v", len(q.ring), last)
 	}
 }
