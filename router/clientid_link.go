@@ -16,6 +16,9 @@ import (
 // maxEdgeClientIDs bounds the claims of one restricted edge router.
 const maxEdgeClientIDs = 10_000
 
+// maxIDToken bounds the token of a claim, in bytes, because every router on its way keeps it.
+const maxIDToken = 128
+
 var clientIDsCapability = amqp.Raw(amqp.AppendSymbol(nil, queuelink.ClientIDs))
 
 // isIDLink reports whether a peer's attach is that of a claim.
@@ -113,8 +116,8 @@ func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
 	l.l.KeepCopies(routedCopies)
 	l.conn.unlock()
 	switch {
-	case !ok:
-		x.end(&amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link states no claim for a client id"})
+	case !ok || len(claim.Tenant)+len(claim.ID) > maxUniqueID || len(claim.Token) > maxIDToken:
+		x.end(&amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link states no valid claim for a client id"})
 	case !l.conn.vouchForClaim(&claim):
 		x.end(errUnauthorized)
 	case r.isOwnHost(host):

@@ -87,6 +87,9 @@ func (e *idEntry) next() *idClaim {
 
 func (e *idEntry) replaceHolder(c *idClaim, reason *amqp.Error) {
 	former := e.holder
+	if former.Token == c.Token && former.User == c.User { // a relay renews the time of a restricted edge router's claim
+		c.Since = min(c.Since, former.Since)
+	}
 	e.holder, e.challenged = c, false
 	if former != c {
 		former.answer(reason)

@@ -258,11 +258,12 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 }
 
 // chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
-// closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
+// closes a client or a restricted edge router above its share. Refusing the link would not help, because it stays in memory until the
+// peer detaches it.
 func (c *lockedConn) chargeLinks() *amqp.Error {
 	more := c.eng.Kept - int(c.linkAccount.Used.Load())
 	c.linkAccount.Charge(more)
-	if more <= 0 || c.o.Role != RoleNormal || c.linkAccount.Fits(0) {
+	if more <= 0 || (c.o.Role != RoleNormal && c.sponsor() == "") || c.linkAccount.Fits(0) {
 		return nil
 	}
 	return errLinkMemory

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -337,6 +338,54 @@ func TestClientIDGuards(t *testing.T) {
 		if stats := hub.query(t, "router", "linksRefused", "linksBlocked")[0]; nonZero(stats, "linksRefused", "linksBlocked") {
 			t.Errorf("the links of claims count as problems: %v", stats)
 		}
+	})
+}
+
+// QUEUE 10.4: a holder stays the older one when it answers a challenge through a relay that renews the time.
+func TestRestrictedEdgeTakesNoIDFromALiveClientOfAnother(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, newsTopic(), routerVhost("others", `"sources": "other/*, _$qd.*, X", "targets": "other/*, _$qd.*"`))
+		home, other := edge(t, "E"), edge(t, "X")
+		home.connectTo(port)
+		other.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "others"}))
+		atHome, atOther := home.withUsers("$default"), other.withUsers("$default")
+		start(hub, home, other)
+		home.awaitOnline(hub)
+		other.awaitOnline(hub)
+		holder := claimAs(t, atHome, "alice", "billing").expectHolder()
+		heal := t.cutOff(other)
+		time.Sleep(30 * time.Second)
+		rival := claimAs(t, atOther, "bob", "billing").expectHolder()
+		heal()
+		time.Sleep(time.Minute)
+		rival.expectIDTaken()
+		holder.expectHolder()
+	})
+}
+
+func TestRestrictedEdgeCannotUseUpTheMemoryForLinks(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, newsTopic())
+		hub.settings = attributes{"messageMemory": "64M"}
+		start(hub)
+		s := dialAs(t, port, "E").session()
+		var first *link
+		for i := 0; i < 9000 && locked(s.conn, func() bool { return s.conn.peerClose == nil }); i++ { // it never detaches the refused links
+			claim := queuelink.IDClaim{ID: fmt.Sprint(i), Token: strings.Repeat("t", 15_000)}
+			a := &amqp.Attach{
+				Name: claim.ID, Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some[uint32](0),
+				DesiredCapabilities: symbols(queuelink.ClientIDs), Properties: claim.Properties(queuelink.NewHost("H", "broker")),
+			}
+			s.conn.do(func() { first = cmp.Or(first, s.sendAttach("", a)) })
+			if time.Sleep(3 * time.Millisecond); i == 0 {
+				first.await("the detach", func() bool { return first.peerDetach != nil })
+				t.expectError(first.expectRefusal(), "no valid claim")
+			}
+		}
+		s.conn.await("the close", func() bool { return s.conn.peerClose != nil })
+		hub.publish("news", "m")
 	})
 }
 
