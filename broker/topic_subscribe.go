@@ -115,6 +115,9 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 		if e := old.checkReplacement(&s); e != nil {
 			return nil, e
 		}
+		if old.subscription.topic == n.topic && queuelink.ParseSubscriber(a.Properties).Resumes { // while its router was cut off
+			return nil, queuelink.ErrTakenOver
+		}
 	}
 	if e := cmp.Or(n.errUndeclared(k, a.Source), n.setWildcard(k, &s, grant)); e != nil {
 		return nil, e

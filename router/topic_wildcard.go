@@ -28,13 +28,15 @@ func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
 // withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker link to a topic, if that needs it.
 func (l *link) withSubscriber(properties amqp.Raw, topic string) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
-	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() && !queuelink.IsShared(b.requested) {
-		s.Since = b.attachedAt
+	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() {
+		if s.Resumes = b.subscribed; !queuelink.IsShared(b.requested) {
+			s.Since = b.attachedAt
+		}
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
 		b := l.binding
 		s.Grant, s.Copy = who.grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
-	} else if s.Since == 0 {
+	} else if s.Since == 0 && !s.Resumes {
 		return properties
 	}
 	return s.AddTo(properties)

@@ -105,3 +105,30 @@ func TestTakeoverRollsBackTheOpenTransactionOfTheEarlierLink(t *testing.T) {
 		txn.expectFailedCommit()
 	})
 }
+
+func TestResumingLinkDoesNotReplaceItsSuccessorsSubscription(t *testing.T) {
+	t.Parallel()
+	for name, kind := range map[string]linkOption{"unshared": durableSubscriber("s"), "shared": sharedSubscriber("s", true)} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), topicSection("news"))
+			x := interior(t, "X").join(host)
+			start(host, x)
+			x.awaitOnline(host)
+			subscribe := func(r *router, selector string) *receiver {
+				return dialAs(t, r.clients, "billing").session().receiver("news", kind, withSelector(selector))
+			}
+			earlier := subscribe(x, "1=1")
+			earlier.expectAttached()
+			heal := t.cutOff(x)
+			time.Sleep(30 * time.Second)
+			later := subscribe(host, "2=2")
+			later.expectAttached()
+			later.suspend()
+			host.publish("news", "1", "2")
+			heal()
+			time.Sleep(time.Minute)
+			earlier.expectDetach(amqp.ErrCondStolen)
+			subscribe(host, "2=2").expectOnly("1", "2")
+		})
+	}
+}
