@@ -26,7 +26,6 @@ type core struct {
 	appliedInMemory string           // see Broker.SetAppliedSections
 	replicationLogs []*node          // the queues of replicationSources
 	handovers       []*node          // queues that are being handed over to their replicas
-	familiesDueAt   int64            // the tick before which extendHandovers need not look again
 	recorder        replica.Recorder
 	bridges         []*bridge
 	uplink          *conn            // the connection to the hosting router; nil = none
@@ -46,9 +45,9 @@ type core struct {
 	templateSet
 	resumption
 	discardReads discardReads
+	scanReads    scanReads
 
 	heldDescriptions int // bytes in the causes of all heldMessages
-	scanReads        scanReads
 
 	startTime       time.Time
 	now             int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry

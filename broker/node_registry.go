@@ -176,7 +176,6 @@ func (n *node) delete(k *core) {
 	if n.isListedByName(k) || n.q.Definition.Subscription.Declared {
 		k.opts.Moved(n.q.Definition.Name)
 	}
-	n.announceDeletion(k)
 	k.proposeOps(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
 	n.notifyDeleted(k)

@@ -1,11 +1,49 @@
 package broker
 
 import (
+	"fmt"
 	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
+
+// serveHandovers starts the handovers that the bridge of the log n has asked for. A family waits while the contents of a member are still
+// to be sent, and serves its clients meanwhile, so that it is not divided between the sites. One that is promoted already cannot wait.
+func (n *node) serveHandovers(k *core) {
+	r := &n.log.handovers
+	if len(r.Take) == 0 {
+		return
+	}
+	syncing := map[*node]bool{}
+	for _, s := range n.log.scans {
+		if member := k.nodes[s.name]; member != nil && k.replicates(member.q) {
+			syncing[member.root(k)] = true
+		}
+	}
+	asked := *r
+	*r = bridgeRequest{}
+	for _, name := range asked.Take {
+		switch t, next := k.nodes[name], asked.Next[name]; {
+		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(next):
+		case t.fences(k, next):
+		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
+			k.proposeOps(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
+		case syncing[t.root(k)] && uint32(next/queue.EpochLength) <= t.q.Epoch():
+			r.addHandover(name, next)
+		default:
+			t.startHandover(k, n.log.requester)
+		}
+	}
+}
+
+// checkJoin returns an error if the definition d would add n to a family that has left this site, or is leaving it.
+func (n *node) checkJoin(k *core, d *queue.Definition) error {
+	if parent := k.parentOf(d); parent != nil && n.q.Definition.Events != queue.AllEvents && (parent.role == queue.Former || parent.handoverDeadline != 0) {
+		return fmt.Errorf("cannot replicate %q: it would move with its template, which has been promoted at another site", d.Name)
+	}
+	return nil
+}
 
 // startHandover starts to hand the queue and its family over to their replicas. The handover completes once the deliveries in flight to and from its
 // clients are settled, so that none of them is duplicated.
@@ -38,7 +76,13 @@ func (k *core) tryCompleteHandovers() {
 		k.handovers[0], k.handovers[i] = k.handovers[i], k.handovers[0] // so that the next call finds it at once
 		return
 	}
-	if k.extendHandovers() {
+	before := len(k.handovers)
+	for _, n := range k.handovers[:before] { // a dead letter may have created a member since the start
+		for _, c := range n.children(k) {
+			c.startHandover(k, "its topic or template")
+		}
+	}
+	if len(k.handovers) > before {
 		return
 	}
 	for _, n := range k.handovers {
@@ -47,33 +91,6 @@ func (k *core) tryCompleteHandovers() {
 		}
 	}
 	k.handovers = nil
-}
-
-// extendHandovers keeps families together, and reports whether the handovers must wait for that. It adds the members that have become
-// live since the start. One that is still arriving would end up live at neither site, so its sync postpones the deadline.
-func (k *core) extendHandovers() (wait bool) {
-	if k.ticks < k.familiesDueAt {
-		return true
-	}
-	before := len(k.handovers)
-	for _, n := range k.handovers[:before] {
-		if n.q.Gone() {
-			continue
-		}
-		for _, c := range n.children(k) {
-			c.startHandover(k, "its topic or template")
-			if !c.isArriving(k) {
-				continue
-			}
-			if slices.ContainsFunc(c.family(k), func(m *node) bool { return k.replicaState(m.q) == ReplicaSyncing }) {
-				n.handoverDeadline = k.elapsed + handoverTimeout
-			}
-			if k.elapsed < n.handoverDeadline {
-				wait, k.familiesDueAt = true, k.ticks+1
-			}
-		}
-	}
-	return wait || len(k.handovers) > before
 }
 
 // completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. The replica gets

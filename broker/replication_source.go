@@ -20,6 +20,9 @@ type replicationLog struct {
 	loading    bool        // payloads are being read for the first scan
 	scanEvents []queue.Seq // events written by scans that the bridge has not settled
 	lingering  bool        // dispatch is delayed; see eventLinger
+
+	handovers bridgeRequest // those that wait for a scan; see serveHandovers
+	requester string        // describes the peer that has asked for them
 }
 
 // eventLinger is how long events are collected after the bridge has caught up. Sent one by one, each would cost a socket write, a
@@ -185,14 +188,14 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 		n.announceQueues(k, k.state.All(), r.Sync)
 	}
 	n.reportUnreplicated(k, r.Replicas)
-	for _, name := range r.Take {
-		switch t := k.nodes[name]; {
-		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
-		case t.fences(k, r.Next[name]):
-		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
-			k.proposeOps(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
-		default:
-			t.startHandover(k, fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name))
+	if r.Hello { // a bridge that attaches repeats all its handovers
+		n.log.handovers = bridgeRequest{}
+	}
+	if len(r.Take) > 0 {
+		n.log.requester = fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name)
+		n.log.handovers.merge(&bridgeRequest{Take: r.Take, Next: r.Next})
+		if n.serveHandovers(k); len(n.log.handovers.Take) > 0 {
+			k.opts.Logf("queue %q: its handover waits until the other site has been sent all messages that move with it", n.log.handovers.Take[0])
 		}
 	}
 	b := k.batchFor(n, true)
@@ -227,15 +230,6 @@ func (n *node) reportUnreplicated(k *core, replicas []string) {
 		}
 	}
 	k.writeEventsTo(k.replicationBatch(), []*node{n})
-}
-
-// announceDeletion tells the attached bridges that n is deleted, if it is a former queue. Any other bridge asks when it attaches, and an
-// event that none reads would keep this site from following the promoted one.
-func (n *node) announceDeletion(k *core) {
-	if n.q.Definition.Role == queue.Former && k.replicates(n.q) {
-		k.recorder.Abandon(n.q)
-		k.writeEventsTo(k.replicationBatch(), slices.DeleteFunc(slices.Clone(k.replicationLogs), func(l *node) bool { return len(l.receivers) == 0 }))
-	}
 }
 
 // announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.

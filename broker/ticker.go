@@ -31,6 +31,11 @@ func (b *Broker) runTicker() {
 		if (!k.diskFull || len(k.ledger.waiters) > 0) && !k.closed {
 			k.writeLedger()
 		}
+		for _, n := range k.replicationLogs {
+			if len(n.receivers) > 0 { // otherwise the bridge may have been deleted since it asked
+				n.serveHandovers(k)
+			}
+		}
 		for _, b := range k.bridges {
 			b.poll(k)
 		}

@@ -175,9 +175,6 @@ func (n *node) serviceSubscription(k *core) {
 		s.topic.retryAt = 0
 	}
 	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
-	if arriving && !s.stopped && n.q.Definition.Until != 0 {
-		k.opts.Logf("publishers wait for the subscription %q until the other site has sent its messages, or it is promoted with --force", n.q.Definition.Name)
-	}
 	stopped := ((n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()) || arriving
 	if n.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)

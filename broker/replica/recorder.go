@@ -134,13 +134,6 @@ func (r *Recorder) NotReplicated(name string) {
 	r.addDefinition(none, 0)
 }
 
-// Abandon records that nothing more will be sent about a former queue. A replica that waits for its contents or its handover keeps its
-// messages, and becomes stale. Release 7557758 takes the record for a repeated announcement of the handover.
-func (r *Recorder) Abandon(q *queue.Queue) {
-	r.beginRecord(q)
-	r.addDefinition(&queue.Queue{ID: q.ID, Definition: &queue.Definition{Name: q.Definition.Name, Role: queue.Former}}, 0)
-}
-
 // addDefinition appends a record with the id, next sequence number and definition of q. It adds flagEmpty to flags if q has no
 // messages. Call beginRecord first.
 func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {

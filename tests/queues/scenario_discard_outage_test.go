@@ -176,7 +176,7 @@ func TestWaitingDeadLetterOutlastsTheBridge(t *testing.T) {
 		manager := holdDeadLetter(t, nil).second.agent(t)
 		manager.must("DELETE", "replicationBridge", "bridge", nil)
 		time.Sleep(time.Minute)
-		manager.must("PROMOTE", "queue", "events.eu", attributes{"force": true})
+		manager.must("PROMOTE", "queue", "$qd.template/events", attributes{"force": true})
 		manager.await("queue", "q", attributes{"msgDepth": 0, "undeliverable": 0})
 	})
 }
@@ -194,7 +194,7 @@ func TestWaitingDeadLettersKeepLimitedErrors(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		manager := p.second.agent(t)
-		manager.must("PROMOTE", "queue", "events.eu", attributes{"force": true})
+		manager.must("PROMOTE", "queue", "$qd.template/events", attributes{"force": true})
 		manager.await("queue", "q", attributes{"msgDepth": 0, "undeliverable": 0})
 		dead, got := p.second.connect(t).receiver("events.eu"), 0
 		dead.acceptAll()

@@ -220,7 +220,7 @@ func TestUnreplicatedWildcardFollowsASwitchover(t *testing.T) {
 // The topic becomes replicated just before the promotion, so the other site hears of it late. A crash interrupts its sync.
 const lateBacklog = 1000
 
-// promoteBeforeSync promotes the template "events" just before the second site hears of its member source, of the kind "queue" or "topic",
+// promoteBeforeSync asks for the template "events" just before the second site hears of its member source, of the kind "queue" or "topic",
 // and returns during the sync of that member's backlog.
 func promoteBeforeSync(t *simulation, kind, source string, sections ...string) sitePair {
 	unreplicated := section(kind+"Template", attributes{"prefix": "events"})
@@ -248,9 +248,6 @@ func TestLateTopicWaitsForTheSyncOfItsSubscription(t *testing.T) {
 			p.first.process.Kill()
 			time.Sleep(5 * time.Second)
 			d := p.second.connect(t).sender(anonymous, "events.eu").send(durable("during the sync"))
-			if source == "events.#" {
-				p.second.awaitLog("publishers wait for the subscription")
-			}
 			time.Sleep(5 * time.Second)
 			start(p.first)
 			time.Sleep(2 * time.Minute)
@@ -278,58 +275,65 @@ func TestLateTopicDoesNotWaitForADeletedSubscription(t *testing.T) {
 	}
 }
 
-func TestFailbackTakesAMemberThatIsStillArriving(t *testing.T) {
+func TestFailbackDuringTheSyncOfAMemberDividesNoFamily(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ kind, source string }{{"queue", "events.eu"}, {"topic", "events.eu"}, {"topic", "events.#"}} {
 		simulated(t, c.kind+" "+c.source, func(t *simulation) {
 			p := promoteBeforeSync(t, c.kind, c.source)
-			atFirst, all := p.first.agent(t), attributes{"site": "live", "msgDepth": lateBacklog + 1}
-			atFirst.await("queue", "orders", attributes{"replicaState": "following"})
-			atFirst.must("PROMOTE", "replicationBridge", "bridge", nil)
+			p.first.awaitLog("its handover waits until the other site has been sent all messages")
+			p.first.agent(t).await("queue", "orders", attributes{"replicaState": "following"})
+			p.first.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+			time.Sleep(time.Second)
+			heal := t.cutOff(p.second)
+			time.Sleep(time.Minute)
+			heal()
 			time.Sleep(2 * time.Minute)
 			p.hub.publish("events.eu", "after")
+			name := c.source
 			if c.kind == "topic" {
-				atFirst.await("queue", archiveOf(c.source), all)
-			} else {
-				atFirst.await("queue", c.source, all)
+				name = archiveOf(c.source)
 			}
+			p.second.agent(t).await("queue", name, attributes{"site": "live", "msgDepth": lateBacklog + 1})
 		})
 	}
+}
+
+func TestQueueCannotJoinATemplateThatHasLeft(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		unreplicated := section("queueTemplate", attributes{"prefix": "events"})
+		p := startSitePair(t, []string{unreplicated}, nil)
+		p.hub.publish("events.eu", "m")
+		p.first.replaceSection(unreplicated, replicatedSection("queueTemplate", "events"))
+		p.first.reload()
+		time.Sleep(5 * time.Second)
+		p.hub.publish("orders", "busy")
+		p.hub.connect(t).receiver("orders").fetch("busy") // so that the handover takes five seconds
+		p.second.agent(t).must("PROMOTE", "replicationBridge", "bridge", nil)
+		p.first.awaitLog("handing it over")
+		_, err := p.first.agent(t).request(
+			amqp.Map{{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "org.apache.qpid.dispatch.queue"}, {Key: "name", Value: "events.eu"}},
+			amqp.Map{{Key: "generateQueueEvents", Value: 2}})
+		t.expectError(err, "it would move with its template")
+	})
 }
 
 func TestPublishersDoNotWaitForTheWildcardOfADeletedBridge(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		p := promoteBeforeSync(t, "topic", "events.#")
-		p.first.process.Kill()
+		p := startSitePair(t, []string{replicatedSection("topicTemplate", "events"), replicatedSection("topic", "events.eu")}, nil)
+		p.hub.archive("events.#")
+		time.Sleep(5 * time.Second)
+		manager := p.second.agent(t)
+		manager.must("PROMOTE", "topic", "events.eu", nil)
+		time.Sleep(5 * time.Second)
+		t.cutOff(p.first)
+		manager.must("PROMOTE", "queue", "$qd.template/events", nil)
 		time.Sleep(30 * time.Second)
 		d := p.second.connect(t).sender(anonymous, "events.eu").send(durable("m"))
 		time.Sleep(5 * time.Second)
-		p.second.agent(t).must("DELETE", "replicationBridge", "bridge", nil)
+		manager.must("DELETE", "replicationBridge", "bridge", nil)
 		d.expectOutcome(amqp.CodeAccepted)
-	})
-}
-
-func TestDeletedFormerQueueDoesNotBlockTheFailback(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		a := interior(t, "A", storeSection(t), section("replicationSource", attributes{"name": "events-of-A"}),
-			replicatedSection("queue", "orders"), replicatedSection("queue", "other"))
-		b := interior(t, "B", storeSection(t), section("replicationSource", attributes{"name": "events-of-B"})).join(a)
-		start(a, b)
-		b.awaitOnline(a)
-		b.agent(t).mustCreate("replicationBridge", "bridge", attributes{"source": "events-of-A"})
-		b.awaitReplica("orders", 0)
-		b.awaitReplica("other", 0)
-		a.process.Kill()
-		b.promoteAll(true)
-		start(a)
-		time.Sleep(time.Minute)
-		b.agent(t).must("DELETE", "replicationBridge", "bridge", nil)
-		time.Sleep(5 * time.Second)
-		a.agent(t).must("DELETE", "queue", "other", nil)
-		a.agent(t).mustCreate("replicationBridge", "back", attributes{"source": "events-of-B"})
-		a.awaitReplica("orders", 0)
 	})
 }
 
