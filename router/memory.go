@@ -258,16 +258,23 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 }
 
 // chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
-// closes a client or a restricted edge router above its share. Refusing the link would not help, because it stays in memory until the
-// peer detaches it.
+// closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
+// A restricted edge router has many clients, so it is closed only if it holds most of the budget, and leaves none for the others.
 func (c *lockedConn) chargeLinks() *amqp.Error {
 	more := c.eng.Kept - int(c.linkAccount.Used.Load())
 	c.linkAccount.Charge(more)
-	if more <= 0 || (c.o.Role != RoleNormal && c.sponsor() == "") || c.linkAccount.Fits(0) {
-		return nil
+	switch all := c.linkAccount.Budget; {
+	case more <= 0 || c.linkAccount.Fits(0):
+	case c.o.Role == RoleNormal:
+		return errLinkMemory
+	case c.sponsor() != "" && all.Used.Load() > all.Limit.Load() && c.linkAccount.Used.Load() > all.Limit.Load()/2:
+		return errEdgeLinkMemory
 	}
-	return errLinkMemory
+	return nil
 }
+
+var errEdgeLinkMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+	Description: "the router's memory limit for links is reached, and this restricted edge router holds more than half of it"}
 
 var errLinkMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the router's memory limit for links is reached, and this client has too many links"}

@@ -364,6 +364,30 @@ func TestRestrictedEdgeTakesNoIDFromALiveClientOfAnother(t *testing.T) {
 	})
 }
 
+func TestRestrictedEdgeOutlastsTheLinksOfAnotherClient(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, port := restrictingHub(t, newsTopic())
+		hub.settings = attributes{"messageMemory": "64M"}
+		start(hub)
+		client, site := hub.connect(t), dialAs(t, port, "E").session()
+		attach := func(s *session, count int) (last *link) {
+			for i := range count {
+				a := &amqp.Attach{Name: fmt.Sprint(i, strings.Repeat("n", 15_000)), Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("a")}}
+				s.conn.do(func() { last = s.sendAttach("", a) })
+				time.Sleep(3 * time.Millisecond)
+			}
+			return last
+		}
+		attach(client, 2900).expectAttached() // just below three quarters of the memory
+		attach(site, 500)
+		time.Sleep(time.Second)
+		if closed := locked(site.conn, func() *amqp.Close { return site.conn.peerClose }); closed != nil {
+			t.Errorf("the edge router was disconnected: %v", closed.Error)
+		}
+	})
+}
+
 func TestRestrictedEdgeCannotUseUpTheMemoryForLinks(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
