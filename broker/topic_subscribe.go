@@ -115,7 +115,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 		if e := old.checkReplacement(&s); e != nil {
 			return nil, e
 		}
-		if old.subscription.topic == n.topic && queuelink.ParseSubscriber(a.Properties).Resumes { // while its router was cut off
+		if old.subscription.topic == n.topic && queuelink.ParseSubscriber(a.Properties).Resumes && !old.mayBeOutdated() {
 			return nil, queuelink.ErrTakenOver
 		}
 	}

@@ -61,6 +61,12 @@ func (n *node) wasTakenFrom(s *queue.Subscription, who claimant) bool {
 	return false
 }
 
+// mayBeOutdated reports whether the subscription n was promoted without a handover, so that its replacement may not have reached this site.
+// Otherwise a link that resumes another subscription of its name is the outdated one.
+func (n *node) mayBeOutdated() bool {
+	return n.q.Definition.Feed.Bridge != "" && !n.q.Definition.Claims
+}
+
 func (who claimant) isUserOf(l *outLink) bool {
 	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.user) == queuelink.PersonOf(who.user)
 }

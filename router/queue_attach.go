@@ -85,7 +85,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		if b.subscribing != nil {
 			client.Attempt = b.subscribing.attempt
 		}
-		user = b.client.withSubscriber(client.Properties(b.client.conn.quotaUser()), b.name)
+		user = b.client.withSubscriber(client.Properties(b.client.conn.quotaUser()), b.name, host)
 	}
 	source.Address = where
 	c := b.client.conn

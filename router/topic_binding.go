@@ -21,6 +21,7 @@ type subscriberState struct {
 	attachedAt  int64                     // see queuelink.Subscriber
 	searchStale bool                      // the directory has changed since the search began, or a host of the topic has not answered it
 	subscribed  bool                      // all online hosts have had the subscription
+	firstHosts  []queuelink.Host          // those hosts
 	requests    int                       // counts the calls of askAndWait
 	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
 	foundAt     map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
@@ -47,6 +48,12 @@ func (b *queueBinding) isSubscriber() bool {
 
 func (b *queueBinding) isDurableSubscriber() bool {
 	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
+}
+
+// hasSubscribedAt reports whether the link has had its subscription at a host, or at the one whose place that has taken. Any other is of a
+// broker that has joined the topic since.
+func (b *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
+	return b.subscribed && (slices.Contains(b.firstHosts, host) || len(b.r.queues.lookupTopic(b.name).Used(false)) == 1)
 }
 
 // reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a

@@ -166,7 +166,9 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	default:
 		b.replyToAttach(far)
 		b.subscribing = nil
-		b.subscribed = true
+		if !b.subscribed {
+			b.subscribed, b.firstHosts = true, slices.Clone(b.hosts)
+		}
 	}
 }
 

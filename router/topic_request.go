@@ -171,7 +171,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 			x.search = search.Properties(client.conn.quotaUser())
 		}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
-		x.attach.Properties = client.withSubscriber(x.attach.Properties, topic)
+		x.attach.Properties = client.withSubscriber(x.attach.Properties, topic, x.host)
 		x.done = func(s *amqp.Source, err *amqp.Error) {
 			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {

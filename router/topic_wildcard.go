@@ -26,10 +26,10 @@ func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
 }
 
 // withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker link to a topic, if that needs it.
-func (l *link) withSubscriber(properties amqp.Raw, topic string) amqp.Raw {
+func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
 	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() {
-		if s.Resumes = b.subscribed; !queuelink.IsShared(b.requested) {
+		if s.Resumes = b.hasSubscribedAt(host); !queuelink.IsShared(b.requested) {
 			s.Since = b.attachedAt
 		}
 	}

@@ -106,6 +106,12 @@ func TestTakeoverRollsBackTheOpenTransactionOfTheEarlierLink(t *testing.T) {
 	})
 }
 
+func subscribeToNews(t *simulation, r *router, kind linkOption, selector string) *receiver {
+	l := dialAs(t, r.clients, "billing").session().receiver("news", kind, withSelector(selector))
+	l.expectAttached()
+	return l
+}
+
 func TestResumingLinkDoesNotReplaceItsSuccessorsSubscription(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]linkOption{"unshared": durableSubscriber("s"), "shared": sharedSubscriber("s", true)} {
@@ -114,21 +120,48 @@ func TestResumingLinkDoesNotReplaceItsSuccessorsSubscription(t *testing.T) {
 			x := interior(t, "X").join(host)
 			start(host, x)
 			x.awaitOnline(host)
-			subscribe := func(r *router, selector string) *receiver {
-				return dialAs(t, r.clients, "billing").session().receiver("news", kind, withSelector(selector))
-			}
-			earlier := subscribe(x, "1=1")
-			earlier.expectAttached()
+			earlier := subscribeToNews(t, x, kind, "1=1")
 			heal := t.cutOff(x)
 			time.Sleep(30 * time.Second)
-			later := subscribe(host, "2=2")
-			later.expectAttached()
-			later.suspend()
+			subscribeToNews(t, host, kind, "2=2").suspend()
 			host.publish("news", "1", "2")
 			heal()
 			time.Sleep(time.Minute)
 			earlier.expectDetach(amqp.ErrCondStolen)
-			subscribe(host, "2=2").expectOnly("1", "2")
+			subscribeToNews(t, host, kind, "2=2").expectOnly("1", "2")
 		})
 	}
+}
+
+func TestResumingLinkReplacesAnOutdatedSubscription(t *testing.T) {
+	t.Parallel()
+	kind := durableSubscriber("s")
+	simulated(t, "of a promoted site", func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		subscribeToNews(t, p.hub, kind, "1=0").suspend()
+		time.Sleep(5 * time.Second)
+		heal := t.cutOff(p.second)
+		time.Sleep(30 * time.Second)
+		l := subscribeToNews(t, p.hub, kind, "1=1")
+		p.first.process.Kill()
+		heal()
+		time.Sleep(10 * time.Second)
+		p.second.promoteAll(true)
+		time.Sleep(30 * time.Second)
+		p.hub.publish("news", "m")
+		l.expectOnly("m")
+	})
+	simulated(t, "of a broker that joins", func(t *simulation) {
+		a := interior(t, "A", storeSection(t), topicSection("news"))
+		b := interior(t, "B", storeSection(t), topicSection("news")).join(a)
+		heal := t.cutOff(b)
+		start(a, b)
+		time.Sleep(time.Minute)
+		subscribeToNews(t, a, kind, "1=0").suspend()
+		l := subscribeToNews(t, b, kind, "1=1")
+		heal()
+		time.Sleep(time.Minute)
+		a.publish("news", "m")
+		l.expectOnly("m")
+	})
 }
