@@ -163,7 +163,7 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	n.unclassified = false
 	k.proposeOps(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
 	if n.log != nil {
-		n.announceQueues(k, k.state.All(), false)
+		n.announceQueues(k, false)
 	}
 	return n, nil
 }

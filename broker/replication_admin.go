@@ -191,8 +191,19 @@ func (n *node) claim(k *core, feed *bridge) {
 }
 
 // promote makes a replica live at once. The source is notified when it can be reached. hasAll means that it has handed the queue over.
+// An incomplete one continues its sync, unless that would bring messages which it has already, and may have delivered by then.
 func (n *node) promote(k *core, hasAll bool) {
-	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, hasAll), queue.Live) })
+	d := *n.q.Definition
+	if had, some := n.q.From(d.Missing); d.Role != queue.Copy || (some && had < d.Until) {
+		d.Missing, d.Until = 0, 0
+	}
+	d.Claims = hasAll && d.Until == 0
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {
+		if d != *n.q.Definition {
+			ops, _ = n.q.Set(ops, &d)
+		}
+		return n.q.SetRole(ops, queue.Live)
+	})
 	if feed := k.bridgeOf(n.q); feed != nil {
 		feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 	}

@@ -63,7 +63,9 @@ func newBridge(k *core, n *node) *bridge {
 			return slices.ContainsFunc(k.replicationLogs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},
 		Told: func() bool {
-			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool { return l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)) })
+			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool {
+				return (l.q.Stats().Count > 0 || l.q.Definition.Until != 0) && (l.q.Definition.Ring || !b.hasForcedPromotion(k))
+			})
 		}}
 	return b
 }

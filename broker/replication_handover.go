@@ -8,8 +8,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// serveHandovers starts the handovers that the bridge of the log n has asked for. A family waits while the contents of a member are still
-// to be sent, and serves its clients meanwhile, so that it is not divided between the sites. One that is promoted already cannot wait.
+// serveHandovers starts the handovers that the bridge of the log n has asked for. While the contents of a member of their families are still
+// to be sent, they all wait and serve their clients, so that they are not divided between the sites. A queue that is promoted already cannot wait.
 func (n *node) serveHandovers(k *core) {
 	r := &n.log.handovers
 	if len(r.Take) == 0 {
@@ -17,11 +17,12 @@ func (n *node) serveHandovers(k *core) {
 	}
 	syncing := map[*node]bool{}
 	for _, s := range n.log.scans {
-		if member := k.nodes[s.name]; member != nil && k.replicates(member.q) {
+		if member := k.nodes[s.name]; member != nil && member.role == queue.Live && k.replicates(member.q) {
 			syncing[member.root(k)] = true
 		}
 	}
 	asked := *r
+	wait := slices.ContainsFunc(asked.Take, func(name string) bool { return k.nodes[name] != nil && syncing[k.nodes[name].root(k)] })
 	*r = bridgeRequest{}
 	for _, name := range asked.Take {
 		switch t, next := k.nodes[name], asked.Next[name]; {
@@ -29,7 +30,7 @@ func (n *node) serveHandovers(k *core) {
 		case t.fences(k, next):
 		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
 			k.proposeOps(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
-		case syncing[t.root(k)] && uint32(next/queue.EpochLength) <= t.q.Epoch():
+		case wait && uint32(next/queue.EpochLength) <= t.q.Epoch():
 			r.addHandover(name, next)
 		default:
 			t.startHandover(k, n.log.requester)
@@ -39,7 +40,8 @@ func (n *node) serveHandovers(k *core) {
 
 // checkJoin returns an error if the definition d would add n to a family that has left this site, or is leaving it.
 func (n *node) checkJoin(k *core, d *queue.Definition) error {
-	if parent := k.parentOf(d); parent != nil && n.q.Definition.Events != queue.AllEvents && (parent.role == queue.Former || parent.handoverDeadline != 0) {
+	if parent := k.parentOf(d); parent != nil && k.parentOf(n.q.Definition) == nil && n.role == queue.Live &&
+		(parent.role == queue.Former || parent.handoverDeadline != 0) {
 		return fmt.Errorf("cannot replicate %q: it would move with its template, which has been promoted at another site", d.Name)
 	}
 	return nil

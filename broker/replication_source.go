@@ -181,12 +181,13 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	if r.Hello && r.Origin != "" && (r.Origin != n.q.Definition.Feed.Origin || (r.Had < n.q.Last() && n.q.Stats().Count == 0)) {
 		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
 	}
-	if r.Sync { // drop the scans that have barely started, since the new ones repeat them
+	if r.Sync = r.Sync || n.hasLostScans(); r.Sync { // drop the scans that have barely started, since the new ones repeat them
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s syncScan) bool { return s.events <= 3*maxScanEvents })
 	}
 	if r.Define || r.Sync {
-		n.announceQueues(k, k.state.All(), r.Sync)
+		n.announceQueues(k, r.Sync)
 	}
+	n.recordScans(k)
 	n.reportUnreplicated(k, r.Replicas)
 	if r.Hello { // a bridge that attaches repeats all its handovers
 		n.log.handovers = bridgeRequest{}
@@ -208,10 +209,9 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	return nil
 }
 
-// announceQueues writes the definitions of the replicated queues among queues to all logs. With contents, it also starts to copy
-// their messages.
-func (n *node) announceQueues(k *core, queues []*queue.Queue, contents bool) {
-	for _, q := range queues {
+// announceQueues writes the definitions of the replicated queues to all logs. With contents, it also starts to copy their messages.
+func (n *node) announceQueues(k *core, contents bool) {
+	for _, q := range k.state.All() {
 		if k.replicates(q) {
 			k.recorder.Define(q, contents)
 			if contents {
@@ -238,7 +238,12 @@ func (n *node) announceEvents(k *core, was queue.Events) {
 	switch d := n.q.Definition; {
 	case len(k.replicationLogs) == 0 || d.Events == was:
 	case d.Events == queue.AllEvents:
-		k.replicationLogs[0].announceQueues(k, []*queue.Queue{n.q}, true) // it may have a replica from earlier; all logs get this
+		if first := k.replicationLogs[0]; k.replicates(n.q) { // all logs get these events
+			k.recorder.Introduce(n.q)
+			k.writeEvents(k.replicationBatch())
+			first.log.scans = append(first.log.scans, syncScan{name: d.Name})
+			first.recordScans(k)
+		}
 	case d.Events == queue.NoEvents && was == queue.AllEvents && d.Role == queue.Live:
 		k.opts.Logf("queue %q is no longer replicated: its replicas become stale", d.Name)
 		k.recorder.Define(n.q, false)

@@ -20,9 +20,24 @@ const (
 	scanEventBytes = 64 << 10 // bytes of messages in one event
 )
 
+// recordScans stores whether the log n has scans, because a restart ends them; see [queue.Definition.Until].
+func (n *node) recordScans(k *core) {
+	until := queue.Seq(min(1, len(n.log.scans)))
+	if n.q.Definition.Until != until {
+		k.redefine(n.q, func(d *queue.Definition) { d.Until = until })
+	}
+}
+
+// hasLostScans reports whether a restart has ended the scans of the log n. Its bridge may not have heard of them yet.
+func (n *node) hasLostScans() bool { return n.q.Definition.Until != 0 && len(n.log.scans) == 0 }
+
 // continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
 // full, to leave space for live events.
 func (n *node) continueSync(k *core) {
+	if len(n.log.scans) == 0 {
+		return
+	}
+	defer n.recordScans(k)
 	part, room := scanEventBytes, int64(math.MaxInt64)
 	if most := n.q.Definition.MaxSize; most > 0 {
 		part, room = int(min(scanEventBytes, most/16)), most/4

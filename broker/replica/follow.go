@@ -251,7 +251,7 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		}
 	case kindContents:
 		if q.Definition.Role != queue.Copy {
-			break // it was promoted, and no longer follows the source
+			return completePromoted(ops, q, r, b)
 		}
 		from := r.seq
 		for i := r.first; i < r.end; i++ {
@@ -271,6 +271,23 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		}
 	}
 	return ops
+}
+
+// completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
+func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
+	d := q.Definition
+	if d.Role != queue.Live || d.Until == 0 || r.seq > d.Missing || r.to <= d.Missing {
+		return ops
+	}
+	for i := r.first; i < r.end; i++ {
+		if isMissing(d, b.seqs[i]) {
+			ops = q.Place(ops, b.seqs[i], &b.messages[i])
+		}
+	}
+	if r.to >= d.Until {
+		return setMissing(ops, q, 0, 0)
+	}
+	return setMissing(ops, q, r.to, d.Until)
 }
 
 // markStale detaches a replica from a source queue that was deleted or is no longer replicated, and sets its Events to events. The
@@ -410,7 +427,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	}
 	d := *q.Definition
 	switch {
-	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&flagNew != 0):
+	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&(flagNew|flagContentsFollow) == flagNew):
 		d.Feed.Queue = 0 // it was promoted and is no replica of this source queue, so their sequence numbers are unrelated
 		f.Touch(q)
 		ops, _ = q.Set(ops, &d)
@@ -450,14 +467,16 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	return ops
 }
 
-// adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created under the same name. Any
+// adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created or introduced under the same name. Any
 // older queue that this site lacks, or has created again, was deleted here after the promotion, and is ignored.
 func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
 	if r.flags&flagNew == 0 || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
 		return ops
 	}
 	d := *q.Definition
-	d.Feed = feed
+	if d.Feed = feed; r.flags&flagContentsFollow != 0 {
+		d.Missing, d.Until = f.missingRange(r, 1)
+	}
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
 	return ops

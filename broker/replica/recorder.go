@@ -125,6 +125,13 @@ func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	}
 }
 
+// Introduce is [Recorder.Define] with contents, for a queue whose replication has been turned on. It is new to the other sites, so
+// one that has been promoted meanwhile does not take it for a queue that it has deleted.
+func (r *Recorder) Introduce(q *queue.Queue) {
+	r.beginRecord(q)
+	r.addDefinition(q, flagNew|flagContentsFollow)
+}
+
 // NotReplicated records that no queue is replicated to the replica of that name. Only a bridge that lists its replicas in its
 // requests understands this.
 func (r *Recorder) NotReplicated(name string) {

@@ -134,12 +134,8 @@ func TestDeadLetterWaitsForAnIncompleteReplica(t *testing.T) {
 			time.Sleep(time.Minute)
 			start(p.first)
 			time.Sleep(2 * time.Minute)
-			atSecond, all := p.second.agent(t), attributes{"msgDepth": lateBacklog + 1}
-			if c.kind == "topic" {
-				atSecond.awaitSubscriptions(c.source, all)
-			} else {
-				atSecond.await("queue", c.source, all)
-			}
+			atSecond := p.second.agent(t)
+			atSecond.await("queue", queueOfMember(c.kind, c.source), attributes{"msgDepth": lateBacklog + 1})
 			atSecond.await("queue", "q", attributes{"msgDepth": 0})
 		})
 	}
