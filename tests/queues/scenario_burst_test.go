@@ -103,6 +103,33 @@ func TestBacklogOfOneTenantDoesNotTouchAnother(t *testing.T) {
 	}
 }
 
+// One connection between two routers carries a tenant's backlog in one direction, and another tenant's message of several frames in the other.
+func TestBacklogForAnotherRouterDoesNotRefuseItsMessages(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		a := interior(t, "A", section("queue", attributes{"name": "acme/paused", "maxCount": 10}))
+		b := interior(t, "B", section("queue", attributes{"name": "beta/flowing"})).join(a)
+		b.settings = attributes{"messageMemory": "16M"}
+		beta := a.listen(attributes{"multiTenant": true, "policyVhost": "beta"})
+		acme := b.listen(attributes{"multiTenant": true, "policyVhost": "acme"})
+		start(a, b)
+		time.Sleep(10 * time.Second)
+		out := dial(t, beta).session().sender(anonymous, "flowing")
+		out.awaitCredit()
+		large := text(largeBody(150 << 10))
+		out.send(large).expectOutcome(amqp.CodeAccepted)
+
+		flood := dial(t, acme).session().sender(anonymous, "paused")
+		flood.awaitCredit()
+		long := text(largeBody(60 << 10))
+		for range 249 {
+			flood.send(long)
+		}
+		flood.send(long).expectOutcome(amqp.CodeRejected) // the backlog has reached three quarters of the limit
+		out.send(large).expectOutcome(amqp.CodeAccepted)
+	})
+}
+
 func TestMessagesThatAreDroppedOnTheirWayAreReported(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"closed", "presettled"} {

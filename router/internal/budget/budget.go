@@ -59,13 +59,16 @@ func (a *Account) Charge(n int) {
 }
 
 // Fits reports whether n more bytes may be charged to the account.
-func (a *Account) Fits(n int) bool {
+func (a *Account) Fits(n int) bool { return a.FitsPart(a.Used.Load(), n) }
+
+// FitsPart is Fits for a part of the account that has a share of its own, and now holds used bytes.
+func (a *Account) FitsPart(used int64, n int) bool {
 	limit := a.Budget.Limit.Load()
 	all := a.Budget.Used.Load() + int64(n)
 	if a.tenant != nil && all > limit/8*7 && a.tenant.used.Load()+int64(n) > limit/4 {
 		return false
 	}
-	return all <= limit/4*3 || (all <= limit && a.Used.Load()+int64(n) <= a.Budget.Share())
+	return all <= limit/4*3 || (all <= limit && used+int64(n) <= a.Budget.Share())
 }
 
 // OverShare reports whether the budget is tight and the account holds more than its share.
