@@ -18,13 +18,13 @@ import (
 
 // subscriberState is the part of a queueBinding that only a topic's receiver uses.
 type subscriberState struct {
-	attachedAt  int64                     // see queuelink.Subscriber
-	searchStale bool                      // the directory has changed since the search began, or a host of the topic has not answered it
-	subscribed  bool                      // all online hosts have had the subscription
-	firstHosts  []queuelink.Host          // those hosts
-	requests    int                       // counts the calls of askAndWait
-	subscribing *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
-	foundAt     map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
+	attachedAt   int64                     // see queuelink.Subscriber
+	searchStale  bool                      // the directory has changed since the search began, or a host of the topic has not answered it
+	subscribed   bool                      // all online hosts have had the subscription
+	subscribedAt []queuelink.Host          // every host that has had it
+	requests     int                       // counts the calls of askAndWait
+	subscribing  *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
+	foundAt      map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
 }
 
 // lockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
@@ -53,7 +53,7 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // hasSubscribedAt reports whether the link has had its subscription at a host, or at the one whose place that has taken. Any other is of a
 // broker that has joined the topic since.
 func (b *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
-	return b.subscribed && (slices.Contains(b.firstHosts, host) || len(b.r.queues.lookupTopic(b.name).Used(false)) == 1)
+	return b.subscribed && (slices.Contains(b.subscribedAt, host) || len(b.r.queues.lookupTopic(b.name).Used(false)) == 1)
 }
 
 // reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a

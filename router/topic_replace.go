@@ -166,8 +166,11 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	default:
 		b.replyToAttach(far)
 		b.subscribing = nil
-		if !b.subscribed {
-			b.subscribed, b.firstHosts = true, slices.Clone(b.hosts)
+		b.subscribed = true
+		for _, x := range b.links {
+			if !slices.Contains(b.subscribedAt, x.host) {
+				b.subscribedAt = append(b.subscribedAt, x.host)
+			}
 		}
 	}
 }

@@ -165,3 +165,28 @@ func TestResumingLinkReplacesAnOutdatedSubscription(t *testing.T) {
 		l.expectOnly("m")
 	})
 }
+
+func TestResumingLinkReplacesNothingAfterASwitchover(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		hub, kind := interior(t, "H"), durableSubscriber("s")
+		a, b, x := interior(t, "A", replicatedSection("topic", "news")).join(hub), interior(t, "B").join(hub), interior(t, "X").join(hub)
+		third := interior(t, "C", storeSection(t), topicSection("news")).join(hub)
+		formSites(a, b)
+		start(hub, a, b, x)
+		x.awaitOnline(a, b)
+		earlier := subscribeToNews(t, x, kind, "1=1")
+		start(third)
+		time.Sleep(time.Minute)
+		b.promoteAll(false)
+		time.Sleep(2 * time.Minute)
+		heal := t.cutOff(x)
+		time.Sleep(30 * time.Second)
+		subscribeToNews(t, hub, kind, "2=2").suspend()
+		hub.publish("news", "1", "2")
+		heal()
+		time.Sleep(time.Minute)
+		earlier.expectDetach(amqp.ErrCondStolen)
+		subscribeToNews(t, hub, kind, "2=2").expectOnly("1", "2")
+	})
+}
