@@ -267,7 +267,7 @@ func (n *node) depth() int64 {
 // trimmed to the new limits, one chunk for each call, so update must be called until it is done.
 func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	was := n.q.Definition // an update keeps the replication state
-	d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
+	d.Feed, d.Missing, d.Until, d.Came, d.Claims = was.Feed, was.Missing, was.Until, was.Came, was.Claims
 	d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
 	d.Role = was.Role
 	if d == *n.q.Definition {

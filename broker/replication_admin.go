@@ -190,12 +190,19 @@ func (n *node) claim(k *core, feed *bridge) {
 	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 }
 
+// maxCameRanges bounds [queue.Definition.Came] of a promoted replica.
+const maxCameRanges = 256
+
 // promote makes a replica live at once. The source is notified when it can be reached. hasAll means that it has handed the queue over.
-// An incomplete one continues its sync, unless that would bring messages which it has already, and may have delivered by then.
+// An incomplete one continues its sync, except for the messages that it has now, which may be consumed by then.
 func (n *node) promote(k *core, hasAll bool) {
 	d := *n.q.Definition
-	if had, some := n.q.From(d.Missing); d.Role != queue.Copy || (some && had < d.Until) {
-		d.Missing, d.Until = 0, 0
+	if d.Role == queue.Copy && d.Until != 0 {
+		k.opts.Logf("queue %q is promoted while it is incomplete: it gets its other messages if the other site can still send them", d.Name)
+		came := n.q.Ranges(d.Missing, d.Until, maxCameRanges)
+		d.Came = &came
+	} else {
+		d.Missing, d.Until, d.Came = 0, 0, nil
 	}
 	d.Claims = hasAll && d.Until == 0
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {

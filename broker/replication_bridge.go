@@ -64,7 +64,7 @@ func newBridge(k *core, n *node) *bridge {
 		},
 		Told: func() bool {
 			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool {
-				return (l.q.Stats().Count > 0 || l.q.Definition.Until != 0) && (l.q.Definition.Ring || !b.hasForcedPromotion(k))
+				return l.q.Definition.Until != 0 || (l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)))
 			})
 		}}
 	return b

@@ -235,6 +235,9 @@ func (n *node) reportUnreplicated(k *core, replicas []string) {
 // announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
 // Turning it on also starts a sync of the queue's messages.
 func (n *node) announceEvents(k *core, was queue.Events) {
+	if n.q.Definition.Events != was && (n.q.Definition.Waypoint || n.isListedByName(k)) {
+		k.opts.Moved(n.q.Definition.Name) // its listing tells a replica from a shard; see lineage
+	}
 	switch d := n.q.Definition; {
 	case len(k.replicationLogs) == 0 || d.Events == was:
 	case d.Events == queue.AllEvents:

@@ -31,7 +31,7 @@ func (d Definition) ForSubscription(name string, s Subscription) Definition {
 		d.FlowStopCount, d.FlowResumeCount, d.FlowStopSize, d.FlowResumeSize = 0, 0, 0, 0
 	}
 	d.Name, d.Topic, d.Subscription, d.Waypoint, d.Lifetime = name, Topic{}, s, s.Declared, Manual
-	d.Role, d.Feed, d.Claims, d.Missing, d.Until = Live, Feed{}, false, 0, 0
+	d.Role, d.Feed, d.Claims, d.Missing, d.Until, d.Came = Live, Feed{}, false, 0, 0, nil
 	if !s.Durable {
 		d.Durable, d.Events, d.Lifetime = false, NoEvents, WithoutLinks
 	}

@@ -276,7 +276,7 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 // completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
-	if d.Role != queue.Live || d.Until == 0 || r.seq > d.Missing || r.to <= d.Missing {
+	if d.Role != queue.Live || d.Came == nil || r.seq > d.Missing || r.to <= d.Missing {
 		return ops
 	}
 	for i := r.first; i < r.end; i++ {
@@ -456,7 +456,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	_, some := q.From(0)
 	stale := d.Role == queue.Copy || (some && (!f.wasReplicaOf(q, theirs) || r.flags&flagEmpty != 0))
 	d = withSourceSettings(d, theirs)
-	d.Role, d.Feed, d.Claims = queue.Copy, feed, false
+	d.Role, d.Feed, d.Claims, d.Came = queue.Copy, feed, false, nil
 	d.Missing, d.Until = f.missingRange(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
@@ -475,7 +475,9 @@ func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, fee
 	}
 	d := *q.Definition
 	if d.Feed = feed; r.flags&flagContentsFollow != 0 {
-		d.Missing, d.Until = f.missingRange(r, 1)
+		if d.Missing, d.Until = f.missingRange(r, 1); d.Until != 0 {
+			d.Came = &[][2]queue.Seq{}
+		}
 	}
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
@@ -487,7 +489,7 @@ func (f *Follower) localDefinition(theirs *queue.Definition) *queue.Definition {
 	d := *theirs
 	d.Durable = f.Bridge.Definition.Durable
 	d.Lifetime = queue.Manual
-	d.Missing, d.Until, d.Claims = 0, 0, false
+	d.Missing, d.Until, d.Came, d.Claims = 0, 0, nil, false
 	return &d
 }
 
@@ -495,7 +497,7 @@ func (f *Follower) localDefinition(theirs *queue.Definition) *queue.Definition {
 func withSourceSettings(d queue.Definition, theirs *queue.Definition) queue.Definition {
 	n := *theirs
 	n.Durable, n.Lifetime, n.Waypoint = d.Durable, d.Lifetime, d.Waypoint
-	n.Role, n.Feed, n.Claims, n.Missing, n.Until = d.Role, d.Feed, d.Claims, d.Missing, d.Until
+	n.Role, n.Feed, n.Claims, n.Missing, n.Until, n.Came = d.Role, d.Feed, d.Claims, d.Missing, d.Until, d.Came
 	return n
 }
 

@@ -187,14 +187,41 @@ func TestSyncOutlastsARestartOfItsSource(t *testing.T) {
 	})
 }
 
-func TestForcedPromotionCompletesTheFirstSync(t *testing.T) {
+func TestForcedPromotionCompletesTheSync(t *testing.T) {
+	t.Parallel()
+	for _, earlier := range []bool{false, true} {
+		simulated(t, fmt.Sprint("after a forced promotion at the first site ", earlier), func(t *simulation) {
+			p := startSitePair(t, []string{section("queue", attributes{"name": "big"})}, []string{replicatedSection("queue", "q")})
+			p.first.awaitReplica("q", 0)
+			atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+			atFirst.must("PROMOTE", "queue", "q", attributes{"force": earlier})
+			time.Sleep(time.Minute)
+			p.hub.publish("big", largeBodies(lateBacklog)...)
+			t.slowDown(p.second, 100*time.Millisecond)
+			atFirst.change("queue", "big", "generateQueueEvents", 2)
+			time.Sleep(time.Second)
+			atSecond.await("queue", "big", attributes{"site": "incomplete"})
+			atSecond.must("PROMOTE", "queue", "big", attributes{"force": true})
+			p.second.awaitLog(`queue "big" is promoted while it is incomplete`)
+			time.Sleep(2 * time.Minute)
+			atSecond.await("queue", "big", attributes{"site": "live", "msgDepth": lateBacklog})
+		})
+	}
+}
+
+func TestLostSiteIsNoShardOfAQueueThatAnUpdateHasReplicated(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		p := promoteBeforeSync(t, "queue", "events.eu")
-		p.second.agent(t).await("queue", "events.eu", attributes{"site": "incomplete"})
-		p.second.promoteAll(true)
-		time.Sleep(2 * time.Minute)
-		p.second.agent(t).await("queue", "events.eu", attributes{"site": "live", "msgDepth": lateBacklog})
+		p := startSitePair(t, []string{section("queue", attributes{"name": "q"})}, nil)
+		time.Sleep(5 * time.Second)
+		p.first.agent(t).change("queue", "q", "generateQueueEvents", 2)
+		p.second.awaitReplica("q", 0)
+		time.Sleep(5 * time.Second)
+		p.failOver()
+		l := p.hub.connect(t).sender(named, "q")
+		for _, group := range numbers(0, 10) {
+			l.put(inGroup(group, "m"))
+		}
 	})
 }
 
