@@ -37,7 +37,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 	}
 	switch n.role {
 	case queue.Log:
-		n.log = &replicationLog{}
+		n.log = &replicationLog{lostScans: n.hasScans()}
 		k.replicationLogs = append(k.replicationLogs, n)
 	case queue.Bridging:
 		n.bridge = newBridge(k, n)

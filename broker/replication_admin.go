@@ -198,7 +198,7 @@ const maxCameRanges = 256
 func (n *node) promote(k *core, hasAll bool) {
 	d := *n.q.Definition
 	if d.Role == queue.Copy && d.Until != 0 {
-		k.opts.Logf("queue %q is promoted while it is incomplete: it gets its other messages if the other site can still send them", d.Name)
+		k.opts.Logf("queue %q is promoted while it is incomplete: it gets the rest of its sync if the other site can still send it", d.Name)
 		came := n.q.Ranges(d.Missing, d.Until, maxCameRanges)
 		d.Came = &came
 	} else {

@@ -64,9 +64,11 @@ func newBridge(k *core, n *node) *bridge {
 		},
 		Told: func() bool {
 			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool {
-				return l.q.Definition.Until != 0 || (l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)))
+				return (l.q.Stats().Count > 0 || l.hasScans()) && (l.q.Definition.Ring || !b.hasForcedPromotion(k))
 			})
-		}}
+		},
+		Scanning: func() bool { return slices.ContainsFunc(k.replicationLogs, (*node).hasScans) },
+	}
 	return b
 }
 

@@ -19,6 +19,7 @@ type replicationLog struct {
 	scans      []syncScan
 	loading    bool        // payloads are being read for the first scan
 	scanEvents []queue.Seq // events written by scans that the bridge has not settled
+	lostScans  bool        // a restart has ended scans of which the bridge may not have heard, so its next request starts a sync
 	lingering  bool        // dispatch is delayed; see eventLinger
 
 	handovers bridgeRequest // those that wait for a scan; see serveHandovers
@@ -181,7 +182,8 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	if r.Hello && r.Origin != "" && (r.Origin != n.q.Definition.Feed.Origin || (r.Had < n.q.Last() && n.q.Stats().Count == 0)) {
 		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
 	}
-	if r.Sync = r.Sync || n.hasLostScans(); r.Sync { // drop the scans that have barely started, since the new ones repeat them
+	if r.Sync = r.Sync || n.log.lostScans; r.Sync { // drop the scans that have barely started, since the new ones repeat them
+		n.log.lostScans = false
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s syncScan) bool { return s.events <= 3*maxScanEvents })
 	}
 	if r.Define || r.Sync {

@@ -22,14 +22,17 @@ const (
 
 // recordScans stores whether the log n has scans, because a restart ends them; see [queue.Definition.Until].
 func (n *node) recordScans(k *core) {
-	until := queue.Seq(min(1, len(n.log.scans)))
-	if n.q.Definition.Until != until {
-		k.redefine(n.q, func(d *queue.Definition) { d.Until = until })
+	switch has := len(n.log.scans) > 0 || n.log.lostScans; {
+	case has == n.hasScans() || n.q.Gone():
+	case has:
+		k.redefine(n.q, func(d *queue.Definition) { d.Until = 1 })
+	default:
+		k.redefine(n.q, func(d *queue.Definition) { d.Until = 0 })
 	}
 }
 
-// hasLostScans reports whether a restart has ended the scans of the log n. Its bridge may not have heard of them yet.
-func (n *node) hasLostScans() bool { return n.q.Definition.Until != 0 && len(n.log.scans) == 0 }
+// hasScans reports whether contents are yet to be written to the log n.
+func (n *node) hasScans() bool { return n.q.Definition.Until != 0 }
 
 // continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
 // full, to leave space for live events.

@@ -80,13 +80,14 @@ func (q *Queue) Next() Seq { return q.nextSeq }
 // From returns the lowest sequence number, at least s, of a message in any state, or false if there is none.
 func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
 
-// Ranges returns the ranges of consecutive messages in [from, until), and never nil. If there are more than most, the last one spans
-// the remaining messages.
+// Ranges returns the first ranges of consecutive messages in [from, until), up to most of them, and never nil.
 func (q *Queue) Ranges(from, until Seq, most int) [][2]Seq {
 	all := [][2]Seq{}
 	for s, ok := q.From(from); ok && s < until; s, ok = q.From(s + 1) {
-		if last := len(all) - 1; last >= 0 && (all[last][1] == s || len(all) == most) {
+		if last := len(all) - 1; last >= 0 && all[last][1] == s {
 			all[last][1] = s + 1
+		} else if len(all) == most {
+			break
 		} else {
 			all = append(all, [2]Seq{s, s + 1})
 		}

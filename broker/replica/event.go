@@ -30,7 +30,7 @@ const (
 	flagEmpty          = 1 << iota // the queue has no messages
 	flagContentsFollow             // the queue's contents follow, as kindContents records
 	flagLast                       // this is the last kindContents record of the queue
-	flagNew                        // the queue was just created, or with flagContentsFollow replicated; before a restart, another queue may have had its id
+	flagNew                        // the queue was just created; before a restart, another queue may have had its id
 	recordFlags        = 1<<iota - 1
 )
 

@@ -16,6 +16,8 @@ type Follower struct {
 	// those logs, or are certain to and must not be waited for.
 	Ours func(origin string) bool
 	Told func() bool
+	// Scanning, if not nil, reports whether contents are yet to be written to one of those logs.
+	Scanning func() bool
 
 	// Families may be nil, if no queue moves with another.
 	Families Families
@@ -124,7 +126,7 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	switch {
 	case theirs.Role == queue.Former:
 		return nil
-	case d.Role == queue.Live && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
+	case d.Role == queue.Live && d.Events == queue.AllEvents && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
 		return fmt.Errorf("the replica at the other site was promoted, and this site has not received the handover request yet")
 	case d.Feed.Bridge == f.bridgeName() && d.Role != queue.Former, f.isRival(q), f.isLatecomer(q, r):
 		return nil
@@ -411,7 +413,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		return f.ensureCounter(ops, r, feed)
 	}
-	if f.isLatecomer(q, r) && (q != nil || r.flags&flagNew == 0) {
+	if f.isLatecomer(q, r) && (q != nil || !r.isNew()) {
 		return f.adoptLatecomer(ops, q, r, feed)
 	}
 	if q == nil {
@@ -427,7 +429,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	}
 	d := *q.Definition
 	switch {
-	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&(flagNew|flagContentsFollow) == flagNew):
+	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&flagNew != 0):
 		d.Feed.Queue = 0 // it was promoted and is no replica of this source queue, so their sequence numbers are unrelated
 		f.Touch(q)
 		ops, _ = q.Set(ops, &d)
@@ -440,12 +442,21 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
 		return ops // it was promoted
+	case d.Role == queue.Former && theirs.Came != nil && f.Scanning != nil && f.Scanning():
+		// It has messages that theirs still lacks, and follows it from the definition that reports their arrival. The bridge must not
+		// wait for that, because the other one may be waiting too.
+		if d.Feed.Queue != 0 {
+			d.Feed.Queue = 0
+			f.Touch(q)
+			ops, _ = q.Set(ops, &d)
+		}
+		return ops
 	case f.isRival(q) && !f.Families.Yields(q, r.seq, origin):
 		return ops
 	case d.Role == queue.Copy && d.Feed == feed && r.flags&flagNew == 0:
 		d = withSourceSettings(d, theirs)
-		if r.flags&flagContentsFollow != 0 && d.Missing == 0 {
-			d.Missing, d.Until = 1, r.seq
+		if r.flags&flagContentsFollow != 0 { // a further gap may have opened during a sync
+			d.Missing, d.Until = max(1, d.Missing), r.seq
 		}
 		if d != *q.Definition {
 			f.Touch(q)
@@ -467,10 +478,15 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	return ops
 }
 
+// isNew reports whether r defines a queue that was just created, or one from [Recorder.Introduce].
+func (r *record) isNew() bool {
+	return r.flags&flagNew != 0 || (r.flags&flagContentsFollow != 0 && r.definition.Until == r.seq && r.definition.Came == nil)
+}
+
 // adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created or introduced under the same name. Any
 // older queue that this site lacks, or has created again, was deleted here after the promotion, and is ignored.
 func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
-	if r.flags&flagNew == 0 || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
+	if !r.isNew() || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
 		return ops
 	}
 	d := *q.Definition

@@ -11,7 +11,7 @@ func TestPromotedReplicaTakesOnlyMessagesThatItNeverHad(t *testing.T) {
 	for name, c := range map[string]struct {
 		ranges int // 0 = promoted by an earlier release, which has not recorded them
 		want   int64
-	}{"recorded": {2, 2}, "too many ranges": {1, 0}, "not recorded": {0, 0}} {
+	}{"recorded": {2, 2}, "too many ranges, so one is repeated": {1, 3}, "not recorded": {0, 0}} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 			f := b.follower("bridge")
@@ -44,5 +44,23 @@ func TestPromotedReplicaTakesOnlyMessagesThatItNeverHad(t *testing.T) {
 				t.Errorf("the sync has brought %d messages, want %d", got, c.want)
 			}
 		})
+	}
+}
+
+func TestSecondSyncExtendsTheMissingRange(t *testing.T) {
+	a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
+	f := b.follower("bridge")
+	original := a.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
+	for range 2 {
+		ops, _ := original.Propose(nil, &queue.Message{Payload: []byte("m"), Size: 1})
+		a.commit(ops)
+		a.rec.Define(original, true)
+		a.write()
+	}
+	if err := f.follow(t, b, a, 0); err != nil {
+		t.Fatal(err)
+	}
+	if d := b.state.Queue("q").Definition; d.Missing != 1 || d.Until != original.Next() {
+		t.Errorf("the range [%d, %d) is missing, want [1, %d)", d.Missing, d.Until, original.Next())
 	}
 }

@@ -60,9 +60,9 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	r.beginRecord(q)
 	switch op.Kind {
 	case queue.Declare:
-		r.addDefinition(q, flagNew)
+		r.addDefinition(q, q.Definition, flagNew)
 	case queue.Set:
-		r.addDefinition(q, 0)
+		r.addDefinition(q, q.Definition, 0)
 	case queue.Delete:
 		r.b = append(r.b, byte(kindDelete))
 	case queue.Enqueue:
@@ -119,17 +119,20 @@ func (r *Recorder) finishEvent() {
 func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	r.beginRecord(q)
 	if contents {
-		r.addDefinition(q, flagContentsFollow)
+		r.addDefinition(q, q.Definition, flagContentsFollow)
 	} else {
-		r.addDefinition(q, 0)
+		r.addDefinition(q, q.Definition, 0)
 	}
 }
 
 // Introduce is [Recorder.Define] with contents, for a queue whose replication has been turned on. It is new to the other sites, so
-// one that has been promoted meanwhile does not take it for a queue that it has deleted.
+// one that has been promoted meanwhile does not take it for a queue that it has deleted. The definition says so by stating all messages as
+// missing. Earlier releases ignore that, but would take flagNew for an unrelated queue.
 func (r *Recorder) Introduce(q *queue.Queue) {
+	d := *q.Definition
+	d.Missing, d.Until, d.Came = 1, q.Next(), nil
 	r.beginRecord(q)
-	r.addDefinition(q, flagNew|flagContentsFollow)
+	r.addDefinition(q, &d, flagContentsFollow)
 }
 
 // NotReplicated records that no queue is replicated to the replica of that name. Only a bridge that lists its replicas in its
@@ -138,23 +141,23 @@ func (r *Recorder) NotReplicated(name string) {
 	none := &queue.Queue{ID: math.MaxUint32, Definition: &queue.Definition{Name: name}}
 	r.queueID = 0
 	r.beginRecord(none)
-	r.addDefinition(none, 0)
+	r.addDefinition(none, none.Definition, 0)
 }
 
-// addDefinition appends a record with the id, next sequence number and definition of q. It adds flagEmpty to flags if q has no
+// addDefinition appends a record with the id and next sequence number of q, and d. It adds flagEmpty to flags if q has no
 // messages. Call beginRecord first.
-func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {
+func (r *Recorder) addDefinition(q *queue.Queue, d *queue.Definition, flags byte) {
 	if _, some := q.From(0); !some {
 		flags |= flagEmpty
 	}
-	text, err := json.Marshal(q.Definition)
+	text, err := json.Marshal(d)
 	if err != nil {
 		panic(err) // a definition has only strings and numbers
 	}
 	// Release 7557758 drops the fields of a definition that it does not know, and rejects an event of a later version, which deletes
 	// it at the source. An unknown kind of record is the one thing at which it stops and leaves the event there.
 	kind := kindDefine
-	if q.Definition.Version() >= 3 {
+	if d.Version() >= 3 {
 		kind = kindDefine3
 	}
 	r.b = binary.AppendUvarint(append(r.b, byte(kind), flags), uint64(q.ID))

@@ -176,14 +176,57 @@ func TestPromotedSiteGetsAMemberThatWasReplicatedDuringAnOutage(t *testing.T) {
 
 func TestSyncOutlastsARestartOfItsSource(t *testing.T) {
 	t.Parallel()
+	for _, edited := range []bool{false, true} {
+		simulated(t, fmt.Sprint("with another sync at the start ", edited), func(t *simulation) {
+			other := section("queue", attributes{"name": "other"})
+			p := startWithUnreplicatedMember(t, "queue", "events.eu", other)
+			p.second.process.Kill()
+			p.first.agent(t).change("queue", "events.eu", "generateQueueEvents", 2)
+			p.first.process.Kill()
+			if edited {
+				p.first.replaceSection(other, replicatedSection("queue", "other"))
+			}
+			start(p.first, p.second)
+			time.Sleep(time.Minute)
+			p.second.agent(t).await("queue", "events.eu", attributes{"replicaState": "following", "msgDepth": lateBacklog})
+		})
+	}
+}
+
+func TestSourceIsDeletedDuringASync(t *testing.T) {
+	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
 		p := startWithUnreplicatedMember(t, "queue", "events.eu")
 		p.second.process.Kill()
-		p.first.agent(t).change("queue", "events.eu", "generateQueueEvents", 2)
-		p.first.process.Kill()
-		start(p.first, p.second)
-		time.Sleep(time.Minute)
-		p.second.agent(t).await("queue", "events.eu", attributes{"replicaState": "following", "msgDepth": lateBacklog})
+		manager := p.first.agent(t)
+		manager.change("queue", "events.eu", "generateQueueEvents", 2)
+		manager.must("DELETE", "replicationSource", "events-of-A", nil)
+		time.Sleep(5 * time.Second)
+		manager.mustCreate("replicationSource", "events-of-A", nil)
+	})
+}
+
+func TestBothSitesPromoteAnIncompleteReplica(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{section("queue", attributes{"name": "a"})}, []string{section("queue", attributes{"name": "b"})})
+		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+		p.hub.publish("a", largeBodies(lateBacklog)...)
+		p.hub.publish("b", largeBodies(lateBacklog)...)
+		t.slowDown(p.second, 100*time.Millisecond)
+		atFirst.change("queue", "a", "generateQueueEvents", 2)
+		atSecond.change("queue", "b", "generateQueueEvents", 2)
+		time.Sleep(time.Second)
+		heal := t.cutOff(p.second)
+		time.Sleep(30 * time.Second)
+		for name, manager := range map[string]*agent{"a": atSecond, "b": atFirst} {
+			manager.await("queue", name, attributes{"site": "incomplete"})
+			manager.must("PROMOTE", "queue", name, attributes{"force": true})
+		}
+		heal()
+		time.Sleep(5 * time.Minute)
+		atFirst.await("queue", "a", attributes{"replicaState": "following", "msgDepth": lateBacklog})
+		atSecond.await("queue", "b", attributes{"replicaState": "following", "msgDepth": lateBacklog})
 	})
 }
 
@@ -205,6 +248,7 @@ func TestForcedPromotionCompletesTheSync(t *testing.T) {
 			p.second.awaitLog(`queue "big" is promoted while it is incomplete`)
 			time.Sleep(2 * time.Minute)
 			atSecond.await("queue", "big", attributes{"site": "live", "msgDepth": lateBacklog})
+			atFirst.await("queue", "big", attributes{"replicaState": "following", "msgDepth": lateBacklog})
 		})
 	}
 }
