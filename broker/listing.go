@@ -200,7 +200,7 @@ func (n *node) fences(k *core, next queue.Seq) bool {
 }
 
 // Demote hands over a queue, topic or template whose replica at another site was promoted in its place, as if that site had asked for it.
-// It does nothing if the queue has been promoted beyond epoch since.
+// It does nothing if the queue has been promoted beyond epoch since, or is no longer replicated, because the other site would lack its latest messages.
 func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	k := b.lock()
 	defer k.unlock()
@@ -208,7 +208,7 @@ func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	if key.Template {
 		n = k.nodes[anchorPrefix+key.Name]
 	}
-	if n != nil && !k.closed && n.q.Epoch() <= epoch {
+	if n != nil && !k.closed && n.q.Epoch() <= epoch && n.q.Definition.Events == queue.AllEvents {
 		n.startHandover(k, "the queue directory, which has a promoted replica")
 	}
 }

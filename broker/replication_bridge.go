@@ -64,11 +64,9 @@ func newBridge(k *core, n *node) *bridge {
 		},
 		Told: func() bool {
 			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool {
-				return (l.q.Stats().Count > 0 || l.hasScans()) && (l.q.Definition.Ring || !b.hasForcedPromotion(k))
+				return l.hasScans() || (l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)))
 			})
-		},
-		Scanning: func() bool { return slices.ContainsFunc(k.replicationLogs, (*node).hasScans) },
-	}
+		}}
 	return b
 }
 
@@ -111,6 +109,7 @@ func (b *bridge) poll(k *core) {
 	if b.s == nil {
 		return
 	}
+	b.advanceScans(k)
 	if idle := k.elapsed-b.lastProgress > unreadableRetryDelay; b.unreadable {
 		if idle {
 			b.detach(k) // this releases the event

@@ -34,6 +34,17 @@ func (n *node) recordScans(k *core) {
 // hasScans reports whether contents are yet to be written to the log n.
 func (n *node) hasScans() bool { return n.q.Definition.Until != 0 }
 
+// advanceScans lets the scans of all logs write more events than their bridges have settled, while b may be waiting for their end. After
+// a forced promotion, those bridges may be waiting for b.
+func (b *bridge) advanceScans(k *core) {
+	for _, n := range k.replicationLogs {
+		if b.stats.State == BridgeWaiting && len(n.log.scans) > 0 && b.hasForcedPromotion(k) {
+			n.log.scanEvents = nil
+			n.schedule(k)
+		}
+	}
+}
+
 // continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
 // full, to leave space for live events.
 func (n *node) continueSync(k *core) {

@@ -16,8 +16,6 @@ type Follower struct {
 	// those logs, or are certain to and must not be waited for.
 	Ours func(origin string) bool
 	Told func() bool
-	// Scanning, if not nil, reports whether contents are yet to be written to one of those logs.
-	Scanning func() bool
 
 	// Families may be nil, if no queue moves with another.
 	Families Families
@@ -126,7 +124,10 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	switch {
 	case theirs.Role == queue.Former:
 		return nil
-	case d.Role == queue.Live && d.Events == queue.AllEvents && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
+	case d.Role == queue.Live && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
+		if d.Events != queue.AllEvents {
+			return fmt.Errorf("it is live at both sites, because its replication was turned off here: move its messages, and delete it here")
+		}
 		return fmt.Errorf("the replica at the other site was promoted, and this site has not received the handover request yet")
 	case d.Feed.Bridge == f.bridgeName() && d.Role != queue.Former, f.isRival(q), f.isLatecomer(q, r):
 		return nil
@@ -278,7 +279,7 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 // completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
-	if d.Role != queue.Live || d.Came == nil || r.seq > d.Missing || r.to <= d.Missing {
+	if d.Role != queue.Live || d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
 		return ops
 	}
 	for i := r.first; i < r.end; i++ {
@@ -442,15 +443,6 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
 		return ops // it was promoted
-	case d.Role == queue.Former && theirs.Came != nil && f.Scanning != nil && f.Scanning():
-		// It has messages that theirs still lacks, and follows it from the definition that reports their arrival. The bridge must not
-		// wait for that, because the other one may be waiting too.
-		if d.Feed.Queue != 0 {
-			d.Feed.Queue = 0
-			f.Touch(q)
-			ops, _ = q.Set(ops, &d)
-		}
-		return ops
 	case f.isRival(q) && !f.Families.Yields(q, r.seq, origin):
 		return ops
 	case d.Role == queue.Copy && d.Feed == feed && r.flags&flagNew == 0:

@@ -193,6 +193,27 @@ func TestSyncOutlastsARestartOfItsSource(t *testing.T) {
 	}
 }
 
+func TestQueueThatIsNoLongerReplicatedIsNotDemoted(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, nil, nil)
+		for _, r := range []*router{p.second, p.first} { // so that both queues are listed with a lineage
+			r.awaitReplica("orders", 0)
+			r.agent(t).must("PROMOTE", "queue", "orders", nil)
+			time.Sleep(10 * time.Second)
+		}
+		heal := t.cutOff(p.second)
+		time.Sleep(30 * time.Second)
+		p.first.agent(t).change("queue", "orders", "generateQueueEvents", 0)
+		p.second.agent(t).must("PROMOTE", "queue", "orders", attributes{"force": true})
+		p.first.publish("orders", "only at the first site")
+		heal()
+		time.Sleep(time.Minute)
+		p.first.awaitLog("it is live at both sites, because its replication was turned off here")
+		p.first.agent(t).await("queue", "orders", attributes{"site": "live", "msgDepth": 1})
+	})
+}
+
 func TestSourceIsDeletedDuringASync(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
