@@ -202,7 +202,7 @@ func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Er
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}
-		if err := cmp.Or(n.checkWildcardUpdate(k, &d), n.checkJoin(k, &d)); err != nil {
+		if err := cmp.Or(n.checkWildcardUpdate(k, &d), n.checkJoin(k, &d), n.checkSyncUpdate(k, &d)); err != nil {
 			return false, err
 		}
 		restore := n.definitionRestorer(k)

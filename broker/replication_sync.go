@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"math"
 	"slices"
 
@@ -33,6 +34,14 @@ func (n *node) recordScans(k *core) {
 
 // hasScans reports whether contents are yet to be written to the log n.
 func (n *node) hasScans() bool { return n.q.Definition.Until != 0 }
+
+// checkSyncUpdate returns an error if the definition d would end the sync of the former queue n, whose successor may still lack messages.
+func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
+	if was := n.q.Definition; was.Role == queue.Former && d.Events != was.Events && slices.ContainsFunc(k.replicationLogs, (*node).hasScans) {
+		return fmt.Errorf("cannot change generateQueueEvents of %q until its messages have been sent to the site where it was promoted", d.Name)
+	}
+	return nil
+}
 
 // advanceScans lets the scans of all logs write more events than their bridges have settled, while b may be waiting for their end. After
 // a forced promotion, those bridges may be waiting for b.

@@ -157,7 +157,7 @@ type Definition struct {
 	// In a Log, Until is 1 while a sync is being written.
 	Missing, Until Seq `json:",omitempty"`
 	// Came lists, for a Counting queue, the ranges within [Missing, Until) whose messages have already arrived, between two gaps.
-	// For a Live queue, it lists those that it had when it was promoted; nil = unknown, so it takes none.
+	// For a promoted queue, it lists those that it had then; nil = unknown, so it takes none.
 	// It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
 }

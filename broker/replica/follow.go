@@ -277,9 +277,10 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 }
 
 // completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
+// One that has been handed back since passes them on as events.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
-	if d.Role != queue.Live || d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
+	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
 		return ops
 	}
 	for i := r.first; i < r.end; i++ {

@@ -10,8 +10,12 @@ import (
 func TestPromotedReplicaTakesOnlyMessagesThatItNeverHad(t *testing.T) {
 	for name, c := range map[string]struct {
 		ranges int // 0 = promoted by an earlier release, which has not recorded them
+		role   queue.Role
 		want   int64
-	}{"recorded": {2, 2}, "too many ranges, so one is repeated": {1, 3}, "not recorded": {0, 0}} {
+	}{
+		"recorded": {2, queue.Live, 2}, "handed back since": {2, queue.Former, 2},
+		"too many ranges, so one is repeated": {1, queue.Live, 3}, "not recorded": {0, queue.Live, 0},
+	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &site{T: t, origin: "a"}, &site{T: t, origin: "b"}
 			f := b.follower("bridge")
@@ -35,6 +39,7 @@ func TestPromotedReplicaTakesOnlyMessagesThatItNeverHad(t *testing.T) {
 			}
 			b.commit(q.SetRole(nil, queue.Live))
 			b.commit(purgeRange(nil, q, 0, q.Next()))
+			b.commit(q.SetRole(nil, c.role))
 			a.commit(original.SetRole(nil, queue.Former))
 			a.sync(original, 2)
 			if err := f.follow(t, b, a, 0); err != nil {

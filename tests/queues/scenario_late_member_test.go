@@ -193,6 +193,25 @@ func TestSyncOutlastsARestartOfItsSource(t *testing.T) {
 	}
 }
 
+func TestFormerQueueCompletesItsSyncAfterARestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const backlog = 3 * lateBacklog
+		p := startSitePair(t, []string{section("queue", attributes{"name": "big"})}, nil) // the start would turn its replication off again
+		p.hub.publish("big", largeBodies(backlog)...)
+		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+		t.slowDown(p.second, 100*time.Millisecond)
+		atFirst.change("queue", "big", "generateQueueEvents", 2)
+		time.Sleep(time.Second)
+		atSecond.must("PROMOTE", "queue", "big", attributes{"force": true})
+		atFirst.await("queue", "big", attributes{"site": "former"})
+		p.first.process.Kill()
+		start(p.first)
+		time.Sleep(3 * time.Minute)
+		atSecond.await("queue", "big", attributes{"site": "live", "msgDepth": backlog})
+	})
+}
+
 func TestQueueThatIsNoLongerReplicatedIsNotDemoted(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
