@@ -201,8 +201,8 @@ func (n *node) promote(k *core, hasAll bool) {
 		k.opts.Logf("queue %q is promoted while it is incomplete: it gets the rest of its sync if the other site can still send it", d.Name)
 		came := n.q.Ranges(d.Missing, d.Until, maxCameRanges)
 		d.Came = &came
-	} else {
-		d.Missing, d.Until, d.Came = 0, 0, nil
+	} else if d.Missing, d.Until, d.Came = 0, 0, nil; d.Role == queue.Copy && !hasAll {
+		d.Missing = n.q.Next()
 	}
 	d.Claims = hasAll && d.Until == 0
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op {

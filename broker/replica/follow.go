@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -443,7 +444,13 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
-		return ops // it was promoted
+		if !r.isNew() || d.Missing == 0 || d.Missing >= r.seq {
+			return ops // it was promoted
+		}
+		d.Until, d.Came = r.seq, cmp.Or(d.Came, &[][2]queue.Seq{}) // the source has taken messages while its replication was off
+		f.Touch(q)
+		ops, _ = q.Set(ops, &d)
+		return ops
 	case f.isRival(q) && !f.Families.Yields(q, r.seq, origin):
 		return ops
 	case d.Role == queue.Copy && d.Feed == feed && r.flags&flagNew == 0:

@@ -230,6 +230,10 @@ func TestQueueThatIsNoLongerReplicatedIsNotDemoted(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.first.awaitLog("it is live at both sites, because its replication was turned off here")
 		p.first.agent(t).await("queue", "orders", attributes{"site": "live", "msgDepth": 1})
+		p.first.agent(t).change("queue", "orders", "generateQueueEvents", 2)
+		time.Sleep(time.Minute)
+		p.first.awaitReplica("orders", 1)
+		p.hub.expectQueued("orders", "only at the first site")
 	})
 }
 
