@@ -209,6 +209,21 @@ func (b *Broker) Demote(key directory.Key, epoch uint32) {
 		n = k.nodes[anchorPrefix+key.Name]
 	}
 	if n != nil && !k.closed && n.q.Epoch() <= epoch && n.q.Definition.Events == queue.AllEvents {
+		if feeder := n.feeder(k); feeder.q.Epoch() <= epoch {
+			n = feeder
+		}
 		n.startHandover(k, "the queue directory, which has a promoted replica")
 	}
+}
+
+// feeder returns the node that must not stay live without n, because n would miss its messages: the topic of a subscription, or the
+// template of a wildcard. Otherwise it returns n.
+func (n *node) feeder(k *core) *node {
+	switch s := n.subscription; {
+	case n.q.Definition.Subscription.Wildcard || (n.topic != nil && len(n.topic.wildcards) > 0):
+		return n.root(k)
+	case s != nil && s.topic.node != nil && s.topic.node.role == n.role:
+		return s.topic.node
+	}
+	return n
 }
