@@ -155,6 +155,9 @@ func TestFullSubscriptionAmongManyWildcardsPausesAndResumesPublishers(t *testing
 func TestSwitchoverFirstPublishesTheMessagesOfTopicsWithManyWildcards(t *testing.T) {
 	b, r, feeds := startWithWildcards(t, t.TempDir(), moreThanQuantum, 1, 0)
 	r.consume("u", "e.t0", "keeps the topic", "a = 1")
+	topic, _ := b.Queue("e.t0")
+	topic.Definition.Events = queue.AllEvents // only a replicated topic is demoted
+	mustSucceed(t, b.UpdateInPlace(topic.Definition))
 	release := holdTurns(t, b)
 	r.post(amqp.Transfer{Handle: feeds[0].link, Settled: presettled}, durableMessage("m"))
 	r.send(&amqp.Detach{Handle: feeds[0].link, Closed: true})
