@@ -15,9 +15,9 @@ import (
 type discardState struct {
 	unread     []unreadMessage // acquired, and waiting for their payloads
 	held       *heldMessages   // nil unless some wait for their destination
-	reading    bool            // the queue is in discardReads.waiting, or one of its reads is in flight
 	publishing int32           // jobs that publish one to a topic
-	expiring   int32           // batches of expired messages that the store has not committed yet
+	expiring   int16           // batches of expired messages that the store has not committed yet
+	reading    bool            // the queue is in discardReads.waiting, or one of its reads is in flight
 }
 
 // An unreadMessage must move to another queue, but its payload is only on disk.
