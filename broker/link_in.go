@@ -162,9 +162,13 @@ func (l *inLink) budget() *queue.Budget {
 	return &l.s.budget
 }
 
-// countReceived counts one delivery against the link's credit. It schedules a flow if the peer has exceeded its credit.
+// countReceived counts one delivery against the link's credit, and sends the withheld outcomes with the last. It schedules a flow if the
+// peer has exceeded its credit.
 func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
+	if l.sender.Credit() == 0 {
+		l.sendWithheld(k)
+	}
 	l.watchLimit(k)
 	if l.e.Overdrawn() {
 		l.s.c.markDirty(k)

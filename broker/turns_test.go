@@ -378,11 +378,27 @@ func TestRevocationWithholdsNoOutcome(t *testing.T) {
 	for range 110 {
 		r.post(amqp.Transfer{Handle: f.link}, messageOfSize(50_000))
 	}
-	for accepted := uint64(1); !isPaused(b) || accepted < published(b); {
+	until(t, "the topic to pause", func() bool { return isPaused(b) }) // that may follow the last outcome
+	for accepted := uint64(1); accepted < published(b); {
 		if d := want[*amqp.Disposition](r.peer); string(d.State) == string(amqp.StateAccepted) {
 			accepted += uint64(d.Last.Or(d.First)-d.First) + 1
 		}
 	}
+}
+
+// There is no credit left to revoke once a sender has used it for messages that are not accepted.
+func TestExhaustedCreditWithholdsNoOutcome(t *testing.T) {
+	b, r := startWithTopic(t, "", broker.Limits{}, queue.Topic{})
+	mustSucceed(t, b.Declare(queue.Definition{Name: "small", Waypoint: true, MaxCount: 10, FlowStopCount: 1, FlowResumeCount: 1}))
+	f := feed{r: r, link: r.link("publisher", "small")}
+	until(t, "credit", func() bool { return f.credit() > 0 })
+	r.wantAccepted(r.post(amqp.Transfer{Handle: f.link}, message("below the threshold")))
+	withheld := r.post(amqp.Transfer{Handle: f.link}, message("above it"))
+	until(t, "the queue to stop", func() bool { q, _ := b.Queue("small"); return q.FlowStopped })
+	for range 8 {
+		r.post(amqp.Transfer{Handle: f.link, Aborted: true}, nil)
+	}
+	r.wantAccepted(withheld)
 }
 
 func TestParkedMessagesCountAgainstTheirOwnUser(t *testing.T) {
