@@ -23,6 +23,8 @@ const (
 	idDefence = idSilence + time.Second
 	// idPatience is how long a new connection waits for the registrar.
 	idPatience = 5 * time.Second
+	// idRecovery is how long two connections may have one id after an outage: both claim it again, and each may be challenged.
+	idRecovery = idPatience + 2*idDefence
 
 	// maxUniqueID is the longest id with its tenant, in bytes. A claim must fit into a frame.
 	maxUniqueID = 4096

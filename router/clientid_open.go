@@ -151,6 +151,7 @@ func (e frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 		return false
 	}
 	c.out.eng.SetConfig(ours)
+	peer.hasUniqueID = c.in.clientID != nil
 	if refusal != nil {
 		e.refuseOpen(refusedByListener(refusal, peer.container))
 	}

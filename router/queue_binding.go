@@ -34,7 +34,7 @@ type queueBinding struct {
 	backoff      time.Duration // the most recent retry delay
 	fed          bool          // its name has been that of a declared subscription
 	hadOutage    bool          // it has been without a host or a broker link
-	missingSince time.Time     // since when every broker link is refused with not-found, without an outage; zero = not so
+	refusedSince time.Time     // since when every broker link ends as not found or taken over, without an outage; zero = not so
 
 	id           string // see queuelink.Binding
 	serial       uint64

@@ -135,7 +135,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		b.leaveWaypoint()
 	}
 	if len(hosts) == 0 {
-		b.missingSince, b.hadOutage = time.Time{}, true
+		b.refusedSince, b.hadOutage = time.Time{}, true
 	}
 	b.setRefusal(nil)
 	if b.endLinksExcept(hosts); !b.isClosed() {

@@ -190,3 +190,56 @@ func TestResumingLinkReplacesNothingAfterASwitchover(t *testing.T) {
 		subscribeToNews(t, hub, kind, "2=2").expectOnly("1", "2")
 	})
 }
+
+// QUEUE 10.5: a duplicate that an outage has admitted is closed, and the holder of the id keeps its subscriber.
+func TestDuplicateIDLeavesTheSubscriptionToItsHolder(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(t *simulation, host, x, y *router) (end func()){
+		"the broker restarts": func(_ *simulation, host, _, _ *router) func() {
+			host.process.Kill()
+			return func() { start(host) }
+		},
+		"the holder is cut off":    func(t *simulation, _, x, _ *router) func() { return t.cutOff(x) },
+		"the duplicate is cut off": func(t *simulation, _, _, y *router) func() { return t.cutOff(y) },
+	} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), topicSection("news"))
+			x, y := interior(t, "X").join(host), interior(t, "Y").join(host)
+			start(host, x, y)
+			x.awaitOnline(host)
+			y.awaitOnline(host)
+			holder := claimID(t, x.clients, "billing").session().receiver("news", durableSubscriber("s"))
+			holder.expectAttached()
+			host.publish("news", "unsettled")
+			unsettled := holder.fetch("unsettled")
+
+			end := fault(t, host, x, y)
+			time.Sleep(30 * time.Second)
+			duplicate := claimID(t, y.clients, "billing").expectHolder()
+			go func() {
+				time.Sleep(time.Second)
+				end()
+			}()
+			duplicate.session().receiver("news", durableSubscriber("s"))
+			time.Sleep(time.Minute)
+			duplicate.expectIDTaken()
+			accept(unsettled)
+			host.publish("news", "later")
+			holder.expectOnly("later")
+		})
+	}
+}
+
+func TestHolderOfAnIDLearnsOfALastingTakeover(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, topicSection("news"))
+		holder := claimID(t, access.clients, "billing").session().receiver("news", durableSubscriber("s"))
+		holder.expectAttached()
+		host.publish("news", "unsettled")
+		holder.fetch("unsettled")
+		later := dialAs(t, host.clients, "billing").session().receiver("news", durableSubscriber("s"))
+		later.expectOnly("unsettled")
+		holder.expectDetach(amqp.ErrCondStolen)
+	})
+}
