@@ -18,3 +18,20 @@ func TestDemotedSubscriptionTakesItsTopicAlong(t *testing.T) {
 		t.Error("the topic still takes messages, which its subscription misses")
 	}
 }
+
+func TestDemotedWildcardTakesItsTemplateAlong(t *testing.T) {
+	for _, name := range []string{"e.#", "e.#::all"} {
+		t.Run(name, func(t *testing.T) {
+			b, _ := start(t, broker.Options{Router: "R"})
+			mustSucceed(t, b.Declare(queue.Definition{Name: "log", Role: queue.Log}))
+			b.AddTemplate(broker.Template{Prefix: "e", Definition: queue.Definition{Events: queue.AllEvents, Topic: queue.Topic{Enabled: true}}})
+			b.ReviewTemplates() // creates the anchor
+			mustSucceed(t, b.Subscribe("", "e.#::all", queue.Subscription{Topic: "e.#", Name: "all", Durable: true, Shared: true, Declared: true}))
+			b.Demote(directory.Key{Name: name}, 0)
+			until(t, "the handover", func() bool { q, _ := b.Queue("e.#::all"); return q.Definition.Role == queue.Former })
+			if q, _ := b.Queue(broker.AnchorName("e")); q.Definition.Role != queue.Former {
+				t.Error("the template's topics still take messages, which its wildcard misses")
+			}
+		})
+	}
+}
