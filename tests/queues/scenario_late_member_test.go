@@ -297,6 +297,31 @@ func TestForcedPromotionCompletesTheSync(t *testing.T) {
 	}
 }
 
+func TestFailbackDuringTheRestOfASyncLosesNothing(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{section("queue", attributes{"name": "big"}), section("queue", attributes{"name": "small"})},
+			[]string{replicatedSection("queue", "q")})
+		p.first.awaitReplica("q", 0)
+		atFirst, atSecond := p.first.agent(t), p.second.agent(t)
+		atFirst.must("PROMOTE", "queue", "q", attributes{"force": true}) // so that "small" becomes a replica while its message is in the log
+		p.hub.publish("big", largeBodies(2*lateBacklog)...)
+		p.hub.publish("small", "m")
+		t.slowDown(p.second, 100*time.Millisecond)
+		atFirst.change("queue", "big", "generateQueueEvents", 2) // its sync delays the next one
+		atFirst.change("queue", "small", "generateQueueEvents", 2)
+		atSecond.await("queue", "small", attributes{"site": "incomplete"})
+		atSecond.must("PROMOTE", "queue", "small", attributes{"force": true})
+		p.first.awaitReplica("small", 0)
+		p.first.publish("orders", largeBodies(lateBacklog/2)...) // so that the message and the failback arrive in separate batches
+		atFirst.must("PROMOTE", "queue", "small", nil)
+		atSecond.await("queue", "small", attributes{"site": "former", "msgDepth": 0})
+		time.Sleep(time.Minute)
+		p.second.awaitReplica("small", 1)
+		p.hub.expectQueued("small", "m")
+	})
+}
+
 func TestLostSiteIsNoShardOfAQueueThatAnUpdateHasReplicated(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
