@@ -220,6 +220,11 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	if run := a.event.Run; run != b.settings().Run {
 		k.redefine(b.n.q, func(d *queue.Definition) { d.Bridge.Run = run })
 	}
+	for _, q := range b.follower.Reintroduced {
+		b.nextRequest.addHandover(q.Definition.Name, q.Next())
+		b.sendRequest(k)
+	}
+	b.follower.Reintroduced = nil
 	if b.follower.Lacks {
 		b.follower.Lacks, b.nextRequest.Define = false, true
 		b.sendRequest(k)

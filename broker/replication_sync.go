@@ -35,9 +35,11 @@ func (n *node) recordScans(k *core) {
 // hasScans reports whether contents are yet to be written to the log n.
 func (n *node) hasScans() bool { return n.q.Definition.Until != 0 }
 
-// checkSyncUpdate returns an error if the definition d would end the sync of the former queue n, whose successor may still lack messages.
+// checkSyncUpdate returns an error if the definition d would change the replication of a queue whose successor may still lack messages:
+// during its handover, or a sync that has outlasted that.
 func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
-	if was := n.q.Definition; was.Role == queue.Former && d.Events != was.Events && slices.ContainsFunc(k.replicationLogs, (*node).hasScans) {
+	was := n.q.Definition
+	if d.Events != was.Events && (n.handoverDeadline != 0 || (was.Role == queue.Former && slices.ContainsFunc(k.replicationLogs, (*node).hasScans))) {
 		return fmt.Errorf("cannot change generateQueueEvents of %q until its messages have been sent to the site where it was promoted", d.Name)
 	}
 	return nil

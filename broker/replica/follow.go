@@ -33,6 +33,9 @@ type Follower struct {
 	Synced              bool
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
+	// Reintroduced lists promoted queues whose handover the bridge must request again: the source has ignored that while their replication was off.
+	Reintroduced []*queue.Queue
+
 	Unknown uint64 // dequeues of messages that were not in the replica, and records for unknown queues
 }
 
@@ -110,7 +113,7 @@ func anyDequeuing(q *queue.Queue, seqs []queue.Seq) bool {
 // checkCanFollow returns why the local queue q cannot be fed from the source's queue of the same name, or nil.
 func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	d, theirs := q.Definition, r.definition
-	if theirs.Events == queue.NoEvents {
+	if theirs.Events == queue.NoEvents || f.isEnqueueOnlyPredecessor(q, r) {
 		return nil
 	}
 	if theirs.Events == queue.Enqueues {
@@ -142,6 +145,9 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 		if hadAll := theirs.Claims && f.wasReplicaOf(q, theirs); !hadAll && !f.Told() {
 			return fmt.Errorf("the other site has not received all of its messages yet: if the bridge there reports the same, delete the queue here")
 		}
+		if q.HasProposals() { // they would get no events if it were a replica at their commit
+			return fmt.Errorf("its last changes are not stored yet")
+		}
 		merged := f.Families != nil && f.Families.HasParent(theirs) && uint32(r.seq/queue.EpochLength) > q.Epoch() // see adoptLatecomer
 		if q.Stats().Count > 0 && !f.wasReplicaOf(q, theirs) && !merged {
 			return fmt.Errorf("it has messages that the queue which replaced it never had: move or purge them")
@@ -159,7 +165,7 @@ func (f *Follower) wasReplicaOf(q *queue.Queue, theirs *queue.Definition) bool {
 }
 
 // Apply appends the operations for a batch that [Follower.Fits] has accepted. origin is the id of the replication log that the
-// batch comes from. Apply may modify the batch's messages, and updates Needs, Lacks, Synced and Unknown.
+// batch comes from. Apply may modify the batch's messages, and updates Needs, Lacks, Synced, Reintroduced and Unknown.
 func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 	if f.Bridge.Definition.Durable { // the bridge's position survives a restart, so the source will not send these messages again
 		for i := range b.messages {
@@ -233,6 +239,7 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		for i := r.first; i < r.end; i++ {
 			ops = q.Place(ops, b.seqs[i], &b.messages[i])
 		}
+		ops = notePromotedArrivals(ops, q, b.seqs[r.first:r.end])
 	case kindDequeue:
 		found := uint64(0)
 		for s, ok := q.From(r.seq); ok && s <= r.to; s, ok = q.From(s + 1) {
@@ -275,24 +282,6 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		}
 	}
 	return ops
-}
-
-// completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
-// One that has been handed back since passes them on as events.
-func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
-	d := q.Definition
-	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
-		return ops
-	}
-	for i := r.first; i < r.end; i++ {
-		if isMissing(d, b.seqs[i]) {
-			ops = q.Place(ops, b.seqs[i], &b.messages[i])
-		}
-	}
-	if r.to >= d.Until {
-		return setMissing(ops, q, 0, 0)
-	}
-	return setMissing(ops, q, r.to, d.Until)
 }
 
 // markStale detaches a replica from a source queue that was deleted or is no longer replicated, and sets its Events to events. The
@@ -404,6 +393,9 @@ func purgeRange(ops []queue.Op, q *queue.Queue, from, to queue.Seq) []queue.Op {
 func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue.Op {
 	theirs, feed := r.definition, queue.Feed{Bridge: f.bridgeName(), Origin: origin, Queue: r.id}
 	q := f.State.Queue(r.queue)
+	if f.isEnqueueOnlyPredecessor(q, r) {
+		return ops
+	}
 	if theirs.Events == queue.Enqueues {
 		if q == nil {
 			d := f.localDefinition(theirs)
@@ -444,6 +436,9 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 		}
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
+		if r.isNew() {
+			f.Reintroduced = append(f.Reintroduced, q)
+		}
 		if !r.isNew() || d.Missing == 0 || d.Missing >= r.seq {
 			return ops // it was promoted
 		}
@@ -481,23 +476,6 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 // isNew reports whether r defines a queue that was just created, or one from [Recorder.Introduce].
 func (r *record) isNew() bool {
 	return r.flags&flagNew != 0 || (r.flags&flagContentsFollow != 0 && r.definition.Until == r.seq && r.definition.Came == nil)
-}
-
-// adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created or introduced under the same name. Any
-// older queue that this site lacks, or has created again, was deleted here after the promotion, and is ignored.
-func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
-	if !r.isNew() || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
-		return ops
-	}
-	d := *q.Definition
-	if d.Feed = feed; r.flags&flagContentsFollow != 0 {
-		if d.Missing, d.Until = f.missingRange(r, 1); d.Until != 0 {
-			d.Came = &[][2]queue.Seq{}
-		}
-	}
-	f.Touch(q)
-	ops, _ = q.Set(ops, &d)
-	return ops
 }
 
 // localDefinition returns the definition for a new local queue that follows the source's queue.

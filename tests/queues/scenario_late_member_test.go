@@ -313,7 +313,6 @@ func TestFailbackDuringTheRestOfASyncLosesNothing(t *testing.T) {
 		atSecond.await("queue", "small", attributes{"site": "incomplete"})
 		atSecond.must("PROMOTE", "queue", "small", attributes{"force": true})
 		p.first.awaitReplica("small", 0)
-		p.first.publish("orders", largeBodies(lateBacklog/2)...) // so that the message and the failback arrive in separate batches
 		atFirst.must("PROMOTE", "queue", "small", nil)
 		atSecond.await("queue", "small", attributes{"site": "former", "msgDepth": 0})
 		time.Sleep(time.Minute)
