@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"qdrouter/address"
 	"qdrouter/broker/queue"
@@ -169,6 +170,8 @@ func checkDelivery(e *Entity, d *queue.Definition) error {
 		return refuse("maxRedeliveryDelay", "it has no effect without a delay: set redeliveryDelay too")
 	case b.Max > 0 && b.Max < b.Delay:
 		return refuse("maxRedeliveryDelay", "%d is less than redeliveryDelay, which is %d", b.Max, b.Delay)
+	case !utf8.ValidString(d.LastValueKey):
+		return refuse("lastValueKey", "%q is not UTF-8", d.LastValueKey)
 	case d.LastValueKey != "" && d.FlowStopCount > 0:
 		return refuse("flowStopCount", "with lastValueKey, paused senders could not replace messages: use maxCount instead")
 	case d.LastValueKey != "" && d.FlowStopSize > 0:

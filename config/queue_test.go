@@ -62,6 +62,7 @@ func TestFlowThresholds(t *testing.T) {
 		{"", "redeliveryDelay=10 redeliveryDelayMultiplier=NaN", "~queue: 'NaN' is not a number such as 2 or 1.5"},
 		{"", "ackTimeout=4294967296", "~queue: 'ackTimeout': 4294967296 is not between 0 and 4294967295"},
 		{"", "lastValueKey=k maxCount=10", "0/0 of 10, 0/0 of 104857600"},
+		{"", "lastValueKey=\xff", `~queue: 'lastValueKey': "\xff" is not UTF-8`},
 		{"", "lastValueKey=k flowStopCount=5", "~queue: 'flowStopCount': with lastValueKey, paused senders could not replace messages: use maxCount instead"},
 		{"", "maxRedeliveryDelay=2", "~queue: 'maxRedeliveryDelay': it has no effect without a delay: set redeliveryDelay too"},
 		{"", "priorities=11", "~queue: 11 is above the maximum of 10 priority levels"},
