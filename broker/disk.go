@@ -17,8 +17,8 @@ func (k *core) errDisk(n *node, size int64) *amqp.Error {
 	return errLimit(n, "disk", fmt.Sprintf("the disk of the broker lacks the space for %d more bytes: consume messages or free disk space", size))
 }
 
-// errDisk returns why the disk or a disk quota cannot take the messages of the transaction, or nil.
-func (t *txn) errDisk(k *core) *amqp.Error {
+// admitToDisk returns why the disk or a disk quota cannot take the messages of the transaction, or nil; see applyDiskQuotas.
+func (t *txn) admitToDisk(k *core) *amqp.Error {
 	var size int64
 	var target *node
 	for n, s := range t.queues {
@@ -32,7 +32,7 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 	if e := k.errDisk(target, size); e != nil {
 		return e
 	}
-	return t.errDiskQuota(k)
+	return t.applyDiskQuotas(k)
 }
 
 // checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.

@@ -2,8 +2,10 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/queue"
 )
 
 // The disk quotas bound the stored messages of on-demand queues; see queue.Queue.Stored.
@@ -63,27 +65,70 @@ func (n *node) hasSpareDisk(k *core, size int64) bool {
 	return !exceeded
 }
 
-// errDiskQuota returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages does
-// not fail a commit.
-func (t *txn) errDiskQuota(k *core) *amqp.Error {
-	q := &k.quotas
-	if !q.limitsDisk() || k.store == nil {
+// applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages
+// does not fail a commit: its copies come last, and those beyond the quota are removed.
+func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
+	if !k.quotas.limitsDisk() || k.store == nil {
 		return nil
 	}
-	sizes := map[*node]int64{}
+	r := diskReservation{users: map[string]int64{}, values: map[queueValue]int64{}}
+	defer r.release(k)
+	optional := func(p *txnMessage) bool { return p.isCopy() && p.n.isSkippedWhenFull() }
 	for _, p := range t.messages {
-		if n := p.n; n.onDemand != nil && n.stores(&p.m) && !n.isSkippedWhenFull() {
-			sizes[n] += n.q.StoredFootprint(&p.m)
+		if !optional(p) && !r.add(k, p.n, &p.m) {
+			return p.n.errDiskQuota(k, p.n.q.StoredFootprint(&p.m))
 		}
 	}
-	for n, size := range sizes {
-		if e := n.errDiskQuota(k, size); e != nil {
-			return e
+	t.messages = slices.DeleteFunc(t.messages, func(p *txnMessage) bool {
+		if !optional(p) || r.add(k, p.n, &p.m) {
+			return false
 		}
-		q.addUsage(n.onDemand.user, userUsage{disk: size}) // for the checks of the other queues
-		defer q.addUsage(n.onDemand.user, userUsage{disk: -size})
-	}
+		s := t.queues[p.n]
+		s.count, s.size = s.count-1, s.size-int64(p.m.Size)
+		p.n.q.CountRefusal()
+		return true
+	})
 	return nil
+}
+
+// A diskReservation counts messages against the disk quotas before they are proposed.
+type diskReservation struct {
+	users  map[string]int64     // bytes
+	values map[queueValue]int64 // bytes of the largest message with each value
+}
+
+// A queueValue is a value in one last-value queue.
+type queueValue struct {
+	n     *node
+	value queue.Value
+}
+
+// add reserves the space that m needs in n beyond a message that it replaces, and reports whether the quotas allow that.
+func (r *diskReservation) add(k *core, n *node, m *queue.Message) bool {
+	if n.onDemand == nil || !n.stores(m) {
+		return true
+	}
+	key := queueValue{n, n.q.ValueOfNew(m)}
+	had := r.values[key]
+	if old, ok := n.q.Replaces(m); ok {
+		had = max(had, n.q.StoredFootprint(&old))
+	}
+	growth := max(0, n.q.StoredFootprint(m)-had)
+	if _, exceeded := k.quotas.exceededDisk(n.onDemand.user, growth, 0); exceeded && growth > 0 {
+		return false
+	}
+	if key.value != (queue.Value{}) {
+		r.values[key] = had + growth
+	}
+	r.users[n.onDemand.user] += growth
+	k.quotas.addUsage(n.onDemand.user, userUsage{disk: growth})
+	return true
+}
+
+func (r *diskReservation) release(k *core) {
+	for user, size := range r.users {
+		k.quotas.addUsage(user, userUsage{disk: -size})
+	}
 }
 
 // isSkippedWhenFull reports whether n is a subscription of a topic that drops messages.

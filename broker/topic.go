@@ -166,6 +166,7 @@ func (n *node) serviceSubscription(k *core) {
 	}
 	if n.q.Definition.Subscription.Selector != s.selectorText {
 		n.indexSelector()
+		n.updateCharge(k)
 	}
 	t := s.topic.node
 	if s.short = n.isShortOfMemory(k, 0, 0); s.short {

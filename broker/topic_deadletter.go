@@ -36,7 +36,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 		return
 	}
 	if matched, ok := topic.matchQuickly(k, &letter, ""); ok && n.discards.publishing == 0 {
-		n.publishDeadLetter(k, topic, seq, &letter, c, matched)
+		n.publishDeadLetter(k, topic, seq, m.Payload, &letter, c, matched)
 		clear(matched)
 		return
 	}
@@ -45,8 +45,8 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 		user = n.onDemand.user
 	}
 	n.discards.publishing++
-	x, size := topic.newMatch(k, &letter, ""), int(letter.Size)
-	k.discardReads.inFlight += size // the job holds a copy, which no quota counts
+	x, original, size := topic.newMatch(k, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
+	k.discardReads.inFlight += size // the job holds both, which no quota counts
 	k.addJob(user, func(k *core, y yielder) {
 		complete := x.run(k, y)
 		n.discards.publishing--
@@ -56,7 +56,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 			n.q.Release(seq, nil, false)
 		default:
 			k.recordMisses(x.missed)
-			n.publishDeadLetter(k, topic, seq, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered("") }))
+			n.publishDeadLetter(k, topic, seq, original, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered("") }))
 		}
 		k.discardReads.inFlight -= size
 		n.readDiscards(k)
@@ -65,8 +65,8 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 }
 
 // publishDeadLetter removes a message from n and proposes its dead letter to the subscriptions that want it, in one batch. The message
-// counts as undeliverable unless they all get it.
-func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, letter *queue.Message, c *cause, matched []*node) {
+// counts as undeliverable unless they all get it. original is the payload that it has in n.
+func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
 	copies := topic.newPublication(k, letter, matched)
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
@@ -74,16 +74,24 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, letter *qu
 	if len(matched) == 0 {
 		failure = errNoTaker
 	}
+	source, _ := n.q.Get(seq)
+	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
 	for _, s := range matched {
 		k.work++
 		m := copies.copyFor(k, s)
-		if c.reason == queue.Expired && k.expiresEndlessly(s.q.Definition) {
-			m.Expires = 0
+		e := s.errNoSpaceForDeadLetter(k, &m)
+		if spaceIsFree && n.sharesQuotaWith(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
+			if spaceIsFree = false; e != nil {
+				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
+			}
 		}
-		if e := s.errNoSpaceForDeadLetter(k, &m); e != nil {
+		if e != nil {
 			s.q.CountRefusal()
 			failure = cmp.Or(failure, e)
 			continue
+		}
+		if c.reason == queue.Expired && k.expiresEndlessly(s.q.Definition) {
+			m.Expires = 0
 		}
 		s.precharge(k, &m)
 		s.proposeCopy(k, b, m)
@@ -96,9 +104,32 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, letter *qu
 	n.schedule(k)
 }
 
+// shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops
+// the annotations for that if necessary. Otherwise it returns refusal.
+func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.Message, original []byte, refusal *amqp.Error) *amqp.Error {
+	bare := publication{topic: copies.topic, m: copies.m}
+	bare.m.Payload, bare.m.Shared = original, 0
+	unmarkDeadLetter(&bare.m)
+	k.work += int(bare.m.Size >> 14)
+	most := int64(bare.m.Size) * 9 / 8
+	if int64(m.Size) <= most {
+		return nil
+	}
+	if *m = bare.copyFor(k, s); int64(m.Size) > most { // a wildcard's copy names its topic
+		return refusal
+	}
+	n.countUnannotated(k, refusal)
+	return nil
+}
+
+// hasSpaceFor reports whether a message is within the limits of the subscription n, apart from quotas.
+func (n *node) hasSpaceFor(m *queue.Message) bool {
+	return n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!n.q.KeepsLastValues() || n.q.FitsValue(m) == queue.OK)
+}
+
 // errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota by deadLetterExcess.
 func (n *node) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
-	if d := n.onDemand; d != nil && n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && !n.q.KeepsLastValues() {
+	if d := n.onDemand; d != nil && n.hasSpaceFor(m) {
 		n.updateCharge(k)
 		q := &k.quotas
 		_, beyondDisk := q.exceededDisk(d.user, n.q.StoredFootprint(m), -deadLetterExcess)

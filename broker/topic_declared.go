@@ -6,6 +6,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
 )
 
@@ -60,25 +61,48 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	d := topic.q.Definition.ForSubscription(name, s)
 	if space == "" {
 		creator = nil
+	} else if e := k.admitSelector(creator, "", s.Selector); e != nil {
+		return nil, e
 	}
 	return topic.addSubscription(k, &d, creator)
 }
 
 // changeSelector gives the declared subscription n another selector for later messages.
-func (n *node) changeSelector(k *core, selector string) error {
+func (n *node) changeSelector(k *core, text string) error {
 	d := *n.q.Definition
 	switch {
 	case !d.Subscription.Declared:
 		return fmt.Errorf("%q is the name of a queue or topic: delete that first", d.Name)
 	case n.storeFailed(k):
 		return k.errStoreFailed()
-	case d.Subscription.Selector != selector && n.role != queue.Live:
+	case d.Subscription.Selector != text && n.role != queue.Live:
 		return fmt.Errorf("the subscription %q is live at another site: change its selector there", d.Name)
 	}
-	d.Subscription.Selector = selector
+	if n.onDemand != nil {
+		if e := k.admitSelector(&n.onDemand.account, d.Subscription.Selector, text); e != nil {
+			return e
+		}
+	}
+	d.Subscription.Selector = text
 	_, err := n.update(k, d)
 	n.schedule(k)
 	return err
+}
+
+// admitSelector returns the refusal if an account has no memory for the selector text in place of former.
+func (k *core) admitSelector(a *account, former, text string) *amqp.Error {
+	if growth := selectorSize(text) - selectorSize(former); growth > 0 {
+		return k.checkMemoryWith(noHeadroom, a, growth)
+	}
+	return nil
+}
+
+// selectorSize returns the bytes of memory that a subscription is charged for a selector.
+func selectorSize(text string) int64 {
+	if s, _ := selector.Parse(text); s != nil && text != "" {
+		return int64(s.Size())
+	}
+	return 0
 }
 
 // errUndeclared refuses a receiver that asks for a queue of the form TOPIC::NAME, if that is only a template's topic n. For other receivers it

@@ -189,8 +189,10 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
 		}
 	}
-	if e := t.errDisk(k); !fail && e != nil {
-		fail, err, e.Condition = true, e, queuelink.Rollback
+	if !fail {
+		if e := t.admitToDisk(k); e != nil {
+			fail, err, e.Condition = true, e, queuelink.Rollback
+		}
 	}
 	switch {
 	case fail:

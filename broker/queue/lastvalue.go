@@ -42,8 +42,9 @@ type sharedKey struct {
 
 const maxSharedValues = 1024
 
-// valueOfNew is valueOf for a message that is about to be proposed. It reads a payload once for all its copies, because that may be costly.
-func (q *Queue) valueOfNew(m *Message) Value {
+// ValueOfNew returns the value of a message that is about to be proposed, which is zero unless the queue keeps last values. It reads a
+// payload once for all its copies, because that may be costly.
+func (q *Queue) ValueOfNew(m *Message) Value {
 	if m.Shared == 0 || !q.KeepsLastValues() {
 		return q.valueOf(m.Payload)
 	}
@@ -104,12 +105,12 @@ func (q *Queue) FitsValue(m *Message) Verdict {
 	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
 		return OK
 	}
-	return q.checkLimitsFor(q.valueOfNew(m), m.Size)
+	return q.checkLimitsFor(q.ValueOfNew(m), m.Size)
 }
 
 // Replaces returns the message that m would replace, or false if there is none.
 func (q *Queue) Replaces(m *Message) (Message, bool) {
-	old, _ := q.newestOf(q.valueOfNew(m))
+	old, _ := q.newestOf(q.ValueOfNew(m))
 	return q.Get(old)
 }
 

@@ -139,7 +139,7 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 			return b, Duplicate
 		}
 	}
-	value := q.valueOfNew(m)
+	value := q.ValueOfNew(m)
 	if d.checkLimits(q.count, q.size, m.Size) != OK && q.checkLimitsFor(value, m.Size) != OK {
 		if !d.Ring || d.checkLimits(0, 0, m.Size) != OK {
 			q.stats.Refused++
