@@ -154,7 +154,7 @@ type Definition struct {
 	Access Access `json:",omitzero" since:"2"` // only for the role Log
 
 	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring from the source; both 0 = none.
-	// A replica that was promoted without a handover keeps the first number that it has not had in Missing, for a sync that it has not heard of.
+	// A replica that was promoted without a handover keeps in Missing where a sync that it has not heard of must start.
 	// In a Log, Until is 1 while a sync is being written.
 	Missing, Until Seq `json:",omitempty"`
 	// Came lists, for a Counting queue, the ranges within [Missing, Until) whose messages have already arrived, between two gaps.

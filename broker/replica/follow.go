@@ -239,7 +239,6 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		for i := r.first; i < r.end; i++ {
 			ops = q.Place(ops, b.seqs[i], &b.messages[i])
 		}
-		ops = notePromotedArrivals(ops, q, b.seqs[r.first:r.end])
 	case kindDequeue:
 		found := uint64(0)
 		for s, ok := q.From(r.seq); ok && s <= r.to; s, ok = q.From(s + 1) {

@@ -48,22 +48,3 @@ func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, fee
 	ops, _ = q.Set(ops, &d)
 	return ops
 }
-
-// notePromotedArrivals moves Missing of a promoted queue past the messages that events have brought without a gap, so that a later sync
-// does not repeat them.
-func notePromotedArrivals(ops []queue.Op, q *queue.Queue, seqs []queue.Seq) []queue.Op {
-	d := q.Definition
-	if d.Role != queue.Live || d.Until != 0 {
-		return ops
-	}
-	next := d.Missing
-	for _, s := range seqs {
-		if s == next {
-			next++
-		}
-	}
-	if next == d.Missing {
-		return ops
-	}
-	return setMissing(ops, q, next, 0)
-}

@@ -62,23 +62,3 @@ func TestQueueIsDemotedWhenItsReplicationIsOnAgain(t *testing.T) {
 		p.first.awaitReplica("plain", 0)
 	})
 }
-
-func TestSyncDoesNotRepeatTheLateMessagesOfAPromotedQueue(t *testing.T) {
-	t.Parallel()
-	simulate(t, time.Millisecond, func(t *simulation) {
-		p := startSitePair(t, nil, nil)
-		heal := t.cutOff(p.second)
-		time.Sleep(30 * time.Second)
-		p.first.publish("orders", "in the log")
-		p.first.agent(t).changeQueue("orders", "generateQueueEvents", 0)
-		p.first.publish("orders", "in the sync")
-		p.second.promoteAll(true)
-		heal()
-		time.Sleep(time.Minute)
-		accept(p.second.connect(t).receiver("orders").fetch("in the log"))
-		time.Sleep(5 * time.Second)
-		p.first.agent(t).changeQueue("orders", "generateQueueEvents", 2)
-		time.Sleep(time.Minute)
-		p.hub.expectQueued("orders", "in the sync")
-	})
-}
