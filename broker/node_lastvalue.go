@@ -110,3 +110,30 @@ func (n *node) errNoSpaceForValue(m *queue.Message) *amqp.Error {
 	}
 	return nil
 }
+
+// A valueGrowth has the bytes that the messages of a commit add to each value of its last-value queues.
+type valueGrowth map[queueValue]int64
+
+type queueValue struct {
+	n     *node
+	value queue.Value
+}
+
+// growth returns the footprint of m in n, less that of the largest message that it replaces.
+func (g valueGrowth) growth(n *node, m *queue.Message, footprint func(*queue.Message) int64) int64 {
+	size := footprint(m)
+	if n.q.KeepsLastValues() {
+		size -= g[queueValue{n, n.q.ValueOfNew(m)}]
+		if old, ok := n.q.Replaces(m); ok {
+			size -= footprint(&old)
+		}
+	}
+	return max(0, size)
+}
+
+// add records the growth of a message that the commit has admitted.
+func (g valueGrowth) add(n *node, m *queue.Message, growth int64) {
+	if v := n.q.ValueOfNew(m); v != (queue.Value{}) {
+		g[queueValue{n, v}] += growth
+	}
+}

@@ -168,7 +168,8 @@ func (k *core) classifyQueues() {
 	clear(q.templates)
 	for name, n := range k.nodes {
 		d := n.onDemand
-		candidate := d == nil && n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint && !n.isAnchor
+		ofOperator := n.q.Definition.Waypoint && n.q.Definition.Subscription.Tenant == ""
+		candidate := d == nil && n.unclassified && n.role == queue.Live && !ofOperator && !n.isAnchor
 		if candidate && n.subscription != nil {
 			n.unclassified = false
 			user := queuelink.InTenant(fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), n.q.Definition.Subscription.Tenant)

@@ -65,22 +65,27 @@ func (n *node) hasSpareDisk(k *core, size int64) bool {
 	return !exceeded
 }
 
+// commitExcess is how far a commit may take subscriptions that miss messages beyond a disk quota, in percent. It may free as much, by its
+// acknowledgements or in a ring, and a copy must not be dropped if it fits afterwards.
+const commitExcess = 100
+
 // applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages
-// does not fail a commit: its copies come last, and those beyond the quota are removed.
+// does not fail a commit: its copies come last, and the oldest beyond commitExcess are removed.
 func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 	if !k.quotas.limitsDisk() || k.store == nil {
 		return nil
 	}
-	r := diskReservation{users: map[string]int64{}, values: map[queueValue]int64{}}
+	r := diskReservation{users: map[string]int64{}, values: valueGrowth{}}
 	defer r.release(k)
 	optional := func(p *txnMessage) bool { return p.isCopy() && p.n.isSkippedWhenFull() }
 	for _, p := range t.messages {
-		if !optional(p) && !r.add(k, p.n, &p.m) {
+		if !optional(p) && !r.add(k, p.n, &p.m, 0) {
 			return p.n.errDiskQuota(k, p.n.q.StoredFootprint(&p.m))
 		}
 	}
+	slices.Reverse(t.messages)
 	t.messages = slices.DeleteFunc(t.messages, func(p *txnMessage) bool {
-		if !optional(p) || r.add(k, p.n, &p.m) {
+		if !optional(p) || r.add(k, p.n, &p.m, commitExcess) {
 			return false
 		}
 		s := t.queues[p.n]
@@ -88,38 +93,26 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 		p.n.q.CountRefusal()
 		return true
 	})
+	slices.Reverse(t.messages)
 	return nil
 }
 
 // A diskReservation counts messages against the disk quotas before they are proposed.
 type diskReservation struct {
-	users  map[string]int64     // bytes
-	values map[queueValue]int64 // bytes of the largest message with each value
+	users  map[string]int64 // bytes
+	values valueGrowth
 }
 
-// A queueValue is a value in one last-value queue.
-type queueValue struct {
-	n     *node
-	value queue.Value
-}
-
-// add reserves the space that m needs in n beyond a message that it replaces, and reports whether the quotas allow that.
-func (r *diskReservation) add(k *core, n *node, m *queue.Message) bool {
-	if n.onDemand == nil || !n.stores(m) {
+// add reserves the space that m needs in n beyond a message that it replaces, unless that exceeds a quota by over excess percent.
+func (r *diskReservation) add(k *core, n *node, m *queue.Message, excess int64) (ok bool) {
+	if n.onDemand == nil || !n.stores(m) || (m.Duplicate != 0 && n.q.Remembers(m.Duplicate)) {
 		return true
 	}
-	key := queueValue{n, n.q.ValueOfNew(m)}
-	had := r.values[key]
-	if old, ok := n.q.Replaces(m); ok {
-		had = max(had, n.q.StoredFootprint(&old))
-	}
-	growth := max(0, n.q.StoredFootprint(m)-had)
-	if _, exceeded := k.quotas.exceededDisk(n.onDemand.user, growth, 0); exceeded && growth > 0 {
+	growth := r.values.growth(n, m, n.q.StoredFootprint)
+	if _, exceeded := k.quotas.exceededDisk(n.onDemand.user, growth, -excess); exceeded && growth > 0 {
 		return false
 	}
-	if key.value != (queue.Value{}) {
-		r.values[key] = had + growth
-	}
+	r.values.add(n, m, growth)
 	r.users[n.onDemand.user] += growth
 	k.quotas.addUsage(n.onDemand.user, userUsage{disk: growth})
 	return true

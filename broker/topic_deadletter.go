@@ -79,6 +79,9 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 	for _, s := range matched {
 		k.work++
 		m := copies.copyFor(k, s)
+		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // a promotion has kept the tenant only of the subscription
+			n.adopt(k, s.onDemand.user)
+		}
 		e := s.errNoSpaceForDeadLetter(k, &m)
 		if spaceIsFree && n.sharesQuotaWith(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
 			if spaceIsFree = false; e != nil {

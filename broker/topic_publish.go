@@ -207,7 +207,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	if !publishes {
 		return nil
 	}
-	sent, charged := t.messages, int64(0)
+	sent, charged, values := t.messages, int64(0), valueGrowth{}
 	t.messages = make([]*txnMessage, 0, len(sent))
 	precharged := map[string]int64{}  // bytes by user; a yield would undo precharge
 	lastSerial := k.topics.lastSerial // a subscription that is created during a yield must not get a part of the messages
@@ -229,7 +229,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 		}
 		t.missed = append(t.missed, x.missed...)
 		before := len(t.messages)
-		e := t.addCopies(k, y, p, x.matched, precharged)
+		e := t.addCopies(k, y, p, x.matched, precharged, values)
 		var size int64
 		for _, added := range t.messages[before:] {
 			size += copyOverhead
@@ -253,7 +253,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 // addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
 // deleted, or if a subscription has no space and Topic.Drop is not set. It charges each copy to the subscription's user, and adds
 // that amount to precharged.
-func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, precharged map[string]int64) *amqp.Error {
+func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, precharged map[string]int64, values valueGrowth) *amqp.Error {
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
@@ -278,7 +278,8 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			return e
 		}
 		if d := n.onDemand; d != nil {
-			footprint := n.q.Footprint(&m)
+			footprint := values.growth(n, &m, n.q.Footprint)
+			values.add(n, &m, footprint)
 			k.quotas.add(d.user, footprint, 0)
 			precharged[d.user] += footprint
 		}

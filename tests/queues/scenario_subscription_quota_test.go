@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,12 +54,32 @@ func TestCommitToASubscriptionObeysTheDiskQuota(t *testing.T) {
 	begin := func(t *simulation, topic attributes) (*session, *agent) {
 		return startAsTenant(t, attributes{"maxDiskPerTenant": 200_000, "dataDir": t.TempDir()}, topic)
 	}
-	simulated(t, "copies beyond it are dropped", func(t *simulation) {
+	simulated(t, "copies beyond twice that are dropped", func(t *simulation) {
 		s, m := begin(t, attributes{"slowSubscriberPolicy": "drop"})
 		x := s.controller().declare()
-		x.post(s.sender(named, "news"), distinctValues(30, 10_000)...)
+		x.post(s.sender(named, "news"), distinctValues(60, 10_000)...)
 		x.commit()
-		m.await("queue", "acme/news::a", attributes{"msgDepth": 19})
+		m.await("queue", "acme/news::a", attributes{"msgDepth": 38})
+	})
+	simulated(t, "a ring keeps the newest", func(t *simulation) {
+		s, _ := begin(t, attributes{"slowSubscriberPolicy": "drop", "limitPolicy": "ring", "maxCount": 1})
+		x, newest := s.controller().declare(), strings.Repeat("n", 10_000)
+		x.post(s.sender(named, "news"), append(distinctValues(60, 10_000), durable(newest))...)
+		x.commit()
+		s.receiver("news::a").expectOnly(newest)
+	})
+	simulated(t, "copies take the space of acknowledged messages", func(t *simulation) {
+		s, m := begin(t, attributes{"slowSubscriberPolicy": "drop"})
+		m.mustCreate("queue", "acme/work", nil)
+		s.sender(named, "work").put(distinctValues(15, 10_000)...)
+		x, consumer := s.controller().declare(), s.receiver("work")
+		consumer.grant(15)
+		for _, d := range consumer.receive(15) {
+			x.acknowledge(d)
+		}
+		x.post(s.sender(named, "news"), distinctValues(15, 10_000)...)
+		x.commit()
+		m.await("queue", "acme/news::a", attributes{"msgDepth": 15})
 	})
 	simulated(t, "direct messages fail the commit", func(t *simulation) {
 		s, _ := begin(t, attributes{"slowSubscriberPolicy": "drop"})
@@ -79,25 +100,83 @@ func TestCommitToASubscriptionObeysTheDiskQuota(t *testing.T) {
 	})
 }
 
+const expiringBacklog = 520
+
+// putExpiringBacklog sends nearly 200,000 bytes of short messages to the queue "work", which all expire after 15 seconds.
+func putExpiringBacklog(s *session) {
+	producer, deadline := s.sender(named, "work"), amqp.Timestamp(time.Now().Add(15*time.Second).UnixMilli())
+	for _, m := range distinctValues(expiringBacklog, 100) {
+		m.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(deadline)}
+		producer.put(m)
+	}
+}
+
 func TestBacklogAtAQuotaExpiresIntoATopic(t *testing.T) {
 	t.Parallel()
 	for _, quota := range []string{"maxMemoryPerTenant", "maxDiskPerTenant"} {
 		for _, topic := range []attributes{nil, {"lastValueKey": "k"}} {
 			simulated(t, fmt.Sprint(quota, topic), func(t *simulation) {
-				const backlog = 520
 				limits := attributes{quota: 200_000}
 				if quota == "maxDiskPerTenant" {
 					limits["dataDir"] = t.TempDir()
 				}
 				s, m := startAsTenant(t, limits, topic)
 				m.mustCreate("queue", "acme/work", attributes{"expiryAddress": "acme/news"})
-				producer, deadline := s.sender(named, "work"), amqp.Timestamp(time.Now().Add(15*time.Second).UnixMilli())
-				for _, message := range distinctValues(backlog, 100) {
-					message.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(deadline)}
-					producer.put(message)
-				}
-				m.await("queue", "acme/news::a", attributes{"msgDepth": backlog})
+				putExpiringBacklog(s)
+				m.await("queue", "acme/news::a", attributes{"msgDepth": expiringBacklog})
 			})
 		}
 	}
+}
+
+func TestCommitOfReplacementsTakesNoMemory(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		s, m := startAsTenant(t, attributes{"maxMemoryPerTenant": 500_000}, attributes{"lastValueKey": "k", "slowSubscriberPolicy": "drop"})
+		for _, name := range []string{"acme/news::b", "acme/news::c"} {
+			m.mustCreate("subscription", name, nil)
+		}
+		x, values := s.controller().declare(), distinctValues(2, 10_000)
+		x.post(s.sender(named, "news"), append(slices.Repeat(values[:1], 30), values[1])...)
+		x.commit()
+		m.await("queue", "acme/news::a", attributes{"msgDepth": 2})
+	})
+}
+
+func TestTenantKeepsItsQuotaAtAPromotedSite(t *testing.T) {
+	t.Parallel()
+	begin := func(t *simulation) (_ *session, promote func() *agent) {
+		hub := interior(t, "H")
+		first := interior(t, "A", section("queueTemplate", attributes{"prefix": "acme/work", "expiryAddress": "acme/news", "generateQueueEvents": 2}),
+			section("topic", attributes{"name": "acme/news", "slowSubscriberPolicy": "drop", "generateQueueEvents": 2})).join(hub)
+		second := interior(t, "B").join(hub)
+		formSites(first, second)
+		for i, s := range second.sections {
+			second.sections[i] = strings.Replace(s, "dataDir", "maxDiskPerTenant: 200000\ndataDir", 1)
+		}
+		port := hub.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"})
+		start(hub, first, second)
+		hub.awaitOnline(first)
+		s := dial(t, port).session()
+		s.agentAt("_local/$management").mustCreate("subscription", "acme/news::a", nil)
+		return s, func() *agent {
+			second.awaitReplica("acme/news::a", 0)
+			second.promoteAll(false)
+			m := second.agent(t)
+			m.await("queue", "acme/news::a", attributes{"site": "live"})
+			return m
+		}
+	}
+	simulated(t, "it bounds a declared subscription", func(t *simulation) {
+		s, promote := begin(t)
+		m := promote()
+		s.sender(named, "news").put(distinctValues(30, 10_000)...)
+		m.await("queue", "acme/news::a", attributes{"msgDepth": 19})
+	})
+	simulated(t, "a backlog expires within it", func(t *simulation) {
+		s, promote := begin(t)
+		putExpiringBacklog(s)
+		s.conn.close()
+		promote().await("queue", "acme/news::a", attributes{"msgDepth": expiringBacklog})
+	})
 }
