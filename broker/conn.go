@@ -53,9 +53,10 @@ type conn struct {
 	blockedLinks  []*outLink // links that wait for space in the output buffer
 
 	tenant             address.Space
-	delivered          int64 // core.elapsed+1 at the last delivery; 0 = none yet
-	quiesced           bool  // its senders get no credit and its receivers no messages
-	closedBySupervisor bool  // closed by its supervisor
+	instance           string // of a direct client; see queuelink.Subscriber
+	delivered          int64  // core.elapsed+1 at the last delivery; 0 = none yet
+	quiesced           bool   // its senders get no credit and its receivers no messages
+	closedBySupervisor bool   // closed by its supervisor
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
 }

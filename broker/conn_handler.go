@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"crypto/rand"
 	"time"
 
 	"qdrouter/amqp"
@@ -47,6 +48,9 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 			}
 		}
 		e.e.SetConfig(ours)
+		if ours.OfferedCapabilities.HasSymbol(queuelink.SoleConnection) {
+			e.instance = rand.Text()
+		}
 	}
 	e.peerIdleTimeout = int64(o.IdleTimeout.V)
 	e.markDirty(e.core())

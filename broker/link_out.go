@@ -36,9 +36,11 @@ type outLink struct {
 	acks     ackClock
 	client   queuelink.Client // of a broker link or a link route, as far as its router has stated it
 
-	since   int64  // when a subscriber attached; see claimant
-	sponsor string // likewise
-	reach   *reach // of n; nil if it has none, or the link browses
+	since    int64    // when a subscriber attached; see claimant
+	sponsor  string   // likewise
+	instance string   // likewise
+	contest  *contest // nil = none
+	reach    *reach   // of n; nil if it has none, or the link browses
 	consumerResumption
 	seat
 

@@ -91,6 +91,10 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a shared subscription cannot have the no-local filter"}
 	}
 	old, grant := k.topics.named[keyOf(&s)], c.grantFor(k, a, s.Topic)
+	stated := queuelink.ParseSubscriber(a.Properties)
+	if stated.Stolen && (old == nil || !old.isRequested(&s)) {
+		return nil, queuelink.ErrTakenOver
+	}
 	if old != nil && old.subscription.topic == n.topic {
 		if e := old.checkGrant(grant); e != nil {
 			return nil, e
@@ -102,6 +106,9 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.yieldsTo(&s, who) {
+			if c.uplink && old.awaitsContest(k, who) { // only a router tries again
+				return nil, queuelink.ConsumerExpected(s.Name)
+			}
 			old.evictConsumer(k)
 		} else if old.wasTakenFrom(&s, who) {
 			return nil, queuelink.ErrTakenOver
@@ -115,14 +122,14 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 		if e := old.checkReplacement(&s); e != nil {
 			return nil, e
 		}
-		if old.subscription.topic == n.topic && queuelink.ParseSubscriber(a.Properties).Resumes && !old.mayBeOutdated() {
+		if old.subscription.topic == n.topic && stated.Resumes && !old.mayBeOutdated() {
 			return nil, queuelink.ErrTakenOver
 		}
 	}
 	if e := cmp.Or(n.errUndeclared(k, a.Source), n.setWildcard(k, &s, grant)); e != nil {
 		return nil, e
 	}
-	if e := n.errBeyondReach(k, &s, queuelink.ParseSubscriber(a.Properties).Copy); e != nil {
+	if e := n.errBeyondReach(k, &s, stated.Copy); e != nil {
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)

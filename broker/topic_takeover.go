@@ -13,19 +13,20 @@ import (
 
 // A claimant is the client of a link, as far as that decides who gets a subscription.
 type claimant struct {
-	user    string
-	sponsor string // see queuelink.Subscriber
-	since   int64  // see queuelink.Subscriber
-	resumes bool   // its router has had a link for it before
+	user     string
+	sponsor  string // see queuelink.Subscriber
+	instance string // see queuelink.Subscriber
+	since    int64  // see queuelink.Subscriber
+	resumes  bool   // its router has had a link for it before
 }
 
 // claimantOf returns the client of the link el, which a attaches. One that names no source only wants to unsubscribe, and takes nothing over.
 // Nor does the client of a link route, whose user is unknown.
 func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
-	who := claimant{user: c.userOf(k, a)}
+	who := claimant{user: c.userOf(k, a), instance: c.instance}
 	if _, forClient := c.brokerAddress(k, a); forClient {
 		s := queuelink.ParseSubscriber(a.Properties)
-		who.sponsor = s.Sponsor
+		who.sponsor, who.instance = s.Sponsor, s.Instance
 		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // see grantFor
 			who.since = s.Since
 		}
@@ -46,6 +47,29 @@ func (n *node) yieldsTo(s *queue.Subscription, who claimant) bool {
 		}
 	}
 	return true
+}
+
+// contestTime is how long the routers may take to close one of two connections with the same unique id, in milliseconds (QUEUE 10.5).
+const contestTime = 7000
+
+// A contest records since when another connection with the same unique id has wanted a consumer's subscription.
+type contest struct {
+	instance string
+	since    int64 // core.elapsed
+}
+
+// awaitsContest reports whether a takeover of the subscription n has to wait, because the client may be a duplicate that is about to be closed.
+func (n *node) awaitsContest(k *core, who claimant) bool {
+	for l := range n.receivers {
+		if l.leaving || l.instance == "" || who.instance == "" || l.instance == who.instance {
+			continue
+		}
+		if l.contest == nil || l.contest.instance != who.instance {
+			l.contest = &contest{who.instance, k.elapsed}
+		}
+		return k.elapsed-l.contest.since < contestTime
+	}
+	return false
 }
 
 // wasTakenFrom reports whether a later link of a client has taken the subscription n over while the router of its earlier one was cut off.

@@ -15,7 +15,7 @@ import (
 // This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection Uniqueness" (QUEUE 10.1).
 
 const (
-	capSoleConnection       amqp.Symbol = "sole-connection-for-container"
+	capSoleConnection       amqp.Symbol = queuelink.SoleConnection
 	propEnforcementPolicy   amqp.Symbol = "sole-connection-enforcement-policy"
 	propDetectionPolicy     amqp.Symbol = "sole-connection-detection-policy"
 	propEstablishmentFailed amqp.Symbol = "amqp:connection-establishment-failed"
@@ -151,7 +151,9 @@ func (e frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 		return false
 	}
 	c.out.eng.SetConfig(ours)
-	peer.hasUniqueID = c.in.clientID != nil
+	if c.in.clientID != nil {
+		peer.instance = RandomName() // not the token, with which a broker could take the id
+	}
 	if refusal != nil {
 		e.refuseOpen(refusedByListener(refusal, peer.container))
 	}

@@ -89,7 +89,7 @@ type remotePeer struct {
 	sponsor           string // see Conn.sponsor
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
-	hasUniqueID       bool   // the peer is a client that has claimed its id (QUEUE 10.1)
+	instance          string // see queuelink.Subscriber
 }
 
 // peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.

@@ -24,6 +24,7 @@ func nextBackoff(last time.Duration) time.Duration {
 // linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
+	b.stolen = b.stolen || queuelink.IsTakenOver(err)
 	if err.Condition != amqp.ErrCondNotFound && !queuelink.IsTakenOver(err) {
 		b.hadOutage = true
 		b.refusedSince = time.Time{}
@@ -62,7 +63,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
 		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
 	case amqp.ErrCondStolen: // the later link may be that of a duplicate, which an outage has admitted and which is about to be closed
-		return !queuelink.IsTakenOver(err) || (b.client.conn.remote.Load().hasUniqueID && time.Since(b.refusedSince) < idRecovery)
+		return !queuelink.IsTakenOver(err) || (b.client.conn.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery)
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < queuelink.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}

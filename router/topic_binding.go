@@ -21,6 +21,7 @@ type subscriberState struct {
 	attachedAt   int64                     // see queuelink.Subscriber
 	searchStale  bool                      // the directory has changed since the search began, or a host of the topic has not answered it
 	subscribed   bool                      // all online hosts have had the subscription
+	stolen       bool                      // no broker link has come up since a takeover
 	subscribedAt []queuelink.Host          // every host that has had it
 	requests     int                       // counts the calls of askAndWait
 	subscribing  *pendingSubscription      // of a durable subscriber, from the search until it is subscribed

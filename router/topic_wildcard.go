@@ -29,14 +29,14 @@ func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
 	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() {
-		if s.Resumes = b.hasSubscribedAt(host); !queuelink.IsShared(b.requested) {
-			s.Since = b.attachedAt
+		if s.Resumes, s.Stolen = b.hasSubscribedAt(host), b.stolen; !queuelink.IsShared(b.requested) {
+			s.Since, s.Instance = b.attachedAt, l.conn.remote.Load().instance
 		}
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
 		b := l.binding
 		s.Grant, s.Copy = who.grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
-	} else if s.Since == 0 && !s.Resumes {
+	} else if s.Since == 0 && !s.Resumes && !s.Stolen {
 		return properties
 	}
 	return s.AddTo(properties)

@@ -6,6 +6,9 @@ import "qdrouter/amqp"
 // also the link property that holds the claim.
 const ClientIDs amqp.Symbol = "qd.client-ids"
 
+// SoleConnection is the capability with which a client asks to be the only connection with its id, and is promised that.
+const SoleConnection amqp.Symbol = "sole-connection-for-container"
+
 // The errors with which a claim's link is refused or detached.
 var (
 	// ErrIDInUse means that another connection has the id.

@@ -11,13 +11,16 @@ type Subscriber struct {
 	Sponsor string // set by a relay, to tell the users of a restricted edge router from all others
 	Copy    bool   // the subscription exists at another broker already
 	Resumes bool   // the client has had this durable subscription through the same link, which therefore replaces no other
+	Stolen  bool   // a later link has taken the subscription over, so this one neither creates nor replaces it
+
+	Instance string // tells apart the connections that have claimed one client id (QUEUE 10.1); "" = it has no claim
 }
 
 const propertySubscriber amqp.Symbol = "qd.subscriber"
 
 // AddTo returns link properties with s added, in place of any other.
 func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
-	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes})
+	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance})
 }
 
 // WithoutSubscriber undoes [Subscriber.AddTo].
@@ -28,7 +31,8 @@ func WithoutSubscriber(properties amqp.Raw) amqp.Raw {
 // ParseSubscriber reads the result of [Subscriber.AddTo]. Without the property, the grant is [NoGrant].
 func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
-	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)), Copy: field[bool](f, 3), Resumes: field[bool](f, 4)}
+	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)),
+		Copy: field[bool](f, 3), Resumes: field[bool](f, 4), Stolen: field[bool](f, 5), Instance: Identifier(field[string](f, 6))}
 	if len(f) > 1 {
 		if grant, ok := f[1].(int64); ok && grant >= int64(Literal) && grant <= MaxWildcardBytes {
 			s.Grant = Grant(grant)

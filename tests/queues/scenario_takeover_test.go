@@ -216,11 +216,9 @@ func TestDuplicateIDLeavesTheSubscriptionToItsHolder(t *testing.T) {
 			end := fault(t, host, x, y)
 			time.Sleep(30 * time.Second)
 			duplicate := claimID(t, y.clients, "billing").expectHolder()
-			go func() {
-				time.Sleep(time.Second)
-				end()
-			}()
-			duplicate.session().receiver("news", durableSubscriber("s"))
+			duplicate.session().requestReceiver("news", durableSubscriber("s"))
+			time.Sleep(time.Second)
+			end()
 			time.Sleep(time.Minute)
 			duplicate.expectIDTaken()
 			accept(unsettled)
@@ -241,5 +239,57 @@ func TestHolderOfAnIDLearnsOfALastingTakeover(t *testing.T) {
 		later := dialAs(t, host.clients, "billing").session().receiver("news", durableSubscriber("s"))
 		later.expectOnly("unsettled")
 		holder.expectDetach(amqp.ErrCondStolen)
+	})
+}
+
+func TestStolenLinkDoesNotUndoAnUnsubscribe(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, topicSection("news"))
+		holder := claimID(t, access.clients, "billing").session().receiver("news", durableSubscriber("s"))
+		holder.expectAttached()
+		later := dialAs(t, host.clients, "billing").session().receiver("news", durableSubscriber("s"))
+		time.Sleep(time.Second)
+		later.detach()
+		holder.expectDetach(amqp.ErrCondStolen)
+		if left := host.agent(t).subscriptions("news"); len(left) > 0 {
+			t.Errorf("the subscription exists again: %v", left)
+		}
+	})
+}
+
+func TestDuplicateIDGetsNothingOfAnAttachedHolder(t *testing.T) {
+	t.Parallel()
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, role, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), topicSection("news"))
+			port, y := host.listen(attributes{"role": role}), interior(t, "Y").join(host)
+			start(host, y)
+			y.awaitOnline(host)
+			holder := claimID(t, port, "billing").session().receiver("news", durableSubscriber("s"))
+			host.publish("news", "backlog")
+			heal := t.cutOff(y)
+			time.Sleep(30 * time.Second)
+			duplicate := claimID(t, y.clients, "billing").session()
+			time.AfterFunc(time.Second, heal)
+			duplicate.requestReceiver("news", durableSubscriber("s"))
+			duplicate.conn.expectIDTaken()
+			holder.expectOnly("backlog")
+		})
+	}
+}
+
+func TestOwnerOfAUniqueIDTakesOverBehindASilentEdgeRouter(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startIDNetwork(t)
+		claimID(t, n.e.clients, "billing").session().receiver("news", durableSubscriber("s")).expectAttached()
+		defer t.network.Block(simnet.Between("C", "E"))()
+		n.a.publish("news", "1")
+		began := time.Now()
+		claimID(t, n.b.clients, "billing").session().receiver("news", durableSubscriber("s")).fetch("1")
+		if took := time.Since(began); took > 13*time.Second {
+			t.Errorf("the takeover took %v of simulated time", took)
+		}
 	})
 }
