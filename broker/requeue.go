@@ -33,12 +33,24 @@ func (d *delivery) abandon(k *core) {
 	}
 	l, outcome := d.l, d.abandonedOutcome()
 	code, _ := amqp.StateCode(outcome)
-	if l.end.isLoss() && (l.resumes || code == amqp.CodeReleased) && !l.consumer.Browse && l.n.log == nil {
+	if (d.interrupted || (l.end.isLoss() && (l.resumes || code == amqp.CodeReleased))) && l.marksSuspects() {
 		d.returnAsSuspect(k)
 	} else {
 		d.applyOutcome(k, outcome, nil)
 	}
 }
+
+// rollBack returns a message whose acknowledgement has rolled back. The delivery has failed, unless an outage has interrupted the
+// transaction or the link.
+func (d *delivery) rollBack(k *core, interrupted bool) {
+	if (interrupted || d.l.end.isLoss()) && d.l.marksSuspects() {
+		d.returnAsSuspect(k)
+	} else {
+		d.applyOutcome(k, stateFailed, nil)
+	}
+}
+
+func (l *outLink) marksSuspects() bool { return !l.consumer.Browse && l.n.log == nil }
 
 // requeue returns a message that was released or modified to its queue, with the changes in m. A message that has reached its
 // delivery limit is discarded instead. The result is the batch that does so. annotations come from addAnnotations.

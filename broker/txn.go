@@ -20,6 +20,7 @@ type txn struct {
 	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
 	pendingCommit *commitRequest
 	discharging   bool
+	interrupted   bool                     // an outage has ended it
 	inTurns       bool                     // a job commits it
 	lateOutcomes  map[deliveryKey]amqp.Raw // see leaveToCommit
 
@@ -307,7 +308,7 @@ func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *b
 }
 
 // finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back: a delivery that the consumer
-// still holds stays unsettled, and any other counts as a failed delivery.
+// still holds stays unsettled, and any other returns to its queue.
 func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	a.l.acks.enlist(-1)
 	s, id := a.at.s, a.at.id
@@ -320,7 +321,7 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 		}
 		held = false // see leaveToCommit
 	case fail && held && t.lateOutcomes[a.at] == nil: // the consumer will send another outcome
-		a.txn, a.rolledBack = nil, true
+		a.txn, a.rolledBack, a.interrupted = nil, true, t.interrupted
 		s.unsettled.Put(id, a.delivery)
 		return
 	default:
@@ -333,7 +334,7 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	case fail && t.lateOutcomes[a.at] != nil:
 		a.applyOutcome(k, t.lateOutcomes[a.at], nil)
 	case fail:
-		a.applyOutcome(k, stateFailed, nil)
+		a.rollBack(k, t.interrupted)
 	case held:
 		a.applyOutcome(k, a.outcome, &pendingSettle{s: s, id: id})
 	default:

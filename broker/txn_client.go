@@ -25,8 +25,8 @@ type txnClients struct {
 	waiting map[*txnClient]struct{} // clients without a control link, or with a commit that waits for work
 
 	// Transactions that rolled back while work may still be in flight, in two generations. Late work must not start
-	// them again.
-	aborted, abortedBefore map[string]struct{}
+	// them again. The value says that an outage was the cause.
+	aborted, abortedBefore map[string]bool
 }
 
 // A commitRequest is a commit or a prepare that waits for work which is still in flight.
@@ -76,12 +76,14 @@ func (s *txnClients) dropIfIdle(c *txnClient) {
 	}
 }
 
-func (s *txnClients) markAborted(id string) {
+func (s *txnClients) markAborted(id string, interrupted bool) {
 	if s.aborted == nil || len(s.aborted) >= abortedGeneration {
-		s.abortedBefore, s.aborted = s.aborted, map[string]struct{}{}
+		s.abortedBefore, s.aborted = s.aborted, map[string]bool{}
 	}
-	s.aborted[id] = struct{}{}
+	s.aborted[id] = interrupted
 }
+
+func (s *txnClients) wasInterrupted(id string) bool { return s.aborted[id] || s.abortedBefore[id] }
 
 func (s *txnClients) wasAborted(id string) bool {
 	_, recent := s.aborted[id]
@@ -123,12 +125,14 @@ func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 	return nil
 }
 
-// loseControlLink rolls back the transactions of a client that has lost its control link, or never attached one.
+// loseControlLink rolls back the transactions of a client that has lost its control link, or never attached one. That takes an outage,
+// because a router aborts the transactions of a client that leaves.
 func (c *txnClient) loseControlLink(k *core, y yielder) {
 	c.control, c.expires = nil, k.elapsed+workTimeout
 	for _, t := range slices.Collect(maps.Values(c.txns)) {
 		if !t.discharging {
-			k.clients.markAborted(t.id)
+			t.interrupted = true
+			k.clients.markAborted(t.id, true)
 			t.discharge(k, y, true)
 		}
 	}
@@ -158,10 +162,12 @@ func (l *inLink) handleClientCommand(k *core, y yielder, id amqp.Serial, payload
 		t.pendingCommit = &commitRequest{link: l, id: id, prepare: command.Op == queuelink.Prepare, work: command.Work}
 		t.tryCommit(k, y)
 	default:
+		interrupted := command.Interrupted || command.Op == queuelink.Resolve
 		if t != nil {
+			t.interrupted = interrupted
 			t.discharge(k, y, true)
 		}
-		k.clients.markAborted(command.ID)
+		k.clients.markAborted(command.ID, interrupted)
 		if command.Op == queuelink.Resolve {
 			l.resolveInDoubt(k, id, &command)
 		} else {
@@ -188,7 +194,7 @@ func (t *txn) tryCommit(k *core, y yielder) {
 	}
 	t.commit(k, y, func(b *batch, err *amqp.Error) {
 		if err != nil {
-			k.clients.markAborted(t.id)
+			k.clients.markAborted(t.id, false)
 			p.link.reject(k, p.id, false, err)
 			return
 		}

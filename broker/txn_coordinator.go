@@ -89,6 +89,7 @@ func (l *inLink) rollBackAll(k *core, y yielder) {
 	}
 	for _, t := range slices.Collect(maps.Values(l.s.c.txns)) {
 		if t.l == l && !t.discharging {
+			t.interrupted = l.end.isLoss() || k.closed
 			t.discharge(k, y, true)
 		}
 	}

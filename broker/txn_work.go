@@ -190,13 +190,13 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 			d.l.detachWithError(k, unknownTxn(name))
 			return
 		case !p.Settled: // the transaction has rolled back, or will
-			d.rolledBack = true
+			d.rolledBack, d.interrupted = true, k.clients.wasInterrupted(name)
 			s.unsettled.Put(id, d)
 		default:
 			s.unsettled.Take(id)
 			d.l.unsettled--
 			d.leaveTxn(deliveryKey{s, id})
-			d.applyOutcome(k, stateFailed, nil)
+			d.rollBack(k, k.clients.wasInterrupted(name))
 		}
 	}
 	// A router's transaction needs no such check: the acknowledgement is missing from its work.

@@ -9,6 +9,13 @@ package router
 
 func (st *deliveryCopy) isOrphan() bool { return st.silence == copyOrphaned }
 
+func (st *deliveryCopy) setOrphaned() {
+	if st.silence == copyReported {
+		st.clearUnresponsive()
+	}
+	st.silence = copyOrphaned
+}
+
 // orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their copies; multicast copies are
 // settled as modified instead. If the deliveries have copies, only the reader may call it.
 func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
@@ -38,10 +45,7 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
 		return false
 	}
-	if st.silence == copyReported {
-		st.clearUnresponsive()
-	}
-	st.silence = copyOrphaned
+	st.setOrphaned()
 	switch {
 	case in.brokerLink == nil:
 		return st.terminal || (in.conn.o.Role.OfRouters() && out.direct == nil)

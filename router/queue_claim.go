@@ -167,7 +167,7 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 	}
 	if t := k.txn; t != nil && !c.addAwaitedWork(t, x, b) && isTransactional(state) {
 		if state = nil; k.settled {
-			state = stateModifiedFailed // as after a rollback
+			state = t.rollbackOutcome(st)
 		}
 	}
 	if k.settled {
@@ -192,11 +192,16 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
 	k.binding.releaseOutcome(k.state)
 	if t := k.txn; t != nil {
+		t.interrupted = true
 		c.r.postCall(func(r *core) { r.failAwaitedWork(t, queuelink.AbandonedReason) })
 	}
 	if !k.settled {
 		out.sess.resume.receipts.Take(k.id)
-		c.applySenderDisposition(&senderDisposition{copy: out.sess.out.Get(k.id), orphan: true}, b)
+		if st := out.sess.out.Get(k.id); st.terminal {
+			c.applySenderDisposition(&senderDisposition{copy: st, orphan: true}, b)
+		} else {
+			st.setOrphaned() // a client gives no outcome for a settled delivery, and reportProgress needs that
+		}
 	}
 	return oneIf(k.isOpen && (!k.settled || k.txn != nil || consumes(k.state)))
 }

@@ -36,27 +36,52 @@ func (st *deliveryCopy) mayReturnBatch() bool {
 	return !alone
 }
 
-// progressInterval is the least time between two reports of a consumer's progress to its shards.
+// progressInterval is the least time between two reports of the progress of a consumer, or of a session.
 const progressInterval = int64(250 * time.Millisecond)
 
-// reportProgress is called with each state that a receiver gives a copy. If a consumer of several shards has dealt with a message, it tells
-// the other shards that their later messages wait behind that one. A relay passes such a report on.
+// reportProgress is called with each state that a receiver gives a copy. If a client has dealt with a message, it tells the brokers that
+// do not see this that their later messages wait behind that one. For a session's oldest message, that includes those of its other
+// consumers, which may share a thread. A relay passes such a report on.
 func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint64) {
-	d, b := st.out.direct, e.in.b
+	d, sess, b := st.out.direct, st.out.sess, e.in.b
 	switch {
-	case d == nil || !d.consumer:
-	case d.relay:
+	case d != nil && d.consumer && d.relay:
 		if code == amqp.CodeReceived && !st.terminal {
 			b.reportOutcome(st, state, false)
 		}
-	case len(d.links) > 1 && b.now-d.reportedAt >= progressInterval && (isTerminal(code) || code == amqp.CodeTransactionalState):
-		d.reportedAt = b.now
-		told := append(make([]*brokerLink, 0, 8), st.source())
-		for later := st.next; later != nil && len(told) < len(d.links); later = later.next {
-			if x := later.source(); x != nil && later.state == nil && !slices.Contains(told, x) {
-				told = append(told, x)
-				b.reportOutcome(later, queuelink.StateWaiting(uint64(b.now)), false)
+	case !isTerminal(code) && code != amqp.CodeTransactionalState:
+	case sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval && e.servesClients() && st.isOldestOfSession():
+		sess.resume.reportedAt = b.now
+		sess.s.Links(func(l *amqp.Link) {
+			if out, ok := l.Owner.(*outLink); ok {
+				b.reportWaiting(out.first, st)
 			}
+		})
+	case d != nil && b.now-d.reportedAt >= progressInterval:
+		d.reportedAt = b.now
+		b.reportWaiting(st.next, st)
+	}
+}
+
+func (st *deliveryCopy) isOldestOfSession() bool {
+	_, _, older := st.out.sess.out.Next(st.id-1<<30, st.id-1)
+	return !older
+}
+
+// reportWaiting tells each broker of a consumer that its next delivery waits behind done, except the broker that gets the outcome of
+// done. The search starts at first, which may be nil.
+func (b *batch) reportWaiting(first, done *deliveryCopy) {
+	if first == nil || first.out.direct == nil || !first.out.direct.consumer {
+		return
+	}
+	untold := append(make([]*brokerLink, 0, 8), first.out.direct.links...)
+	if source := done.source(); source != nil && !done.isOrphan() {
+		untold = slices.DeleteFunc(untold, func(x *brokerLink) bool { return x.host == source.host })
+	}
+	for st := first; st != nil && len(untold) > 0; st = st.next {
+		if i := slices.Index(untold, st.source()); i >= 0 && st.state == nil {
+			untold = slices.Delete(untold, i, i+1)
+			b.reportOutcome(st, queuelink.StateWaiting(uint64(b.now)), false)
 		}
 	}
 }

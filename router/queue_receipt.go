@@ -15,6 +15,8 @@ import (
 type sessionResumption struct {
 	kept     amqp.Unsettled[*keptMessage]
 	receipts amqp.Unsettled[receipt]
+
+	reportedAt int64 // see reportProgress
 }
 
 func (s *session) resumption() *sessionResumption {

@@ -110,6 +110,7 @@ func (c *controlLink) fail(err *amqp.Error) {
 	c.conn.lock()
 	for _, t := range c.transactions.open {
 		if t.branchAt(c.host) != nil {
+			t.interrupted = true
 			t.fail(lost, c.host, err.Description)
 		}
 	}

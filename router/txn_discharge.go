@@ -59,6 +59,7 @@ func (r *core) attachControlLink(c *Conn, t *transaction, host queuelink.Host) {
 	c.unlock()
 	if !discharging && t.coordinator.controlLink(host) == nil {
 		c.lock()
+		t.interrupted = true
 		t.fail("%v is unreachable", host)
 		c.unlock()
 	}
@@ -100,6 +101,7 @@ func (d *discharge) collect() {
 	if t.awaited > 0 && t.failure == nil && !d.rollback {
 		if d.expiry == nil {
 			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
+				d.markInterrupted()
 				d.markRolledBack("a queue of the transaction has been unavailable for %v", resolveTimeout)
 				d.advance()
 			})
@@ -159,11 +161,15 @@ func (d *discharge) checkLinks() (attaching bool) {
 	for _, branch := range d.t.branches {
 		control := d.coordinator.controlLink(branch.host)
 		if control == nil {
+			d.markInterrupted()
 			d.markRolledBack("%v is unreachable", branch.host)
 			continue
 		}
 		attaching = attaching || !control.up
 		for _, x := range branch.links {
+			if isOutage(x.failure) {
+				d.markInterrupted()
+			}
 			if x.failure != nil {
 				d.markRolledBack("the link to the queue %q ended during the transaction: %s", x.queue, x.failure.Description)
 			}
@@ -175,7 +181,20 @@ func (d *discharge) checkLinks() (attaching bool) {
 
 // send sends a command for a branch, whose control link must exist.
 func (d *discharge) send(op queuelink.Op, branch *txnBranch) {
-	d.coordinator.transactions.controls[branch.host].send(d, &queuelink.Command{Op: op, ID: d.t.id, Work: branch.work})
+	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work}
+	if op == queuelink.Abort {
+		c := d.coordinator.conn.lock()
+		command.Interrupted = d.t.interrupted || (d.request == nil && (c.leaving || c.r.stopping.Load()))
+		c.unlock()
+	}
+	d.coordinator.transactions.controls[branch.host].send(d, &command)
+}
+
+// markInterrupted records that an outage keeps the transaction from committing.
+func (d *discharge) markInterrupted() {
+	d.coordinator.conn.lock()
+	defer d.coordinator.conn.unlock()
+	d.t.interrupted = true
 }
 
 // markRolledBack records why the transaction cannot commit, unless it already has a reason, and returns the reason.

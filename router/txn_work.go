@@ -37,6 +37,7 @@ type transaction struct {
 	coordinator *coordinator
 	discharging bool
 	failure     *amqp.Error // why it can only roll back
+	interrupted bool        // an outage has contributed to that
 
 	host     queuelink.Host         // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*txnBranch           // one for each broker that has work of it
@@ -297,6 +298,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		st.receipt().claim.awaitIn(t)
 		return a.state
 	case host != "" && st.isOrphan():
+		t.interrupted = true
 		t.fail(queuelink.AbandonedReason)
 	case host != "":
 		if branch := c.addWork(t, host, via, b); branch != nil {
@@ -311,7 +313,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 		t.fail("a message from %q was acknowledged, which is not an embedded queue, a multicast address or a dynamic address", st.out.source)
 	}
 	if a.settled || st.isOrphan() {
-		return stateModifiedFailed // as after a rollback
+		return t.rollbackOutcome(st)
 	}
 	return nil
 }
@@ -418,4 +420,12 @@ func (m *message) isVolatile() bool {
 	c := m.in.conn
 	key, ok := c.r.home.KeyOf(c.remote.Load().tenant.Qualify(address.NameOf(m.address())), '0')
 	return ok && (isDynamic(key) || c.r.distributionOf(key) == Multicast)
+}
+
+// rollbackOutcome returns the outcome of a delivery whose acknowledgement the transaction cannot take. t may be nil.
+func (t *transaction) rollbackOutcome(st *deliveryCopy) amqp.Raw {
+	if x := st.source(); t != nil && t.interrupted && x != nil && x.canResume.Load() {
+		return queuelink.StateSuspect
+	}
+	return stateModifiedFailed
 }

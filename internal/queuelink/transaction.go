@@ -195,11 +195,13 @@ type Command struct {
 	Work uint64
 	// Since is, for Resolve, a position of the broker's journal from before the commit.
 	Since Position
+	// Interrupted says, for Abort, that an outage has ended the transaction, so that its acknowledged messages have not failed.
+	Interrupted bool
 }
 
 // Message encodes the command.
 func (c *Command) Message() []byte {
-	body := amqp.List{string(c.Op), []byte(c.ID), c.Work, []byte(c.Since)}
+	body := amqp.List{string(c.Op), []byte(c.ID), c.Work, []byte(c.Since), c.Interrupted}
 	return (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil)
 }
 
@@ -215,6 +217,7 @@ func ParseCommand(message []byte) (c Command, refusal *amqp.Error) {
 		c.Op, c.ID = Op(op), string(id)
 		c.Work, _ = fields[2].(uint64)
 		c.Since, _ = fields[3].([]byte)
+		c.Interrupted = field[bool](fields, 4)
 	}
 	if c.Op != Prepare && c.Op != Commit && c.Op != Abort && c.Op != Resolve {
 		return c, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a control link takes prepare, commit, abort and resolve"}

@@ -1,0 +1,90 @@
+package queues
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// These tests check that a healthy consumer is not blamed for an outage.
+
+// QUEUE 3.12: the time of a message does not run while the session works on earlier ones of which its broker knows nothing.
+func TestAckTimeoutBehindMessagesUnknownToTheBroker(t *testing.T) {
+	t.Parallel()
+	for name, earlier := range map[string]string{"its own, lost in a crash": "news", "another consumer's, lost in a crash": "other", "another broker's": "local"} {
+		simulated(t, name, func(t *simulation) {
+			host := interior(t, "A", storeSection(t), section("topic", attributes{"name": "news", "ackTimeout": 20_000}), topicSection("other"))
+			x := interior(t, "X", queueSection("local")).join(host)
+			start(host, x)
+			x.awaitOnline(host)
+			s := x.connect(t)
+			timed := s.receiver("news")
+			busy := timed
+			if timed.grant(100); earlier != "news" {
+				busy = s.receiver(earlier)
+				busy.grant(100)
+			}
+			for i := range 60 {
+				x.publish(earlier, strconv.Itoa(i))
+			}
+			prefetch := busy.receive(60)
+			host.process.Kill()
+			start(host)
+			for i, d := range prefetch {
+				time.Sleep(time.Second)
+				if !d.settledByPeer() { // as Qpid JMS does
+					accept(d)
+				}
+				if i == 15 {
+					host.publish("news", "waits")
+				}
+			}
+			accept(timed.expect("waits")[0])
+			host.publish("news", "is never settled")
+			timed.expect("is never settled")
+			timed.expectTimeOut()
+		})
+	}
+}
+
+// QUEUE 5.3: a transaction that an outage rolls back uses no delivery attempt, also for what it acknowledges afterwards.
+func TestInterruptedTransactionIsNoFailedDelivery(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(t *simulation, host, access *router) (connected bool){
+		"the client's router crashes": func(_ *simulation, _, access *router) bool { access.process.Kill(); return false },
+		"the client's router stops":   func(t *simulation, _, access *router) bool { access.process.Terminate(t); return false },
+		"the broker crashes":          func(_ *simulation, host, _ *router) bool { host.process.Kill(); start(host); return true },
+		"the broker restarts":         func(t *simulation, host, _ *router) bool { host.process.Terminate(t); start(host); return true },
+		"the path is cut": func(t *simulation, _, access *router) bool {
+			time.AfterFunc(20*time.Second, t.cutOff(access))
+			return true
+		},
+	} {
+		for _, settles := range []bool{true, false} {
+			simulated(t, name+", settled "+strconv.FormatBool(settles), func(t *simulation) {
+				host, access := startHostAndAccess(t, nil, section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1}))
+				host.publish("once", "before", "during", "after")
+				s := access.connect(t)
+				consumer, x := s.receiver("once"), s.controller().declare()
+				consumer.grant(3)
+				held := consumer.receive(3)
+				acknowledge := func(d *delivery) {
+					s.conn.do(func() { d.writeDisposition(x.state(amqp.StateAccepted), settles) })
+				}
+				acknowledge(held[0])
+				time.Sleep(time.Second)
+				if fault(t, host, access) {
+					acknowledge(held[1])
+					time.Sleep(time.Minute)
+					acknowledge(held[2])
+					x.expectFailedCommit()
+					s.conn.close()
+				}
+				time.Sleep(2 * time.Minute)
+				host.expectQueued("once", "before", "during", "after")
+			})
+		}
+	}
+}
