@@ -127,7 +127,7 @@ func (q *Queue) assignGroup(c *Consumer, s Seq, id uint64) {
 }
 
 // CloseGroup gives up the group of message s, which c has acquired, once its unsettled messages have returned or are dequeued. If a further
-// message comes before that, c keeps the group: it may be waiting for that message to complete a batch.
+// message comes before that, c keeps the group: it may be waiting for that message to complete a batch. So it does if s returns.
 func (c *Consumer) CloseGroup(s Seq) {
 	q := c.queue
 	if q == nil || q.groups == nil {
@@ -152,6 +152,9 @@ func (q *Queue) own(c *Consumer, g *group) {
 func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	if _, ok := q.groups.members[s]; ok && refused {
 		e.state |= noGroup
+	}
+	if g := q.groups.members[s].group; g != nil && !refused && g.closedAt == s {
+		g.closedAt = 0
 	}
 	q.uncountMember(s, true, refused)
 }

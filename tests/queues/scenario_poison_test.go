@@ -357,3 +357,19 @@ func TestTenantSeesOnlyItsOwnActiveConsumer(t *testing.T) {
 		}
 	})
 }
+
+func TestReturnedMessageClosesNoGroup(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil)
+		owner, other := access.connect(t).receiver("q"), access.connect(t).receiver("q")
+		host.connect(t).sender(named, "q").put(inGroup("a", "first"), closing(inGroup("a", "last")))
+		held := owner.expectOnly("first", "last")
+		accept(held[0])
+		held[1].settle(amqp.StateReleased)
+		time.Sleep(time.Second)
+		other.expectOnly()
+		accept(owner.fetch("last"))
+		host.agent(t).await("queue", "q", attributes{"msgDepth": 0, "groupCount": 0})
+	})
+}
