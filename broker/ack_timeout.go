@@ -206,7 +206,7 @@ func (l *outLink) enlistedAcks(k *core) (txns []*txn, acks []txnAck) {
 // abandonOverdue is abandon for a link that has timed out. The messages behind the overdue one have probably waited in the prefetch, so
 // they are marked as redelivered but have not failed.
 func (d *delivery) abandonOverdue(k *core) {
-	if d.seq == d.l.acks.overdueMessage || d.rolledBack {
+	if d.seq == d.l.acks.overdueMessage || (d.rolledBack && !d.interrupted) {
 		d.applyOutcome(k, stateFailed, nil)
 	} else {
 		d.returnAsSuspect(k)

@@ -75,7 +75,7 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 			answer = &pendingSettle{s: s, id: id, state: outcome}
 		}
 		sent.l.unsettled--
-		if code == amqp.CodeReleased && sent.failsByRelease(outcome) {
+		if code == amqp.CodeReleased && sent.failsByRelease(k, outcome) {
 			outcome = stateFailed
 		}
 		if answer != nil {

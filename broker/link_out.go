@@ -26,6 +26,7 @@ type outLink struct {
 	pauseLogged     bool        // see mustSettle
 	detached        bool
 	orderly         bool     // the peer has closed the link without an error
+	evicted         bool     // a later link has taken its subscription over
 	createdQueue    bool     // the link created its dynamic queue
 	logPeer         *logPeer // nil unless the link comes from a replicationSource
 	forClient       bool     // a router attached it for one of its clients
@@ -291,7 +292,7 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	case *outLink:
 		el.Available = amqp.Some(uint32(min(l.n.q.Available(), 1<<31)))
 		l.newCredit, l.consumer.Relay = true, l.waypoint
-		l.noteFlowForReleases()
+		l.noteFlowForReleases(k)
 		l.markReady(k)
 		if f.Drain && el.Credit() == 0 {
 			el.FlowDue() // there is no credit to drain, but the peer still waits for a flow

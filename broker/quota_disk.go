@@ -66,7 +66,7 @@ func (n *node) hasSpareDisk(k *core, size int64) bool {
 }
 
 // commitExcess is how far a commit may take subscriptions that miss messages beyond a disk quota, in percent. It may free as much, by its
-// acknowledgements or in a ring, and a copy must not be dropped if it fits afterwards.
+// acknowledgements or in a ring. Those that are at the quota before the commit have got no copies from addCopies.
 const commitExcess = 100
 
 // applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages

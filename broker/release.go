@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"maps"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -14,10 +15,11 @@ import (
 
 // releases are the messages that a link's client has released since it last stopped.
 type releases struct {
-	seqs   map[queue.Seq]struct{}
-	pruned int    // size of seqs after dequeued messages were last removed from it
-	latest uint32 // outLink.outcomes at the latest release
-	flowed bool   // a flow has arrived since then
+	seqs         map[queue.Seq]struct{}
+	capacity     int    // the most entries that seqs has had, for which the link is charged
+	untilPruning int    // first releases until dequeued messages are removed from seqs
+	latest       uint32 // outLink.outcomes at the latest release
+	flowed       bool   // a flow has arrived since then
 }
 
 // isClientRelease reports whether a release comes from an application that takes part in no transaction.
@@ -30,12 +32,12 @@ func (s *session) isClientRelease(state amqp.Raw) bool {
 
 // failsByRelease records the outcome released, and reports whether it counts as a failed delivery. The delivery must no longer count as
 // unsettled, and its outcome is applied next.
-func (d *delivery) failsByRelease(outcome amqp.Raw) bool {
+func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	l := d.l
 	if def := l.n.q.Definition; def.MaxDeliveryAttempts == 0 && def.Backoff.Delay == 0 {
 		return false
 	}
-	if l.e.Drain || l.waypoint || l.consumer.Browse || d.rolledBack || !l.s.isClientRelease(outcome) {
+	if l.detached || l.e.Drain || l.waypoint || l.consumer.Browse || d.rolledBack || !l.s.isClientRelease(outcome) {
 		return false
 	}
 	if l.releases == nil {
@@ -43,35 +45,50 @@ func (d *delivery) failsByRelease(outcome amqp.Raw) bool {
 	}
 	r := l.releases
 	if inSeries := r.latest == l.outcomes && !r.flowed; inSeries && l.unsettled == 0 && l.e.Credit() == 0 {
-		l.releases = nil // it has returned a full prefetch, for which it needs no drain
+		l.forgetReleases(k) // it has returned a full prefetch, for which it needs no drain
 		return false
 	}
 	r.latest, r.flowed = l.outcomes+1, false
 	if _, repeated := r.seqs[d.seq]; repeated {
 		return true
 	}
-	r.add(l.n.q, d.seq)
+	l.recordRelease(k, d.seq)
 	return false
 }
 
-func (r *releases) add(q *queue.Queue, seq queue.Seq) {
-	if len(r.seqs) > 2*r.pruned+64 {
-		for old := range r.seqs {
-			if q.Leaving(old) {
-				delete(r.seqs, old)
-			}
+const (
+	releaseOverhead = 32 // the memory that one entry of releases takes, in bytes
+	minReleases     = 64 // entries that a link may have although half of its user's memory is in use
+)
+
+// recordRelease adds a message to the link's releases. Without memory for that, its releases count only after others have left the queue.
+func (l *outLink) recordRelease(k *core, seq queue.Seq) {
+	r := l.releases
+	if r.untilPruning--; r.untilPruning < 0 {
+		maps.DeleteFunc(r.seqs, func(old queue.Seq, _ struct{}) bool { return l.n.q.Leaving(old) })
+		r.untilPruning = len(r.seqs) + minReleases
+	}
+	if len(r.seqs) == r.capacity {
+		if r.capacity >= minReleases && k.quotas.exceeded(noHeadroom, &l.linkAccount, releaseOverhead, k.quotas.usable(l.linkAccount.user)/2) != withinLimits {
+			return
 		}
-		r.pruned = len(r.seqs)
+		r.capacity++
+		l.linkAccount.charge(k, releaseOverhead)
 	}
 	r.seqs[seq] = struct{}{}
 }
 
+func (l *outLink) forgetReleases(k *core) {
+	l.linkAccount.charge(k, -int64(l.releases.capacity)*releaseOverhead)
+	l.releases = nil
+}
+
 // noteFlowForReleases forgets the link's releases if its latest flow stops it.
-func (l *outLink) noteFlowForReleases() {
+func (l *outLink) noteFlowForReleases(k *core) {
 	switch {
-	case l.releases == nil:
+	case l.releases == nil || l.detached:
 	case l.e.Drain || l.e.Credit() == 0:
-		l.releases = nil
+		l.forgetReleases(k)
 	default:
 		l.releases.flowed = true
 	}

@@ -83,7 +83,7 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 			n.adopt(k, s.onDemand.user)
 		}
 		e := s.errNoSpaceForDeadLetter(k, &m)
-		if spaceIsFree && n.sharesQuotaWith(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
+		if spaceIsFree && n.freesQuotaOf(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
 			if spaceIsFree = false; e != nil {
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
@@ -105,6 +105,11 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 	topic.topic.published++
 	b.ops = n.q.Remove(b.ops, seq, c.reason)
 	n.schedule(k)
+}
+
+// freesQuotaOf reports whether removing m from n frees space under a quota that bounds the subscription s too.
+func (n *node) freesQuotaOf(k *core, s *node, m *queue.Message) bool {
+	return n.sharesQuotaWith(k, s, m) && (n.onDemand.user == s.onDemand.user || !n.stores(m) || k.quotas.TenantDisk > 0)
 }
 
 // shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops

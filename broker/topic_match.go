@@ -147,7 +147,12 @@ var errSelectorShare = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	userSelectorSteps)}
 
 // unknownPayer stands for the creator of a subscription that has no stored owner.
-func unknownPayer(s *queue.Subscription) string { return s.Tenant + "\x00" + cmp.Or(s.Client, s.Name) }
+func unknownPayer(s *queue.Subscription) string {
+	if s.Declared && s.Tenant != "" {
+		return tenantUser(s.Tenant)
+	}
+	return s.Tenant + "\x00" + cmp.Or(s.Client, s.Name)
+}
 
 // recordMisses counts a published message as refused by the subscriptions that have missed it, and has their consumers notified. The log
 // gets one miss a minute for each topic.

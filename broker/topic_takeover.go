@@ -100,7 +100,7 @@ func (who claimant) isUserOf(l *outLink) bool {
 func (n *node) evictConsumer(k *core) {
 	for l := range n.receivers {
 		if !l.leaving {
-			l.end = clientLost
+			l.end, l.evicted = clientLost, true
 			txns, acks := l.enlistedAcks(k)
 			l.detachAndRollBack(k, queuelink.ErrTakenOver, txns, acks)
 		}

@@ -179,6 +179,7 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 	st.state, st.terminal = state, old.terminal
 	out.addUnsettled(k.id, st)
 	out.putReceipt(st, k.mark)
+	out.sess.resume.reordered = true
 	if out.queue.n > 0 && out.queue.at(0).copy == old {
 		out.queue.at(0).copy = st
 	}

@@ -68,15 +68,16 @@ func (st *deliveryCopy) isOldestOfSession() bool {
 	return !older
 }
 
-// reportWaiting tells each broker of a consumer that its next delivery waits behind done, except the broker that gets the outcome of
-// done. The search starts at first, which may be nil.
+// reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
+// of done. The search starts at first, which may be nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
 	if first == nil || first.out.direct == nil || !first.out.direct.consumer {
 		return
 	}
 	untold := append(make([]*brokerLink, 0, 8), first.out.direct.links...)
 	if source := done.source(); source != nil && !done.isOrphan() {
-		untold = slices.DeleteFunc(untold, func(x *brokerLink) bool { return x.host == source.host })
+		inOrder := done.out.sess.resume == nil || !done.out.sess.resume.reordered
+		untold = slices.DeleteFunc(untold, func(x *brokerLink) bool { return x == source || (inOrder && x.host == source.host) })
 	}
 	for st := first; st != nil && len(untold) > 0; st = st.next {
 		if i := slices.Index(untold, st.source()); i >= 0 && st.state == nil {

@@ -17,6 +17,7 @@ type sessionResumption struct {
 	receipts amqp.Unsettled[receipt]
 
 	reportedAt int64 // see reportProgress
+	reordered  bool  // claims were granted, link by link, so a broker may have the deliveries in another order
 }
 
 func (s *session) resumption() *sessionResumption {

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -87,4 +88,25 @@ func TestInterruptedTransactionIsNoFailedDelivery(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAckTimeoutBehindTheClaimsOfAnotherConsumer(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("queue", attributes{"name": "timed", "ackTimeout": 30_000}))
+		s := access.connect(t)
+		timed, busy := s.receiver("timed"), s.receiver("q")
+		busy.grant(90)
+		host.publish("q", slices.Repeat([]string{"earlier"}, 90)...)
+		prefetch := busy.receive(90)
+		host.publish("timed", "waits", "later")
+		prefetch = append(prefetch, timed.fetch("waits"))
+		host.process.Terminate(t)
+		start(host)
+		for _, d := range prefetch {
+			time.Sleep(time.Second)
+			accept(d)
+		}
+		timed.expectOnly("later")
+	})
 }

@@ -173,10 +173,44 @@ func TestTenantKeepsItsQuotaAtAPromotedSite(t *testing.T) {
 		s.sender(named, "news").put(distinctValues(30, 10_000)...)
 		m.await("queue", "acme/news::a", attributes{"msgDepth": 19})
 	})
+	simulated(t, "its selectors share one budget", func(t *simulation) {
+		s, promote := begin(t)
+		own, costly := s.agentAt("_local/$management"), "p LIKE '%"+strings.Repeat("_", 50)+"b%' OR TRUE"
+		for i := range 80 {
+			own.mustCreate("subscription", fmt.Sprint("acme/news::s", i), attributes{"selector": costly})
+		}
+		time.Sleep(time.Second)
+		m, long := promote(), durable("m")
+		long.ApplicationProperties = amqp.Map{{Key: "p", Value: strings.Repeat("a", 12_000)}}
+		s.sender(named, "news").put(long)
+		if !slices.ContainsFunc(m.subscriptions("acme/news", "msgDepth"), func(row attributes) bool { return fmt.Sprint(row["msgDepth"]) == "0" }) {
+			t.Error("all selectors were evaluated in full")
+		}
+	})
 	simulated(t, "a backlog expires within it", func(t *simulation) {
 		s, promote := begin(t)
 		putExpiringBacklog(s)
 		s.conn.close()
 		promote().await("queue", "acme/news::a", attributes{"msgDepth": expiringBacklog})
+	})
+}
+
+func TestDeadLettersOfAnotherUserObeyTheSubscribersDiskQuota(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("broker", attributes{"maxDiskPerUser": 200_000, "dataDir": t.TempDir()}), topicSection("acme/dead"),
+			section("queueTemplate", attributes{"prefix": "acme/work", "deadLetterAddress": "acme/dead"}))
+		port := r.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"})
+		start(r)
+		s := dial(t, port).session()
+		m := s.agentAt("_local/$management")
+		m.mustCreate("subscription", "acme/dead::a", nil)
+		producer, consumer := s.sender(named, "work"), s.receiver("work")
+		consumer.grant(40)
+		for _, message := range distinctValues(40, 10_000) {
+			producer.put(message)
+			consumer.receive(1)[0].settle(stateRejected)
+		}
+		m.await("queue", "acme/work", attributes{"msgDepth": 0, "undeliverable": 17})
 	})
 }

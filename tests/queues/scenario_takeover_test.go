@@ -293,3 +293,17 @@ func TestOwnerOfAUniqueIDTakesOverBehindASilentEdgeRouter(t *testing.T) {
 		}
 	})
 }
+
+func TestTakeoverFailsTheMessagesOfAnOpenTransaction(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "maxDeliveryAttempts": 1, "deadLetterAddress": "q"}))
+		frozen := dialAs(t, access.clients, "app").session()
+		earlier := frozen.receiver("news", durableSubscriber("s"))
+		host.publish("news", "poison")
+		frozen.controller().declare().acknowledge(earlier.fetch("poison"))
+		time.Sleep(time.Second)
+		dialAs(t, access.clients, "app").session().receiver("news", durableSubscriber("s")).expectAttached()
+		host.connect(t).receiver("q").fetch("poison")
+	})
+}
