@@ -263,7 +263,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	}
 	if topic := l.n; topic.topic != nil {
 		who := s.c.claimantOf(k, el, a)
-		who.resumes = bound.Generation > 0
+		who.resumes, who.router = bound.Generation > 0, routerProcess{bound.Router, bound.Process}
 		l.since, l.sponsor, l.instance = cmp.Or(who.since, time.Now().UnixNano()), who.sponsor, who.instance
 		if l.n, err = topic.subscribe(k, s.c, a, who, &l.linkAccount, bound.keptNode()); err != nil {
 			return err

@@ -26,7 +26,7 @@ type outLink struct {
 	pauseLogged     bool        // see mustSettle
 	detached        bool
 	orderly         bool     // the peer has closed the link without an error
-	evicted         bool     // a later link has taken its subscription over
+	clientFailed    bool     // it was taken over although its router, if any, is reachable
 	createdQueue    bool     // the link created its dynamic queue
 	logPeer         *logPeer // nil unless the link comes from a replicationSource
 	forClient       bool     // a router attached it for one of its clients
@@ -316,6 +316,7 @@ func (l *outLink) detachConsumer(k *core) {
 	l.detached = true
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
 	l.linkAccount.close(k)
+	l.releases = nil // an open transaction may keep the link
 	l.claimsAccount.close(k)
 	if l.binding != nil {
 		l.binding.linkEnded(k, l.end, l.linkAccount.user, l.resumes && l.unsettled > 0)

@@ -15,11 +15,11 @@ import (
 
 // releases are the messages that a link's client has released since it last stopped.
 type releases struct {
-	seqs         map[queue.Seq]struct{}
-	capacity     int    // the most entries that seqs has had, for which the link is charged
-	untilPruning int    // first releases until dequeued messages are removed from seqs
-	latest       uint32 // outLink.outcomes at the latest release
-	flowed       bool   // a flow has arrived since then
+	seqs         map[queue.Seq]bool // true = a release has counted
+	capacity     int                // the most entries that seqs has had, for which the link is charged
+	untilPruning int                // first releases until dequeued messages are removed from seqs
+	latest       uint32             // outLink.outcomes at the latest release
+	flowed       bool               // a flow has arrived since then
 }
 
 // isClientRelease reports whether a release comes from an application that takes part in no transaction.
@@ -41,7 +41,7 @@ func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 		return false
 	}
 	if l.releases == nil {
-		l.releases = &releases{seqs: map[queue.Seq]struct{}{}, flowed: true}
+		l.releases = &releases{seqs: map[queue.Seq]bool{}, flowed: true}
 	}
 	r := l.releases
 	if inSeries := r.latest == l.outcomes && !r.flowed; inSeries && l.unsettled == 0 && l.e.Credit() == 0 {
@@ -50,6 +50,7 @@ func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	}
 	r.latest, r.flowed = l.outcomes+1, false
 	if _, repeated := r.seqs[d.seq]; repeated {
+		r.seqs[d.seq] = true
 		return true
 	}
 	l.recordRelease(k, d.seq)
@@ -61,21 +62,23 @@ const (
 	minReleases     = 64 // entries that a link may have although half of its user's memory is in use
 )
 
-// recordRelease adds a message to the link's releases. Without memory for that, its releases count only after others have left the queue.
+// recordRelease adds a message to the link's releases. Without memory for more entries, the messages take turns: those whose release has
+// counted give up theirs at the next pruning.
 func (l *outLink) recordRelease(k *core, seq queue.Seq) {
-	r := l.releases
-	if r.untilPruning--; r.untilPruning < 0 {
-		maps.DeleteFunc(r.seqs, func(old queue.Seq, _ struct{}) bool { return l.n.q.Leaving(old) })
-		r.untilPruning = len(r.seqs) + minReleases
-	}
-	if len(r.seqs) == r.capacity {
-		if r.capacity >= minReleases && k.quotas.exceeded(noHeadroom, &l.linkAccount, releaseOverhead, k.quotas.usable(l.linkAccount.user)/2) != withinLimits {
-			return
-		}
+	r, q := l.releases, &k.quotas
+	full := len(r.seqs) == r.capacity
+	if full && (r.capacity < minReleases || q.exceeded(noHeadroom, &l.linkAccount, releaseOverhead, q.usable(l.linkAccount.user)/2) == withinLimits) {
 		r.capacity++
 		l.linkAccount.charge(k, releaseOverhead)
+		full = false
 	}
-	r.seqs[seq] = struct{}{}
+	if r.untilPruning--; r.untilPruning < 0 {
+		maps.DeleteFunc(r.seqs, func(old queue.Seq, counted bool) bool { return (full && counted) || l.n.q.Leaving(old) })
+		r.untilPruning = len(r.seqs) + minReleases
+	}
+	if len(r.seqs) < r.capacity {
+		r.seqs[seq] = false
+	}
 }
 
 func (l *outLink) forgetReleases(k *core) {
@@ -86,7 +89,7 @@ func (l *outLink) forgetReleases(k *core) {
 // noteFlowForReleases forgets the link's releases if its latest flow stops it.
 func (l *outLink) noteFlowForReleases(k *core) {
 	switch {
-	case l.releases == nil || l.detached:
+	case l.releases == nil:
 	case l.e.Drain || l.e.Credit() == 0:
 		l.forgetReleases(k)
 	default:

@@ -83,7 +83,7 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 			n.adopt(k, s.onDemand.user)
 		}
 		e := s.errNoSpaceForDeadLetter(k, &m)
-		if spaceIsFree && n.freesQuotaOf(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
+		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
 			if spaceIsFree = false; e != nil {
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
@@ -107,9 +107,14 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 	n.schedule(k)
 }
 
-// freesQuotaOf reports whether removing m from n frees space under a quota that bounds the subscription s too.
-func (n *node) freesQuotaOf(k *core, s *node, m *queue.Message) bool {
-	return n.sharesQuotaWith(k, s, m) && (n.onDemand.user == s.onDemand.user || !n.stores(m) || k.quotas.TenantDisk > 0)
+// passesQuotaTo reports whether the subscription s may have the space that m frees in n. If no quota bounds the two together, s may take
+// one whole quota of another user besides its own.
+func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
+	if !n.sharesQuotaWith(k, s, m) {
+		return false
+	}
+	_, beyondTwo := k.quotas.exceededDisk(s.onDemand.user, n.q.StoredFootprint(m), -100-deadLetterExcess)
+	return n.onDemand.user == s.onDemand.user || !n.stores(m) || k.quotas.TenantDisk > 0 || !beyondTwo
 }
 
 // shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops

@@ -109,7 +109,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 			if c.uplink && old.awaitsContest(k, who) { // only a router tries again
 				return nil, queuelink.ConsumerExpected(s.Name)
 			}
-			old.evictConsumer(k)
+			old.evictConsumer(k, who)
 		} else if old.wasTakenFrom(&s, who) {
 			return nil, queuelink.ErrTakenOver
 		}

@@ -14,10 +14,11 @@ import (
 // A claimant is the client of a link, as far as that decides who gets a subscription.
 type claimant struct {
 	user     string
-	sponsor  string // see queuelink.Subscriber
-	instance string // see queuelink.Subscriber
-	since    int64  // see queuelink.Subscriber
-	resumes  bool   // its router has had a link for it before
+	sponsor  string        // see queuelink.Subscriber
+	instance string        // see queuelink.Subscriber
+	since    int64         // see queuelink.Subscriber
+	router   routerProcess // zero for a direct client
+	resumes  bool          // its router has had a link for it before
 }
 
 // claimantOf returns the client of the link el, which a attaches. One that names no source only wants to unsubscribe, and takes nothing over.
@@ -97,10 +98,10 @@ func (who claimant) isUserOf(l *outLink) bool {
 
 // evictConsumer ends the link that the subscription n has yielded. Its client may have processed the unsettled messages, so they return as
 // after a loss. Its open transactions would hold others until its dead connection times out.
-func (n *node) evictConsumer(k *core) {
+func (n *node) evictConsumer(k *core, who claimant) {
 	for l := range n.receivers {
 		if !l.leaving {
-			l.end, l.evicted = clientLost, true
+			l.end, l.clientFailed = clientLost, l.binding == nil || l.binding.router == who.router
 			txns, acks := l.enlistedAcks(k)
 			l.detachAndRollBack(k, queuelink.ErrTakenOver, txns, acks)
 		}

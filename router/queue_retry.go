@@ -62,12 +62,24 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 		return !b.Template && !b.isSubscriber() // another attach would create the queue again
 	case amqp.ErrCondResourceLocked: // an attached client's earlier broker link may still hold its subscription, unless that is shared
 		return b.isSubscriber() && (b.backoff < lockedPatience || (b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested))))
-	case amqp.ErrCondStolen: // the later link may be that of a duplicate, which an outage has admitted and which is about to be closed
-		return !queuelink.IsTakenOver(err) || (b.client.conn.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery)
+	case amqp.ErrCondStolen:
+		return !queuelink.IsTakenOver(err) || b.outlastsTakeover()
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < queuelink.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return isOutage(err)
+}
+
+// maxStolenDeliveries is the most unsettled deliveries with which a link resumes after a takeover. No broker counts those that the later
+// link has consumed, so repeated takeovers could accumulate any number.
+const maxStolenDeliveries = 10_000
+
+// outlastsTakeover reports whether a subscriber waits for the link that has taken it over to end. That may be the link of a duplicate, which
+// an outage has admitted and which is about to be closed (QUEUE 10.5).
+func (b *queueBinding) outlastsTakeover() bool {
+	c := b.client.conn.lock()
+	defer c.unlock()
+	return c.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery && b.client.counts.Unsettled <= maxStolenDeliveries
 }
 
 // isLinkLimit reports whether an interior router has refused a link because this edge router has too many.

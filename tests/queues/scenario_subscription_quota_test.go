@@ -11,8 +11,8 @@ import (
 )
 
 // startAsTenant starts a broker with limits, and connects to it as the tenant acme. It has the subscription news::a.
-func startAsTenant(t *simulation, limits, topic attributes) (*session, *agent) {
-	r := standalone(t, section("broker", limits))
+func startAsTenant(t *simulation, limits, topic attributes, sections ...string) (*session, *agent) {
+	r := standalone(t, append(sections, section("broker", limits))...)
 	port := r.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"})
 	start(r)
 	s := dial(t, port).session()
@@ -198,19 +198,50 @@ func TestTenantKeepsItsQuotaAtAPromotedSite(t *testing.T) {
 func TestDeadLettersOfAnotherUserObeyTheSubscribersDiskQuota(t *testing.T) {
 	t.Parallel()
 	simulate(t, time.Millisecond, func(t *simulation) {
-		r := standalone(t, section("broker", attributes{"maxDiskPerUser": 200_000, "dataDir": t.TempDir()}), topicSection("acme/dead"),
-			section("queueTemplate", attributes{"prefix": "acme/work", "deadLetterAddress": "acme/dead"}))
-		port := r.listen(attributes{"multiTenant": "yes", "policyVhost": "acme"})
-		start(r)
-		s := dial(t, port).session()
-		m := s.agentAt("_local/$management")
-		m.mustCreate("subscription", "acme/dead::a", nil)
+		s, m := startAsTenant(t, attributes{"maxDiskPerUser": 200_000, "dataDir": t.TempDir()}, nil,
+			section("queueTemplate", attributes{"prefix": "acme/work", "deadLetterAddress": "acme/news"}))
 		producer, consumer := s.sender(named, "work"), s.receiver("work")
-		consumer.grant(40)
-		for _, message := range distinctValues(40, 10_000) {
+		consumer.grant(60)
+		for _, message := range distinctValues(60, 10_000) {
 			producer.put(message)
 			consumer.receive(1)[0].settle(stateRejected)
 		}
-		m.await("queue", "acme/work", attributes{"msgDepth": 0, "undeliverable": 17})
+		m.await("queue", "acme/work", attributes{"msgDepth": 0, "undeliverable": 18})
 	})
+}
+
+func TestBacklogExpiresIntoTheSubscriptionOfAnotherUser(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		s, m := startAsTenant(t, attributes{"maxDiskPerUser": 200_000, "dataDir": t.TempDir()}, nil,
+			section("queueTemplate", attributes{"prefix": "acme/work", "expiryAddress": "acme/news"}))
+		putExpiringBacklog(s)
+		m.await("queue", "acme/news::a", attributes{"msgDepth": expiringBacklog})
+	})
+}
+
+func TestReleasedMessagesAreDelayedNearAMemoryQuota(t *testing.T) {
+	t.Parallel()
+	for _, prefetch := range []int{1, 300} {
+		simulated(t, fmt.Sprint("prefetch ", prefetch), func(t *simulation) {
+			const backlog = 200
+			s, m := startAsTenant(t, attributes{"maxMemoryPerTenant": 400_000}, nil)
+			m.mustCreate("queue", "acme/work", attributes{"redeliveryDelay": 3_600_000})
+			s.sender(named, "work").put(distinctValues(backlog, 1000)...)
+			consumer := s.receiver("work")
+			for deliveries := 0; deliveries < 10*backlog; {
+				consumer.grant(prefetch)
+				time.Sleep(100 * time.Millisecond)
+				arrived := consumer.unread()
+				if deliveries += len(arrived); len(arrived) == 0 {
+					m.await("queue", "acme/work", attributes{"scheduledCount": backlog})
+					return
+				}
+				for _, d := range arrived {
+					d.settle(amqp.StateReleased)
+				}
+			}
+			t.Error("released messages keep coming without their delay")
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -305,5 +306,39 @@ func TestTakeoverFailsTheMessagesOfAnOpenTransaction(t *testing.T) {
 		time.Sleep(time.Second)
 		dialAs(t, access.clients, "app").session().receiver("news", durableSubscriber("s")).expectAttached()
 		host.connect(t).receiver("q").fetch("poison")
+	})
+}
+
+func TestTakeoverBehindASilentRouterFailsNoMessage(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("topic", attributes{"name": "news", "maxDeliveryAttempts": 1}))
+		lost := dialAs(t, access.clients, "app").session()
+		earlier := lost.receiver("news", durableSubscriber("s"))
+		host.publish("news", "1")
+		lost.controller().declare().acknowledge(earlier.fetch("1"))
+		time.Sleep(time.Second)
+		defer t.network.Block(simnet.Between(host.id, access.id))()
+		dialAs(t, host.clients, "app").session().receiver("news", durableSubscriber("s")).fetch("1")
+	})
+}
+
+func TestTakeoversAccumulateNoUnsettledDeliveries(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const round = 5001
+		r := standalone(t, topicSection("news"))
+		start(r)
+		holder := claimID(t, r.clients, "app").session().receiver("news", durableSubscriber("s"))
+		for range 2 {
+			holder.grant(round)
+			r.publish("news", slices.Repeat([]string{"m"}, round)...)
+			holder.receive(round)
+			later := dialAs(t, r.clients, "app").session().receiver("news", durableSubscriber("s"))
+			later.acceptAll()
+			time.Sleep(3 * time.Second)
+			later.suspend()
+		}
+		holder.expectDetach(amqp.ErrCondStolen)
 	})
 }
