@@ -134,9 +134,11 @@ func (s *session) noteTimeOut(before amqp.Serial) {
 
 // noteProgress restarts the clock of a consumer if its router says that the delivery which it is timed for is not due yet; see
 // queuelink.StateWaiting.
-func (s *session) noteProgress(id amqp.Serial) {
-	if l := s.unsettled.Get(id).l; l != nil && l.acks.position.id == id {
-		l.acks.position = ackPosition{}
+func (s *session) noteProgress(first, last amqp.Serial) {
+	for id, d, ok := s.unsettled.Next(first, last); ok; id, d, ok = s.unsettled.Next(id+1, last) {
+		if d.l.acks.position.id == id {
+			d.l.acks.position = ackPosition{}
+		}
 	}
 }
 

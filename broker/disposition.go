@@ -36,13 +36,13 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		s.ackInTxn(k, y, d)
 		return
 	}
+	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
 	if !terminal && !d.Settled {
 		if code == amqp.CodeReceived && s.c.uplink {
-			s.noteProgress(amqp.Serial(d.First))
+			s.noteProgress(first, last)
 		}
 		return // the state received is not an outcome
 	}
-	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
 	state := d.State
 	if !d.Settled {
 		state = state.Clone() // the settlement repeats it after the frame is gone

@@ -199,6 +199,11 @@ func (b *queueBinding) fail(err *amqp.Error) {
 			l.l.TellAnswer = true // the reader then ends a message that is in progress
 			l.l.Detach(true, err)
 		default:
+			if d := l.direct; d != nil {
+				if d.endedHere = true; err.Condition == queuelink.AckTimeout {
+					d.overdue = l.out.first
+				}
+			}
 			s.closeOut(l.out, work)
 			l.l.Detach(true, err)
 		}

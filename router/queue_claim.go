@@ -166,6 +166,7 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 		state = old.state
 	}
 	if t := k.txn; t != nil && !c.addAwaitedWork(t, x, b) && isTransactional(state) {
+		t.interrupted = t.interrupted || !t.rollingBack
 		if state = nil; k.settled {
 			state = t.rollbackOutcome(st)
 		}

@@ -27,6 +27,9 @@ type directEnd struct {
 	choked bool // too many bytes are queued in the link
 	paused bool // the router is about to close the connection, or to give up the queue
 
+	endedHere bool          // the router has detached the consumer, so of its deliveries only overdue has failed
+	overdue   *deliveryCopy // its oldest one at a time-out, or nil
+
 	reportedAt    int64  // see reportProgress
 	heldAtRelease uint64 // 1 plus the id of the latest unsettled delivery, at the last release; see mayReturnBatch
 
@@ -368,8 +371,11 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 	if code, _ := amqp.StateCode(st.state); code == amqp.CodeTransactionalState {
 		return nil
 	}
-	outcome := stateModifiedFailed
-	if d := st.out.direct; d != nil && !d.defaultOutcome.IsNull() {
+	outcome, d := stateModifiedFailed, st.out.direct
+	if d != nil && d.endedHere && st != d.overdue && st.receipt().mark.Seq != 0 {
+		return queuelink.StateSuspect
+	}
+	if d != nil && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
 	switch code, _ := amqp.StateCode(outcome); {

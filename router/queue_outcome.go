@@ -51,16 +51,36 @@ func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint
 		}
 	case !isTerminal(code) && code != amqp.CodeTransactionalState:
 	case sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval && e.servesClients() && st.isOldestOfSession():
-		sess.resume.reportedAt = b.now
-		sess.s.Links(func(l *amqp.Link) {
-			if out, ok := l.Owner.(*outLink); ok {
-				b.reportWaiting(out.first, st)
-			}
-		})
+		b.reportAllWaiting(sess, st)
 	case d != nil && b.now-d.reportedAt >= progressInterval:
 		d.reportedAt = b.now
 		b.reportWaiting(st.next, st)
 	}
+}
+
+// reportWait keeps telling the brokers that the messages of the client's session are not due, while an outage holds its commit in a state.
+func (d *discharge) reportWait(state dischargeState) {
+	x := d.coordinator
+	x.r.after(time.Duration(progressInterval), func() {
+		if d.state == state && !x.closed {
+			x.r.withConnLocked(x.conn, func(_ *lockedConn, b *batch) {
+				if sess := x.link.sess; sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
+					b.reportAllWaiting(sess, nil)
+				}
+			})
+			d.reportWait(state)
+		}
+	})
+}
+
+// reportAllWaiting is reportWaiting for all consumers of a session.
+func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {
+	sess.resume.reportedAt = b.now
+	sess.s.Links(func(l *amqp.Link) {
+		if out, ok := l.Owner.(*outLink); ok {
+			b.reportWaiting(out.first, done)
+		}
+	})
 }
 
 func (st *deliveryCopy) isOldestOfSession() bool {
@@ -69,13 +89,14 @@ func (st *deliveryCopy) isOldestOfSession() bool {
 }
 
 // reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
-// of done. The search starts at first, which may be nil.
+// of done. The search starts at first. Either may be nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
 	if first == nil || first.out.direct == nil || !first.out.direct.consumer {
 		return
 	}
 	untold := append(make([]*brokerLink, 0, 8), first.out.direct.links...)
-	if source := done.source(); source != nil && !done.isOrphan() {
+	if done != nil && done.source() != nil && !done.isOrphan() {
+		source := done.source()
 		inOrder := done.out.sess.resume == nil || !done.out.sess.resume.reordered
 		untold = slices.DeleteFunc(untold, func(x *brokerLink) bool { return x == source || (inOrder && x.host == source.host) })
 	}

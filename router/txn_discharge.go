@@ -100,6 +100,7 @@ func (d *discharge) collect() {
 	t := d.t
 	if t.awaited > 0 && t.failure == nil && !d.rollback {
 		if d.expiry == nil {
+			d.reportWait(d.state)
 			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
 				d.markInterrupted()
 				d.markRolledBack("a queue of the transaction has been unavailable for %v", resolveTimeout)
@@ -244,6 +245,7 @@ func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 		}
 		if d.state == dischargeCommitting {
 			d.state = dischargeResolving
+			d.reportWait(d.state)
 			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
 				d.finish(inDoubt(fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", d.primary.host, resolveTimeout)))
 			})

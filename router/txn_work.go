@@ -184,6 +184,7 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) *txnBranch {
 	binds := t.host != host && (via == nil || !isTemporaryNode(via.queue))
 	if binds && t.host != "" {
+		t.interrupted = t.interrupted || slices.ContainsFunc(t.branchAt(t.host).links, func(x *brokerLink) bool { return x.outlived.Load() })
 		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
 		return nil
 	}

@@ -110,3 +110,79 @@ func TestAckTimeoutBehindTheClaimsOfAnotherConsumer(t *testing.T) {
 		timed.expectOnly("later")
 	})
 }
+
+func TestAckTimeoutOfConsumersWithAdjacentDeliveries(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", section("queue", attributes{"name": "timed", "ackTimeout": 20_000}))
+		x := interior(t, "X", queueSection("local")).join(host)
+		start(host, x)
+		x.awaitOnline(host)
+		s := x.connect(t)
+		busy, first, second := s.receiver("local"), s.receiver("timed"), s.receiver("timed")
+		busy.grant(40)
+		x.publish("local", slices.Repeat([]string{"earlier"}, 40)...)
+		host.publish("timed", "1", "2", "3", "4")
+		for _, d := range append(busy.receive(40), first.fetch("1"), second.fetch("2")) {
+			time.Sleep(time.Second)
+			accept(d)
+		}
+		first.fetch("3")
+		second.fetch("4")
+	})
+}
+
+func TestAckTimeoutSparesThePrefetchOfOtherShards(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		n := startGroupShards(t, attributes{"ackTimeout": 20_000, "maxDeliveryAttempts": 1})
+		s := n.hub.connect(t)
+		producer, consumer := s.sender(named, "q"), s.receiver("q")
+		consumer.grant(100)
+		producer.put(inGroup(n.groups[0], "hangs"))
+		time.Sleep(5 * time.Second)
+		producer.put(inGroup(n.groups[1], "1"), inGroup(n.groups[1], "2"))
+		consumer.receive(3)
+		consumer.expectTimeOut()
+		time.Sleep(time.Minute)
+		n.hub.expectQueued("q", "1", "2")
+	})
+}
+
+func TestSwitchoverDuringATransactionIsNoFailedDelivery(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		p := startSitePair(t, []string{section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1, "generateQueueEvents": 2})}, nil)
+		p.hub.publish("once", "1")
+		s := p.hub.connect(t)
+		x := s.controller().declare()
+		x.post(s.sender(named, "orders"), durable("at the first site"))
+		p.second.promoteAll(false)
+		time.Sleep(20 * time.Second)
+		x.acknowledge(s.receiver("once").fetch("1"))
+		x.expectFailedCommit()
+		p.hub.expectQueued("once", "1")
+	})
+}
+
+func TestAckTimeoutPausesWhileACommitWaitsForAnotherBroker(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", storeSection(t), queueSection("q"))
+		access := interior(t, "X", section("queue", attributes{"name": "timed", "ackTimeout": 20_000})).join(host)
+		start(host, access)
+		access.awaitOnline(host)
+		access.publish("q", "1")
+		access.publish("timed", "waits", "later")
+		s := access.connect(t)
+		s.conn.do(func() { s.conn.patience = time.Minute })
+		first, timed, x := s.receiver("q").fetch("1"), s.receiver("timed"), s.controller().declare()
+		timed.fetch("waits")
+		host.process.Terminate(t)
+		time.Sleep(time.Second)
+		x.acknowledge(first)
+		x.expectFailedCommit()
+		timed.fetch("later")
+		timed.expectTimeOut()
+	})
+}
