@@ -45,7 +45,6 @@ type brokerLink struct {
 	consumerRecord
 
 	canResume   atomic.Bool // store has an id
-	outlived    atomic.Bool // it has ended before the client's link, because its queue has moved or was lost
 	hasReported atomic.Bool // a flow has had the property
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
 
@@ -342,7 +341,6 @@ func (x *brokerLink) stopNewDeliveries() {
 	}
 	b := x.binding
 	x.retired = true
-	x.outlived.Store(!b.isClosed())
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
 	b.publishLinks()
 	if !b.isSender() {

@@ -167,8 +167,10 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 	}
 	if t := k.txn; t != nil && !c.addAwaitedWork(t, x, b) && isTransactional(state) {
 		t.interrupted = t.interrupted || !t.rollingBack
-		if state = nil; k.settled {
-			state = t.rollbackOutcome(st)
+		if state = nil; k.settled && t.interrupted {
+			state = st.suspectOutcome()
+		} else if k.settled {
+			state = stateModifiedFailed // as after a rollback
 		}
 	}
 	if k.settled {

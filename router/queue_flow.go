@@ -372,14 +372,12 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 		return nil
 	}
 	outcome, d := stateModifiedFailed, st.out.direct
-	if d != nil && d.endedHere && st != d.overdue && st.receipt().mark.Seq != 0 {
-		return queuelink.StateSuspect
-	}
 	if d != nil && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
+	blameless := d != nil && d.endedHere && st != d.overdue
 	switch code, _ := amqp.StateCode(outcome); {
-	case code != amqp.CodeModified || !(c.closingCleanly || c.leaving || c.r.stopping.Load()):
+	case code != amqp.CodeModified || !(blameless || c.closingCleanly || c.leaving || c.r.stopping.Load()):
 		return outcome
 	case !c.closingCleanly && st.receipt().mark.Seq != 0: // the application may be processing it
 		return queuelink.StateSuspect

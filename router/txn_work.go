@@ -184,7 +184,6 @@ func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b 
 func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) *txnBranch {
 	binds := t.host != host && (via == nil || !isTemporaryNode(via.queue))
 	if binds && t.host != "" {
-		t.interrupted = t.interrupted || slices.ContainsFunc(t.branchAt(t.host).links, func(x *brokerLink) bool { return x.outlived.Load() })
 		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
 		return nil
 	}
@@ -308,13 +307,16 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 			}
 			return a.state
 		}
+		if a.settled { // the transaction is bound to another broker, as after a switchover, which says nothing about this message
+			return st.suspectOutcome()
+		}
 	case st.out.pair == nil && st.out.addr != nil && st.out.addr.isVolatile():
 		return a.outcome // nothing has stored the message, so a rollback could not bring it back
 	default:
 		t.fail("a message from %q was acknowledged, which is not an embedded queue, a multicast address or a dynamic address", st.out.source)
 	}
 	if a.settled || st.isOrphan() {
-		return t.rollbackOutcome(st)
+		return stateModifiedFailed // as after a rollback
 	}
 	return nil
 }
@@ -423,9 +425,9 @@ func (m *message) isVolatile() bool {
 	return ok && (isDynamic(key) || c.r.distributionOf(key) == Multicast)
 }
 
-// rollbackOutcome returns the outcome of a delivery whose acknowledgement the transaction cannot take. t may be nil.
-func (t *transaction) rollbackOutcome(st *deliveryCopy) amqp.Raw {
-	if x := st.source(); t != nil && t.interrupted && x != nil && x.canResume.Load() {
+// suspectOutcome returns the outcome that requeues a message as redelivered, and without a failed delivery if its broker supports that.
+func (st *deliveryCopy) suspectOutcome() amqp.Raw {
+	if x := st.source(); x != nil && x.canResume.Load() {
 		return queuelink.StateSuspect
 	}
 	return stateModifiedFailed
