@@ -74,6 +74,11 @@ func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 	}
 	if r.untilPruning--; r.untilPruning < 0 {
 		maps.DeleteFunc(r.seqs, func(old queue.Seq, counted bool) bool { return (full && counted) || l.n.q.Leaving(old) })
+		for old := range r.seqs { // other consumers may hold all the rest
+			if len(r.seqs) == r.capacity {
+				delete(r.seqs, old)
+			}
+		}
 		r.untilPruning = len(r.seqs) + minReleases
 	}
 	if len(r.seqs) < r.capacity {

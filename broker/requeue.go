@@ -33,7 +33,8 @@ func (d *delivery) abandon(k *core) {
 	}
 	l, outcome := d.l, d.abandonedOutcome()
 	code, _ := amqp.StateCode(outcome)
-	if (d.interrupted || (l.end.isLoss() && (l.resumes || code == amqp.CodeReleased))) && l.marksSuspects() {
+	lost := l.end.isLoss() && (l.resumes || code == amqp.CodeReleased)
+	if (lost || d.interrupted || (code == amqp.CodeModified && l.s.c.isDismissed(k))) && l.marksSuspects() {
 		d.returnAsSuspect(k)
 	} else {
 		d.applyOutcome(k, outcome, nil)

@@ -63,6 +63,11 @@ func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 	})
 }
 
+// isDismissed reports whether the connection of a direct client ends through no fault of that client.
+func (c *conn) isDismissed(k *core) bool {
+	return !c.uplink && (k.closed || (c.quiesced && c.closedBySupervisor) || (c.supervisor != nil && c.supervisor.IsStopping()))
+}
+
 // supervisedConn is the view of a connection that its brokerconn.Supervisor gets.
 type supervisedConn struct{ c *conn }
 

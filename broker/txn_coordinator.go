@@ -89,7 +89,7 @@ func (l *inLink) rollBackAll(k *core, y yielder) {
 	}
 	for _, t := range slices.Collect(maps.Values(l.s.c.txns)) {
 		if t.l == l && !t.discharging {
-			t.interrupted = l.end.isLoss() || k.closed
+			t.interrupted = l.end.isLoss() || l.s.c.isDismissed(k)
 			t.discharge(k, y, true)
 		}
 	}

@@ -182,6 +182,9 @@ func (s *RouterStats) addVisitors(all []*Visitor) {
 	}
 }
 
+// IsStopping reports whether the router is shutting down.
+func (v *Visitor) IsStopping() bool { return v.r.stopping.Load() }
+
 // killVisitor closes the connection of the visitor id at the request of the connection by. It returns ErrNotFound if there is no
 // such visitor.
 func (r *Router) killVisitor(id, by uint64) error {

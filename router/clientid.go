@@ -44,7 +44,8 @@ type clientIDs struct {
 type idPeer interface {
 	// Silence returns the time since the client was last heard. It is 0 while the router is behind with reading.
 	Silence() time.Duration
-	Close(*amqp.Error)
+	// Close ends the connection. silent says that the client has failed, and has not merely lost to another.
+	Close(e *amqp.Error, silent bool)
 }
 
 // A clientID is the claim of one of the router's clients. The core owns it.
@@ -160,7 +161,7 @@ func (x *clientID) lose(why string) {
 	if e := errorForClient(&x.claim.IDClaim, why); x.claim.Opening {
 		x.verdict <- e
 	} else {
-		x.peer.Close(e)
+		x.peer.Close(e, why == idSilent)
 	}
 	x.end()
 }

@@ -174,9 +174,10 @@ func (p connPeer) Silence() time.Duration {
 	}
 }
 
-func (p connPeer) Close(e *amqp.Error) {
+func (p connPeer) Close(e *amqp.Error, silent bool) {
 	p.c.r.core.withConnLocked(p.c, func(s *lockedConn, _ *batch) {
 		if !s.dead && !s.eng.CloseSent() {
+			s.displaced = !silent
 			s.closeAndLinger(e, lingerWait)
 		}
 	})
@@ -202,7 +203,10 @@ type visitorPeer struct {
 	v *Visitor
 }
 
-func (p visitorPeer) Close(e *amqp.Error) {
+func (p visitorPeer) Close(e *amqp.Error, silent bool) {
+	if !silent {
+		p.Quiesce()
+	}
 	p.v.r.NoteFailure(p.v.event(ConnectionFailed, e.Error()))
 	p.Conn.Close(e)
 }

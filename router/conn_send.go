@@ -44,6 +44,7 @@ type lockedConn struct {
 	unresponsiveWatch []*outLink                 // links to check for an unresponsive consumer
 	unackedBytes      int                        // bytes in the socket that the peer's host had not accepted at the last check
 	socketProgressAt  int64                      // when unackedBytes was last seen to change
+	displaced         bool                       // a live client has lost its id to another connection
 	closingCleanly    bool                       // set while links close because the peer closed them without an error
 	writeDone         chan struct{}              // see endOfWrite
 

@@ -1,5 +1,11 @@
 package router
 
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+)
+
 // A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it, and its outcome goes nowhere (RT
 // F56).
 //
@@ -14,6 +20,24 @@ func (st *deliveryCopy) setOrphaned() {
 		st.clearUnresponsive()
 	}
 	st.silence = copyOrphaned
+}
+
+// maxOrphans bounds the orphans with which a consumer gets another broker link. No broker counts them, so takeovers or deletions of its queue
+// could otherwise accumulate any number (QUEUE 3.14).
+const maxOrphans = 10_000
+
+var errTooManyOrphans = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+	Description: fmt.Sprintf("the consumer has not settled over %d deliveries whose messages are gone from its queue", maxOrphans)}
+
+// hasTooManyOrphans locks the link's connection.
+func (out *outLink) hasTooManyOrphans() bool {
+	out.conn.lock()
+	defer out.conn.unlock()
+	count := 0
+	for st := out.first; st != nil && count <= maxOrphans; st = st.next {
+		count += oneIf(st.isOrphan())
+	}
+	return count > maxOrphans
 }
 
 // orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their copies; multicast copies are

@@ -238,6 +238,10 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		b.fail(errUnauthorized)
 		return
 	}
+	if !b.isSender() && !b.isClosed() && b.client.out.hasTooManyOrphans() {
+		b.fail(errTooManyOrphans)
+		return
+	}
 	x.up, b.backoff = true, 0
 	b.refusedSince, b.stolen = time.Time{}, false
 	x.store = queuelink.ParseStore(a.Properties)

@@ -377,13 +377,16 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 	}
 	blameless := d != nil && d.endedHere && st != d.overdue
 	switch code, _ := amqp.StateCode(outcome); {
-	case code != amqp.CodeModified || !(blameless || c.closingCleanly || c.leaving || c.r.stopping.Load()):
+	case code != amqp.CodeModified || !(blameless || c.closingCleanly || c.isDismissed()):
 		return outcome
 	case !c.closingCleanly && st.receipt().mark.Seq != 0: // the application may be processing it
 		return queuelink.StateSuspect
 	}
 	return amqp.StateReleased
 }
+
+// isDismissed reports whether the router ends the connection through no fault of the client.
+func (c *lockedConn) isDismissed() bool { return c.leaving || c.displaced || c.r.stopping.Load() }
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
 func (st *deliveryCopy) fromQueue() bool {

@@ -185,6 +185,9 @@ func (p *resendPass) refuse(k *keptMessage, why *amqp.Error) {
 	if k.d == nil {
 		p.dropped, p.dropReason = p.dropped+1, why.Description
 	}
+	if k.txn != nil && (why == errNotKept || isOutage(why)) {
+		k.txn.interrupted = true
+	}
 	p.end(k, k.buffer.in.refusalOf(why))
 }
 

@@ -70,16 +70,10 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	return isOutage(err)
 }
 
-// maxStolenDeliveries is the most unsettled deliveries with which a link resumes after a takeover. No broker counts those that the later
-// link has consumed, so repeated takeovers could accumulate any number.
-const maxStolenDeliveries = 10_000
-
 // outlastsTakeover reports whether a subscriber waits for the link that has taken it over to end. That may be the link of a duplicate, which
 // an outage has admitted and which is about to be closed (QUEUE 10.5).
 func (b *queueBinding) outlastsTakeover() bool {
-	c := b.client.conn.lock()
-	defer c.unlock()
-	return c.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery && b.client.counts.Unsettled <= maxStolenDeliveries
+	return b.client.conn.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery
 }
 
 // isLinkLimit reports whether an interior router has refused a link because this edge router has too many.

@@ -185,7 +185,7 @@ func (d *discharge) send(op queuelink.Op, branch *txnBranch) {
 	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work}
 	if op == queuelink.Abort {
 		c := d.coordinator.conn.lock()
-		command.Interrupted = d.t.interrupted || (d.request == nil && (c.leaving || c.r.stopping.Load()))
+		command.Interrupted = d.t.interrupted || (d.request == nil && c.isDismissed())
 		c.unlock()
 	}
 	d.coordinator.transactions.controls[branch.host].send(d, &command)

@@ -39,6 +39,8 @@ type Supervisor interface {
 	WildcardGrant(name string) queuelink.Grant
 	// NextLinkID returns the management identity of a new link.
 	NextLinkID() uint64
+	// IsStopping reports whether the router is shutting down, which ends the connection.
+	IsStopping() bool
 }
 
 // Conn is a client's connection at the broker. Its methods take the broker's lock, and remain safe after the connection
@@ -53,7 +55,8 @@ type Conn interface {
 	// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all
 	// deliveries are settled and no transaction is open.
 	Quiesce() (idle bool)
-	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame.
+	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame. After Quiesce,
+	// the messages that the client still holds have not failed.
 	Close(*amqp.Error)
 }
 

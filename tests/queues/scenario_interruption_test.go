@@ -188,3 +188,59 @@ func TestAckTimeoutPausesWhileACommitWaitsForAnotherBroker(t *testing.T) {
 		timed.expectTimeOut()
 	})
 }
+
+func TestSendThatAnOutageRefusesIsNoFailedDelivery(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1}))
+		s := access.connect(t)
+		producer, x := s.sender(anonymous, "once"), s.controller().declare()
+		producer.put(durable("1"))
+		host.process.Terminate(t)
+		time.Sleep(time.Second)
+		producer.send(durable("refused"), x.enlist)
+		time.Sleep(100 * time.Second)
+		start(host)
+		x.acknowledge(s.receiver("once").fetch("1"))
+		x.expectFailedCommit()
+		host.expectQueued("once", "1")
+	})
+}
+
+func TestClosingADuplicateIDIsNoFailedDelivery(t *testing.T) {
+	t.Parallel()
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, role, func(t *simulation) {
+			host := interior(t, "A", newsTopic(), section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1}))
+			port, access := host.listen(attributes{"role": role}), interior(t, "X").join(host)
+			start(host, access)
+			access.awaitOnline(host)
+			host.publish("once", "in a transaction", "prefetched")
+			claimID(t, access.clients, "app").expectHolder()
+			heal := t.cutOff(access)
+			time.Sleep(20 * time.Second)
+			duplicate := claimID(t, port, "app").session()
+			duplicate.controller().declare().acknowledge(duplicate.receiver("once").expectOnly("in a transaction", "prefetched")[0])
+			heal()
+			duplicate.conn.expectIDTaken()
+			time.Sleep(10 * time.Second)
+			host.expectQueued("once", "in a transaction", "prefetched")
+		})
+	}
+}
+
+func TestRestartIsNoFailedDeliveryOfADirectClient(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, storeSection(t), section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1}))
+		port := r.listen(attributes{"role": "broker"})
+		start(r)
+		r.publish("once", "in a transaction", "prefetched")
+		s := dial(t, port).session()
+		s.controller().declare().acknowledge(s.receiver("once").expectOnly("in a transaction", "prefetched")[0])
+		time.Sleep(time.Second)
+		r.process.Terminate(t)
+		start(r)
+		r.expectQueued("once", "in a transaction", "prefetched")
+	})
+}

@@ -245,3 +245,43 @@ func TestReleasedMessagesAreDelayedNearAMemoryQuota(t *testing.T) {
 		})
 	}
 }
+
+func TestPoisonMessageIsNoticedBehindOtherReleasesNearAMemoryQuota(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		s, m := startAsTenant(t, attributes{"maxMemoryPerTenant": 400_000}, nil)
+		m.mustCreate("queue", "acme/work", attributes{"maxDeliveryAttempts": 1})
+		s.sender(named, "work").put(distinctValues(200, 1000)...)
+		failing, other := s.receiver("work"), s.receiver("work")
+		for i := range 300 {
+			failing.grant(1)
+			release(failing.receive(1)[0])
+			if time.Sleep(10 * time.Millisecond); i < 64 {
+				other.grant(1)
+				other.receive(1)
+			}
+		}
+		if left := len(other.drain(200)); left == 200-64 {
+			t.Error("no repeated release has counted")
+		}
+	})
+}
+
+func TestDeletedQueuesAccumulateNoUnsettledDeliveries(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		const round = 5001
+		s, m := startAsTenant(t, nil, nil)
+		s.controller().declare() // the router then leaves the deliveries of a deleted queue unsettled
+		consumer := s.receiver("work")
+		for range 2 {
+			m.mustCreate("queue", "acme/work", nil)
+			consumer.grant(round)
+			s.sender(named, "work").put(distinctValues(round, 1)...)
+			consumer.receive(round)
+			m.must("DELETE", "queue", "acme/work", nil)
+		}
+		m.mustCreate("queue", "acme/work", nil)
+		consumer.expectDetach(amqp.ErrCondResourceLimitExceeded)
+	})
+}

@@ -330,7 +330,7 @@ func TestTakeoversAccumulateNoUnsettledDeliveries(t *testing.T) {
 		r := standalone(t, topicSection("news"))
 		start(r)
 		holder := claimID(t, r.clients, "app").session().receiver("news", durableSubscriber("s"))
-		for range 2 {
+		for range 3 {
 			holder.grant(round)
 			r.publish("news", slices.Repeat([]string{"m"}, round)...)
 			holder.receive(round)
@@ -339,6 +339,6 @@ func TestTakeoversAccumulateNoUnsettledDeliveries(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			later.suspend()
 		}
-		holder.expectDetach(amqp.ErrCondStolen)
+		holder.expectDetach(amqp.ErrCondResourceLimitExceeded)
 	})
 }
