@@ -27,7 +27,7 @@ func (st *deliveryCopy) setOrphaned() {
 const maxOrphans = 10_000
 
 var errTooManyOrphans = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-	Description: fmt.Sprintf("the consumer has not settled over %d deliveries whose messages are gone from its queue", maxOrphans)}
+	Description: fmt.Sprintf("the consumer has not settled over %d deliveries from before an outage, a takeover or a deletion of its queue", maxOrphans)}
 
 // hasTooManyOrphans locks the link's connection.
 func (out *outLink) hasTooManyOrphans() bool {

@@ -307,7 +307,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 			}
 			return a.state
 		}
-		if a.settled { // the transaction is bound to another broker, as after a switchover, which says nothing about this message
+		if a.settled && (t.interrupted || (via != nil && len(via.store.Lineages) > 0)) { // the other broker may be the site before a switchover
 			return st.suspectOutcome()
 		}
 	case st.out.pair == nil && st.out.addr != nil && st.out.addr.isVolatile():

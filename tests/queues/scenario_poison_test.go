@@ -373,3 +373,33 @@ func TestReturnedMessageClosesNoGroup(t *testing.T) {
 		host.agent(t).await("queue", "q", attributes{"msgDepth": 0, "groupCount": 0})
 	})
 }
+
+func TestAckTimeoutIgnoresTheDefaultOutcome(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host, access := startHostAndAccess(t, nil, section("queue", attributes{"name": "timed", "ackTimeout": 20_000}))
+		host.publish("timed", "hangs", "waits")
+		consumer := access.connect(t).receiver("timed", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
+		consumer.expectOnly("hangs", "waits")
+		consumer.expectTimeOut()
+		time.Sleep(time.Minute)
+		host.expectQueued("timed", "hangs", "waits")
+	})
+}
+
+func TestTransactionWithTwoBrokersIsAFailedDelivery(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		host := interior(t, "A", queueSection("dead"), section("queue", attributes{"name": "once", "maxDeliveryAttempts": 1, "deadLetterAddress": "dead"}))
+		access := interior(t, "X", queueSection("replies")).join(host)
+		start(host, access)
+		access.awaitOnline(host)
+		host.publish("once", "request")
+		s := access.connect(t)
+		x := s.controller().declare()
+		x.post(s.sender(named, "replies"), durable("reply"))
+		x.acknowledge(s.receiver("once").fetch("request"))
+		x.expectFailedCommit()
+		host.expectQueued("dead", "request")
+	})
+}
