@@ -33,7 +33,7 @@ func (d *delivery) abandon(k *core) {
 	}
 	l, outcome := d.l, d.abandonedOutcome()
 	code, _ := amqp.StateCode(outcome)
-	lost := l.end.isLoss() && (l.resumes || code == amqp.CodeReleased)
+	lost := l.end.isLoss() && (l.resumes || code == amqp.CodeReleased || (l.clientFailed && code != amqp.CodeModified))
 	if (lost || d.interrupted || (code == amqp.CodeModified && l.s.c.isDismissed(k))) && l.marksSuspects() {
 		d.returnAsSuspect(k)
 	} else {

@@ -62,7 +62,7 @@ type brokerLink struct {
 
 	// Also owned by the core, for resumption.
 	serial       uint64          // see queuelink.LinkID
-	store        queuelink.Store // the id is "" unless the link can be resumed
+	store        queuelink.Store // the id is "" unless the link can be resumed; constant once the link is up
 	announced    bool            // its attach has announced claims
 	leaving      bool            // it was attached after the client had left
 	answer       *amqp.Attach    // the broker's, until the link is in service

@@ -372,7 +372,7 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 		return nil
 	}
 	outcome, d := stateModifiedFailed, st.out.direct
-	if d != nil && d.overdue == nil && !d.defaultOutcome.IsNull() {
+	if d != nil && !d.endedHere && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
 	blameless := d != nil && d.endedHere && st != d.overdue

@@ -342,3 +342,20 @@ func TestTakeoversAccumulateNoUnsettledDeliveries(t *testing.T) {
 		holder.expectDetach(amqp.ErrCondResourceLimitExceeded)
 	})
 }
+
+func TestTakeoverIgnoresTheDefaultOutcome(t *testing.T) {
+	t.Parallel()
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, role, func(t *simulation) {
+			r := standalone(t, topicSection("news"))
+			port := r.listen(attributes{"role": role})
+			start(r)
+			earlier := dialAs(t, port, "app").session().receiver("news", durableSubscriber("s"), func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
+			r.publish("news", "unsettled")
+			earlier.fetch("unsettled")
+			later := dialAs(t, port, "app").session().receiver("news", durableSubscriber("s"))
+			time.Sleep(time.Minute)
+			later.expectOnly("unsettled")
+		})
+	}
+}
