@@ -33,8 +33,8 @@ func (d *delivery) abandon(k *core) {
 	}
 	l, outcome := d.l, d.abandonedOutcome()
 	code, _ := amqp.StateCode(outcome)
-	lost := l.end.isLoss() && (l.resumes || code == amqp.CodeReleased || (l.clientFailed && code != amqp.CodeModified))
-	if (lost || d.interrupted || (code == amqp.CodeModified && l.s.c.isDismissed(k))) && l.marksSuspects() {
+	lost := l.end.isLoss() && (l.resumes || code == amqp.CodeReleased || l.clientFailed)
+	if (lost || d.interrupted || l.s.c.displaced || (code == amqp.CodeModified && l.s.c.isDismissed(k))) && l.marksSuspects() {
 		d.returnAsSuspect(k)
 	} else {
 		d.applyOutcome(k, outcome, nil)

@@ -145,6 +145,7 @@ func (s supervisedConn) Close(e *amqp.Error) {
 		return
 	}
 	s.c.closedBySupervisor = true
+	s.c.displaced = s.c.displaced || (s.c.quiesced && e != nil && e.Condition == amqp.ErrCondResourceLocked)
 	if e == nil {
 		s.c.abort()
 	} else {

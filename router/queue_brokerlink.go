@@ -243,7 +243,8 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return
 	}
 	x.up, b.backoff = true, 0
-	b.refusedSince, b.stolen = time.Time{}, false
+	b.refusedSince = time.Time{}
+	b.setStolen(false)
 	x.store = queuelink.ParseStore(a.Properties)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })

@@ -27,7 +27,7 @@ type directEnd struct {
 	choked bool // too many bytes are queued in the link
 	paused bool // the router is about to close the connection, or to give up the queue
 
-	endedHere bool          // the router has detached the consumer, so of its deliveries only overdue has failed
+	endedHere bool          // the consumer was detached or taken over, so of its deliveries only overdue has failed
 	overdue   *deliveryCopy // its oldest one at a time-out, or nil
 
 	reportedAt    int64  // see reportProgress
@@ -372,7 +372,7 @@ func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 		return nil
 	}
 	outcome, d := stateModifiedFailed, st.out.direct
-	if d != nil && !d.endedHere && !d.defaultOutcome.IsNull() {
+	if d != nil && !d.endedHere && !c.displaced && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
 	blameless := d != nil && d.endedHere && st != d.overdue

@@ -24,7 +24,7 @@ func nextBackoff(last time.Duration) time.Duration {
 // linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
-	b.stolen = b.stolen || queuelink.IsTakenOver(err)
+	b.setStolen(b.stolen || queuelink.IsTakenOver(err))
 	if err.Condition != amqp.ErrCondNotFound && !queuelink.IsTakenOver(err) {
 		b.hadOutage = true
 		b.refusedSince = time.Time{}
@@ -68,6 +68,19 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < queuelink.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return isOutage(err)
+}
+
+// setStolen records whether a later link has the subscription, and with it the messages that this one may leave unsettled.
+func (b *queueBinding) setStolen(stolen bool) {
+	if b.stolen == stolen {
+		return
+	}
+	b.stolen = stolen
+	b.client.conn.lock()
+	defer b.client.conn.unlock()
+	if d := b.client.direct; d != nil {
+		d.endedHere = stolen
+	}
 }
 
 // outlastsTakeover reports whether a subscriber waits for the link that has taken it over to end. That may be the link of a duplicate, which

@@ -343,19 +343,32 @@ func TestTakeoversAccumulateNoUnsettledDeliveries(t *testing.T) {
 	})
 }
 
-func TestTakeoverIgnoresTheDefaultOutcome(t *testing.T) {
+func TestDisplacedSubscriberLeavesItsMessagesToItsSuccessor(t *testing.T) {
 	t.Parallel()
-	for _, role := range []string{"normal", "broker"} {
-		simulated(t, role, func(t *simulation) {
-			r := standalone(t, topicSection("news"))
-			port := r.listen(attributes{"role": role})
-			start(r)
-			earlier := dialAs(t, port, "app").session().receiver("news", durableSubscriber("s"), func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
-			r.publish("news", "unsettled")
-			earlier.fetch("unsettled")
-			later := dialAs(t, port, "app").session().receiver("news", durableSubscriber("s"))
-			time.Sleep(time.Minute)
-			later.expectOnly("unsettled")
-		})
+	plain := func(t *simulation, port int) *conn { return dialAs(t, port, "app") }
+	unique := func(t *simulation, port int) *conn { return claimID(t, port, "app", closeExisting) }
+	for name, connect := range map[string][2]func(*simulation, int) *conn{
+		"takeover": {plain, plain}, "takeover of a holder": {unique, plain}, "loss of the id": {unique, unique},
+	} {
+		for _, role := range []string{"normal", "broker"} {
+			for outcome, state := range map[string]amqp.Raw{"accepted": amqp.StateAccepted, "failed": stateFailed} {
+				simulated(t, name+", "+role+", by default "+outcome, func(t *simulation) {
+					r := standalone(t, section("topic", attributes{"name": "news", "maxDeliveryAttempts": 1}))
+					port := r.listen(attributes{"role": role})
+					start(r)
+					time.Sleep(time.Second)
+					earlier := connect[0](t, port).session().receiver("news", durableSubscriber("s"), func(a *amqp.Attach) { a.Source.DefaultOutcome = state })
+					r.publish("news", "unsettled")
+					earlier.fetch("unsettled")
+					s := connect[1](t, port).session()
+					time.Sleep(5 * time.Second)
+					later := s.receiver("news", durableSubscriber("s"))
+					time.Sleep(time.Second)
+					earlier.conn.socket.Close()
+					time.Sleep(time.Minute)
+					later.expectOnly("unsettled")
+				})
+			}
+		}
 	}
 }
