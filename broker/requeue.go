@@ -44,7 +44,7 @@ func (d *delivery) abandon(k *core) {
 // rollBack returns a message whose acknowledgement has rolled back. The delivery has failed, unless an outage has interrupted the
 // transaction or the link.
 func (d *delivery) rollBack(k *core, interrupted bool) {
-	if (interrupted || (d.l.end.isLoss() && !d.l.clientFailed)) && d.l.marksSuspects() {
+	if (interrupted || d.l.s.c.isDismissed(k) || (d.l.end.isLoss() && !d.l.clientFailed)) && d.l.marksSuspects() {
 		d.returnAsSuspect(k)
 	} else {
 		d.applyOutcome(k, stateFailed, nil)

@@ -244,3 +244,19 @@ func TestRestartIsNoFailedDeliveryOfADirectClient(t *testing.T) {
 		r.expectQueued("once", "in a transaction", "prefetched")
 	})
 }
+
+func TestReplacingADirectClientIsNoFailedDelivery(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := standalone(t, section("topic", attributes{"name": "news", "maxDeliveryAttempts": 1}))
+		port := r.listen(attributes{"role": "broker"})
+		start(r)
+		time.Sleep(time.Second)
+		s := claimID(t, port, "app", closeExisting).session()
+		earlier := s.receiver("news", durableSubscriber("s"))
+		r.publish("news", "1")
+		s.controller().declare().acknowledge(earlier.fetch("1"))
+		time.Sleep(time.Second)
+		claimID(t, port, "app", closeExisting).session().receiver("news", durableSubscriber("s")).fetch("1")
+	})
+}
