@@ -28,6 +28,11 @@ func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
 		leader, follower = follower, leader
 		return leader.Broker("b").AppliedSections() != ""
 	})
+	eventually(t, "a commit after that of the file", func() bool { // AppliedSections has the record as soon as it is proposed
+		q, _ := leader.Broker("b").Queue("q0")
+		q.Definition.MaxDeliveryAttempts++
+		return leader.Broker("b").Update(q.Definition) == nil
+	})
 	createAndDelete := func(name, address string) {
 		if err := leader.Broker("b").Create(queue.Definition{Name: name, Durable: true, Waypoint: true}); err != nil {
 			t.Fatal(err)
