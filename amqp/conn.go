@@ -123,6 +123,12 @@ func NewConn(cfg ConnConfig, h Handler) *Conn {
 	return c
 }
 
+// Intercept makes h the handler, and returns the previous one, whose lock h must use. Only the reader may call it.
+func (c *Conn) Intercept(h Handler) (previous Handler) {
+	previous, c.h = c.h, h
+	return previous
+}
+
 // Config returns the configuration of this end.
 func (c *Conn) Config() ConnConfig { return c.cfg }
 
@@ -286,7 +292,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		return err
 	}
 	if c.Trace != nil {
-		c.Trace(false, hdr.Channel, p, body[n:])
+		c.traceReceived(hdr.Channel, p, body[n:])
 	}
 	if !c.OpenReceived() {
 		if o, ok := p.(*Open); ok {
@@ -324,6 +330,17 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		return c.handleClose(p)
 	}
 	return errorf(ErrCondNotImplemented, "unexpected performative %T", p)
+}
+
+func (c *Conn) traceReceived(channel uint16, p Performative, payload []byte) {
+	if t, ok := p.(*Transfer); ok {
+		var l *Link
+		if s := c.byRemote.get(uint32(channel)); s != nil {
+			l = s.byRemote.get(t.Handle)
+		}
+		payload = l.traceable(payload)
+	}
+	c.Trace(false, channel, p, payload)
 }
 
 // asError keeps a nil *Error from becoming a non-nil error.

@@ -16,6 +16,9 @@ type Link struct {
 	// has been revoked.
 	Revocable bool
 
+	// Secret keeps the payload of the link's transfers from [Conn.Trace].
+	Secret bool
+
 	handle, remoteHandle uint32
 	localAttached        bool
 	remoteAttached       bool
@@ -30,6 +33,7 @@ type Link struct {
 	received     atomic.Uint32
 	creditLimit  atomic.Uint32
 	maxAnnounced atomic.Uint32 // the highest credit announced in any flow; written under the lock
+	ceiling      Opt[Serial]   // see SetCeiling
 	Draining     bool          // the drain flag of our flows
 	Choked       bool          // our flows announce zero credit, but the peer may still use credit announced earlier
 	echo         bool          // our next flow requests a flow from the peer
@@ -61,6 +65,14 @@ func (l *Link) RemoteDetached() bool { return l.remoteDetached }
 
 // LocalDetached reports whether we have detached.
 func (l *Link) LocalDetached() bool { return l.localDetached.Load() }
+
+// traceable returns the part of a payload that a trace may show. l is nil if its attach was discarded, and may then be a secret link.
+func (l *Link) traceable(payload []byte) []byte {
+	if l == nil || l.Secret {
+		return nil
+	}
+	return payload
+}
 
 // Handle returns our handle.
 func (l *Link) Handle() uint32 { return l.handle }

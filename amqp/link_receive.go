@@ -36,6 +36,30 @@ func (l *Link) CreditOut() uint32 {
 	return uint32(max(Serial(l.creditLimit.Load()).Diff(Serial(l.received.Load())), 0))
 }
 
+// Received returns the delivery-count of a receiving link.
+func (l *Link) Received() Serial { return Serial(l.received.Load()) }
+
+// SetCeiling keeps our flows from announcing credit beyond a delivery-count, whatever has been granted. It schedules a flow if that
+// changes the peer's credit.
+func (l *Link) SetCeiling(ceiling Opt[Serial]) {
+	count := l.Received()
+	before := l.announcedAt(count)
+	if l.ceiling = ceiling; l.announcedAt(count) != before {
+		l.FlowDue()
+	}
+}
+
+// Announced returns the part of CreditOut that is below the ceiling. The caller holds the lock.
+func (l *Link) Announced() uint32 { return l.announcedAt(l.Received()) }
+
+func (l *Link) announcedAt(count Serial) uint32 {
+	credit := l.Limit().Diff(count)
+	if l.ceiling.Set {
+		credit = min(credit, l.ceiling.V.Diff(count))
+	}
+	return uint32(max(credit, 0))
+}
+
 // handleTransfer runs in the reader without the lock.
 func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Error {
 	s, skip, err := c.sessionForChannel(channel)

@@ -226,7 +226,7 @@ func (l *Link) sendFrame(d *OutDelivery, first, last, aborted bool, p1, p2, p3 [
 		body := b[start+FrameHeaderSize:]
 		traced := new(Transfer)
 		if n, err := traced.Decode(body); err == nil {
-			c.Trace(true, s.channel, traced, body[n:])
+			c.Trace(true, s.channel, traced, l.traceable(body[n:]))
 		}
 	}
 	return rest

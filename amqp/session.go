@@ -297,7 +297,7 @@ func (s *Session) sendFlow(l *Link) {
 		} else {
 			dc := l.received.Load()
 			f.DeliveryCount = Opt[uint32]{dc, l.remoteAttached}
-			f.LinkCredit = Some(uint32(max(Serial(l.creditLimit.Load()).Diff(Serial(dc)), 0)))
+			f.LinkCredit = Some(l.announcedAt(Serial(dc)))
 			if l.Choked {
 				f.LinkCredit.V = 0
 			}

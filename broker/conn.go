@@ -11,6 +11,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/ratelimit"
 )
 
 // Limits of a connection.
@@ -53,11 +54,12 @@ type conn struct {
 	blockedLinks  []*outLink // links that wait for space in the output buffer
 
 	tenant             address.Space
-	instance           string // of a direct client; see queuelink.Subscriber
-	delivered          int64  // core.elapsed+1 at the last delivery; 0 = none yet
-	quiesced           bool   // its senders get no credit and its receivers no messages
-	closedBySupervisor bool   // closed by its supervisor
-	displaced          bool   // because a live client has lost its id to another connection
+	limiter            *ratelimit.Limiter // nil without policy
+	instance           string             // of a direct client; see queuelink.Subscriber
+	delivered          int64              // core.elapsed+1 at the last delivery; 0 = none yet
+	quiesced           bool               // its senders get no credit and its receivers no messages
+	closedBySupervisor bool               // closed by its supervisor
+	displaced          bool               // because a live client has lost its id to another connection
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
 }

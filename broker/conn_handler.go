@@ -56,6 +56,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	e.markDirty(e.core())
 	e.e.Open()
 	if refusal == nil && e.supervisor != nil {
+		e.limiter = e.supervisor.Intercept(e.e, supervisedConn{e.conn})
 		e.tenant = e.supervisor.Admitted(supervisedConn{e.conn})
 		e.assignUser(e.core(), e.supervisor.QuotaUser())
 	}

@@ -76,8 +76,8 @@ func (s supervisedConn) Links() (list []brokerconn.Link) {
 	defer k.unlock()
 	s.c.eachLink(func(l *inLink) {
 		i := brokerconn.Link{
-			ID: l.id, Name: l.e.Name, Incoming: true, Capacity: s.c.linkCapacity, Credit: l.e.CreditOut(),
-			Unsettled: uint64(l.sender.Unsettled()), Counts: l.counts,
+			ID: l.id, Name: l.e.Name, Incoming: true, Capacity: s.c.linkCapacity, Credit: l.e.Announced(),
+			Unsettled: uint64(l.sender.Unsettled()), Counts: l.counts, SlowedBy: s.c.limiter.LinkSlowedBy(l.e),
 		}
 		if l.n != nil {
 			i.Queue = l.n.q.Definition.Name
@@ -151,4 +151,33 @@ func (s supervisedConn) Close(e *amqp.Error) {
 	} else {
 		k.closeConn(s.c, e)
 	}
+}
+
+func (s supervisedConn) SlowedBy() string {
+	k := s.c.b.lock()
+	defer k.unlock()
+	return s.c.limiter.SlowedBy()
+}
+
+// Do implements intercept.Host.
+func (s supervisedConn) Do(f func()) {
+	k := s.c.b.lock()
+	defer k.unlock()
+	if !s.c.ended {
+		s.c.markDirty(k)
+		f()
+	}
+}
+
+// Pause implements intercept.Host.
+func (s supervisedConn) Pause(wait func()) {
+	reader := frameHandler{s.c}
+	reader.yielder().unlocked(wait)
+	s.c.lastReadTick = reader.core().ticks
+}
+
+// Closing implements intercept.Host.
+func (s supervisedConn) Closing() bool {
+	c := s.c
+	return c.quiesced || c.closedBySupervisor || c.writeFailed || c.e.CloseSent()
 }

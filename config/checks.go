@@ -97,9 +97,11 @@ func checkEntity(e *Entity) []error {
 	case "router":
 		return checkRouterID(e)
 	case "listener":
-		return append(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls")...)
+		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"))
 	case "connector":
-		return append(checkOpenProperties(e), checkAlternateURLs(e)...)
+		return slices.Concat(checkOpenProperties(e), checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"))
+	case "tokenIssuer":
+		return append(checkTokenIssuer(e), checkTokenFile(e, "fetchTokenFile")...)
 	case "broker":
 		return checkBroker(e)
 	case "queue", "queueTemplate", "topic", "topicTemplate":

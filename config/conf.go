@@ -83,7 +83,7 @@ func redactLine(line string) string {
 	if m := leadingName.FindStringSubmatch(line); m != nil && safetext.IsSecretName(m[1]) {
 		return m[0] + Mask
 	}
-	return safetext.RedactURLs(secretLine.ReplaceAllString(line, "${1}"+Mask))
+	return safetext.Redact(secretLine.ReplaceAllString(line, "${1}"+Mask))
 }
 
 // invalidLine reports a line that matches none of the forms (CFG B11).

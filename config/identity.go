@@ -58,7 +58,7 @@ func Identity(e *Entity, counter func() int64) (identity, name string) {
 		return queueIdentity(e), name
 	case "queueTemplate", "topicTemplate":
 		identity = short + "/" + e.Str("broker") + "/" + e.Str("prefix")
-	case "sslProfile", "authServicePlugin", "broker", "brokerCluster":
+	case "sslProfile", "authServicePlugin", "tokenIssuer", "broker", "brokerCluster":
 		identity = short + "/" + name
 	case "log":
 		identity = short + "/" + e.Str("module")

@@ -345,7 +345,10 @@ func (l *loader) checkAcrossEntities(entities []*Entity, faulty map[string]bool)
 				l.addProblems(e, e.Given, &AttrError{Type: e.Type, Attr: "saslPlugin", Kind: "CError",
 					Msg: "Run Time: Cannot find sasl plugin " + name})
 			}
-		case "authServicePlugin", "tracing":
+			if name := e.Str("tokenIssuer"); name != "" && !have["tokenIssuer/"+name] && !faulty["tokenIssuer"] {
+				l.addProblems(e, e.Given, attrErrorf(e.Type, "tokenIssuer", "Cannot find tokenIssuer '%s'", name))
+			}
+		case "authServicePlugin", "tracing", "tokenIssuer":
 			if name := e.Str("sslProfile"); name != "" && !have["sslProfile/"+name] && !faulty["sslProfile"] {
 				l.addProblems(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name)) // CFG 6
 			}

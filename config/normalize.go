@@ -128,7 +128,7 @@ var defaultLog = map[string]any{
 
 // NameRequired reports whether entities of the type must have a name (CFG B27, CFG D4).
 func NameRequired(t *EntityType) bool {
-	return t.Name == "sslProfile" || t.Name == "authServicePlugin" || t.Name == "queue" || t.Name == "topic" ||
+	return t.Name == "sslProfile" || t.Name == "authServicePlugin" || t.Name == "tokenIssuer" || t.Name == "queue" || t.Name == "topic" ||
 		t.Name == "subscription" || t.Name == "replicationSource" || t.Name == "replicationBridge"
 }
 

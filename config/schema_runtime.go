@@ -199,6 +199,10 @@ var runtimeTypes = []EntityType{
 				Description: "connection properties that the peer sent"},
 			{Name: "lastDlvSeconds", Type: Integer, Wire: "uint", Nullable: true, Graph: true, Head: "last dlv", Format: Duration,
 				Description: "time since the last delivery, in seconds"},
+			{Name: "slowedBy", Type: String, Wire: "string", Nullable: true, New: true,
+				Description: "the rate limit for which the peer has waited in the last 2 seconds, with its value and user group. Null if there is none"},
+			{Name: "tokenSecondsLeft", Type: Integer, Wire: "long", Nullable: true, New: true,
+				Description: "time until the peer's token expires, in seconds. Null if it has not logged in with a token"},
 		},
 		Unlisted: []Attribute{
 			{Name: "name", Type: String, Wire: "string",

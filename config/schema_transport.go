@@ -138,6 +138,8 @@ var transportTypes = []EntityType{
 				Description: "whether to serve the web console at /console/. Implies http"},
 			{Name: "cluster", Type: String, New: true,
 				Description: "name of the brokerCluster whose routerPort created this listener"},
+			{Name: "tokenIssuer", Type: String, Create: true, New: true,
+				Description: "name of the tokenIssuer whose tokens clients can log in with, by OAUTHBEARER, XOAUTH2 or PLAIN"},
 		},
 	},
 	{
@@ -207,6 +209,8 @@ var transportTypes = []EntityType{
 				Description: "reason for the most recent failed attempt or connection error"},
 			{Name: "cluster", Type: String, New: true,
 				Description: "name of the brokerCluster whose routerPort created this connector"},
+			{Name: "saslTokenFile", Type: Path, Create: true, New: true,
+				Description: "file with the token to log in with, instead of a password. It is read for each login, and a new token in it renews the open connection"},
 		},
 	},
 }

@@ -154,6 +154,9 @@ func checkList(key string, value any) string {
 	if key == "users" || key == "remoteHosts" {
 		return ""
 	}
+	if key == "tokenGroups" {
+		return checkTokenGroups(splitList(value, ","))
+	}
 	check := address.CheckItem
 	if strings.HasSuffix(key, "Pattern") {
 		check = address.CheckPatternItem

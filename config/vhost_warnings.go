@@ -15,7 +15,8 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 	note := func(e *Entity, attr, format string, args ...any) {
 		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
 	}
-	policy, all := c.Policy(), c.Of("vhost")
+	problems = c.tokenWarnings()
+	policy, all, claims := c.Policy(), c.Of("vhost"), len(c.groupIssuers()) > 0
 	if !policy.Bool("enableVhostPolicy") {
 		if len(all) > 0 {
 			note(all[0], "", "vhost sections are ignored unless enableVhostPolicy of the policy section is yes")
@@ -31,7 +32,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			byName[e.Str("hostname")] = e
 		}
 		for _, g := range e.VhostGroups() {
-			for _, text := range g.ineffectiveSettings(e.Bool("allowUnknownUser")) {
+			for _, text := range g.ineffectiveSettings(e.Bool("allowUnknownUser"), claims) {
 				note(e, "groups", "'%s' %s", g.Name, text)
 			}
 		}
@@ -57,12 +58,16 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 	return append(problems, c.tenantWarnings(vhosts)...)
 }
 
-// ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests.
-func (g *VhostGroup) ineffectiveSettings(unknownUsers bool) (texts []string) {
+// ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests. claims says that
+// tokens select groups.
+func (g *VhostGroup) ineffectiveSettings(unknownUsers, claims bool) (texts []string) {
 	note := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
-	noUsers := len(g.List("users")) == 0
+	noUsers := len(g.List("users"))+len(g.List("tokenGroups")) == 0 && !(claims && g.IsSelectedByName())
 	switch {
 	case g.Name == "$connector":
+		if g.Int("maxConnectionsPerSecond") > 0 || g.Int("maxAttachesPerSecond") > 0 {
+			note("has limits on the rate of connections or attaches, which do not apply to connectors")
+		}
 	case noUsers && g.Name != "$default":
 		note("applies to no client: it has no users")
 	case noUsers && !unknownUsers:

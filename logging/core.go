@@ -40,7 +40,7 @@ func (c *lineCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	m := c.module
 	text := e.Message + fieldText(slices.Concat(c.fields, fields))
 	e.LoggerName = m.name
-	e.Message = safetext.Truncate(safetext.EscapeLines(safetext.RedactURLs(text)), maxText)
+	e.Message = safetext.Truncate(safetext.EscapeLines(safetext.Redact(text)), maxText)
 	m.r.ring.add(e)
 	m.r.mu.RLock()
 	defer m.r.mu.RUnlock()

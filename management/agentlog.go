@@ -124,7 +124,7 @@ func appendLogged(b []byte, name string, v any) []byte {
 		}
 		return appendLogged(b, name, m)
 	case string:
-		return append(b, safetext.Truncate(safetext.RedactURLs(v), maxLogged)...)
+		return append(b, safetext.Truncate(safetext.Redact(v), maxLogged)...)
 	case []byte:
 		return fmt.Appendf(b, "%q", v[:min(len(v), maxLogged)])
 	}

@@ -3,6 +3,7 @@ package management
 import (
 	"errors"
 	"strconv"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/router"
@@ -33,6 +34,13 @@ var connectionColumns = columns[router.ConnectionInfo]{
 	"operStatus":          func(c *router.ConnectionInfo) any { return either(c.Closing, "closing", "up") },
 	"uptimeSeconds":       func(c *router.ConnectionInfo) any { return c.UptimeSeconds },
 	"enableProtocolTrace": func(c *router.ConnectionInfo) any { return c.Trace },
+	"slowedBy":            func(c *router.ConnectionInfo) any { return orNull(c.SlowedBy) },
+	"tokenSecondsLeft": func(c *router.ConnectionInfo) any {
+		if c.TokenExpires.IsZero() {
+			return nil
+		}
+		return int64(max(time.Until(c.TokenExpires), 0) / time.Second)
+	},
 	"lastDlvSeconds": func(c *router.ConnectionInfo) any {
 		if c.LastDelivery == 0 {
 			return nil // none yet (RT S6)

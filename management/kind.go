@@ -122,6 +122,7 @@ func newKinds() []*entityKind {
 		},
 		"sslProfile":        {onCreate: setSSLProfile, onUpdate: setSSLProfile, onDelete: deleteSSLProfile, refresh: refreshSSLProfile},
 		"authServicePlugin": {onCreate: createAuthService, onDelete: deleteAuthService},
+		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: setTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer},
 		"listener":          {onCreate: createListener, onDelete: deleteListener, refresh: refreshListener},
 		"connector":         {onCreate: createConnector, onDelete: deleteConnector, refresh: refreshConnector},
 		"log":               {onUpdate: updateLog},
@@ -275,7 +276,7 @@ func newKinds() []*entityKind {
 // isStored reports whether the agent's own store holds the entities of a type.
 func isStored(t *config.EntityType) bool {
 	switch t.Name {
-	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "topicTemplate", "tracing":
+	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "topicTemplate", "tracing", "tokenIssuer":
 		return true
 	}
 	return false

@@ -206,7 +206,11 @@ func (a *Agent) reloadLogs(changes []change) error {
 func (a *Agent) reloadEntities(r *Reload, changes []change) {
 	errs := make([]error, len(changes))
 	for i, c := range changes {
-		if e := a.entity(c.key); c.before != nil && e != nil {
+		switch e := a.entity(c.key); {
+		case c.before == nil || e == nil:
+		case c.after != nil && c.kind.Name == "tokenIssuer": // it serves until it is replaced, and passes its keys on
+			a.entities.remove(e)
+		default:
 			errs[i] = a.removeEntity(e)
 		}
 	}

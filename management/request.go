@@ -85,7 +85,7 @@ func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte 
 		},
 		ApplicationProperties: amqp.Map{
 			{Key: "statusCode", Value: int32(r.Status)},
-			{Key: "statusDescription", Value: safetext.Valid(safetext.RedactURLs(r.Description))},
+			{Key: "statusDescription", Value: safetext.Valid(safetext.Redact(r.Description))},
 		},
 		BodyKind: amqp.BodyNone,
 	}

@@ -12,6 +12,9 @@ func createListener(a *Agent, e *entity) error {
 	if plugin := e.config.Str("saslPlugin"); plugin != "" && !a.hasPlugin(plugin) {
 		return internalError("Cannot find sasl plugin %s", plugin)
 	}
+	if err := a.checkReference(e, "tokenIssuer"); err != nil {
+		return err
+	}
 	return a.server.CreateListener(e.config)
 }
 

@@ -21,23 +21,25 @@ func refreshPolicy(a *Agent, _ *entity, attrs map[string]any) {
 // vhostStatsRows returns one row for each vhost.
 func vhostStatsRows(a *Agent, _ viewer) table {
 	var t storedTable
+	rates := a.policy.Rates()
 	for _, s := range a.policy.Vhosts() {
 		t = append(t, map[string]any{
 			"identity": "vhostStats/" + s.Vhost, "name": "vhostStats/" + s.Vhost, "type": longVhostStats,
 			"id": s.Vhost, "hostname": s.Vhost,
 			"connectionsApproved": s.Approved, "connectionsDenied": s.Denied, "connectionsCurrent": s.Current,
-			"perUserState": peersBy(s.ByUser), "perHostState": peersBy(s.ByHost),
+			"perUserState": mapAttribute(s.ByUser), "perHostState": mapAttribute(s.ByHost),
 			"sessionDenied": s.Sessions, "senderDenied": s.Senders, "receiverDenied": s.Receivers, "maxMessageSizeDenied": s.MaxMessageSizes,
+			"slowedUsers": mapAttribute(rates[s.Vhost].SlowedUsers), "rateLimitDelays": mapAttribute(rates[s.Vhost].Delays),
 		})
 	}
 	return t
 }
 
-// peersBy converts the lists of peers by user or by host to an attribute value.
-func peersBy(names map[string][]string) map[string]any {
-	m := make(map[string]any, len(names))
-	for name, peers := range names {
-		m[name] = peers
+// mapAttribute converts a map to an attribute value.
+func mapAttribute[V any](values map[string]V) map[string]any {
+	m := make(map[string]any, len(values))
+	for name, v := range values {
+		m[name] = v
 	}
 	return m
 }

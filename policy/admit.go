@@ -2,10 +2,13 @@ package policy
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 
 	"qdrouter/address"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/ratelimit"
 	"qdrouter/router"
 )
 
@@ -28,7 +31,13 @@ func (p *Policy) admitServer(o *router.Opening) router.Admission {
 	if v == nil || v.rules.connector == nil {
 		return router.Admission{Refused: fmt.Sprintf("there is no group '%s' of a vhost '%s'", groupConnector, o.Vhost)}
 	}
-	return router.Admission{Vhost: v.name, Rights: v.rules.connector.rights, Denials: &v.denials}
+	rates := p.rates.ofConnector(v, o.Host)
+	rates.connections++
+	return router.Admission{Vhost: v.name, Rights: v.rules.connector.rights, Denials: &v.denials, Rates: rates.Account, Leave: func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		rates.connections--
+	}}
 }
 
 // admitClient applies the vhost's rules and limits to an incoming connection (CFG P4 to P11).
@@ -38,11 +47,17 @@ func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	if v == nil {
 		return router.Admission{Refused: fmt.Sprintf("No policy defined for vhost '%s'", name)}
 	}
-	m := &member{vhost: v, user: o.User, host: hostOf(o.Host), from: o.Host}
-	g := v.rules.groupOf(o.User)
+	m := &member{vhost: v, user: o.User, host: hostOf(o.Host), from: o.Host, token: o.Token}
+	g := v.rules.groupOf(o.User, o.Token)
 	if why := v.refusalReason(g, m); why != "" {
 		v.denied++
 		return router.Admission{Vhost: v.name, Refused: why}
+	}
+	m.rates = p.rates.ofClient(m, g)
+	delay, ok := m.rates.Connect()
+	if !ok {
+		v.denied++
+		return router.Admission{Vhost: v.name, Refused: "Connection denied by rate limit: " + g.rates.Describe(ratelimit.Connections)}
 	}
 	v.addMember(m)
 	rights := g.rights
@@ -52,7 +67,22 @@ func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	return router.Admission{
 		Vhost: v.name, Rights: rights, Denials: &v.denials, Leave: func() { p.removeMember(m) },
 		MaxFrameSize: g.frameSize, MaxSessions: g.sessions, SessionWindow: g.window,
+		Rates: m.rates.Account, Delay: delay, PermitsToken: func(token *bearer.Identity) error { return p.checkRenewal(name, g, token) },
 	}
+}
+
+// checkRenewal returns an error unless a new connection to a virtual host would get the group was with the token.
+func (p *Policy) checkRenewal(hostname string, was *group, token *bearer.Identity) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var g *group
+	if v := p.findVhost(hostname); v != nil {
+		g = v.rules.groupOf(token.User, token)
+	}
+	if p.enabled && (g == nil || g.name != was.name) {
+		return errors.New("the token does not select the user group of this connection: connect again")
+	}
+	return nil
 }
 
 // findVhost returns the vhost that matches a name, else the default vhost, else nil (CFG P5).
@@ -66,6 +96,8 @@ func (p *Policy) findVhost(name string) *vhost {
 // refusalReason returns why a connection is refused, naming every limit that it exceeds, or "" if it is admitted (CFG P7, P9, P10).
 func (v *vhost) refusalReason(g *group, m *member) string {
 	switch {
+	case g == nil && m.token != nil:
+		return fmt.Sprintf("User is in no group of vhost '%s', whose allowUnknownUser is false; the token's groups are %q", v.name, m.token.Groups)
 	case g == nil:
 		return fmt.Sprintf("User is in no group of vhost '%s', whose allowUnknownUser is false", v.name)
 	case !g.hosts.contains(m.host):
@@ -87,6 +119,7 @@ func (v *vhost) refusalReason(g *group, m *member) string {
 func (v *vhost) addMember(m *member) {
 	v.approved++
 	v.current++
+	m.rates.connections++
 	addToSet(v.byUser, m.user, m)
 	addToSet(v.byHost, m.host, m)
 }
@@ -95,6 +128,7 @@ func (p *Policy) removeMember(m *member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m.vhost.current--
+	m.rates.connections--
 	removeFromSet(m.vhost.byUser, m.user, m)
 	removeFromSet(m.vhost.byHost, m.host, m)
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/ratelimit"
 	"qdrouter/router"
 )
 
@@ -27,6 +29,7 @@ type Policy struct {
 	settings
 	names  *config.Vhosts
 	vhosts map[string]*vhost // by hostname
+	rates  rateAccounts
 }
 
 // settings are the attributes of the policy section.
@@ -49,6 +52,7 @@ type vhost struct {
 	name    string
 	rules   *rules
 	denials router.Denials
+	delays  ratelimit.Delays
 
 	approved, denied, current int64
 	byUser                    map[string]map[*member]struct{}
@@ -60,7 +64,9 @@ type member struct {
 	vhost *vhost
 	user  string
 	host  netip.Addr
-	from  string // host and port
+	from  string           // host and port
+	token *bearer.Identity // of the login, or nil
+	rates *rateAccount
 }
 
 // lookupTimeout limits the time that a change of vhosts spends resolving host names.
@@ -125,6 +131,7 @@ func (p *Policy) Change(section *config.Entity, gone, come []*config.Entity) (co
 		p.settings, p.names = is, names
 		updateNames(names, gone, come, new([]error)) // cannot fail: checked above
 		p.replaceRules(gone, made)
+		p.updateRates()
 	}, nil
 }
 

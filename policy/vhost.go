@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/ratelimit"
 	"qdrouter/router"
 )
 
@@ -19,10 +22,14 @@ type rules struct {
 	entity         *config.Entity
 	maxConnections int64
 	byUser         map[string]*group
+	byClaim        map[claim]*group
 	wildcard       *group // the group that lists the user "*"
 	unknown        *group // the group for users who are in no other group
 	connector      *group // the group for the connections of connectors
 }
+
+// A claim is a value of a token's groups claim. issuer is "" for any tokenIssuer.
+type claim struct{ issuer, value string }
 
 // Group names with a special meaning (CFG P7, P24).
 const (
@@ -33,6 +40,8 @@ const (
 // A group has the settings of some users of a vhost.
 type group struct {
 	name             string // for messages; includes the vhost's name
+	rank             int    // in the order of the vhost's group names
+	rates            *ratelimit.Limits
 	hosts            *hostSet
 	perUser, perHost int64 // connections
 
@@ -44,12 +53,14 @@ type group struct {
 // compile builds the rules of a vhost that has passed config.CheckVhost. It fails only on an item of remoteHosts that cannot be
 // parsed or resolved.
 func compile(ctx context.Context, lookup Lookup, e *config.Entity, maxMessageSize int64) (*rules, error) {
-	r := &rules{entity: e, maxConnections: e.Int("maxConnections"), byUser: map[string]*group{}}
+	r := &rules{entity: e, maxConnections: e.Int("maxConnections"), byUser: map[string]*group{}, byClaim: map[claim]*group{}}
 	if e.Has("maxMessageSize") {
 		maxMessageSize = e.Int("maxMessageSize")
 	}
-	for _, g := range e.VhostGroups() {
+	for rank, g := range e.VhostGroups() {
 		made := newGroup(e, &g, maxMessageSize)
+		made.rank = rank
+		r.addClaims(&g, made)
 		var err error
 		made.hosts, err = parseHosts(ctx, lookup, g.List("remoteHosts"))
 		if err != nil {
@@ -73,6 +84,17 @@ func compile(ctx context.Context, lookup Lookup, e *config.Entity, maxMessageSiz
 	return r, nil
 }
 
+// addClaims records the claims that select a group, unless they select an earlier one.
+func (r *rules) addClaims(g *config.VhostGroup, made *group) {
+	if g.IsSelectedByName() {
+		r.byClaim[claim{value: g.Name}] = made
+	}
+	for _, item := range g.List("tokenGroups") {
+		issuer, value, _ := strings.Cut(item, ":")
+		r.byClaim[claim{issuer, value}] = cmp.Or(r.byClaim[claim{issuer, value}], made)
+	}
+}
+
 func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *group {
 	number := func(name string) uint32 { return uint32(min(g.Int(name), math.MaxUint32)) }
 	own := func(name string) int64 {
@@ -89,6 +111,10 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
 		frameSize: number("maxFrameSize"), sessions: number("maxSessions"), window: number("maxSessionWindow"),
 		sourcesArePatterns: g.Has("sourcePattern"), targetsArePatterns: g.Has("targetPattern"),
+	}
+	made.rates = &ratelimit.Limits{Group: made.name}
+	for k := range ratelimit.Kinds {
+		made.rates.PerSecond[k] = g.Int(k.String())
 	}
 	list := func(plain, pattern string) *address.List {
 		if g.Has(pattern) {
@@ -114,10 +140,25 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 	return made
 }
 
-// groupOf returns the group of a user, or nil (CFG P7). The empty user name matches no listed user (CFG P8).
-func (r *rules) groupOf(user string) *group {
+// groupOf returns the group of a user, or nil (CFG P7). The empty user name matches no listed user (CFG P8). token may be nil.
+func (r *rules) groupOf(user string, token *bearer.Identity) *group {
 	if user != "" && r.byUser[user] != nil {
 		return r.byUser[user]
 	}
-	return cmp.Or(r.wildcard, r.unknown)
+	return cmp.Or(r.claimedGroup(token), r.wildcard, r.unknown)
+}
+
+// claimedGroup returns the first group by name that a token selects, or nil. Providers list a user's groups in no fixed order (SEC 8.4).
+func (r *rules) claimedGroup(token *bearer.Identity) (first *group) {
+	if token == nil {
+		return nil
+	}
+	for _, value := range token.Groups {
+		for _, g := range [...]*group{r.byClaim[claim{value: value}], r.byClaim[claim{token.Issuer, value}]} {
+			if g != nil && (first == nil || g.rank < first.rank) {
+				first = g
+			}
+		}
+	}
+	return first
 }

@@ -22,11 +22,12 @@ type Visitor struct {
 	clientID   *clientID // set if the peer has a unique client id
 
 	// These do not change once management can see the connection.
-	properties amqp.Map
-	vhost      string
-	tenant     address.Space
-	conn       brokerconn.Conn // nil until the peer is admitted
-	openedAt   int64           // nanoseconds on the router's clock
+	interceptors interceptors
+	properties   amqp.Map
+	vhost        string
+	tenant       address.Space
+	conn         brokerconn.Conn // nil until the peer is admitted
+	openedAt     int64           // nanoseconds on the router's clock
 
 	killed, leaving atomic.Bool // closed by adminStatus; being closed by a reconnect
 }
@@ -38,12 +39,8 @@ func (r *Router) NewVisitor(o *ConnOptions) *Visitor { return &Visitor{r: r, o: 
 // open and then a close with that error.
 func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.container = o.ContainerID
-	if admit := v.r.opts.Admit; admit != nil {
-		v.admission = admit(&Opening{
-			Incoming: true, Role: v.o.Role, Vhost: v.o.PolicyVhost, Hostname: o.Hostname.V, Host: v.o.Host, User: v.o.User, Grants: v.o.Grants,
-		})
-		v.admission.applyLimits(ours)
-	}
+	v.admission = v.r.admit(&v.o, o)
+	v.admission.applyLimits(ours)
 	if v.admission.Refused != "" {
 		v.r.logDeniedOpen(&v.o, &v.admission, o)
 		v.disallowed = &Disallowed{ErrDisallowed, v.admission.Refused, v.container}
@@ -74,6 +71,7 @@ func (v *Visitor) Refused() error {
 // Leave records the end of the connection.
 func (v *Visitor) Leave() {
 	v.clientID.release()
+	v.interceptors.stop()
 	if v.conn != nil {
 		v.unregister()
 	}
@@ -106,7 +104,7 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 func (v *Visitor) Restricted() bool { return v.admission.Rights != nil || v.tenant != "" }
 
 func (v *Visitor) principal() principal {
-	return principal{rights: v.admission.Rights, tenant: v.tenant, user: v.o.User, container: v.container}
+	return principal{rights: v.admission.Rights, tenant: v.tenant, user: v.o.User, container: v.container, hasToken: v.o.Token != nil}
 }
 
 // Detach records the end of a link that Attach allowed. peers is the peer's role on the link.
@@ -130,7 +128,7 @@ func (v *Visitor) MaxMessageSize() uint64 {
 // Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	who := v.principal()
-	if who.rights != nil && to != "" {
+	if (who.rights != nil || who.hasToken) && to != "" {
 		if _, err := who.permitTarget(to); err != nil {
 			return err
 		}

@@ -126,7 +126,7 @@ func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []Connection
 		i := ConnectionInfo{
 			ID: v.o.ID, Host: v.o.Host, Role: RoleBroker, Incoming: true, Container: v.container, Security: v.o.Security,
 			Properties: v.properties, Tenant: string(v.tenant), Opened: true, Active: true, Closing: v.killed.Load(),
-			UptimeSeconds: uint32((now - v.openedAt) / 1e9), Now: now,
+			UptimeSeconds: uint32((now - v.openedAt) / 1e9), Now: now, SlowedBy: v.conn.SlowedBy(), TokenExpires: v.interceptors.lease.Expires(),
 		}
 		if !last.IsZero() {
 			i.LastDelivery = max(1, now-int64(time.Since(last)))
@@ -162,7 +162,7 @@ func (r *Router) withVisitorLinks(list []LinkInfo, only []uint64) []LinkInfo {
 func (v *Visitor) linkInfo(l *brokerconn.Link) LinkInfo {
 	i := LinkInfo{
 		ID: l.ID, Name: l.Name, ConnectionID: v.o.ID, Type: linkEndpoint.String(), Incoming: l.Incoming, Capacity: l.Capacity,
-		Priority: defaultPriority, CreditAvailable: l.Credit, Up: true,
+		Priority: defaultPriority, CreditAvailable: l.Credit, Up: true, slowed: v.r.blockedByRate(&v.o, l.SlowedBy),
 		LinkCounts: LinkCounts{
 			Unsettled: l.Unsettled, Deliveries: l.Deliveries, Presettled: l.Presettled,
 			Accepted: l.Accepted, Rejected: l.Rejected, Released: l.Released, Modified: l.Modified,
@@ -200,7 +200,10 @@ func (r *Router) killVisitor(id, by uint64) error {
 
 // closeGracefully quiesces the connection and returns. A timer closes it, for its client to reconnect, once its deliveries are
 // settled or settleWait has passed. A reason other than "" is sent as a connection-forced error. Later calls do nothing.
-func (v *Visitor) closeGracefully(r *core, reason string) {
+func (v *Visitor) closeGracefully(r *core, reason string) { v.closeWithin(r, reason, settleWait) }
+
+// closeWithin is closeGracefully with the time that deliveries have to be settled.
+func (v *Visitor) closeWithin(r *core, reason string, settleWait time.Duration) {
 	if v.leaving.Swap(true) {
 		return
 	}

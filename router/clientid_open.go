@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/ratelimit"
 )
 
 // This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection Uniqueness" (QUEUE 10.1).
@@ -183,9 +184,14 @@ func (p connPeer) Close(e *amqp.Error, silent bool) {
 	})
 }
 
-// Establish claims the client's id if it asks for that, and may wait for several seconds. It is called after Open has admitted the client,
-// without the broker's lock. If it returns an error, the broker sends its open and then a close with that error.
+// Establish waits for the turn of the client's user, checks its token, and claims its id if it asks for that. This may take several seconds.
+// It is called after Open has admitted the client, without the broker's lock. If it returns an error, the broker sends its open and then a
+// close with that error.
 func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConfig, ending func() bool) (refusal *amqp.Error) {
+	ratelimit.Sleep(v.admission.Delay, ending)
+	if v.disallowed = v.o.offerRenewal(ours, v.container); v.disallowed != nil {
+		return v.disallowed.Told
+	}
 	if v.r.asksForUniqueID(o, &v.o, v.admission.Rights) {
 		v.clientID, refusal = v.r.claimClientID(v.principal(), v.properties, visitorPeer{c, v}, ours, ending)
 	}

@@ -247,6 +247,7 @@ func (c *Conn) Done() {
 	c.account.Leave()
 	c.linkAccount.Leave()
 	snd.dead = true
+	snd.interceptors.stop()
 	var lost []*amqp.Session
 	snd.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
 	for _, s := range lost {
@@ -264,8 +265,8 @@ func (c *Conn) Done() {
 }
 
 // RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's settings, sends the router's open
-// unless that was sent already, and announces the connection. It returns an error only for an invalid tenant; admitConnection
-// and admitClientID handle the other refusals.
+// unless that was sent already, and announces the connection. It returns an error only for an invalid tenant; admitConnection,
+// admitLogin and admitClientID handle the other refusals.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := e.Conn
 	o = o.Clone()
@@ -291,7 +292,8 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 			}
 		}
 	}
-	if !e.admitConnection(o, peer) {
+	admission := c.r.admit(&c.o, o)
+	if !e.admitConnection(o, &admission, peer) {
 		return nil
 	}
 	peer.vhost = cmp.Or(peer.vhost, c.o.PolicyVhost, o.Hostname.V)
@@ -314,7 +316,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		if ours := c.out.eng.Config(); keepVhostAtFailover(&ours, &c.o, peer.policyVhost, o.Hostname.V) {
 			c.out.eng.SetConfig(ours)
 		}
-		if !e.admitClientID(o, peer) {
+		if !e.admitLogin(&admission, peer.container) || !e.admitClientID(o, peer) {
 			return nil
 		}
 		c.out.ensureOutputBuffer()
@@ -326,6 +328,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	peer.sponsor = c.sponsorOf(peer)
 	c.remote.Store(peer)
+	e.intercept(&admission)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))
 	c.in.b.scheduleFlush(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connOpened(c) }})

@@ -48,6 +48,8 @@ type lockedConn struct {
 	closingCleanly    bool                       // set while links close because the peer closed them without an error
 	writeDone         chan struct{}              // see endOfWrite
 
+	interceptors interceptors
+
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
 	sendBuffers    map[*sendBuffer]struct{}

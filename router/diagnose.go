@@ -25,6 +25,7 @@ const (
 	BlockedRefused    = "refused"     // a link to the address was refused recently
 	BlockedBrokerDown = "broker-down" // the address's broker is not connected; reported through Options.Outages
 
+	blockedRateLimit     = "rate-limit"     // the sender's user is at a rate limit of its group
 	blockedMerging       = "merging"        // a topic's publishers wait until one of its brokers has all its subscriptions
 	blockedMergeFailed   = "merge-failed"   // that broker has refused one of them
 	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
@@ -75,7 +76,7 @@ func (r *Router) newDiagnosis(now int64) *diagnosis {
 func (i *LinkInfo) Blocked() *Blocked {
 	q := i.diagnosis
 	if q == nil {
-		return nil
+		return i.slowed
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,7 +99,7 @@ func (i *AddressInfo) Blocked() *Blocked {
 		return b
 	}
 	if in := q.longestBlockedSender(a); in != nil {
-		if b := q.diagnoseSender(in); b != nil {
+		if b := q.diagnoseSender(in); b != nil && b.Code != blockedRateLimit { // that concerns a user, not the address
 			return b
 		}
 	}
@@ -151,7 +152,11 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if direct && !unavailable {
 		host, _ = in.direct.links[0].host.Names()
 	}
+	limit := s.interceptors.limiter.LinkSlowedBy(in.l)
 	s.unlock()
+	if up && credit > 0 && !stuck && limit != "" {
+		return q.r.blockedByRate(&in.conn.o, limit)
+	}
 	a := in.addr.Load()
 	if !up || (a != nil && a.endpoint != nil) || (direct && a == nil) { // a broker link is diagnosed through its client's link
 		return nil

@@ -96,10 +96,10 @@ const maxFailures = 50
 // maxFailureText limits each text of a failure, in bytes, because peers choose some of them.
 const maxFailureText = 256
 
-// sanitize truncates the texts of a failure and masks the passwords of URLs in them.
+// sanitize truncates the texts of a failure and masks the secrets in them.
 func (f *Failure) sanitize() {
 	for _, text := range []*string{&f.Reason, &f.Where, &f.Host, &f.Container, &f.User, &f.Link, &f.Address} {
-		*text = safetext.Truncate(safetext.RedactURLs(*text), maxFailureText)
+		*text = safetext.Truncate(safetext.Redact(*text), maxFailureText)
 	}
 }
 

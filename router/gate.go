@@ -35,11 +35,12 @@ type principal struct {
 	tenant          address.Space
 	user, container string
 	isRouter        bool
+	hasToken        bool
 }
 
 func (c *Conn) principal() principal {
 	p := c.remote.Load()
-	return principal{p.rights, p.tenant, c.o.User, p.container, c.o.Role.OfRouters()}
+	return principal{p.rights, p.tenant, c.o.User, p.container, c.o.Role.OfRouters(), c.o.Token != nil}
 }
 
 // The errors that the peer receives when the gate refuses an attach (CFG 7.3).

@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/internal/bearer"
 )
 
 // This file has the checks of a peer's messages.
@@ -50,6 +51,9 @@ func (who *principal) permitTarget(written string) (address.Name, *amqp.Error) {
 		return name, errNotUTF8
 	}
 	full := who.tenant.Qualify(name)
+	if who.hasToken && !who.isRouter && name.String() == bearer.Node { // a consumer of that address would get the token
+		return full, bearer.ErrUsage
+	}
 	if r := who.rights; r != nil && !who.mayUse(r.Targets, written, name) && !who.mayUse(r.Targets, full.String(), full) {
 		return full, errTarget
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/linkstate"
@@ -158,6 +159,9 @@ type ConnOptions struct {
 	Failover         amqp.List
 	MoreFailover     func() amqp.List // if not nil, called for each connection; its entries precede Failover
 	MessageLog       string           // messageLoggingComponents
+
+	Token    *bearer.Login  // set if the peer has logged in with a token
+	OwnToken *bearer.Source // set if the router has
 
 	Protocol string // "amqp"
 	Security

@@ -10,6 +10,7 @@ import (
 const (
 	drainWait         = time.Second            // for the client's senders to use up or return their credit
 	settleWait        = 5 * time.Second        // then, for all deliveries to be settled
+	expirySettleWait  = time.Second            // the same for a client whose token has expired
 	firstPollInterval = 20 * time.Millisecond  // first polling interval, which doubles each time
 	maxPollInterval   = 500 * time.Millisecond // longest polling interval
 	lingerWait        = 200 * time.Millisecond // after the close frame, until the socket is cut; some libraries wait for that
@@ -22,6 +23,7 @@ type gracefulClose struct {
 	r            *core
 	c            *Conn
 	reason       string
+	settleWait   time.Duration
 	unbound      bool  // the second step has begun
 	deadline     int64 // when the current step times out
 	pollInterval time.Duration
@@ -29,7 +31,10 @@ type gracefulClose struct {
 
 // closeGracefully starts to close a client's connection, with as few messages in flight as possible, unless that has already
 // started. reason is the description of the close frame's error; with "", the socket is cut without a close frame.
-func (r *core) closeGracefully(c *Conn, reason string) {
+func (r *core) closeGracefully(c *Conn, reason string) { r.closeWithin(c, reason, settleWait) }
+
+// closeWithin is closeGracefully with the time that deliveries have to be settled.
+func (r *core) closeWithin(c *Conn, reason string, settleWait time.Duration) {
 	s := c.lock()
 	if s.leaving {
 		c.unlock()
@@ -47,7 +52,7 @@ func (r *core) closeGracefully(c *Conn, reason string) {
 	})
 	c.unlock()
 	r.scheduleFlush(c)
-	x := &gracefulClose{r: r, c: c, reason: reason, deadline: r.now() + int64(drainWait)}
+	x := &gracefulClose{r: r, c: c, reason: reason, settleWait: settleWait, deadline: r.now() + int64(drainWait)}
 	x.poll()
 }
 
@@ -74,7 +79,7 @@ func (x *gracefulClose) poll() {
 	if !dead {
 		s.forEachLink(func(l *link) {
 			if in := l.in; in != nil {
-				credit = credit || (in.pair == nil && !in.closed && in.l.CreditOut() > 0)
+				credit = credit || (in.pair == nil && !in.closed && in.l.Announced() > 0)
 				busy = busy || in.first != nil
 			} else {
 				outs = append(outs, l.out)
@@ -88,7 +93,7 @@ func (x *gracefulClose) poll() {
 	case dead:
 		return
 	case !x.unbound && (!credit || late):
-		x.unbound, x.deadline = true, x.r.now()+int64(settleWait)
+		x.unbound, x.deadline = true, x.r.now()+int64(x.settleWait)
 		x.unbindReceivers(outs)
 		return
 	case x.unbound && (!busy || late):
@@ -96,7 +101,7 @@ func (x *gracefulClose) poll() {
 		return
 	}
 	x.pollInterval = min(max(2*x.pollInterval, firstPollInterval), maxPollInterval)
-	x.r.after(x.pollInterval, x.poll)
+	x.r.after(min(x.pollInterval, time.Duration(x.deadline-x.r.now())), x.poll)
 }
 
 // unbindReceivers removes receivers from their addresses and pauses those of queues, linksPerTurn at a time, because there may be a

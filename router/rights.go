@@ -8,6 +8,8 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/ratelimit"
 )
 
 // Rights are the permissions of a connection's peer, from its vhost group or from the service that authenticated it. They are
@@ -44,6 +46,19 @@ type Opening struct {
 	Host     string // the peer's host and port
 	User     string
 	Grants   *Grants
+	Token    *bearer.Identity // nil unless the peer has logged in with a token
+}
+
+// admit applies policy to the open of a connection's peer.
+func (r *Router) admit(o *ConnOptions, theirs *amqp.Open) Admission {
+	if r.opts.Admit == nil {
+		return Admission{}
+	}
+	peer := Opening{Incoming: o.Incoming, Role: o.Role, Vhost: o.PolicyVhost, Hostname: theirs.Hostname.V, Host: o.Host, User: o.User, Grants: o.Grants}
+	if o.Token != nil {
+		peer.Token = &o.Token.Identity
+	}
+	return r.opts.Admit(&peer)
 }
 
 // An Admission is the policy decision about an Opening: refused, or admitted with rights.
@@ -58,6 +73,12 @@ type Admission struct {
 
 	// These override the listener's settings in the router's open frame, unless they are 0. SessionWindow is in bytes.
 	MaxFrameSize, MaxSessions, SessionWindow uint32
+
+	Rates *ratelimit.Account // of the peer's user; nil = no limits, now or later
+	Delay time.Duration      // of the router's open, for the user's rate of connections
+
+	// PermitsToken, if not nil, returns an error if a new token would not give the peer its present group.
+	PermitsToken func(*bearer.Identity) error
 
 	// Leave, if not nil, is called once when the connection ends.
 	Leave func()
@@ -97,28 +118,22 @@ func (d *Disallowed) Error() string { return fmt.Sprintf("%v: %s", d.Told, d.Why
 // Unwrap returns the error that was sent to the peer.
 func (d *Disallowed) Unwrap() error { return d.Told }
 
-// admitConnection applies policy to the peer's open, stores the result in said, and reports whether the peer is admitted. On an
+// admitConnection applies the decision a about the peer's open, stores it in said, and reports whether the peer is admitted. On an
 // incoming connection it runs before the router's open is sent, and sets the limits in that frame. A refused peer is logged,
 // receives an open and a close, and has closeWait to answer (CFG P11).
-func (e frameHandler) admitConnection(o *amqp.Open, said *remotePeer) (ok bool) {
+func (e frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePeer) (ok bool) {
 	c := e.Conn
-	if c.r.opts.Admit == nil {
-		return true
-	}
-	a := c.r.opts.Admit(&Opening{
-		Incoming: c.o.Incoming, Role: c.o.Role, Vhost: c.o.PolicyVhost, Hostname: o.Hostname.V, Host: c.o.Host, User: c.o.User, Grants: c.o.Grants,
-	})
 	said.vhost, said.rights, said.denials, said.maxSessions = a.Vhost, a.Rights, a.Denials, a.MaxSessions
 	said.policyVhost = a.Vhost
 	e.in.leavePolicy = a.Leave
 	if !e.out.eng.OpenSent() {
-		e.out.applyLimits(&a)
+		e.out.applyLimits(a)
 	}
 	if a.Refused == "" {
 		return true
 	}
 	if c.o.Incoming {
-		c.r.logDeniedOpen(&c.o, &a, o)
+		c.r.logDeniedOpen(&c.o, a, o)
 	} else {
 		c.r.logf("POLICY", Error, "[C%d] Failed to find policyVhost settings for connection '%d', policyVhost: '%s'", c.o.ID, c.o.ID, c.o.PolicyVhost)
 	}

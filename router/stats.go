@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -190,6 +191,8 @@ type ConnectionInfo struct {
 	Closing       bool // deletion was requested
 	Trace         bool
 	UptimeSeconds uint32
+	SlowedBy      string    // the rate limit for which the peer is waiting, or ""
+	TokenExpires  time.Time // zero unless the peer has logged in with a token
 	ConnectionCounts
 	Now int64 // when the row was read, in nanoseconds on the router's clock
 }
@@ -209,7 +212,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			continue
 		}
 		s := c.lock()
-		counts := s.counts
+		counts, slowedBy, expires := s.counts, s.interceptors.limiter.SlowedBy(), s.interceptors.lease.Expires()
 		s.unlock()
 		now := r.now()
 		list = append(list, ConnectionInfo{
@@ -217,7 +220,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			Security: c.o.Security, Properties: p.properties, Tenant: string(p.tenant), Opened: true,
 			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.Load(), // EDGE 1.5
 
-			Closing: c.killed.Load(), Trace: c.trace.Load(),
+			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
 			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now,
 		})
 	}
@@ -247,6 +250,7 @@ type LinkInfo struct {
 
 	diagnosis *diagnosis // for Blocked
 	link      *link
+	slowed    *Blocked // of a link at a listener of role broker, which has no diagnosis
 }
 
 // LinkCounts are the counters that a link keeps and management shows unchanged.
@@ -315,7 +319,7 @@ func (c *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 		i.Peer, i.OwningAddr = p.out.id, p.owningAddr
 	}
 	if in.up {
-		i.CreditAvailable = in.l.CreditOut()
+		i.CreditAvailable = in.l.Announced()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/amqp/sasl/proof"
+	"qdrouter/internal/bearer"
 )
 
 // ConnectorSettings are the attributes of a connector that control how it authenticates.
@@ -14,6 +15,7 @@ type ConnectorSettings struct {
 	SASLMechanisms string // separated by spaces; empty for all
 	Username       string // if empty, no password mechanism is used
 	Password       string
+	Token          string // if set, only the mechanisms that present it are used
 	TLS            bool   // the connector has an sslProfile
 	Host           string // the host that it connects to
 }
@@ -22,13 +24,17 @@ type ConnectorSettings struct {
 func (c ConnectorSettings) Warnings() []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
-		if !isSupported(name) {
+		if takesToken(name) && c.Token == "" {
+			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s needs saslTokenFile and is not used", name))
+		} else if !takesToken(name) && !isSupported(name) {
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not used", name))
 		}
 	}
 	if len(ClientMechanisms(c)) == 0 {
 		text := "no usable SASL mechanism: authentication will fail"
-		if c.Username == "" {
+		if c.Token != "" {
+			text += "; a token needs OAUTHBEARER, XOAUTH2 or PLAIN"
+		} else if c.Username == "" {
 			text += "; all but EXTERNAL and ANONYMOUS need saslUsername and saslPassword"
 		}
 		warnings = append(warnings, text)
@@ -38,7 +44,17 @@ func (c ConnectorSettings) Warnings() []string {
 
 // ClientMechanisms returns the mechanisms that a connector may use, strongest first (CFG M11).
 func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
-	var all []sasl.ClientMechanism
+	allowed := strings.Fields(strings.ToUpper(c.SASLMechanisms))
+	return slices.DeleteFunc(c.usableMechanisms(), func(m sasl.ClientMechanism) bool {
+		return len(allowed) > 0 && !slices.Contains(allowed, m.Name())
+	})
+}
+
+// usableMechanisms returns the mechanisms for which the connector has credentials.
+func (c ConnectorSettings) usableMechanisms() (all []sasl.ClientMechanism) {
+	if c.Token != "" {
+		return bearer.ClientMechanisms(c.Username, c.Token)
+	}
 	if c.TLS { // even without a client certificate (CFG M11)
 		all = append(all, sasl.ExternalClient())
 	}
@@ -48,9 +64,5 @@ func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
 		}
 		all = append(all, proof.DigestMD5Client(c.Username, c.Password, c.Host), sasl.PlainClient(c.Username, c.Password))
 	}
-	all = append(all, sasl.AnonymousClient(sasl.AnonymousUser+"@"+hostname()))
-	allowed := strings.Fields(strings.ToUpper(c.SASLMechanisms))
-	return slices.DeleteFunc(all, func(m sasl.ClientMechanism) bool {
-		return len(allowed) > 0 && !slices.Contains(allowed, m.Name())
-	})
+	return append(all, sasl.AnonymousClient(sasl.AnonymousUser+"@"+hostname()))
 }

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/amqp/sasl/proof"
+	"qdrouter/internal/bearer"
 )
 
 // supportedMechanisms lists the SASL mechanisms of this version, strongest first (CFG M4).
@@ -31,6 +32,14 @@ func TakesPassword(name string) bool { return slices.Contains(passwordMechanisms
 
 func isSupported(name string) bool { return slices.Contains(supportedMechanisms, name) }
 
+// tokenMechanisms lists the mechanisms that need a token. They are supported only where one is configured.
+var tokenMechanisms = []string{bearer.OAuthBearer, bearer.XOAuth2}
+
+func takesToken(name string) bool { return slices.Contains(tokenMechanisms, name) }
+
+// offerOrder has the token mechanisms after PLAIN, so that a client with a password does not choose one.
+var offerOrder = slices.Insert(slices.Clone(supportedMechanisms), len(supportedMechanisms)-1, tokenMechanisms...)
+
 // ListenerSettings are the attributes of a listener that control authentication and encryption.
 type ListenerSettings struct {
 	SASLMechanisms    string // separated by spaces; empty for all
@@ -39,7 +48,12 @@ type ListenerSettings struct {
 	RequireSSL        bool
 	SSLProfile        string
 	SASLPlugin        string
+	TokenIssuer       string
 	HTTP              bool
+}
+
+func (l ListenerSettings) supports(name string) bool {
+	return isSupported(name) || (l.TokenIssuer != "" && takesToken(name))
 }
 
 // TLS returns the configuration for the listener's next TLS connection. An AMQP client must present a certificate if EXTERNAL is
@@ -60,7 +74,7 @@ func (l ListenerSettings) usesExternal() bool {
 func (s *SASL) offeredMechanisms(l ListenerSettings) []string {
 	configured := s.mechList
 	if configured == nil {
-		configured = supportedMechanisms
+		configured = offerOrder
 	}
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	var names []string
@@ -71,12 +85,23 @@ func (s *SASL) offeredMechanisms(l ListenerSettings) []string {
 		case name == sasl.External && !l.usesExternal():
 		case name == sasl.Anonymous && l.AuthenticatePeer:
 		case name == proof.DigestMD5 && !asked && s.mechList == nil: // obsolete, so offered only on request (RFC 6331)
-		case TakesPassword(name) && (s.users == nil || !s.users.allSupport(name)):
-		case isSupported(name):
+		case TakesPassword(name) && !s.hasPasswordsFor(name) && (name != sasl.Plain || l.TokenIssuer == ""):
+		case l.supports(name):
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+func (s *SASL) hasPasswordsFor(name string) bool { return s.users != nil && s.users.allSupport(name) }
+
+// Accepts reports whether clients of the listener can log in with a password, and with a token.
+func (s *SASL) Accepts(l ListenerSettings) (passwords, tokens bool) {
+	for _, name := range s.offeredMechanisms(l) {
+		passwords = passwords || (TakesPassword(name) && s.hasPasswordsFor(name))
+		tokens = tokens || (l.TokenIssuer != "" && (takesToken(name) || name == sasl.Plain))
+	}
+	return passwords, tokens
 }
 
 // A Peer is a client that is authenticating.
@@ -85,6 +110,9 @@ type Peer struct {
 
 	// Pause waits for the given time. It fails if the client disconnects meanwhile.
 	Pause func(time.Duration) error
+
+	// Token verifies the client's token and keeps the result. It is needed on a listener with a tokenIssuer.
+	Token *bearer.Exchange
 
 	endLogin func() // ends the login in the throttle; nil until the client has sent a user name
 }
@@ -106,13 +134,9 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 		case sasl.Anonymous:
 			offer = append(offer, sasl.OfferAnonymous())
 		case sasl.Plain:
-			offer = append(offer, sasl.OfferPlain(func(user, password string) error {
-				a, err := s.lookUpAccount(p, user)
-				if err == nil && !a.verifyPassword(password) {
-					err = s.loginFailed(p, user)
-				}
-				return err
-			}))
+			offer = append(offer, s.offerPlain(l, p))
+		case bearer.OAuthBearer, bearer.XOAuth2:
+			offer = append(offer, p.Token.Offer(name, nil))
 		case proof.DigestMD5:
 			offer = append(offer, proof.OfferDigestMD5(hostname(), accountsFor(s, p, func(a *account) (string, error) {
 				return a.plaintextPassword(), nil
@@ -123,6 +147,24 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 		}
 	}
 	return offer
+}
+
+// offerPlain returns the mechanism PLAIN, for passwords, tokens or both.
+func (s *SASL) offerPlain(l ListenerSettings, p *Peer) sasl.Choice {
+	verify := func(user, password string) error {
+		a, err := s.lookUpAccount(p, user)
+		if err == nil && !a.verifyPassword(password) {
+			err = s.loginFailed(p, user)
+		}
+		return err
+	}
+	switch {
+	case l.TokenIssuer == "":
+		return sasl.OfferPlain(verify)
+	case s.users == nil:
+		return p.Token.Offer(sasl.Plain, nil)
+	}
+	return p.Token.Offer(sasl.Plain, verify)
 }
 
 // accountsFor returns the user lookup for a challenge-response mechanism, throttled for p. of extracts the mechanism's secret.
@@ -174,9 +216,12 @@ func (s *SASL) Lacking(l ListenerSettings) string {
 	if len(named) == 0 && l.AuthenticatePeer {
 		named = slices.Clone(s.mechList)
 	}
-	named = slices.DeleteFunc(named, isSupported)
+	named = slices.DeleteFunc(named, l.supports)
 	if l.SASLPlugin != "" || len(named) == 0 || len(s.offeredMechanisms(l)) > 0 { // with a plugin, the authentication service supplies the mechanisms
 		return ""
+	}
+	if i := slices.IndexFunc(named, takesToken); i >= 0 {
+		return "no SASL mechanism can be offered: " + named[i] + " needs a tokenIssuer"
 	}
 	return fmt.Sprintf("no SASL mechanism can be offered: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(supportedMechanisms, " "))
 }
@@ -231,9 +276,16 @@ func (s *SASL) explainEmptyOffer(l ListenerSettings) string {
 func (s *SASL) Warnings(l ListenerSettings) []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(l.SASLMechanisms)) {
-		if !isSupported(name) {
+		switch {
+		case l.supports(name):
+		case takesToken(name):
+			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s needs a tokenIssuer and is not offered", name))
+		default:
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not offered", name))
 		}
+	}
+	if _, tokens := s.Accepts(l); l.TokenIssuer != "" && !tokens {
+		warnings = append(warnings, "attribute 'tokenIssuer' has no effect: saslMechanisms or mech_list excludes OAUTHBEARER, XOAUTH2 and PLAIN")
 	}
 	return warnings
 }

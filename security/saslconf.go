@@ -56,7 +56,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 		if list, ok := keys["mech_list"]; ok {
 			s.mechList = append([]string{}, strings.Fields(strings.ToUpper(list))...)
 			for _, m := range s.mechList {
-				if !isSupported(m) {
+				if !isSupported(m) && !takesToken(m) {
 					warn("SASL mechanism %s in %s is not supported and not offered", m, path)
 				}
 			}

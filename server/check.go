@@ -106,6 +106,10 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 			for _, fault := range profiles.get(e.Str("name")).allFaults(time.Now()) {
 				remark(e, fault.Attr, "%s: %s", e.Str("name"), fault.Text)
 			}
+		case "tokenIssuer":
+			if attr, err := issuerFileFault(e); err != nil {
+				remark(e, attr, "%s: its keys cannot be loaded: %v", e.Str("name"), err)
+			}
 		case "broker":
 			if why := dataDirFault(e.Str("dataDir")); why != "" {
 				remark(e, "dataDir", "%s: the directory is not writable: %s", e.Str("name"), why)

@@ -232,7 +232,7 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// newConnector creates a connector without starting it. The password is read for each attempt, because its file may appear or
+// newConnector creates a connector without starting it. The password or token is read for each attempt, because its file may appear or
 // change later.
 func (s *Server) newConnector(e *config.Entity) *connector {
 	identity, name := config.Identity(e, nil)
@@ -262,7 +262,11 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, t target, opened func(*amqp.Open, func() string)) error {
 			password, _, missing := e.Password()
+			options := o
 			var err error
+			if options.OwnToken, err = connectorToken(e); err != nil {
+				return err
+			}
 			var secure *tls.Config
 			switch {
 			case profile == nil:
@@ -281,7 +285,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			if err != nil {
 				return err
 			}
-			settings := connectorSecurity(e, password)
+			settings := connectorSecurity(e, password, options.OwnToken)
 			settings.Host = t.host
 			mechanisms := security.ClientMechanisms(settings)
 			if missing != nil { // do not fall back to a mechanism without a password, such as ANONYMOUS
@@ -289,7 +293,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			}
 			out := &transport.Outgoing{
 				Router:     s.router,
-				Options:    o,
+				Options:    options,
 				Mechanisms: mechanisms,
 				TLS:        secure,
 				User:       settings.Username,

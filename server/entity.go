@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/bearer"
 	"qdrouter/router"
 	"qdrouter/security"
 )
@@ -94,14 +95,18 @@ func listenerSecurity(e *config.Entity) security.ListenerSettings {
 		RequireSSL:        e.Bool("requireSsl"),
 		SSLProfile:        e.Str("sslProfile"),
 		SASLPlugin:        e.Str("saslPlugin"),
+		TokenIssuer:       e.Str("tokenIssuer"),
 		HTTP:              isHTTP(e),
 	}
 }
 
-// connectorSecurity returns a connector's SASL settings for the given password.
-func connectorSecurity(e *config.Entity, password string) security.ConnectorSettings {
+// connectorSecurity returns a connector's SASL settings for the given password, and its token, which may be nil.
+func connectorSecurity(e *config.Entity, password string, token *bearer.Source) security.ConnectorSettings {
 	c := security.ConnectorSettings{SASLMechanisms: e.Str("saslMechanisms"), Password: password, TLS: e.Str("sslProfile") != ""}
-	if password != "" { // both are needed (CFG M11)
+	if token != nil {
+		c.Token = token.Initial
+	}
+	if password != "" || token != nil { // both are needed (CFG M11)
 		c.Username = e.Str("saslUsername")
 	}
 	return c

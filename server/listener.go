@@ -90,6 +90,9 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 	if p.settings.SASLPlugin != "" {
 		in.Service = s.authService(p.settings)
 	}
+	if p.settings.TokenIssuer != "" {
+		in.Tokens = s.issuers.verifier(p.settings.TokenIssuer)
+	}
 	l := &listener{
 		identity:         identity,
 		name:             name,
@@ -118,6 +121,9 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 			if _, err := in.TLS(); err != nil {
 				why = err.Error()
 			}
+		}
+		if why == "" && in.Tokens != nil {
+			why = s.issuers.fault(p.settings.TokenIssuer)
 		}
 		return why
 	}

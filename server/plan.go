@@ -94,7 +94,12 @@ func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profileSet)
 		warn("error", "%v: every connection attempt fails until this is fixed", err)
 		password = "-" // the password may become available later
 	}
-	for _, text := range append(connectorSecurity(e, password).Warnings(), unusedAttributes(e)...) {
+	token, err := connectorToken(e)
+	if err != nil {
+		warn("error", "%v: every connection attempt fails until this is fixed", err)
+		token.Initial = "-"
+	}
+	for _, text := range append(connectorSecurity(e, password, token).Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
 	if profile := profiles.resolver(e.Str("sslProfile")); profile != nil {

@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/issuer"
 	"qdrouter/linkroute"
 	"qdrouter/logging"
 	"qdrouter/management"
@@ -65,6 +66,7 @@ type Server struct {
 	drain    drainState
 	state    stateFile
 	profiles *profileSet
+	issuers  issuerSet
 	tracer   tracer
 
 	// ctx is cancelled at shutdown, and closes the connections that remain.
@@ -99,6 +101,7 @@ var errRequiredListener = errors.New("required listener failed")
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
+	s.issuers.byName = map[string]*issuer.Issuer{}
 	s.drain.requests = make(chan time.Duration, 1)
 	s.state.changed = make(chan struct{}, 1)
 	if s.logs == nil {
@@ -192,6 +195,9 @@ func (s *Server) applyConfig() error {
 			return err
 		}
 	}
+	for _, e := range s.cfg.Of("tokenIssuer") {
+		agentServer{s}.SetTokenIssuer(e)
+	}
 	for _, e := range s.cfg.Of("authServicePlugin") {
 		s.CreateAuthService(e)
 	}
@@ -213,7 +219,7 @@ func (s *Server) newAgent() (*management.Agent, error) {
 		Core:       agentCore{s.router},
 		AutoLinks:  s.autoLinks,
 		LinkRoutes: linkroute.NewLinkRoutes(s.router, s.cfg.Router().Bool("allowResumableLinkRoute")),
-		Server:     s,
+		Server:     agentServer{s},
 		Logs:       agentLog{routerLog{s.logs}, s.router},
 		Config:     s.cfg,
 		RouterID:   s.cfg.Router().Str("id"),
@@ -322,6 +328,7 @@ func (s *Server) Close() {
 			s.router.Close()
 		}
 		s.stop()
+		s.issuers.close()
 		s.connecting.Wait()
 		s.serving.Wait()
 		s.closeBrokers()

@@ -50,7 +50,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	if e.Type.Name == "connector" {
 		warn(e.Bool("allowRedirect"), "allowRedirect", "in this release: a connector does not follow redirects")
 		warn(e.Bool("verifyHostname") && e.Str("sslProfile") == "", "verifyHostname", "without an sslProfile: the connector does not use TLS")
-		warn(e.Str("saslPassword") == "", "saslUsername", "without saslPassword")
+		warn(e.Str("saslPassword") == "" && e.Str("saslTokenFile") == "", "saslUsername", "without saslPassword")
 		warn(e.Str("saslUsername") == "", "saslPassword", "without saslUsername")
 		return warnings
 	}

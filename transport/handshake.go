@@ -110,6 +110,12 @@ func (h *handshake) firstBytes() []byte { return h.buf[:min(len(h.buf), 64)] }
 // rest returns the bytes that were read but not consumed.
 func (h *handshake) rest() []byte { return h.buf[h.start:] }
 
+// nextIsOversized reports whether the unconsumed bytes start a frame above the size limit.
+func (h *handshake) nextIsOversized() bool {
+	b := h.rest()
+	return len(b) >= 4 && string(b[:4]) != "AMQP" && binary.BigEndian.Uint32(b) > h.maxFrame
+}
+
 // readSASLFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
 func (h *handshake) readSASLFrame() ([]byte, error) { return h.readFrame(amqp.FrameSASL) }
 

@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/bearer"
 	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
@@ -24,6 +25,8 @@ type Incoming struct {
 	Options router.ConnOptions // ID, Host and the security fields are set for each connection
 	// Offer returns the SASL mechanisms that a client may choose from.
 	Offer func(*security.Peer) sasl.Offer
+	// Tokens, if not nil, verifies the tokens that the mechanisms of Offer receive.
+	Tokens bearer.Verifier
 	// Service, if not nil, authenticates clients in place of Offer.
 	Service *Service
 	// User maps a client certificate to the user name for SASL EXTERNAL, as security.Profile.User does. It is nil without TLS.
@@ -253,6 +256,9 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 	if tcp, ok := h.nc.RemoteAddr().(*net.TCPAddr); ok {
 		peer.Host = tcp.AddrPort().Addr()
 	}
+	if in.Tokens != nil {
+		peer.Token, h.maxFrame = &bearer.Exchange{Verify: in.Tokens}, bearer.MaxEnvelope
+	}
 	var offer sasl.Offer
 	var service *saslRelay
 	if in.Service == nil {
@@ -277,7 +283,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the client left without choosing " + describeOffer(offer)}
 		}
 		if err != nil {
-			return err
+			return explainTokenFailure(h, peer.Token, err)
 		}
 		out, done, err := server.Frame(body, nil)
 		if len(out) > 0 {
@@ -291,6 +297,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 		}
 		if done {
 			o.SASL, o.User, o.Authenticated = server.Mechanism(), server.User(), true
+			o.Token = peer.Token.Login()
 			if service != nil {
 				o.Grants = service.grants
 				in.logf("AUTHSERVICE", router.Info, "authenticated as %s", o.User)
@@ -298,6 +305,24 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 			return nil
 		}
 	}
+}
+
+// explainTokenFailure returns the reason why a login failed whose next frame could not be read because of err. It sends the outcome to a
+// client whose token is too large. x is nil on a listener without tokens.
+func explainTokenFailure(h *handshake, x *bearer.Exchange, err error) error {
+	switch {
+	case x == nil:
+		return err
+	case x.Refusal != nil: // the client has not acknowledged the error challenge
+		err = x.Refusal
+	case h.nextIsOversized():
+		h.nc.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeAuth}))
+		Dismiss(h.nc)
+		err = bearer.ErrTooLarge
+	default:
+		return err
+	}
+	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: err.Error()}
 }
 
 // describeOffer completes the error text for a client that left without choosing a mechanism.

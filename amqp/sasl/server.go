@@ -1,6 +1,7 @@
 package sasl
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -19,6 +20,9 @@ type Mechanism interface {
 	// User returns the authenticated name once Step has reported done. After an error it returns the name that the client claimed.
 	User() string
 }
+
+// ErrTemporary, wrapped in the error of a [Mechanism], tells the client that the same credentials may succeed later.
+var ErrTemporary = errors.New("try again later")
 
 // A Choice is a mechanism that a server offers.
 type Choice struct {
@@ -103,7 +107,7 @@ func (s *Server) init(p *amqp.SASLInit, out []byte) ([]byte, bool, error) {
 	s.name = string(p.Mechanism)
 	choice, ok := s.offer.find(s.name)
 	if !ok {
-		return s.fail(out, "mechanism not offered")
+		return s.fail(out, errors.New("mechanism not offered"))
 	}
 	s.mechanism = choice.New()
 	var response []byte
@@ -117,7 +121,7 @@ func (s *Server) step(response, out []byte) ([]byte, bool, error) {
 	challenge, done, err := s.mechanism.Step(response)
 	switch {
 	case err != nil:
-		return s.fail(out, err.Error())
+		return s.fail(out, err)
 	case done:
 		s.state = serverDone
 		return amqp.AppendFrame(out, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeOK}), true, nil
@@ -130,17 +134,20 @@ func (s *Server) step(response, out []byte) ([]byte, bool, error) {
 // fail ends the exchange. The peer learns only that it failed, so it cannot tell
 // an unknown user from a wrong password (CFG M3); the description is the one
 // log readers know (CFG M17).
-func (s *Server) fail(out []byte, detail string) ([]byte, bool, error) {
+func (s *Server) fail(out []byte, cause error) ([]byte, bool, error) {
 	s.state = serverDone
 	if s.mechanism != nil {
 		s.claimed = s.mechanism.User()
 	}
 	s.mechanism = nil
-	// The system error codes are never used (CFG M3).
-	out = amqp.AppendFrame(out, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeAuth})
+	outcome := amqp.SASLOutcome{Code: amqp.SASLCodeAuth}
+	if errors.Is(cause, ErrTemporary) {
+		outcome.Code = amqp.SASLCodeSysTemp
+	}
+	out = amqp.AppendFrame(out, amqp.FrameSASL, 0, &outcome)
 	return out, false, &amqp.Error{
 		Condition:   amqp.ErrCondUnauthorizedAccess,
-		Description: fmt.Sprintf("%s (Failed to authenticate client [mech=%s])", detail, printable(s.name)),
+		Description: fmt.Sprintf("%s (Failed to authenticate client [mech=%s])", cause, printable(s.name)),
 	}
 }
 

@@ -7,7 +7,9 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/intercept"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/ratelimit"
 )
 
 // Settings are the listener's settings for one connection.
@@ -29,7 +31,9 @@ type Supervisor interface {
 	// Establish is called without the broker's lock when the guard has accepted the client's open. It may change ours, and waits for
 	// the client's id unless ending returns true. An error refuses the client.
 	Establish(c Conn, theirs *amqp.Open, ours *amqp.ConnConfig, ending func() bool) *amqp.Error
-	// Admitted is called when Establish has accepted the client. It returns the address space of the client's tenant.
+	// Intercept is called when Establish has accepted the client. It returns the connection's rate limiter, or nil.
+	Intercept(*amqp.Conn, intercept.Host) *ratelimit.Limiter
+	// Admitted is called after Intercept. It returns the address space of the client's tenant.
 	Admitted(Conn) address.Space
 	// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
 	QuotaUser() string
@@ -50,6 +54,8 @@ type Conn interface {
 	Links() []Link
 	// LastDelivery returns when a message last passed in either direction, or the zero time.
 	LastDelivery() time.Time
+	// SlowedBy describes the rate limit for which the client is waiting, or returns "".
+	SlowedBy() string
 	// Silence returns the time since the client was last heard. It is 0 while the broker is busy with the client's frames.
 	Silence() time.Duration
 	// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all
@@ -66,6 +72,7 @@ type Link struct {
 	Name     string
 	Queue    string // "" for an anonymous sender and for a coordinator
 	Incoming bool   // the client sends
+	SlowedBy string // the rate limit for which it is waiting, or ""
 
 	Capacity, Credit uint32
 	Unsettled        uint64

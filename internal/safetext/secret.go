@@ -1,6 +1,9 @@
 package safetext
 
 import (
+	"net/netip"
+	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -41,6 +44,26 @@ func RedactURLs(text string) string {
 		}
 	}
 	return strings.Join(parts, "://")
+}
+
+// webToken matches a JSON Web Token, or the start of one: its first two parts are encoded JSON objects.
+var webToken = regexp.MustCompile(`eyJ[\w-]{10,}\.eyJ[\w-]*(\.[\w-]*)?`)
+
+// Redact masks the passwords of URLs and the JSON Web Tokens in free text.
+func Redact(text string) string { return RedactTokens(RedactURLs(text)) }
+
+// RedactTokens masks every JSON Web Token in free text, such as one that a client has sent as its user name.
+func RedactTokens(text string) string {
+	if !strings.Contains(text, ".eyJ") {
+		return text
+	}
+	return webToken.ReplaceAllLiteralString(text, Mask)
+}
+
+// IsProtectedURL reports whether the network cannot read or change an HTTP request to u: it uses TLS, or stays on loopback.
+func IsProtectedURL(u *url.URL) bool {
+	ip, _ := netip.ParseAddr(u.Hostname())
+	return (u.Scheme == "https" && u.Hostname() != "") || (u.Scheme == "http" && (u.Hostname() == "localhost" || ip.IsLoopback()))
 }
 
 // findPassword locates the password in the text that follows a URL's scheme.

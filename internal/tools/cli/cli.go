@@ -174,7 +174,7 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 	case err == nil:
 		return exitOK
 	case errors.As(err, &usage):
-		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.RedactURLs(usage.Error())))
+		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.Redact(usage.Error())))
 		return exitUsage
 	case errors.Is(err, ErrDataLost):
 		return exitDataLost
@@ -182,7 +182,7 @@ func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bu
 	case ctx.Err() != nil:
 		fmt.Fprintln(out)
 	default:
-		fmt.Fprintf(out, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.RedactURLs(err.Error())))
+		fmt.Fprintf(out, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.Redact(err.Error())))
 	}
 	return exitError
 }

@@ -45,7 +45,7 @@ func runMessageOperation(ctx context.Context, args []string, o manage.MessageOpt
 		return nil
 	}
 	if !errors.Is(err, context.Canceled) {
-		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.RedactURLs(err.Error())))
+		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.Redact(err.Error())))
 	}
 	return cli.ErrFound
 }

@@ -1,0 +1,41 @@
+package config
+
+// tokenTypes describes the login with tokens.
+var tokenTypes = []EntityType{
+	{
+		Name:        "tokenIssuer",
+		Extends:     "configurationEntity",
+		Kind:        KindConfiguration,
+		HeldBy:      HeldByConfig,
+		New:         true,
+		Section:     true,
+		Operations:  []string{"CREATE", "UPDATE", "DELETE"},
+		Description: "an OAuth 2 or OpenID Connect provider whose JSON Web Tokens a listener accepts as logins",
+		Attributes: []Attribute{
+			{Name: "issuer", Type: String, Required: true, Create: true, Update: true,
+				Description: "exact value of a token's iss claim. Without jwksUrl or jwksFile, the keys are found at this URL by OpenID Connect discovery"},
+			{Name: "audience", Type: String, Required: true, Create: true, Update: true,
+				Description: "value that a token's aud claim must contain"},
+			{Name: "jwksUrl", Type: String, Create: true, Update: true,
+				Description: "URL of the provider's JSON Web Key Set. It must use https, except on loopback"},
+			{Name: "jwksFile", Type: Path, Create: true, Update: true,
+				Description: "file with the provider's JSON Web Key Set. It is read for each login"},
+			{Name: "sslProfile", Type: String, Create: true, Update: true,
+				Description: "name of the sslProfile for fetching the keys. Its caCertFile is trusted in addition to the system CAs"},
+			{Name: "fetchTokenFile", Type: Path, Create: true, Update: true,
+				Description: "file with a bearer token that the router presents when it fetches the keys, as the Kubernetes API server requires"},
+			{Name: "userClaim", Type: String, Default: "sub", Create: true, Update: true,
+				Description: "claim with the user's name. Dots select a nested claim"},
+			{Name: "userPrefix", Type: String, Create: true, Update: true,
+				Description: "text before each user's name, which keeps it apart from password and certificate users. Defaults to the section's name and a colon. The value - means no prefix"},
+			{Name: "groupsClaim", Type: String, Create: true, Update: true,
+				Description: "claim whose values select the user group of the vhost policy. Dots select a nested claim"},
+			{Name: "keyIds", Type: List,
+				Description: "ids of the keys in use"},
+			{Name: "keysAgeSeconds", Type: Integer, Graph: true,
+				Description: "time since the keys were last loaded, in seconds"},
+			{Name: "lastError", Type: String,
+				Description: "reason why the keys currently cannot be loaded"},
+		},
+	},
+}

@@ -1,0 +1,32 @@
+// Package intercept is the contract for an amqp.Handler that stands between a connection's engine and its owner. The router and the
+// broker own connections in different ways, so a feature that both need is written once, as such a handler. A connection without the
+// feature pays nothing for it.
+package intercept
+
+import "qdrouter/amqp"
+
+// A Host is the owner of a connection.
+type Host interface {
+	// Do calls f with the connection's lock held, and then writes its output. It does nothing if the connection has ended. The caller
+	// must hold no lock.
+	Do(f func())
+	// Pause completes the work of the frames read so far, and calls wait without the lock. The peer does not count as silent meanwhile.
+	// Only the reader may call it, with the lock held.
+	Pause(wait func())
+	// Closing reports whether the owner has begun to close the connection. The caller holds the lock.
+	Closing() bool
+}
+
+// Next is the handler to which an interceptor passes the frames. An interceptor embeds it.
+type Next struct{ amqp.Handler }
+
+// Discarded implements amqp.DiscardHandler.
+func (n Next) Discarded(state amqp.Raw) {
+	if h, ok := n.Handler.(amqp.DiscardHandler); ok {
+		h.Discarded(state)
+	}
+}
+
+// WriteLater makes the owner write the output of a session when the current read has been handled. Only the reader may call it, with
+// the lock held.
+func (n Next) WriteLater(s *amqp.Session) { n.SessionFlow(s) }

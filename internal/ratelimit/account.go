@@ -1,0 +1,218 @@
+// Package ratelimit limits the rates of a user's messages, bytes, connections and attaches at one router (SEC 9). It slows the user down
+// and drops nothing.
+//
+// The size of a message is not known when its credit is granted, and credit may never be used. So a user pays afterwards: a link gets a
+// little credit, its messages are charged as they arrive, and it gets more when everything up to its last message is paid for. Links
+// therefore take turns, and an idle one costs nothing.
+package ratelimit
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A Kind is one of the limited quantities.
+type Kind uint8
+
+// The kinds.
+const (
+	Messages Kind = iota
+	Bytes
+	Connections
+	Attaches
+	Kinds // their number
+)
+
+// String returns the name of the group setting.
+func (k Kind) String() string {
+	return [...]string{"maxMessagesPerSecond", "maxBytesPerSecond", "maxConnectionsPerSecond", "maxAttachesPerSecond"}[k]
+}
+
+// Limits are the rates that a user group allows each user.
+type Limits struct {
+	Group     string       // names the group and its vhost
+	PerSecond [Kinds]int64 // 0 = no limit
+}
+
+// Describe names a limit, its value and its group.
+func (l *Limits) Describe(k Kind) string {
+	return fmt.Sprintf("%v %d of %s", k, l.PerSecond[k], l.Group)
+}
+
+func (l *Limits) limitsSending() bool { return l.PerSecond[Messages]|l.PerSecond[Bytes] != 0 }
+
+// cost returns the time, in seconds, that the limits allow for a message of a size.
+func (l *Limits) cost(size int) (seconds float64) {
+	if n := l.PerSecond[Messages]; n > 0 {
+		seconds = 1 / float64(n)
+	}
+	if n := l.PerSecond[Bytes]; n > 0 {
+		seconds = max(seconds, float64(size)/float64(n))
+	}
+	return seconds
+}
+
+const (
+	// burst is the time for which an idle user saves up its rates.
+	burst = 500 * time.Millisecond
+	// recheckInterval is the longest single wait, after which a changed limit or a closing connection is noticed.
+	recheckInterval = 250 * time.Millisecond
+	// slowedFor is how long after a wait a user or link still counts as slowed.
+	slowedFor = 2 * time.Second
+	// maxConnectionDelay is the wait above which a connection is refused. Clients time out soon after.
+	maxConnectionDelay = 3 * time.Second
+)
+
+// Delays count, by kind, how often users had to wait.
+type Delays [Kinds]atomic.Int64
+
+// A ticket has the totals that must be paid for before its holder may continue.
+type ticket [Kinds]float64
+
+// An Account holds one user's usage, on all its connections. It is safe for concurrent use.
+type Account struct {
+	limits atomic.Pointer[Limits]
+
+	mu         sync.Mutex
+	delays     *Delays
+	used, paid ticket    // totals; paid grows at the rate of the limits
+	at         time.Time // of paid
+	slowedAt   [Kinds]time.Time
+}
+
+// NewAccount returns the account of a user who has been idle.
+func NewAccount(l *Limits, d *Delays) *Account {
+	a := &Account{delays: d}
+	a.limits.Store(l)
+	return a
+}
+
+// SetLimits changes the limits, also for open connections. A debt is paid off at the new rate.
+func (a *Account) SetLimits(l *Limits, d *Delays) {
+	a.lock()
+	defer a.mu.Unlock()
+	a.limits.Store(l)
+	a.delays = d
+}
+
+// lock locks the account, and credits it with the time that has passed.
+func (a *Account) lock() *Limits {
+	a.mu.Lock()
+	l, now := a.limits.Load(), time.Now()
+	for k, n := range l.PerSecond {
+		if n == 0 {
+			a.paid[k] = a.used[k]
+		} else {
+			a.paid[k] = min(a.paid[k]+float64(n)*now.Sub(a.at).Seconds(), a.used[k]+float64(n)*burst.Seconds())
+		}
+	}
+	a.at = now
+	return l
+}
+
+// chargeSent adds to the usage of senders, and returns the ticket for all of it.
+func (a *Account) chargeSent(messages, bytes int) ticket {
+	a.lock()
+	defer a.mu.Unlock()
+	a.used[Messages] += float64(messages)
+	a.used[Bytes] += float64(bytes)
+	return ticket{Messages: a.used[Messages], Bytes: a.used[Bytes]}
+}
+
+// enqueue adds a connection or an attach, and returns the ticket for those before it.
+func (a *Account) enqueue(k Kind) (t ticket) {
+	a.lock()
+	defer a.mu.Unlock()
+	t[k] = a.used[k]
+	a.used[k]++
+	return t
+}
+
+// delay returns the time until a ticket is paid for, up to an hour, and the limit that decides it.
+func (a *Account) delay(t ticket) (d time.Duration, by Kind) {
+	l := a.lock()
+	defer a.mu.Unlock()
+	for k, n := range l.PerSecond {
+		if owed := t[k] - a.paid[k]; owed > 0 {
+			if wait := duration(owed / float64(n)); wait > d {
+				d, by = wait, Kind(k)
+			}
+		}
+	}
+	return d, by
+}
+
+func duration(seconds float64) time.Duration {
+	return time.Duration(min(seconds, time.Hour.Seconds()) * float64(time.Second))
+}
+
+// savings returns for how long senders have not used their rates, up to burst.
+func (a *Account) savings() time.Duration {
+	l := a.lock()
+	defer a.mu.Unlock()
+	saved := burst
+	for _, k := range [...]Kind{Messages, Bytes} {
+		if n := l.PerSecond[k]; n > 0 {
+			saved = min(saved, duration(max(a.paid[k]-a.used[k], 0)/float64(n)))
+		}
+	}
+	return saved
+}
+
+// noteWait records that the user is waiting. first is false if that wait has been counted.
+func (a *Account) noteWait(k Kind, first bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.slowedAt[k] = time.Now(); first {
+		a.delays[k].Add(1)
+	}
+}
+
+// SlowedBy returns the names of the limits for which the user is waiting, or just was.
+func (a *Account) SlowedBy() (settings []string) {
+	l := a.lock()
+	defer a.mu.Unlock()
+	for k, at := range a.slowedAt {
+		if l.PerSecond[k] > 0 && time.Since(at) < slowedFor {
+			settings = append(settings, Kind(k).String())
+		}
+	}
+	return settings
+}
+
+// IsIdle reports whether a new account would allow no more than this one.
+func (a *Account) IsIdle() bool {
+	l := a.lock()
+	defer a.mu.Unlock()
+	for k, n := range l.PerSecond {
+		if a.paid[k] < a.used[k]+float64(n)*burst.Seconds() {
+			return false
+		}
+	}
+	return true
+}
+
+// Connect counts a new connection, and returns how long it must wait. If that would be too long, it counts nothing and returns false.
+func (a *Account) Connect() (wait time.Duration, ok bool) {
+	l := a.lock()
+	if owed := a.used[Connections] - a.paid[Connections]; owed > 0 {
+		wait = duration(owed / float64(l.PerSecond[Connections]))
+	}
+	if ok = wait <= maxConnectionDelay; ok {
+		a.used[Connections]++
+	}
+	a.mu.Unlock()
+	if wait > 0 {
+		a.noteWait(Connections, true)
+	}
+	return wait, ok
+}
+
+// Sleep waits for d, or until closing returns true.
+func Sleep(d time.Duration, closing func() bool) {
+	for end := time.Now().Add(d); time.Until(end) > 0 && !closing(); {
+		time.Sleep(min(time.Until(end), recheckInterval))
+	}
+}

@@ -1,0 +1,59 @@
+package management
+
+import (
+	"time"
+
+	"qdrouter/config"
+	"qdrouter/internal/safetext"
+)
+
+// A tokenServer is a [Server] that supports the login with tokens.
+type tokenServer interface {
+	SetTokenIssuer(e *config.Entity)
+	DeleteTokenIssuer(name string)
+	TokenIssuerStatus(name string) (keyIDs []string, loadedAt time.Time, err error)
+}
+
+func setTokenIssuer(a *Agent, e *entity) error {
+	s, ok := a.server.(tokenServer)
+	if !ok {
+		return internalError("this router does not support tokens")
+	}
+	if err := a.checkReference(e, "sslProfile"); err != nil {
+		return err
+	}
+	s.SetTokenIssuer(e.config)
+	return nil
+}
+
+// checkReference refuses a request whose attribute names an entity that does not exist. The attribute has the name of that type. The
+// references in a file have been checked with the whole file.
+func (a *Agent) checkReference(e *entity, attribute string) error {
+	if name := e.config.Str(attribute); name != "" && !a.reloading && a.entity(attribute+"/"+name) == nil {
+		return internalError("Cannot find %s '%s'", attribute, name)
+	}
+	return nil
+}
+
+func deleteTokenIssuer(a *Agent, e *entity) error {
+	if s, ok := a.server.(tokenServer); ok {
+		s.DeleteTokenIssuer(e.config.Str("name"))
+	}
+	return nil
+}
+
+// refreshTokenIssuer adds the state of the issuer's keys to attrs.
+func refreshTokenIssuer(a *Agent, e *entity, attrs map[string]any) {
+	s, ok := a.server.(tokenServer)
+	if !ok {
+		return
+	}
+	ids, loadedAt, err := s.TokenIssuerStatus(e.config.Str("name"))
+	attrs["keyIds"], attrs["keysAgeSeconds"], attrs["lastError"] = append([]string{}, ids...), nil, nil
+	if !loadedAt.IsZero() {
+		attrs["keysAgeSeconds"] = int64(time.Since(loadedAt).Seconds())
+	}
+	if err != nil {
+		attrs["lastError"] = safetext.Truncate(safetext.Redact(err.Error()), 1024)
+	}
+}

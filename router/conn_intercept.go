@@ -1,0 +1,181 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/intercept"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/ratelimit"
+)
+
+// This file connects tokens and rate limits to the connections of the router and of its brokers (SEC 8, 9).
+
+// The kinds of [Failure] about tokens.
+const (
+	tokenExpired   = "token expired"
+	renewalRefused = "renewal refused"
+)
+
+// expiredReason is sent with amqp:connection:forced. After amqp:unauthorized-access, client libraries would not reconnect.
+var expiredReason = bearer.ErrExpired.Error() + ": connect again with a new token, or renew it in time at the address " + bearer.Node
+
+// interceptors see the frames of a connection before its owner does. Each is nil if the connection does not need it.
+type interceptors struct {
+	limiter      *ratelimit.Limiter // guarded by the connection's lock
+	lease        *bearer.Lease
+	stopRenewing context.CancelFunc
+}
+
+// An interceptedConn is an admitted connection of the router or of a broker.
+type interceptedConn struct {
+	intercept.Host
+	engine    *amqp.Conn
+	options   *ConnOptions
+	admission *Admission
+	peer      ratelimit.Peer
+	event     func(what, reason string) Failure
+	expire    func(*core) // closes the connection
+}
+
+// startInterceptors is called by the reader, with the connection's lock held.
+func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
+	refused := func(err error) {
+		r.logf("SERVER", Info, "[C%d] The token was not renewed: %v", c.options.ID, err)
+		r.NoteFailure(c.event(renewalRefused, err.Error()))
+	}
+	if rates := c.admission.Rates; rates != nil { // first, so that it does not see renewals
+		x.limiter = ratelimit.NewLimiter(c.engine, rates, c.Host, c.peer)
+	}
+	if login := c.options.Token; login != nil {
+		x.lease = bearer.NewLease(login, bearer.Holder{Permits: c.admission.PermitsToken, Refused: refused, Expired: func() {
+			c.Do(func() { // waits until the reader has finished the open
+				r.logf("SERVER", Info, "[C%d] Closing the connection of user '%s': %v", c.options.ID, c.options.User, bearer.ErrExpired)
+				r.NoteFailure(c.event(tokenExpired, expiredReason))
+				r.postCall(c.expire)
+			})
+		}})
+		x.lease.Serve(c.engine, c.Do)
+	}
+	if source := c.options.OwnToken; source != nil {
+		if renewer := bearer.NewRenewer(c.engine, c.engine.Remote, c.Do); renewer != nil {
+			var ctx context.Context
+			ctx, x.stopRenewing = context.WithCancel(context.Background())
+			go renewer.Run(ctx, source, refused)
+		}
+	}
+	return x
+}
+
+// stop is called with the connection's lock held.
+func (x *interceptors) stop() {
+	x.limiter.Close()
+	x.lease.Close()
+	if x.stopRenewing != nil {
+		x.stopRenewing()
+	}
+}
+
+// offerRenewal adds the capability for renewals to our open if the peer has logged in with a token. It returns the refusal of a peer whose
+// token has expired since then, or nil.
+func (o *ConnOptions) offerRenewal(ours *amqp.ConnConfig, container string) *Disallowed {
+	switch {
+	case o.Token == nil:
+	case !time.Now().Before(o.Token.Expires):
+		return &Disallowed{&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: expiredReason}, "tokenIssuer '" + o.Token.Issuer + "'", container}
+	default:
+		ours.OfferedCapabilities = amqp.AppendValue(nil, append(ours.OfferedCapabilities.Symbols(), bearer.Capability))
+	}
+	return nil
+}
+
+// admitLogin waits for the turn of the peer's user, and checks its token. It reports whether the router's open is still to be sent.
+func (e frameHandler) admitLogin(a *Admission, container string) bool {
+	if a.Delay > 0 {
+		if (connHost{e.Conn}).Pause(func() { ratelimit.Sleep(a.Delay, e.isEnding) }); e.out.eng.CloseSent() {
+			return false
+		}
+	}
+	ours := e.out.eng.Config()
+	if refusal := e.o.offerRenewal(&ours, container); refusal != nil {
+		e.refuseOpen(refusal)
+		return false
+	}
+	e.out.eng.SetConfig(ours)
+	return true
+}
+
+// intercept starts the interceptors of a connection that the router serves.
+func (e frameHandler) intercept(a *Admission) {
+	c := e.Conn
+	c.out.interceptors = c.r.startInterceptors(interceptedConn{
+		Host: connHost{c}, engine: c.out.eng, options: &c.o, admission: a, event: c.peerEvent,
+		peer: ratelimit.Peer{Exempt: c.carriesCommands, Shared: c.o.Role == RoleEdge || !c.o.Incoming},
+		expire: func(r *core) {
+			if c.o.Role == RoleInterRouter {
+				(&gracefulClose{r: r, c: c, reason: expiredReason}).closeConn() // its traffic never pauses
+			} else {
+				r.closeWithin(c, expiredReason, expirySettleWait)
+			}
+		},
+	})
+}
+
+// Intercept starts the interceptors of an admitted client.
+func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.Limiter {
+	v.interceptors = v.r.startInterceptors(interceptedConn{
+		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event, peer: ratelimit.Peer{Exempt: isCoordinatorLink},
+		expire: func(r *core) { v.closeWithin(r, expiredReason, expirySettleWait) },
+	})
+	return v.interceptors.limiter
+}
+
+func isCoordinatorLink(a *amqp.Attach) bool { return a.Coordinator != nil }
+
+// carriesCommands reports whether the deliveries on a peer's link are commands of a transaction or of an edge router's protocols. They
+// reach no consumer, and rate limits do not apply to them.
+func (c *Conn) carriesCommands(a *amqp.Attach) bool {
+	if c.o.Role != RoleEdge || a.Target == nil || a.Target.Dynamic {
+		return isCoordinatorLink(a)
+	}
+	target := a.Target.Address.V
+	to, isBrokerLink := queuelink.ParseAddress(target)
+	return c.isListLink(a) || c.isIDLink(a) || (isBrokerLink && to.Queue == "") || target == edgeHeartbeat || target == edgeLookup || target == edgeTracking
+}
+
+// connHost is the intercept.Host of a connection that the router serves.
+type connHost struct{ c *Conn }
+
+func (h connHost) Do(f func()) {
+	b := h.c.r.newBatch()
+	s := h.c.lock()
+	if !s.dead {
+		s.ensureOutputBuffer()
+		f()
+	}
+	s.flushAndUnlock(b)
+	b.finish()
+}
+
+func (h connHost) Pause(wait func()) {
+	h.c.unlock()
+	defer h.c.lock()
+	h.c.in.routeBuffered()
+	h.c.in.runBatch()
+	h.c.in.pause(wait)
+}
+
+func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c.isEnding() }
+
+// blockedByRate explains a sender that waits for a rate limit. It returns nil if limit is "".
+func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
+	if limit == "" {
+		return nil
+	}
+	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
+		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
+}

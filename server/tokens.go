@@ -1,0 +1,132 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"sync"
+	"time"
+
+	"qdrouter/amqp/sasl"
+	"qdrouter/config"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/issuer"
+	"qdrouter/logging"
+)
+
+// An issuerSet holds the tokenIssuers by name.
+type issuerSet struct {
+	mu     sync.Mutex
+	byName map[string]*issuer.Issuer
+}
+
+func (set *issuerSet) get(name string) *issuer.Issuer {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.byName[name]
+}
+
+// replace stores an issuer, or removes the name if i is nil, and closes the previous one.
+func (set *issuerSet) replace(name string, i *issuer.Issuer) {
+	set.mu.Lock()
+	previous := set.byName[name]
+	if set.byName[name] = i; i == nil {
+		delete(set.byName, name)
+	}
+	set.mu.Unlock()
+	if previous != nil {
+		previous.Close()
+	}
+}
+
+// close ends all fetches, and so the logins that wait for one.
+func (set *issuerSet) close() {
+	set.mu.Lock()
+	all := set.byName
+	set.byName = map[string]*issuer.Issuer{}
+	set.mu.Unlock()
+	for _, i := range all {
+		i.Close()
+	}
+}
+
+// verifier returns the function that checks tokens with the current issuer of a name.
+func (set *issuerSet) verifier(name string) bearer.Verifier {
+	return func(ctx context.Context, token string) (bearer.Identity, error) {
+		if i := set.get(name); i != nil {
+			return i.Verify(ctx, token)
+		}
+		return bearer.Identity{}, fmt.Errorf("there is no tokenIssuer '%s': %w", name, sasl.ErrTemporary)
+	}
+}
+
+// agentServer adds the operations on tokenIssuers to those that the server offers to the management agent.
+type agentServer struct{ *Server }
+
+// SetTokenIssuer creates or updates a tokenIssuer. It does not wait for the provider.
+func (s agentServer) SetTokenIssuer(e *config.Entity) {
+	name := e.Str("name")
+	settings := issuer.Settings{
+		Name: name, Audience: e.Str("audience"), UserClaim: e.Str("userClaim"), GroupsClaim: e.Str("groupsClaim"),
+		KeySource:      issuer.KeySource{Issuer: e.Str("issuer"), URL: e.Str("jwksUrl"), File: e.Str("jwksFile")},
+		FetchTokenFile: e.Str("fetchTokenFile"), Dial: s.network().Dial,
+		Note: func(err error) {
+			if err != nil {
+				s.logf(logging.ConnMgr, logging.Warning, "Cannot load the keys of tokenIssuer '%s': %v", name, err)
+			} else {
+				s.logf(logging.ConnMgr, logging.Info, "Loaded the keys of tokenIssuer '%s'", name)
+			}
+		},
+	}
+	if prefix := cmp.Or(e.Str("userPrefix"), name+":"); prefix != "-" {
+		settings.UserPrefix = prefix
+	}
+	if profile := s.profiles.resolver(e.Str("sslProfile")); profile != nil {
+		settings.TLS = func(host string) (*tls.Config, error) { return profile().Client(host, true) }
+	}
+	s.issuers.replace(name, issuer.New(settings, s.issuers.get(name)))
+}
+
+// DeleteTokenIssuer makes the listeners that name it refuse all tokens.
+func (s agentServer) DeleteTokenIssuer(name string) { s.issuers.replace(name, nil) }
+
+// TokenIssuerStatus returns the state of an issuer's keys.
+func (s agentServer) TokenIssuerStatus(name string) (keyIDs []string, loadedAt time.Time, err error) {
+	if i := s.issuers.get(name); i != nil {
+		return i.Status()
+	}
+	return nil, time.Time{}, nil
+}
+
+// fault returns why no token of the issuer with a name can be accepted, or "".
+func (set *issuerSet) fault(name string) string {
+	i := set.get(name)
+	if i == nil {
+		return fmt.Sprintf("every token is refused: there is no tokenIssuer '%s'", name)
+	}
+	if keys, _, err := i.Status(); len(keys) == 0 && err != nil {
+		return fmt.Sprintf("every token is refused: tokenIssuer '%s' has no keys: %v", name, err)
+	}
+	return ""
+}
+
+// issuerFileFault returns the attribute of a tokenIssuer whose file is unusable, and the reason, which is nil if there is none.
+func issuerFileFault(e *config.Entity) (attr string, err error) {
+	if e.Has("jwksFile") {
+		return "jwksFile", issuer.CheckFile(e.Str("jwksFile"))
+	}
+	if file := e.Str("fetchTokenFile"); file != "" {
+		_, err = bearer.ReadFile(file)
+	}
+	return "fetchTokenFile", err
+}
+
+// connectorToken reads a connector's token file. The source is nil if it has none.
+func connectorToken(e *config.Entity) (source *bearer.Source, err error) {
+	if file := e.Str("saslTokenFile"); file != "" {
+		source = &bearer.Source{Read: func() (string, error) { return bearer.ReadFile(file) }}
+		source.Initial, err = source.Read()
+	}
+	return source, err
+}
