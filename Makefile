@@ -16,6 +16,7 @@ SUDO := $(shell [ "$$(id -u)" = 0 ] || command -v sudo)
 
 CYRUS        := tests/interop/target/cyrus
 NODE_CLIENTS := tests/clients/node
+PROVIDER     := tests/interop/provider
 UI           := web/console/ui
 PAGE         := web/console/dist/index.html
 LINT         := .ci/lint
@@ -120,7 +121,7 @@ image: dist ## build a container image with buildah; CA_CERTS names its root cer
 	buildah build --label org.opencontainers.image.version=$(VERSION) --tag qdrouter:$(VERSION) --file packaging/Containerfile .
 
 clean: ## remove build output and installed test tools
-	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules $(LINT)/node_modules tests/interop/target $(DEBIAN) $(KUBERNETES)
+	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules $(PROVIDER)/node_modules $(LINT)/node_modules tests/interop/target $(DEBIAN) $(KUBERNETES)
 
 help: ## list these targets
 	@awk -F ':.* ## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } /^[a-z-]+:.* ## / { printf "  %-16s %s\n", $$1, $$2 }' Makefile
@@ -170,7 +171,7 @@ system: clients build ## test the programs as processes, with real clients
 	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -count=1 -parallel 4 -timeout 15m ./tests/...
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
-interop: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(CYRUS)/bin/python ## test Java clients and brokers through routers
+interop: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python ## test Java clients and brokers through routers
 	mvn -q -B -f tests/interop/pom.xml compile
 	mvn -q -B -f tests/interop/joram/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop

@@ -51,7 +51,7 @@ public final class Client {
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
             QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands(),
-            ContinuousSender.commands(), GatedConsumer.commands(), PoisonCases.commands()));
+            ContinuousSender.commands(), GatedConsumer.commands(), PoisonCases.commands(), TokenCases.commands()));
         System.exit(0);
     }
 
