@@ -3,7 +3,9 @@ package config
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"qdrouter/address"
@@ -90,7 +92,7 @@ func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 		value := group[key]
 		if !slices.Contains(groupSettings, key) {
 			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
-			if hint := closestName(key, groupSettings); hint == "managementScope" { // ignoring it would grant full rights
+			if hint := closestName(key, groupSettings); hint == "managementScope" || hint == "tokenGroups" { // ignoring it would grant more rights
 				return fmt.Sprintf("option '%s' is unknown. (did you mean '%s'?)", key, hint)
 			} else if hint != "" {
 				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)
@@ -101,6 +103,9 @@ func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 		a := groupType.Attribute(key)
 		switch a.Type {
 		case Integer:
+			if a.New && isFraction(value) { // 1.19 truncates it, but a rate of 0.5 would become no limit
+				return fmt.Sprintf("option '%s' has illegal value '%v'. It must be a whole number.", key, value)
+			}
 			limit := int64(0)
 			if key == "maxConnectionsPerUser" || key == "maxConnectionsPerHost" {
 				limit = maxVhostConnections
@@ -136,6 +141,11 @@ func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 		}
 	}
 	return ""
+}
+
+func isFraction(value any) bool {
+	n, err := strconv.ParseFloat(fmt.Sprint(value), 64)
+	return err == nil && n != math.Trunc(n)
 }
 
 // checkList checks a list of users, hosts or addresses (CFG P19, P20).

@@ -177,7 +177,13 @@ func accountsFor[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)
 			}
 			return of(a)
 		},
-		Wrong: func(user string) error { return s.loginFailed(p, user) },
+		Wrong: func(user string) error {
+			err := s.loginFailed(p, user)
+			if p.Token != nil { // clients prefer SCRAM, also if their password is a token
+				err = fmt.Errorf("%w; a token needs OAUTHBEARER, XOAUTH2 or PLAIN", err)
+			}
+			return err
+		},
 	}
 }
 

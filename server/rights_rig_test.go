@@ -14,6 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/config"
+	"qdrouter/internal/issuer/issuertest"
 	"qdrouter/router"
 )
 
@@ -33,11 +34,21 @@ var identities = map[string]string{
 // prefix "far" to a client listener of B.
 type guardedNetwork map[string]*testServer
 
-func identityListeners(brokerRole bool) (conf string) {
+func identityListeners(brokerRole bool) string { return identitySections(brokerRole, "") }
+
+// identitySections returns the vhosts and listeners of the identities. With the section of an issuer, only a token's groups claim restricts
+// a client.
+func identitySections(brokerRole bool, issuer string) string {
+	const base = `"remoteHosts": "*", "allowDynamicSource": true, "allowAnonymousSender": true, "allowUserIdProxy": true, `
+	conf := issuer
 	for name, settings := range identities {
-		conf += section("vhost", "hostname: "+name, "groups: {\n"+
-			`"all": {"users": "*", "remoteHosts": "*", "allowDynamicSource": true, "allowAnonymousSender": true, "allowUserIdProxy": true, `+settings+"}\n}")
+		groups := `"all": {"users": "*", ` + base + settings + "}"
 		common := []string{"host: 127.0.0.1", "port: 0", "policyVhost: " + name, fmt.Sprint("multiTenant: ", name == "acme" || name == "beta")}
+		if issuer != "" {
+			groups = `"all": {"users": "*", ` + base + identities["admin"] + `}, "claimed": {` + base + settings + "}"
+			common = append(common, "tokenIssuer: corp")
+		}
+		conf += section("vhost", "hostname: "+name, "groups: {\n"+groups+"\n}")
 		conf += section("listener", append(common, "name: "+name, "stripAnnotations: no")...)
 		conf += section("listener", append(common, "name: "+name+"-web", "console: yes")...)
 		if brokerRole {
@@ -47,20 +58,22 @@ func identityListeners(brokerRole bool) (conf string) {
 	return conf + section("policy", "enableVhostPolicy: yes")
 }
 
-func newGuardedNetwork(t *testing.T) guardedNetwork {
+func newGuardedNetwork(t *testing.T) guardedNetwork { return newGuardedNetworkWith(t, "") }
+
+func newGuardedNetworkWith(t *testing.T, issuer string) guardedNetwork {
 	t.Helper()
 	to := func(r *testServer, listener, role string) string {
 		_, port, _ := net.SplitHostPort(r.Addr(listener).String())
 		return section("connector", "name: to-"+listener, "host: 127.0.0.1", "port: "+port, "role: "+role)
 	}
-	b := start(t, section("router", "mode: interior", "id: B")+identityListeners(false)+
+	b := start(t, section("router", "mode: interior", "id: B")+identitySections(false, issuer)+
 		section("listener", "name: routers", "host: 127.0.0.1", "port: 0", "role: inter-router"))
-	a := start(t, section("router", "mode: interior", "id: A")+identityListeners(true)+
+	a := start(t, section("router", "mode: interior", "id: A")+identitySections(true, issuer)+
 		to(b, "routers", "inter-router")+to(b, "admin", "route-container")+
 		section("linkRoute", "prefix: far", "direction: in", "connection: to-admin", "delExternalPrefix: far/")+
 		section("listener", "name: edges", "host: 127.0.0.1", "port: 0", "role: edge", "policyVhost: admin")+
 		section("queue", "name: beta/orders")+waypointUser("beta/orders")+section("queue", "name: acme/orders")+section("queueTemplate", "prefix: beta/made"))
-	e := start(t, section("router", "mode: edge", "id: E")+identityListeners(false)+to(a, "edges", "edge"))
+	e := start(t, section("router", "mode: edge", "id: E")+identitySections(false, issuer)+to(a, "edges", "edge"))
 	n := guardedNetwork{"A": a, "B": b, "E": e}
 	for from := range n {
 		for _, agent := range []string{"_topo/0/A/$management", "_topo/0/B/$management", "_edge/E/$management"} {
@@ -102,9 +115,21 @@ type guardedClient struct {
 	replies *goamqp.Receiver
 }
 
+// token returns the token for a client of a router, or "" if that has no issuer.
+func (n guardedNetwork) token(at string) string {
+	if n[at].issuers.get("corp") == nil {
+		return ""
+	}
+	return corpKey.Token("admin", time.Hour, issuertest.Claims{"groups": "claimed"})
+}
+
 func (n guardedNetwork) connect(t *testing.T, at, listener string) *guardedClient {
 	t.Helper()
-	conn, err := n[at].client(listener, nil)
+	var o goamqp.ConnOptions
+	if token := n.token(at); token != "" {
+		o.SASLType = goamqp.SASLTypeXOAUTH2("admin", token, 4096)
+	}
+	conn, err := n[at].client(listener, &o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +244,7 @@ func (n guardedNetwork) console(t *testing.T, at, identity string) *consoleUser 
 	t.Helper()
 	v := n[at].visit(identity + "-web")
 	v.t = t
-	switch status, answer := v.request("login", "{}"); status {
+	switch status, answer := v.request("login", fmt.Sprintf(`{"token": %q}`, n.token(at))); status {
 	case 403:
 		return nil
 	case 200:

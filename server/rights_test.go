@@ -29,7 +29,11 @@ type guardedRoute struct {
 // Each restricted identity is refused each resource over each route (MG 9). The identities that may use a route show
 // that the attempt would work.
 func TestRestrictedIdentitiesAreRefused(t *testing.T) {
-	n := newGuardedNetwork(t)
+	t.Run("by listener", func(t *testing.T) { newGuardedNetwork(t).tryAllRoutes(t) })
+	t.Run("by token", func(t *testing.T) { newGuardedNetworkWith(t, corpKey.Section(t, "corp")).tryAllRoutes(t) })
+}
+
+func (n guardedNetwork) tryAllRoutes(t *testing.T) {
 	for _, route := range slices.Concat(n.changeRoutes(), n.inspectionRoutes(), n.queueRoutes(), n.controlRoutes()) {
 		t.Run(route.name, func(t *testing.T) {
 			for identity := range identities {

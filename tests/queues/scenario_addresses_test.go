@@ -16,6 +16,7 @@ import (
 type identity struct {
 	name, rights string
 	tenant       bool
+	token        bool // its rights are those of the group that its token selects
 	allows       func(name string) bool
 }
 
@@ -37,6 +38,7 @@ var identities = []identity{
 		return len(words) > 1 && words[0] == "jobs"
 	}},
 	{name: "acme", rights: bothLists("s", "*"), tenant: true, allows: startsWith("acme/")},
+	{name: "token", rights: bothLists("s", "jobs.*, $management"), token: true, allows: startsWith("jobs.")},
 }
 
 // The names that the addresses are aimed at.
@@ -70,11 +72,22 @@ type entrance struct {
 
 func (e *entrance) String() string { return e.name + " " + e.place }
 
+func (e *entrance) dial(t *simulation) *conn {
+	if e.token {
+		return loginWith(t, e.port, "admins", tokenFor("admins", 24*time.Hour, "apps"), "peer")
+	}
+	return dialAs(t, e.port, "peer")
+}
+
 // guardedNetwork starts routers with an entrance for each identity on each route to the broker of H.
 func guardedNetwork(t *simulation) (hub *router, entrances []*entrance) {
 	policy := []string{section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", bothLists("s", "*"))}
 	for _, id := range identities {
-		policy = append(policy, routerVhost(id.name, id.rights))
+		if id.token {
+			policy = append(policy, claimedVhost(id.name, id.rights), providerKey.Section(t, id.name))
+		} else {
+			policy = append(policy, routerVhost(id.name, id.rights))
+		}
 	}
 	hub = interior(t, "H", append(policy, routerVhost("site", bothLists("s", "jobs.*, _$qd.*, S, peer")+`, "managementScope": "none"`))...)
 	for _, name := range targetQueues {
@@ -86,7 +99,11 @@ func guardedNetwork(t *simulation) (hub *router, entrances []*entrance) {
 	far, near, site := interior(t, "F", policy...).join(hub), edge(t, "E", policy...).join(hub), edge(t, "S")
 	for _, id := range identities {
 		listen := func(r *router, place, role string) {
-			port := r.listen(attributes{"role": role, "policyVhost": id.name, "multiTenant": id.tenant})
+			settings := attributes{"role": role, "policyVhost": id.name, "multiTenant": id.tenant}
+			if id.token {
+				settings["tokenIssuer"] = id.name
+			}
+			port := r.listen(settings)
 			entrances = append(entrances, &entrance{identity: id, place: place, port: port, hasAgent: role == "normal"})
 		}
 		listen(hub, "at the broker's router", "normal")
@@ -177,7 +194,7 @@ func checkWrites(t *simulation, hub *router, entrances []*entrance, addresses []
 	}
 	time.Sleep(5 * time.Second)
 	for _, e := range entrances {
-		s := dialAs(t, e.port, "peer").session()
+		s := e.dial(t).session()
 		for _, address := range addresses {
 			e.write(s, address)
 		}
@@ -213,7 +230,7 @@ func checkWrites(t *simulation, hub *router, entrances []*entrance, addresses []
 
 func checkReads(t *simulation, hub *router, entrances []*entrance, addresses []string) {
 	for _, e := range entrances {
-		s := dialAs(t, e.port, "peer").session()
+		s := e.dial(t).session()
 		for _, address := range addresses {
 			e.read(s, address)
 		}

@@ -264,11 +264,17 @@ func claimAs(t *simulation, port int, user, id string, options ...func(*amqp.Ope
 // loginAs is dialAs for a user, whose password is its name.
 func loginAs(t *simulation, port int, user, id string, options ...func(*amqp.Open)) *conn {
 	t.Helper()
+	return loginWith(t, port, user, user, id, options...)
+}
+
+// loginWith is loginAs with any password or token.
+func loginWith(t *simulation, port int, user, password, id string, options ...func(*amqp.Open)) *conn {
+	t.Helper()
 	socket, err := t.dial(port)
 	if err != nil {
 		t.Fatal(err)
 	}
-	login := &amqp.SASLInit{Mechanism: "PLAIN", InitialResponse: amqp.Some([]byte("\x00" + user + "\x00" + user))}
+	login := &amqp.SASLInit{Mechanism: "PLAIN", InitialResponse: amqp.Some([]byte("\x00" + user + "\x00" + password))}
 	socket.Write(amqp.AppendFrame(amqp.HeaderSASL[:], amqp.FrameSASL, 0, login))
 	io.CopyN(io.Discard, socket, int64(len(amqp.HeaderSASL)))
 	for range 2 { // the mechanisms and the outcome

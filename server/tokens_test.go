@@ -1,0 +1,149 @@
+package server
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/management/client/tool"
+)
+
+var corpKey = issuertest.NewKey("k1")
+
+var corpListener = section("listener", "name: tokens", "host: 127.0.0.1", "port: 0", "authenticatePeer: yes", "tokenIssuer: corp")
+
+// presentToken returns the outcome of a login with each mechanism for tokens.
+func (r *testServer) presentToken(token string) (codes []uint8) {
+	r.t.Helper()
+	for _, m := range bearer.ClientMechanisms("", token) {
+		nc := r.dialTo("tokens")
+		nc.Write(amqp.AppendFrame(amqp.HeaderSASL[:], amqp.FrameSASL, 0, &amqp.SASLInit{Mechanism: amqp.Symbol(m.Name()), InitialResponse: amqp.Some(m.Initial())}))
+		io.CopyN(io.Discard, nc, int64(len(amqp.HeaderSASL)))
+		readFrame(r.t, nc) // the mechanisms
+		answer := readFrame(r.t, nc)
+		if _, challenged := answer.(*amqp.SASLChallenge); challenged {
+			nc.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLResponse{Response: []byte{1}}))
+			answer = readFrame(r.t, nc)
+		}
+		codes = append(codes, answer.(*amqp.SASLOutcome).Code)
+		nc.Close()
+	}
+	return codes
+}
+
+func (r *testServer) expectOutcomes(what, token string, want uint8) {
+	r.t.Helper()
+	if got := r.presentToken(token); string(got) != string([]uint8{want, want, want}) {
+		r.t.Errorf("%s: SASL outcomes %v, want %d", what, got, want)
+	}
+}
+
+// SEC 8.1, 8.3, 8.8.
+func TestInvalidTokensAreRefused(t *testing.T) {
+	type claims = issuertest.Claims
+	r := start(t, corpKey.Section(t, "corp")+corpListener+listenerL+section("log", "module: SERVER", "enable: debug+"))
+	valid := corpKey.Token("alice", time.Hour, claims{"padding": strings.Repeat("x", 11000)})
+	r.expectOutcomes("a valid token", valid, amqp.SASLCodeOK)
+
+	encode := base64.RawURLEncoding.EncodeToString
+	withHeader := func(header string) string { return encode([]byte(header)) + "." + strings.Split(valid, ".")[1] }
+	public, _ := x509.MarshalPKIXPublicKey(corpKey.Public().Key)
+	mac, signed := hmac.New(sha256.New, public), withHeader(`{"alg":"HS256","kid":"k1"}`)
+	mac.Write([]byte(signed))
+	for i, c := range [][2]string{
+		{"has expired", corpKey.Token("alice", -2*time.Second, nil)},
+		{"in the future", corpKey.Token("alice", time.Hour, claims{"nbf": time.Now().Unix() + 600})},
+		{"wrong issuer", corpKey.Token("alice", time.Hour, claims{"iss": issuertest.Issuer + "/"})},
+		{"wrong audience", corpKey.Token("alice", time.Hour, claims{"aud": "other"})},
+		{"unknown key 'k2'", issuertest.NewKey("k2").Token("alice", time.Hour, nil)},
+		{"bad signature", issuertest.NewKey("k1").Token("alice", time.Hour, nil)},
+		{"algorithm 'none'", withHeader(`{"alg":"none"}`) + "."},
+		{"algorithm 'HS256'", signed + "." + encode(mac.Sum(nil))},
+		{"type 'logout+jwt'", withHeader(`{"alg":"ES256","typ":"logout+jwt"}`) + ".AAAA"},
+		{"too large", corpKey.Token("alice", time.Hour, claims{"padding": strings.Repeat("x", 13000)})},
+		{"too large", corpKey.Token("alice", time.Hour, claims{"padding": strings.Repeat("x", 40000)})},
+		{"malformed", "an-opaque-token-of-some-provider"},
+	} {
+		cause, token := c[0], c[1]
+		r.expectOutcomes(cause, token, amqp.SASLCodeAuth)
+		eventually(t, "the refusals are recorded", func() bool { return r.router.Failures().ConnectionsRefused == uint64(3*(i+1)) })
+		recent, shown := r.router.Failures().Recent, r.tool(tool.Qdstat("test"), "l", "--failures")
+		if !strings.Contains(recent[len(recent)-1].Reason, cause) || !strings.Contains(shown, cause) {
+			t.Errorf("the failures lack %q:\n%s", cause, shown)
+		}
+		if all := shown + r.tool(tool.Qdstat("test"), "l", "--log"); strings.Contains(all, token[len(token)-20:]) || strings.Contains(all, "eyJ") {
+			t.Errorf("%s: the token is shown:\n%s", cause, all)
+		}
+	}
+}
+
+// SEC 8.1, 8.4: a password user shares the listener, and a token of the same name does not get its rights.
+func TestTokenUserIsNoPasswordUser(t *testing.T) {
+	users := filepath.Join(t.TempDir(), "users")
+	issuertest.WriteFile(t, users, "alice:secret\n")
+	conf := section("router", "usersFile: "+users) + corpKey.Section(t, "corp") + corpListener + section("policy", "enableVhostPolicy: yes") +
+		section("vhost", "hostname: $default", "groups: {\n"+`"staff": {"users": "alice", "remoteHosts": "*"}`+"\n}")
+	r, token := start(t, conf), corpKey.Token("alice", time.Hour, nil)
+	admitted := func(user, password string) bool {
+		c, err := r.client("tokens", &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain(user, password)})
+		if err == nil {
+			_, err = c.NewSession(t.Context(), nil)
+		}
+		return err == nil
+	}
+	if !admitted("alice", "secret") || admitted("alice", "wrong") || admitted("alice", token) || admitted(token, "secret") {
+		t.Errorf("failures: %+v", r.router.Failures())
+	}
+	eventually(t, "the refusals are recorded", func() bool { return r.router.Failures().ConnectionsRefused == 3 })
+	if failures := fmt.Sprint(r.router.Failures()); !strings.Contains(failures, "corp:alice") || strings.Contains(failures, "eyJ") {
+		t.Errorf("failures: %s", failures)
+	}
+	if err := r.Reload(parse(t, strings.Replace(conf, "groupsClaim: groups", "userPrefix: -", 1))); err != nil || !admitted("", token) {
+		t.Errorf("without a prefix: %v, %+v", err, r.router.Failures())
+	}
+}
+
+// SEC 8.2: an outage of the provider stops neither the start nor the logins with known keys, also across a change of the section.
+func TestProviderOutage(t *testing.T) {
+	dir := t.TempDir()
+	provider := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	defer provider.Close()
+	conf := func(more ...string) string {
+		return corpListener + listenerL +
+			section("tokenIssuer", append(more, "name: corp", "issuer: "+issuertest.Issuer, "audience: qdrouter", "jwksUrl: "+provider.URL+"/keys")...)
+	}
+	r, token := start(t, conf()), corpKey.Token("alice", time.Hour, nil)
+	r.awaitLog("Cannot load the keys of tokenIssuer 'corp'")
+	r.expectOutcomes("without keys", token, amqp.SASLCodeSysTemp)
+	if got := r.tool(tool.Qdmanage("test"), "l", "read", "--type", "listener", "--name", "tokens"); !strings.Contains(got, "HTTP status 404") {
+		t.Errorf("listener: %s", got)
+	}
+	issuertest.WriteFile(t, filepath.Join(dir, "keys"), string(issuertest.KeySet(corpKey)))
+	r.tool(tool.Qdmanage("test"), "l", "update", "--type", "tokenIssuer", "--name", "corp", "userPrefix=x:")
+	r.expectOutcomes("with keys", token, amqp.SASLCodeOK)
+
+	provider.Close()
+	if err := r.Reload(parse(t, conf("groupsClaim: roles"))); err != nil {
+		t.Fatal(err)
+	}
+	r.expectOutcomes("after a reload", token, amqp.SASLCodeOK)
+	if got := r.tool(tool.Qdmanage("test"), "l", "query", "--type", "tokenIssuer"); !strings.Contains(got, `"k1"`) || !strings.Contains(got, "roles") {
+		t.Errorf("tokenIssuer: %s", got)
+	}
+	r.tool(tool.Qdmanage("test"), "l", "delete", "--type", "tokenIssuer", "--name", "corp")
+	r.expectOutcomes("without the issuer", token, amqp.SASLCodeSysTemp)
+}

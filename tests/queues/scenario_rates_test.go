@@ -1,0 +1,262 @@
+package queues
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+const anyAddress = `"sources": "*", "targets": "*"`
+
+// limitedPolicy returns a policy with the vhost "limited", which is the last section.
+func limitedPolicy(limits string) []string {
+	return []string{section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", anyAddress), routerVhost("limited", anyAddress+", "+limits)}
+}
+
+// A limitedRouter has the queue "q", and a listener whose users have rate limits.
+type limitedRouter struct {
+	*router
+	sim  *simulation
+	port int
+}
+
+func newLimitedRouter(t *simulation, role, limits string) *limitedRouter {
+	r := interior(t, "R", append(limitedPolicy(limits), queueSection("q"))...)
+	r.withUsers("limited")
+	return &limitedRouter{r, t, r.listen(attributes{"role": role, "policyVhost": "limited"})}
+}
+
+func (r *limitedRouter) login(user string) *session {
+	return loginAs(r.sim, r.port, user, fmt.Sprint(user, connections.Add(1))).session()
+}
+
+func (r *limitedRouter) setLimits(limits string) {
+	copy(r.sections, limitedPolicy(limits))
+	r.reload()
+}
+
+// forBothRoles runs a test with a listener of the router and with one of the broker.
+func forBothRoles(t *testing.T, name string, test func(t *simulation, role string)) {
+	for _, role := range []string{"normal", "broker"} {
+		simulated(t, name+"/"+role, func(t *simulation) { test(t, role) })
+	}
+}
+
+// countFor repeats each step on a goroutine of its own, and returns how many have ended within the period.
+func countFor(period time.Duration, steps ...func()) int {
+	var count atomic.Int64
+	var running sync.WaitGroup
+	end := time.Now().Add(period)
+	for _, step := range steps {
+		running.Go(func() {
+			for step(); time.Now().Before(end); step() {
+				count.Add(1)
+			}
+		})
+	}
+	running.Wait()
+	return int(count.Load())
+}
+
+func expectNear(t testing.TB, what string, got, want int) {
+	t.Helper()
+	if math.Abs(float64(got-want)) > 0.05*float64(want) {
+		t.Errorf("%s: %d, want within 5%% of %d", what, got, want)
+	}
+}
+
+func sendingOn(l *sender, m *amqp.Message, options ...sendOption) func() {
+	return func() { l.send(m, options...) }
+}
+
+// SEC 9.1, 9.2: however a user sends, it gets its rate, and all its messages are stored.
+func TestSenderGetsItsRate(t *testing.T) {
+	t.Parallel()
+	m := text(strings.Repeat("x", 1000))
+	for name, steps := range map[string]func(*limitedRouter) []func(){
+		"pipelined": func(r *limitedRouter) []func() { return []func(){sendingOn(r.login("alice").sender(named, "q"), m)} },
+		"presettled": func(r *limitedRouter) []func() {
+			return []func(){sendingOn(r.login("alice").sender(anonymous, "q"), m, presettled)}
+		},
+		"many links": func(r *limitedRouter) (steps []func()) {
+			for range 4 {
+				s := r.login("alice")
+				for range 5 {
+					s.sender(named, "q") // stays idle
+					steps = append(steps, sendingOn(s.sender(named, "q"), m))
+				}
+			}
+			return steps
+		},
+		"a connection for each message": func(r *limitedRouter) []func() {
+			return []func(){func() {
+				s := r.login("alice")
+				s.sender(named, "q").put(m)
+				s.conn.close()
+			}}
+		},
+		"transacted": func(r *limitedRouter) []func() {
+			s := r.login("alice")
+			c, l := s.controller(), s.sender(named, "q")
+			return []func(){func() {
+				x := c.declare()
+				x.post(l, m)
+				x.commit()
+			}}
+		},
+	} {
+		for unit, limit := range map[string]string{"messages": `"maxMessagesPerSecond": 20`, "bytes": fmt.Sprint(`"maxBytesPerSecond": `, 20*len(m.Append(nil)))} {
+			forBothRoles(t, name+"/"+unit, func(t *simulation, role string) {
+				r := newLimitedRouter(t, role, limit)
+				start(r.router)
+				all := steps(r)
+				sent := countFor(time.Minute, all...)
+				expectNear(t, "messages in a minute", sent, 20*60)
+				r.agent(t).await("queue", "q", attributes{"msgDepth": sent + len(all)})
+			})
+		}
+	}
+}
+
+// SEC 9.2: the credit is sufficient for a distant sender.
+func TestDistantSenderGetsItsRate(t *testing.T) {
+	t.Parallel()
+	simulate(t, 100*time.Millisecond, func(t *simulation) {
+		r := newLimitedRouter(t, "normal", `"maxMessagesPerSecond": 200`)
+		start(r.router)
+		expectNear(t, "messages in a minute", countFor(time.Minute, sendingOn(r.login("alice").sender(named, "q"), text(""))), 200*60)
+	})
+}
+
+// SEC 9.1, 9.5: the limits apply without a queue, on a routed link, and to an edge router, which keeps its uplink.
+func TestRateOnOtherPaths(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"service", "routed", "q"} {
+		for _, role := range []string{"normal", "edge"} {
+			simulated(t, address+"/"+role, func(t *simulation) {
+				r, far, site := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`), standalone(t), edge(t, "E")
+				r.sections = append(r.sections, section("connector", attributes{"name": "far", "port": far.clients, "role": "route-container"}),
+					section("linkRoute", attributes{"prefix": "routed", "direction": "in", "connection": "far"}))
+				start(far, r.router)
+				port, at := r.port, r.router
+				if role == "edge" {
+					site.connectTo(r.port)
+					start(site)
+					port = site.clients
+				}
+				if address == "routed" {
+					at = far
+				}
+				consumer := at.connect(t).receiver(address)
+				consumer.acceptAll()
+				time.Sleep(10 * time.Second)
+				l := dial(t, port).session().sender(named, address)
+				l.conn.patience = time.Minute
+				var sent []*delivery
+				countFor(time.Minute, func() { sent = append(sent, l.send(text(""))) })
+				expectNear(t, "messages in a minute", len(consumer.unread()), 20*60)
+				for _, d := range sent {
+					d.expectOutcome(amqp.CodeAccepted)
+				}
+			})
+		}
+	}
+}
+
+// SEC 9.3: credit that was granted for small messages, or not at all, is no way around the limits.
+func TestRateBeyondCredit(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "larger messages", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxBytesPerSecond": 100000`)
+		start(r.router)
+		l, large := r.login("alice").sender(named, "q"), text(largeBody(25000))
+		l.put(numbered(500)...)
+		expectNear(t, "large messages in a minute", countFor(time.Minute, func() { l.put(large) }), 4*60)
+	})
+	forBothRoles(t, "no credit", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 2`)
+		start(r.router)
+		l := r.login("alice").sender(named, "q")
+		l.awaitCredit()
+		l.conn.do(func() { l.limit += 119 })
+		began := time.Now()
+		l.put(numbered(120)...)
+		expectNear(t, "milliseconds for 120 messages", int(time.Since(began).Milliseconds()), 60000)
+	})
+}
+
+// SEC 9.6, 9.7: a change reaches open links, management names the user, and other users are not slowed.
+func TestRateChangesLive(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "reload", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 0`)
+		start(r.router)
+		l, other, operator := r.login("alice").sender(named, "q"), r.login("bob").sender(named, "q"), r.agent(t)
+		put := func() { l.put(text("")) }
+		timeOfOther := func() time.Duration { began := time.Now(); other.put(text("")); return time.Since(began) }
+		unlimited, usual := countFor(time.Second, put), timeOfOther()
+		for _, rate := range []int{10, 40, 5} {
+			r.setLimits(fmt.Sprint(`"maxMessagesPerSecond": `, rate))
+			var load sync.WaitGroup
+			load.Go(func() { expectNear(t, "messages in a minute", countFor(time.Minute, put), rate*60) })
+			time.Sleep(10 * time.Second)
+			if took := timeOfOther(); took > usual {
+				t.Errorf("another user's send took %v instead of %v", took, usual)
+			}
+			for entity, attribute := range map[string]string{"vhostStats": "slowedUsers", "router.link": "blockedReason", "connection": "slowedBy"} {
+				if got := fmt.Sprint(operator.rows(entity, attribute)); strings.Count(got, "maxMessagesPerSecond") != 1 || strings.Contains(got, "bob") {
+					t.Errorf("%s at %d a second: %s", entity, rate, got)
+				}
+			}
+			load.Wait()
+		}
+		r.setLimits(`"maxBytesPerSecond": 1`)
+		l.put(text(largeBody(100000))) // a debt of a day
+		r.setLimits(`"maxBytesPerSecond": 0`)
+		time.Sleep(time.Second)
+		expectNear(t, "messages in a second without a limit", countFor(time.Second, put), unlimited)
+	})
+}
+
+// SEC 9.4.
+func TestConnectionsAndAttachesWait(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "attaches", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxAttachesPerSecond": 2`)
+		start(r.router)
+		s, links := r.login("alice"), make([]*link, 120)
+		s.conn.do(func() {
+			for i := range links {
+				links[i] = s.sendAttach("", senderAttach())
+			}
+		})
+		began := time.Now()
+		for _, l := range links { // each is answered in its turn, and the connection outlasts its idle timeout
+			(&sender{link: l}).awaitCredit()
+		}
+		expectNear(t, "milliseconds for 120 attaches", int(time.Since(began).Milliseconds()), 60000)
+	})
+	forBothRoles(t, "connections", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxConnectionsPerSecond": 2`)
+		start(r.router)
+		expectNear(t, "connections in a minute", countFor(time.Minute, func() { r.login("alice").conn.close() }), 120)
+		var storm sync.WaitGroup
+		for range 20 {
+			storm.Go(func() { loginAs(t, r.port, "alice", "storm") })
+		}
+		time.Sleep(100 * time.Millisecond)
+		began := time.Now()
+		if r.login("bob"); time.Since(began) > 50*time.Millisecond {
+			t.Errorf("another user waited for %v", time.Since(began))
+		}
+		storm.Wait()
+		r.agent(t).await("vhostStats", "vhostStats/limited", attributes{"connectionsDenied": 14})
+		r.awaitLog("Connection denied by rate limit: maxConnectionsPerSecond 2")
+	})
+}
