@@ -33,6 +33,7 @@ func TestTutorial(t *testing.T) {
 // guides are the pages that TestGuides follows.
 var guides = []string{
 	"addresses", "authentication", "backup", "brokers", "client-examples", "client-ids", "clusters", "configuration", "console",
+	"rate-limits", "tokens",
 	"dead-letters", "drain", "edge", "memory", "monitoring", "network", "policy", "production", "queues", "reloading", "replication", "salvage",
 	"subscriptions", "tls", "tools", "tracing", "topics", "transactions", "troubleshooting", "websocket",
 }
