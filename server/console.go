@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp/sasl"
@@ -17,23 +18,24 @@ import (
 
 // newConsole creates the web console of a listener. Each user gets an in-process AMQP connection, served like any other connection
 // of the listener, so the listener's SASL mechanisms and policy apply.
-func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.Console {
+func (s *Server) newConsole(e *config.Entity, settings security.ListenerSettings, in *transport.Incoming) *console.Console {
 	internal := &transport.Incoming{ // unrestricted, like the connections that the router itself opens (CFG P12)
 		Router:  s.router,
 		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console", MultiTenant: true},
 		Limit:   defaultHandshakeTimeout,
 		Log:     routerLog{s.logs},
 	}
-	anonymous, passwords := !in.RequireAuth, in.Service != nil
+	passwords, tokens := s.sasl.Accepts(settings)
+	anonymous := !in.RequireAuth
 	for _, choice := range in.Offer(&security.Peer{}) {
 		anonymous = anonymous || choice.Name == sasl.Anonymous
-		passwords = passwords || security.TakesPassword(choice.Name)
 	}
 	return console.New(console.Options{
 		Router:    s.cfg.Router().Str("id"),
 		Browser:   web.Browser,
 		Anonymous: anonymous,
-		Passwords: passwords,
+		Passwords: passwords || in.Service != nil,
+		Tokens:    tokens,
 		Host:      e.Str("host"),
 		Connect: func(_ context.Context, browser net.Conn) (net.Conn, error) {
 			near, end := transport.NewPipe()
@@ -45,7 +47,18 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 			return near, nil
 		},
 		Permissions: s.consolePermissions,
+		Identity:    s.consoleIdentity,
 	})
+}
+
+// consoleIdentity implements console.Options.Identity.
+func (s *Server) consoleIdentity(container string) (user string, expires time.Time, ok bool) {
+	for _, c := range s.router.Connections() {
+		if c.Container == container {
+			return c.User, c.TokenExpires, true
+		}
+	}
+	return "", time.Time{}, false
 }
 
 // consolePermissions returns the management rights of the first connection with a container id, or no rights if there is none. The

@@ -26,7 +26,7 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 		o.Secure = in.Secure
 	}
 	o.MultiTenant = e.Bool("multiTenant")
-	c := s.newConsole(e, in)
+	c := s.newConsole(e, p.settings, in)
 	if e.Bool("console") {
 		o.Console = c
 	}

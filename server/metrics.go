@@ -1,6 +1,7 @@
 package server
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -8,8 +9,8 @@ import (
 	"qdrouter/web"
 )
 
-// samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, certificates
-// and brokers.
+// samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, certificates,
+// rate limits and brokers.
 func (s *Server) samples() []web.Sample {
 	f := s.router.Failures()
 	const refusals = "links and connections refused, and connections that failed"
@@ -26,7 +27,29 @@ func (s *Server) samples() []web.Sample {
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "sent"}}, Value: float64(t.Spans)},
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "dropped"}}, Value: float64(t.Dropped)})
 	}
-	return slices.Concat(list, s.certificateSamples(), s.brokerSamples())
+	return slices.Concat(list, s.certificateSamples(), s.rateLimitSamples(), s.brokerSamples())
+}
+
+// rateLimitSamples returns the effect of each rate limit in each vhost. They name no user, because /metrics needs no login.
+func (s *Server) rateLimitSamples() (samples []web.Sample) {
+	rates := s.policy.Rates()
+	for _, vhost := range slices.Sorted(maps.Keys(rates)) {
+		stats, slowed := rates[vhost], map[string]float64{}
+		for _, limits := range stats.SlowedUsers {
+			for _, limit := range limits {
+				slowed[limit]++
+			}
+		}
+		for _, limit := range slices.Sorted(maps.Keys(stats.Delays)) {
+			labels := [][2]string{{"vhost", vhost}, {"limit", limit}}
+			samples = append(samples,
+				web.Sample{Name: "qdr_rate_limit_delays_total", Help: "times that a user had to wait for a rate limit", Counter: true,
+					Labels: labels, Value: float64(stats.Delays[limit])},
+				web.Sample{Name: "qdr_rate_limit_slowed_users", Help: "users who have waited for a rate limit in the last 2 seconds",
+					Labels: labels, Value: slowed[limit]})
+		}
+	}
+	return samples
 }
 
 // certificateSamples returns the expiry of each sslProfile that has a certificate. promtool rejects qdr_certificate_days_left for

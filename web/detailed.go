@@ -153,6 +153,12 @@ func connectionSamples(r visibleTables) []Sample {
 		{"qdr_connection_sent_total", "messages sent on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].out }},
 		{"qdr_connection_unsettled", "messages sent on the connection that the client has not yet settled", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].unsettled }},
 		{"qdr_connection_links", "open links on the connection", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].links }},
+		{"qdr_connection_slowed", "1 if the connection has waited for a rate limit in the last 2 seconds", false, func(c *router.ConnectionInfo) uint64 {
+			if c.SlowedBy != "" {
+				return 1
+			}
+			return 0
+		}},
 		{"qdr_connection_uptime_seconds", "seconds since the connection was opened", false, func(c *router.ConnectionInfo) uint64 { return uint64(c.UptimeSeconds) }},
 	})
 }

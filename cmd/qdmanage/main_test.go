@@ -29,7 +29,7 @@ const usage = `usage: qdmanage <operation> [-h] [--version] [--completion SHELL]
                             [--sasl-password-file SASL-PASSWORD-FILE]
                             [--ssl-disable-peer-name-verify]
                             [--ssl-password-prompt] [--sasl-password-prompt]
-                            [--profile FILE]
+                            [--token-file FILE] [--profile FILE]
 `
 
 func TestUsageErrors(t *testing.T) {

@@ -28,7 +28,7 @@ const usage = `usage: qdstat [-h] [--version] [--completion SHELL] [-v] [-g | -c
               [--sasl-username SASL-USERNAME] [--sasl-password SASL-PASSWORD]
               [--sasl-password-file SASL-PASSWORD-FILE]
               [--ssl-disable-peer-name-verify] [--ssl-password-prompt]
-              [--sasl-password-prompt] [--profile FILE]
+              [--sasl-password-prompt] [--token-file FILE] [--profile FILE]
 `
 
 func TestUsageErrors(t *testing.T) {

@@ -37,6 +37,10 @@ type Options struct {
 	Mechanisms []string // allowed mechanisms; empty allows all
 	User       string
 	Password   string
+
+	// A bearer token replaces every other SASL credential.
+	Token     string
+	TokenFile string // regular file that overrides Token; when it changes, the token is renewed on the open connection
 }
 
 // DefaultTimeout is the limit for each step if Options.Timeout is 0.
@@ -58,6 +62,10 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	if opts.Timeout == 0 {
 		opts.Timeout = DefaultTimeout
 	}
+	tokens, err := opts.loadToken()
+	if err != nil {
+		return nil, err
+	}
 	c := &Conn{opts: opts, containerID: newUUID(), addresses: make(map[string]bool)}
 	tlsConfig, err := opts.tlsConfig()
 	if err != nil {
@@ -68,11 +76,11 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 		nc, err := opts.dialAndNegotiate(ctx, tlsConfig, client)
 		if err == nil {
 			c.anonymous = client == nil || client.Mechanism() == sasl.Anonymous
-			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product)
+			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product, tokens)
 			err = c.wire.awaitOpen(ctx)
 		}
 		if !errors.Is(err, io.EOF) {
-			return addMechanismHint(err, client)
+			return opts.addTokenHint(addMechanismHint(err, client), client)
 		}
 		if client == nil {
 			// A router that requires SASL silently closes a connection without it (CFG R4). Connect again to learn which mechanisms

@@ -16,6 +16,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/bearer"
 	"qdrouter/internal/safefile"
 	"qdrouter/security"
 	"qdrouter/security/certs"
@@ -74,7 +75,7 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 
 // usesSASL reports whether there is a SASL layer (MG 11.2).
 func (o Options) usesSASL() bool {
-	return o.URL.Scheme == SchemeAMQPS || len(o.Mechanisms) > 0 || o.User != "" || o.Password != ""
+	return o.URL.Scheme == SchemeAMQPS || len(o.Mechanisms) > 0 || o.User != "" || o.Password != "" || o.Token != ""
 }
 
 // saslClient returns the client side of the SASL exchange, or nil if SASL is not used.
@@ -119,6 +120,8 @@ func optionsHint(mechanism amqp.Symbol) string {
 		return " (--sasl-mechanisms ANONYMOUS)"
 	case name == sasl.External:
 		return " (--ssl-certificate with --ssl-key)"
+	case name == bearer.OAuthBearer || name == bearer.XOAuth2:
+		return " (--token-file)"
 	case security.TakesPassword(name):
 		return " (--sasl-username with --sasl-password or --sasl-password-file)"
 	}
@@ -133,6 +136,7 @@ func (o Options) mechanisms() []sasl.ClientMechanism {
 		SASLMechanisms: strings.Join(o.Mechanisms, " "),
 		Username:       o.User,
 		Password:       o.Password,
+		Token:          o.Token,
 		TLS:            o.URL.Scheme == SchemeAMQPS && (o.Certificate != "" || named),
 		Host:           o.URL.Host,
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
 )
 
 // A wire is an AMQP connection with a blocking API. Package amqp holds the protocol state, two goroutines read and write the
@@ -31,6 +32,7 @@ type wire struct {
 	lastID      amqp.Serial   // delivery-id of the newest request
 	outcome     amqp.Raw      // outcome of the newest request; nil until it is known
 	err         error         // why the connection ended
+	renewal     renewal
 }
 
 // A localLink is the client's end of a link.
@@ -74,9 +76,9 @@ const (
 )
 
 // newWire opens a connection over rw, on which protocol headers have been exchanged, begins a session, and starts the read and
-// write goroutines. awaitOpen waits for the router's replies.
-func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire {
-	w := &wire{rw: rw, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+// write goroutines. awaitOpen waits for the router's replies. tokens may be nil.
+func newWire(rw io.ReadWriteCloser, containerID, hostname, product string, tokens *bearer.Source) *wire {
+	w := &wire{rw: rw, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), renewal: renewal{source: tokens}}
 	var properties amqp.Raw
 	if product != "" {
 		properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: product}})
@@ -243,6 +245,9 @@ func (w *wire) fail(err error) {
 	w.mu.Lock()
 	if w.err == nil {
 		w.err = err
+	}
+	if w.renewal.stop != nil {
+		w.renewal.stop()
 	}
 	w.mu.Unlock()
 	signal(w.changed)

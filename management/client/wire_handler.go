@@ -21,9 +21,10 @@ func (g frameHandler) Flush() {}
 // Follow does nothing.
 func (g frameHandler) Follow(*amqp.Session) {}
 
-// RemoteOpen records the router's idle timeout.
+// RemoteOpen records the router's idle timeout, and starts the renewal of tokens.
 func (g frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	g.idleTimeout = time.Duration(o.IdleTimeout.V) * time.Millisecond
+	g.startRenewing(o)
 	return nil
 }
 
@@ -130,6 +131,6 @@ func (g frameHandler) RemoteEnd(s *amqp.Session, e *amqp.End) {
 // RemoteClose records the close as the connection's error, unless it has one.
 func (g frameHandler) RemoteClose(c *amqp.Close) {
 	if g.err == nil {
-		g.err = &remoteCloseError{reason: c.Error.Clone()}
+		g.err = g.renewal.explain(&remoteCloseError{reason: c.Error.Clone()})
 	}
 }

@@ -42,6 +42,10 @@ type Options struct {
 
 	Anonymous, Passwords bool   // the available login methods
 	Host                 string // the listener's host name, if it is bound by name
+
+	Tokens bool // users can log in with a token, which needs Identity
+	// Identity returns the user of an open connection, and when its token expires. The time is zero if it has no token.
+	Identity func(container string) (user string, expires time.Time, ok bool)
 }
 
 // A Console serves the page and its API on one listener.
@@ -186,6 +190,10 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, one *session) {
 	known, _ := strconv.ParseFloat(r.URL.Query().Get("after"), 64)
 	seen, err := one.observer.latestView(r.Context(), known)
+	if hasPassed(one.expires) { // during the wait
+		writeError(w, http.StatusUnauthorized, tokenExpired)
+		return
+	}
 	if err != nil {
 		writeRouterError(w, err)
 		return

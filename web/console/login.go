@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,23 +29,30 @@ func cookieName(r *http.Request) string {
 
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	one := c.sessions.get(r)
-	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "anonymous": c.o.Anonymous && c.isOwnHost(r)}
+	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "tokens": c.o.Tokens, "anonymous": c.o.Anonymous && c.isOwnHost(r)}
 	if one != nil {
 		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
+	} else if why := endReason(r); why != "" {
+		said["ended"] = why
 	}
 	writeJSON(w, said)
 }
 
 func (c *Console) login(w http.ResponseWriter, r *http.Request) {
-	var who struct{ User, Password string }
+	var who credentials
 	if !readJSON(w, r, &who) {
+		return
+	}
+	who, err := c.preferToken(who)
+	if err != nil {
+		writeError(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	if len(who.User)+len(who.Password) > maxCredentials {
 		writeError(w, http.StatusBadRequest, fmt.Sprintf("the user name and password together may have at most %d bytes", maxCredentials))
 		return
 	}
-	if who.User == "" && !c.isOwnHost(r) {
+	if who.isAnonymous() && !c.isOwnHost(r) {
 		writeError(w, http.StatusForbidden, "anonymous login requires the console to be opened by IP address or by the router's own host name, not as "+r.Host)
 		return
 	}
@@ -52,16 +60,18 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	one := &session{user: who.User}
 	for _, l := range []*exclusiveConn{&one.manage, &one.messages} {
-		conn, err := c.dial(ctx, r, who.User, who.Password, "ANONYMOUS")
+		conn, err := c.dial(ctx, r, who, "ANONYMOUS")
 		if err != nil {
 			one.close()
-			writeError(w, http.StatusUnauthorized, loginFailure(err, who.User))
+			writeError(w, http.StatusUnauthorized, loginFailure(err, who))
 			return
 		}
 		l.conn, l.agents = conn, map[string]*client.Agent{}
 	}
-	var err error
-	if one.may, err = c.permissions(ctx, &one.manage); err != nil {
+	if one.may, err = c.permissions(ctx, &one.manage); err == nil {
+		err = c.adoptToken(one)
+	}
+	if err != nil {
 		one.close()
 		writeError(w, http.StatusForbidden, err.Error())
 		return
@@ -100,17 +110,23 @@ func localAgent(may access.Permissions) string {
 	return access.Agent
 }
 
-// Authorize authorizes a request outside the console that reveals management data. The client logs in with HTTP Basic
+// Authorize authorizes a request outside the console that reveals management data. The client logs in with HTTP Basic or Bearer
 // authentication, its TLS certificate, or anonymously, as far as the listener allows. If the client is refused, Authorize has
 // written the response.
 func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.Permissions, ok bool) {
 	ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
 	defer cancel()
-	user, password, _ := r.BasicAuth()
-	conn, err := c.dial(ctx, r, user, password, "EXTERNAL", "ANONYMOUS")
+	var conn *client.Conn
+	who, err := c.credentialsOf(r)
+	if err == nil {
+		conn, err = c.dial(ctx, r, who, "EXTERNAL", "ANONYMOUS")
+	}
 	if err != nil {
 		w.Header().Set("WWW-Authenticate", `Basic realm="qdrouter"`)
-		http.Error(w, "log in as a user of this listener: "+loginFailure(err, user), http.StatusUnauthorized)
+		if c.o.Tokens {
+			w.Header().Add("WWW-Authenticate", `Bearer realm="qdrouter"`)
+		}
+		http.Error(w, "log in as a user of this listener: "+loginFailure(err, who), http.StatusUnauthorized)
 		return may, false
 	}
 	defer conn.Close()
@@ -121,24 +137,27 @@ func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.
 }
 
 // loginFailure returns the message that a refused user sees.
-func loginFailure(err error, user string) string {
+func loginFailure(err error, who credentials) string {
 	var refusal *amqp.Error
-	if user != "" && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
+	if !who.isAnonymous() && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
+		if who.Token != "" {
+			return "The token was refused. It may have expired, or be for another issuer or audience."
+		}
 		return "Incorrect user name or password."
 	}
 	return err.Error()
 }
 
-// dial opens an AMQP connection for the client of an HTTP request. Without a user name it tries the given mechanisms.
-func (c *Console) dial(ctx context.Context, r *http.Request, user, password string, withoutUser ...string) (*client.Conn, error) {
-	o := client.Options{Timeout: loginTimeout, Product: productName, User: user, Password: password}
-	if user == "" {
+// dial opens an AMQP connection for the client of an HTTP request. Without a user name or token it tries the given mechanisms.
+func (c *Console) dial(ctx context.Context, r *http.Request, who credentials, withoutUser ...string) (*client.Conn, error) {
+	o := client.Options{Timeout: loginTimeout, Product: productName, User: who.User, Password: who.Password, Token: who.Token}
+	if who.isAnonymous() {
 		o.Mechanisms = withoutUser
 	}
 	browser := c.o.Browser(r)
 	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
 	conn, err := client.Dial(ctx, o)
-	if err == nil && user != "" && conn.Anonymous() { // otherwise any user name would bypass the isOwnHost check
+	if err == nil && !who.isAnonymous() && conn.Anonymous() { // otherwise any user name would bypass the isOwnHost check
 		conn.Close()
 		return nil, errors.New("this listener does not support password authentication")
 	}
@@ -160,7 +179,7 @@ func (c *Console) requireSession(serve func(http.ResponseWriter, *http.Request, 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		one := c.sessions.get(r)
 		if one == nil {
-			writeError(w, http.StatusUnauthorized, "log in first")
+			writeError(w, http.StatusUnauthorized, cmp.Or(endReason(r), "log in first"))
 			return
 		}
 		serve(w, r, one)

@@ -146,6 +146,7 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 	forEachRecord(t, func(r record) {
 		c := &clientRow{
 			ID: r.text("identity"), Router: s.id, Container: r.text("container"), Host: r.text("host"), User: r.text("user"), Role: r.text("role"), Uptime: r.number("uptimeSeconds"),
+			SlowedBy: r.text("slowedBy"),
 		}
 		if encrypted, _ := r.value("isEncrypted").(bool); encrypted {
 			c.Security = cmp.Or(r.text("sslProto"), "TLS")
@@ -155,6 +156,9 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 		}
 		if idle, ok := r.value("lastDlvSeconds").(int64); ok {
 			c.Idle = &idle
+		}
+		if left, ok := r.value("tokenSecondsLeft").(int64); ok {
+			c.TokenLeft = &left
 		}
 		properties, _ := r.value("properties").(client.Map)
 		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))

@@ -22,8 +22,9 @@ const readOnlyRefusal = "permission denied: this user has read-only management a
 
 // A session is a user who has logged in.
 type session struct {
-	user string // "" if anonymous
-	may  access.Permissions
+	user    string // "" if anonymous
+	may     access.Permissions
+	expires time.Time // of the user's token; zero if there is none
 
 	observer *observer // polls what the user may see
 	leave    func()    // releases the observer

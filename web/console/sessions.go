@@ -34,7 +34,7 @@ func (s *sessionTable) add(new *session) string {
 	if len(s.byToken) >= maxSessions {
 		s.drop(s.victim(new.user))
 	}
-	token := rand.Text()
+	token := rand.Text() + expirySuffix(new.expires)
 	new.lastUsed = time.Now()
 	s.byToken[token] = new
 	return token
@@ -71,10 +71,10 @@ func (s *sessionTable) get(r *http.Request) *session {
 	return one
 }
 
-// expire ends the sessions that are idle, or have lost a connection.
+// expire ends the sessions that are idle, have lost a connection, or whose user's token has expired.
 func (s *sessionTable) expire() {
 	for token, one := range s.byToken {
-		if time.Since(one.lastUsed) > sessionIdle || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
+		if time.Since(one.lastUsed) > sessionIdle || hasPassed(one.expires) || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
 			s.drop(token)
 		}
 	}

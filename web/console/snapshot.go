@@ -61,9 +61,9 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 		hosted[name].complete(a)
 		n.Addresses = append(n.Addresses, a)
 	}
-	// Sort first, so that truncation keeps the clients that hold unsettled messages.
+	// Sort first, so that truncation keeps the clients that are slowed or hold unsettled messages.
 	slices.SortStableFunc(n.Clients, func(a, b *clientRow) int {
-		return cmp.Or(cmp.Compare(b.Stuck, a.Stuck), cmp.Compare(b.Unsettled, a.Unsettled))
+		return cmp.Or(cmp.Compare(b.Stuck, a.Stuck), cmp.Compare(b.SlowedBy, a.SlowedBy), cmp.Compare(b.Unsettled, a.Unsettled))
 	})
 	n.ClientsLeftOut = max(0, len(n.Clients)-maxClients)
 	if n.ClientsLeftOut > 0 {

@@ -46,6 +46,9 @@ type (
 		RateOut   float64 `json:"rateOut"`
 		Embedded  bool    `json:"embedded,omitempty"` // the router's connection to one of its own brokers
 
+		SlowedBy  string `json:"slowedBy,omitempty"`  // the rate limit for which it waits
+		TokenLeft *int64 `json:"tokenLeft,omitempty"` // seconds
+
 		isConsole bool // the connection belongs to a console
 	}
 	linkRow struct {

@@ -30,6 +30,7 @@ type Connection struct {
 	user             string
 	userPassword     string
 	userPasswordFile string
+	tokenFile        string
 
 	keyPasswordPrompt, userPasswordPrompt bool
 	requireTLS                            bool // whatever the scheme of bus
@@ -63,10 +64,11 @@ func (c *Connection) Flags() *pflag.FlagSet {
 		"do not verify that the router's certificate matches the host name in the URL. INSECURE: not for use in production")
 	f.BoolVar(&c.keyPasswordPrompt, "ssl-password-prompt", false, "prompt for the password of the private key")
 	f.BoolVar(&c.userPasswordPrompt, "sasl-password-prompt", false, "prompt for the SASL password")
+	f.StringVar(&c.tokenFile, "token-file", "", "authenticate with the OAuth 2 token in `FILE`, and renew the token when the file changes")
 	f.String("profile", "", "read connection options from `FILE`, which has lines such as 'bus: URL' (default ~/.config/qdrouter/profile)")
-	MarkAdded(f, "ssl-password-prompt", "sasl-password-prompt", "profile")
+	MarkAdded(f, "ssl-password-prompt", "sasl-password-prompt", "token-file", "profile")
 	c.flags = f
-	markFiles(f, "profile", "ssl-certificate", "ssl-key", "ssl-trustfile", "ssl-password-file", "sasl-password-file")
+	markFiles(f, "profile", "ssl-certificate", "ssl-key", "ssl-trustfile", "ssl-password-file", "sasl-password-file", "token-file")
 	return f
 }
 
@@ -84,6 +86,9 @@ func (c *Connection) TargetFlags(f *pflag.FlagSet) {
 // Dial connects to the router, and returns the connection and the address of the agent to query.
 func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
 	resolved, skipped, err := c.resolve()
+	if err == nil {
+		err = resolved.checkTokenFile()
+	}
 	if err == nil {
 		err = resolved.promptForPasswords(ctx)
 	}
@@ -134,7 +139,8 @@ func (c *Connection) clientOptions() (client.Options, error) {
 	if c.userPasswordFile != "" && opts.User != "" && opts.Password == "" {
 		return client.Options{}, fmt.Errorf("%s: the password file is empty", c.userPasswordFile)
 	}
-	return opts, nil
+	err = setToken(&opts, c.tokenFile)
+	return opts, err
 }
 
 func firstNonEmpty(a, b string) string {
@@ -172,6 +178,7 @@ func (c *Connection) Bus() string {
 
 // Login returns the arguments with which a suggested command connects as this one does, except -b. It leaves out the options from the
 // environment and the profile, which that command finds too. A password, or a pipe that it was read from, becomes a prompt.
+// A pipe with a token becomes a placeholder.
 func (c *Connection) Login() (args []string) {
 	u, _ := client.ParseURL(c.bus)
 	inURL := settings{"sasl-username": u.User, "sasl-password": u.Password}
@@ -187,6 +194,8 @@ func (c *Connection) Login() (args []string) {
 		case f.Name == "bus" || f.Name == "timeout":
 		case strings.HasSuffix(password, "-password") && (f.Name == password || isPipe):
 			args = append(args, "--"+password+"-prompt")
+		case f.Name == "token-file" && isPipe:
+			args = append(args, option, "TOKEN-FILE")
 		case takesNoValue(f):
 			args = append(args, option)
 		case strings.HasPrefix(value, "-"):

@@ -98,6 +98,9 @@ func (s settings) complete(lower settings) {
 			given[passwordOption(name)] = true
 		}
 	}
+	// A token overrides a password of the lower source, and a user name or password overrides its token.
+	given["token"] = given["sasl-username"] || given["sasl-password"]
+	given["sasl-password"] = given["sasl-password"] || s["token-file"] != ""
 	for name, value := range lower {
 		if _, set := s[name]; !set && !given[passwordOption(name)] {
 			s[name] = value

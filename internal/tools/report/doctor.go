@@ -46,12 +46,14 @@ var routerChecks = []routerCheck{
 	{"router ids are unique", false, (*healthCheck).checkDuplicateIDs},
 	{"no edge router is lost", false, (*healthCheck).checkEdges},
 	{"connectors are connected", true, (*healthCheck).checkConnectors},
+	{"token issuers can load their keys", false, (*healthCheck).checkTokenIssuers},
 	{"listeners are listening", false, (*healthCheck).checkListeners},
 	{"certificates are valid for at least 30 days", false, (*healthCheck).checkCertificates},
 	{"brokers accept all autolinks", true, (*healthCheck).checkAutoLinks},
 	{"brokers have disk space and can write", false, (*healthCheck).checkDisks},
 	{"brokers use less than 90% of their memory limit", false, (*healthCheck).checkBrokerMemory},
 	{"users and tenants use less than 75% of their quotas", false, (*healthCheck).checkQuotas},
+	{"no user is slowed by a rate limit", false, (*healthCheck).checkRateLimits},
 	{"all cluster members are leaders or followers", false, (*healthCheck).checkClusters},
 	{"no queue or topic waits for an offline broker", false, (*healthCheck).checkAwaitedBrokers},
 	{"brokers agree on the kind and durability of each name", false, (*healthCheck).checkNameConflicts},
@@ -266,6 +268,26 @@ func (x *healthCheck) checkListeners(p *routerState) error {
 	return nil
 }
 
+// checkTokenIssuers reports issuers that cannot load their keys. One that has earlier keys still accepts tokens.
+func (x *healthCheck) checkTokenIssuers(p *routerState) error {
+	all, err := p.queryIfAllowed("tokenIssuer", "name", "keyIds", "lastError")
+	if err != nil {
+		return err
+	}
+	for issuer := range all.all() {
+		x.applies = true
+		report, effect := x.fail, "refuses every token"
+		if keys, _ := issuer.get("keyIds").([]any); len(keys) > 0 {
+			report, effect = x.warn, "uses the previous ones"
+		}
+		if why := issuer.text("lastError"); why != "" {
+			report(p.router, fmt.Sprintf("The tokenIssuer %s of router %s cannot load its keys, and %s: %s", issuer.text("name"), p.router, effect, why),
+				p.targetOption().qdmanage("query", "--type", "tokenIssuer"))
+		}
+	}
+	return nil
+}
+
 func (x *healthCheck) checkCertificates(p *routerState) error {
 	all, err := p.queryIfAllowed("sslProfile")
 	if err != nil {
@@ -341,6 +363,8 @@ func (x *healthCheck) checkFailures(p *routerState) error {
 			continue // caused by this command
 		case f.Text("host") == embeddedHost: // a replication bridge, whose present state has its own check
 			report = x.warn
+		case what == "token expired", what == "renewal refused": // a client that cannot log in again is refused then
+			report = x.warn
 		case toAgent, what == "connection failed", what == "topic bypassed", x.net.isIncidental(f), routed && strings.Contains(f.Text("reason"), "qd:no-route-to-dest"):
 			report = x.warn
 		}
@@ -364,6 +388,9 @@ func failureText(f client.Map) string {
 	who := peerIdentity{f.Text("host"), f.Text("container"), f.Text("user")}
 	thing, happened, _ := strings.Cut(f.Text("what"), " ") // such as "link refused" or "connection failed"
 	text := capitalize(thing)
+	if thing == "renewal" {
+		text = "Token renewal"
+	}
 	if who != (peerIdentity{}) {
 		text += " of " + who.String()
 	}

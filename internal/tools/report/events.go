@@ -78,7 +78,7 @@ func Events(ctx context.Context, open Open, agent string, opts Options, s Screen
 func (c *eventFeed) poll() error {
 	c.events, c.older, c.forgotten = nil, nil, 0
 	for _, p := range c.routers {
-		if err := c.pollRouter(p); err != nil && len(c.routers) == 1 {
+		if err := c.pollRouter(p); err != nil && (len(c.routers) == 1 || isDisconnected(err)) {
 			return err
 		}
 	}
@@ -87,6 +87,12 @@ func (c *eventFeed) poll() error {
 		c.events = c.events[len(c.events)-n:]
 	}
 	return nil
+}
+
+// isDisconnected reports whether the tool has lost its own connection, so that no router can answer any more.
+func isDisconnected(err error) bool {
+	class := client.Class(err)
+	return class == "ConnectionClosed" || class == "ConnectionException"
 }
 
 func (c *eventFeed) pollRouter(p *routerView) error {

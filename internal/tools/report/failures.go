@@ -24,6 +24,8 @@ func (p *routerView) printFailures(frame bool) error {
 	}
 	recent, _ := routers.first().get("recentFailures").([]any)
 	p.printFailureTable("Refused and Failed Connections", "connect", recent)
+	p.printFailureTable("Expired Tokens", "token", recent)
+	p.printFailureTable("Refused Token Renewals", "renewal", recent)
 	p.printFailureTable("Refused Links", "link", recent)
 	p.printFailureTable("Refused Messages", "messages", recent)
 	p.printFailureTable("Bypassed Topics", "topic", recent)

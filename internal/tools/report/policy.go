@@ -127,6 +127,11 @@ func (p *routerView) printVhostGroups(bool) error {
 			for _, name := range groupTexts {
 				detail.add(name, settingText(defaults.setting, group, name, text, "(nil)"))
 			}
+			for _, name := range addedGroupSettings {
+				if v, _ := group.Get(name); v != nil && text(v) != "0" {
+					detail.add(name, text(v))
+				}
+			}
 			details = append(details, detail)
 		}
 	}
@@ -166,5 +171,6 @@ func (p *routerView) printVhostStats(bool) error {
 		}
 	}
 	p.printTable(users)
+	p.printRateStats(stats)
 	return nil
 }

@@ -38,7 +38,7 @@ var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
 	"older-router", "mismatch", "not-routed", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
 	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
-	"wildcard", "volatile", "no-subscription", "no-consumer", "no-sender",
+	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
 }
 
 // rank returns the reason's sort key; the lowest is the root cause.
@@ -91,6 +91,8 @@ func (r reason) nextStep() step {
 				"and deletes its temporary queues and non-durable subscriptions"}
 	case "broker-down", "refused":
 		return show("--failures", "")
+	case "rate-limit":
+		return show("--vhostgroups", raiseRateLimit)
 	case "merging":
 		return show("--log", "")
 	case "merge-failed":
@@ -146,6 +148,10 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
+	}
+	if why.code == "rate-limit" { // --doctor reports the user instead of each address
+		why.severity, why.relay = severityNormal, false
+		why.hint = "The limit only delays messages, and all of the user's connections to that router share it."
 	}
 	if why.code == "path-lost" { // why.router is the one that cannot be reached
 		why.next = s.targetOption().qdstat("-n")

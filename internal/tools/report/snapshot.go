@@ -16,6 +16,9 @@ type snapshot struct {
 	missing   []unreachableRouter // routers that were not queried, or that did not answer
 	addresses map[string]*addressState
 	schemas   schemaCache
+
+	slowedAnywhere []reason // of the slowed senders whose links have no address
+	slowedEdges    []string // the edge routers that their interior router slows
 }
 
 // A routerState holds the tables of one router that do not belong to one address. A table that the router lacks is empty.
@@ -229,6 +232,7 @@ func (n *snapshot) addLinks(s *routerState, links *rows) {
 	option := s.targetOption()
 	for l := range links.all() {
 		at := parseAddress(l.get("owningAddr"))
+		n.addIfSlowed(s, l, at)
 		if l.text("linkType") != "endpoint" || at.text == "" {
 			continue
 		}

@@ -147,7 +147,7 @@ func (r *topView) sample() error {
 	addresses, peers := map[string]*traffic{}, map[string]*traffic{}
 	r.links = 0
 	for _, p := range r.routers {
-		if err := r.sampleRouter(p, addresses, peers); err != nil && len(r.routers) == 1 {
+		if err := r.sampleRouter(p, addresses, peers); err != nil && (len(r.routers) == 1 || isDisconnected(err)) {
 			return err
 		}
 	}

@@ -37,6 +37,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	n.addNameStatus(address)
 	d := n.diagnose(address)
 	d.addHint()
+	d.noteSlowedSenders()
 	if opts.JSON {
 		return d.writeJSON(opts, out)
 	}
@@ -53,6 +54,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.explainTopic()
 	d.explainMismatch()
 	d.explainReceivers()
+	d.excuseSlowedEdges()
 	d.rankReasons()
 	return d
 }

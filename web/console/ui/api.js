@@ -27,7 +27,8 @@ async function call(method, path, body) {
 
 /** Who is logged in, and how one can be. */
 export const session = () => call("GET", "session");
-export const login = (user, password) => call("POST", "login", { user, password });
+/** @param {{user?: string, password?: string, token?: string}} credentials none for an anonymous login */
+export const login = (credentials) => call("POST", "login", credentials);
 export const logout = () => call("POST", "logout", {});
 
 /** The whole network as it was seen last, as soon as that is after a time; null when it takes a while. */

@@ -95,6 +95,22 @@ export function stateHealth({ state, lost }) {
   return { state: state === "waiting" || state === "connecting" ? "busy" : "bad", label: state };
 }
 
+/**
+ * Lists the users that wait for a rate limit, once for each router and limit.
+ * @param {{id: string, router: string, user: string, slowedBy?: string}[]} clients
+ * @returns {Problem[]}
+ */
+export function slowedUsers(clients) {
+  /** @type {Map<string, Problem>} */
+  const problems = new Map();
+  for (const { id, router, user, slowedBy } of clients) {
+    if (!slowedBy) continue;
+    const text = `User ${user || "anonymous"} at ${router} is slowed by its rate limit: ${slowedBy}.`;
+    problems.set(text, { state: "busy", text, go: { page: "clients", client: `${router} ${id}` } });
+  }
+  return firstFew([...problems.values()], "users are slowed by rate limits", { page: "clients" });
+}
+
 /** @param {Network} network */
 export const fullQueues = (network) => network.queues.filter((q) => q.flowStopped && !q.lost);
 

@@ -52,27 +52,35 @@ function useRoute() {
   return at;
 }
 
+// Not a password field, which the browser would offer to save.
+const TokenField = () => html`<label>Token <input name="token" class="masked" autocomplete="off" autocapitalize="off" spellcheck=${false} autofocus required /></label>`;
+
 function Login({ session }) {
-  const [refusal, setRefusal] = useState("");
+  const [refusal, setRefusal] = useState(session.ended ?? "");
+  const [byToken, setByToken] = useState(session.tokens && (!session.passwords || !!session.ended));
+  const asks = session.passwords || session.tokens;
   const [busy, setBusy] = useState(false);
-  async function enter(user, password) {
+  /** @param {{user?: string, password?: string, token?: string}} credentials */
+  async function enter(credentials) {
     setBusy(true);
     setRefusal("");
     try {
-      await api.login(user, password);
+      await api.login(credentials);
       await whoAmI();
     } catch (r) {
       setRefusal(r.message);
     }
     setBusy(false);
   }
-  useEffect(() => void (session.anonymous && !session.passwords && enter("", "")), []); // there is nothing to ask
-  return html`<main class="login"><form onsubmit=${(e) => (e.preventDefault(), enter(e.target.user.value, e.target.password.value))}>
+  useEffect(() => void (session.anonymous && !asks && enter({})), []); // there is nothing to ask
+  return html`<main class="login"><form onsubmit=${(e) => (e.preventDefault(), enter(Object.fromEntries(new FormData(e.target))))}>
     <h1><${Mark} /> ${session.router}</h1>
-    ${session.passwords && html`<label>User <input name="user" autocomplete="username" autofocus required /></label>
-      <label>Password <input name="password" type="password" autocomplete="current-password" required /></label>
-      <button class="primary" disabled=${busy}>${busy ? "Logging in…" : "Log in"}</button>`}
-    ${session.anonymous && html`<button type="button" class=${session.passwords ? "plain" : "primary"} disabled=${busy} onclick=${() => enter("", "")}>${session.passwords ? "Continue anonymously" : "Open the console"}</button>`}
+    ${byToken && html`<${TokenField} />`}
+    ${session.passwords && !byToken && html`<label>User <input name="user" autocomplete="username" autofocus required /></label>
+      <label>Password <input name="password" type="password" autocomplete="current-password" required /></label>`}
+    ${asks && html`<button class="primary" disabled=${busy}>${busy ? "Logging in…" : "Log in"}</button>`}
+    ${session.passwords && session.tokens && html`<button type="button" class="plain" onclick=${() => setByToken(!byToken)}>${byToken ? "Use a password" : "Use a token"}</button>`}
+    ${session.anonymous && html`<button type="button" class=${asks ? "plain" : "primary"} disabled=${busy} onclick=${() => enter({})}>${asks ? "Continue anonymously" : "Open the console"}</button>`}
     ${refusal && html`<p class="error" role="alert">${refusal}</p>`}
   </form></main>`;
 }

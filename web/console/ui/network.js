@@ -4,7 +4,7 @@ import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { clock, count, duration, few, octets, rate } from "./format.js";
-import { firstFew, fullQueues, storageProblems } from "./health.js";
+import { firstFew, fullQueues, slowedUsers, storageProblems } from "./health.js";
 import { LostPanel } from "./lost.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
 import { sum, useAnswer } from "./store.js";
@@ -26,6 +26,7 @@ export function problemsOf(network) {
   const full = new Set(fullQueues(network).map((q) => q.topic ?? q.name));
   const waiting = network.addresses.filter((a) => a.why && !full.has(a.name) && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
   list.push(...firstFew(waiting.map((a) => ({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } })), "addresses are blocked", { page: "addresses" }));
+  list.push(...slowedUsers(network.clients));
   const recent = network.failures.filter((f) => network.time * 1000 - new Date(f.time) < 300_000);
   if (recent.length) list.push({ state: "busy", text: `${sum(recent, "count")} refused or failed in the last five minutes. Most recent: ${recent[0].reason}`, go: { page: "refused" } });
   return list.sort((a, b) => (b.state === "bad") - (a.state === "bad"));

@@ -104,6 +104,7 @@ export function Clients({ store, at, go }) {
         { ...amount("stuck", "Unsettled over 10 s", (c) => c.stuck + c.unsettled / 1e6, "messages that the client has left unsettled for more than ten seconds"), show: (c) => count(c.stuck) },
         amount("unsettled", "Unsettled", (c) => c.unsettled, "messages that the client has received and not yet settled"),
         perSecond("in", "Sent/s", (c) => c.rateIn), perSecond("out", "Received/s", (c) => c.rateOut),
+        ...(network.clients.some((c) => c.slowedBy) ? [{ name: "slowed", title: "Slowed by", prose: true, value: (c) => c.slowedBy ?? "" }] : []),
       ]} />
     ${network.clientsLeftOut > 0 && html`<p class="quiet">${count(network.clientsLeftOut)} more clients are not shown.</p>`}</div>
     ${client && html`<${Panel} of=${clientKey(client)}><${Client} key=${clientKey(client)} client=${client} mayChange=${store.session.mayChange} go=${go} /><//>`}
@@ -139,6 +140,7 @@ function Client({ client, mayChange, go }) {
     <${Facts} of=${[
       ["Host", client.host], ["Router", client.router], ["User", client.user], ["Security", client.security || "none"], ["Role", client.role],
       ["Connected for", duration(client.uptime)], ["Last message", client.idle == null ? "none yet" : `${duration(client.idle)} ago`], ["Product", client.product],
+      ["Slowed by", client.slowedBy], ["Token expires in", client.tokenLeft == null ? null : duration(client.tokenLeft)],
     ]} />
     <h3>Links</h3>
     <${LinkTable} client=${client} go=${go} />

@@ -1,0 +1,94 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/management/client"
+)
+
+const raiseRateLimit = "raise the limit of the user's group if it is too low"
+
+// addedGroupSettings are the settings of a user group that --vhostgroups shows only if they are set, because 1.19 lacks them.
+var addedGroupSettings = []string{"tokenGroups", "maxMessagesPerSecond", "maxBytesPerSecond", "maxConnectionsPerSecond", "maxAttachesPerSecond"}
+
+// addIfSlowed records a slowed link that may concern other addresses than its own.
+func (n *snapshot) addIfSlowed(s *routerState, link row, at address) {
+	why, _ := s.blockedReason(link)
+	if why.code != "rate-limit" {
+		return
+	}
+	if at.text == "" {
+		n.slowedAnywhere = append(n.slowedAnywhere, why)
+	}
+	if who := s.peers[why.connection]; who.router && !slices.Contains(n.slowedEdges, who.container) {
+		n.slowedEdges = append(n.slowedEdges, who.container)
+	}
+}
+
+// excuseSlowedEdges keeps --doctor from reporting that a slowed edge router waits for its interior router.
+func (d *diagnosis) excuseSlowedEdges() {
+	for i, r := range d.reasons {
+		if r.relay && slices.Contains(d.net.slowedEdges, r.router) {
+			d.reasons[i].severity = severityNormal
+		}
+	}
+}
+
+// noteSlowedSenders adds a note for each connection with a slowed sender whose address is not known, such as an anonymous one.
+func (d *diagnosis) noteSlowedSenders() {
+	seen := map[string]bool{}
+	for _, r := range d.reasons {
+		seen[r.text] = true
+	}
+	for _, r := range d.net.slowedAnywhere {
+		r.hint = "It may be sending to this address"
+		if !seen[r.text] {
+			seen[r.text] = true
+			d.notes = append(d.notes, r.sentence())
+		}
+	}
+}
+
+// checkRateLimits warns about slowed users. A limit that takes effect is not an outage.
+func (x *healthCheck) checkRateLimits(p *routerState) error {
+	stats, err := p.queryIfAllowed("vhostStats", "hostname", "slowedUsers")
+	if err != nil {
+		return err
+	}
+	found := x.limitedList("users are slowed by rate limits at router "+p.router, p.targetOption().qdstat("--vhoststats"))
+	defer found.close()
+	for vhost := range stats.all() {
+		users, _ := vhost.get("slowedUsers").(client.Map)
+		for _, u := range users {
+			found.add(severityWarning, func() finding {
+				return finding{router: p.router, next: p.targetOption().qdstat("--vhostgroups").advising(raiseRateLimit),
+					text: fmt.Sprintf("User %s of vhost %s is slowed by %s at router %s", u.Key, vhost.text("hostname"), joinItems(u.Value), p.router)}
+			})
+		}
+	}
+	return nil
+}
+
+// printRateStats prints the effects of rate limits, if there are any.
+func (p *routerView) printRateStats(stats *rows) {
+	delays := table{title: "\nRate Limit Delays", heads: []string{"vhost", "limit", "delays"}}
+	slowed := table{title: "\nSlowed Users", heads: []string{"vhost", "user", "slowed by"}}
+	for vhost := range stats.all() {
+		counts, _ := vhost.get("rateLimitDelays").(client.Map)
+		for _, e := range counts {
+			if n, _ := number(e.Value); n > 0 {
+				delays.add(vhost.text("hostname"), e.Key, plainNumber(n))
+			}
+		}
+		users, _ := vhost.get("slowedUsers").(client.Map)
+		for _, e := range users {
+			slowed.add(vhost.text("hostname"), e.Key, joinItems(e.Value))
+		}
+	}
+	for _, t := range []table{delays, slowed} {
+		if len(t.rows) > 0 {
+			p.printTable(t)
+		}
+	}
+}
