@@ -76,6 +76,9 @@ type Conn struct {
 	Beyond bool // the connection failed because the peer used a channel above our channel-max
 	Kept   int  // estimated memory of sessions and links, in octets, until the peer ends or detaches them
 
+	// CeilingProperties, a map or nil, are sent in a flow whose credit is reduced by [Link.SetCeiling], unless the link has FlowProperties.
+	CeilingProperties Raw
+
 	cfg                ConnConfig
 	unprepared         int // see Pending
 	h                  Handler

@@ -33,7 +33,7 @@ type Link struct {
 	received     atomic.Uint32
 	creditLimit  atomic.Uint32
 	maxAnnounced atomic.Uint32 // the highest credit announced in any flow; written under the lock
-	ceiling      Opt[Serial]   // see SetCeiling
+	ceiling      atomic.Uint64 // see SetCeiling; with hasCeiling, or 0
 	Draining     bool          // the drain flag of our flows
 	Choked       bool          // our flows announce zero credit, but the peer may still use credit announced earlier
 	echo         bool          // our next flow requests a flow from the peer

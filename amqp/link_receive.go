@@ -28,7 +28,7 @@ func (l *Link) Limit() Serial { return Serial(l.creditLimit.Load()) }
 // Overdrawn reports whether more deliveries have arrived than there was credit for. Some peers use unsigned arithmetic: deliveries
 // in flight when credit is revoked leave them with unlimited credit, until another flow corrects it.
 func (l *Link) Overdrawn() bool {
-	return Serial(l.creditLimit.Load()).Before(Serial(l.received.Load()))
+	return l.announcedLimit().Before(l.Received())
 }
 
 // CreditOut returns the credit that the sending peer has.
@@ -39,25 +39,34 @@ func (l *Link) CreditOut() uint32 {
 // Received returns the delivery-count of a receiving link.
 func (l *Link) Received() Serial { return Serial(l.received.Load()) }
 
-// SetCeiling keeps our flows from announcing credit beyond a delivery-count, whatever has been granted. It schedules a flow if that
-// changes the peer's credit.
+// hasCeiling marks a value of Link.ceiling.
+const hasCeiling = 1 << 32
+
+// SetCeiling gives the peer no credit beyond a delivery-count, whatever has been granted. It schedules a flow if that changes the
+// peer's credit.
 func (l *Link) SetCeiling(ceiling Opt[Serial]) {
-	count := l.Received()
-	before := l.announcedAt(count)
-	if l.ceiling = ceiling; l.announcedAt(count) != before {
+	before := l.announcedLimit()
+	if ceiling.Set {
+		l.ceiling.Store(hasCeiling | uint64(ceiling.V))
+	} else {
+		l.ceiling.Store(0)
+	}
+	if l.announcedLimit() != before {
 		l.FlowDue()
 	}
 }
 
-// Announced returns the part of CreditOut that is below the ceiling. The caller holds the lock.
-func (l *Link) Announced() uint32 { return l.announcedAt(l.Received()) }
+// Announced returns the part of CreditOut that is below the ceiling.
+func (l *Link) Announced() uint32 { return uint32(max(l.announcedLimit().Diff(l.Received()), 0)) }
 
-func (l *Link) announcedAt(count Serial) uint32 {
-	credit := l.Limit().Diff(count)
-	if l.ceiling.Set {
-		credit = min(credit, l.ceiling.V.Diff(count))
+func (l *Link) announcedLimit() Serial {
+	limit := l.Limit()
+	if ceiling := l.ceiling.Load(); ceiling != 0 {
+		if count := l.Received(); Serial(ceiling).Diff(count) < limit.Diff(count) {
+			return Serial(ceiling)
+		}
 	}
-	return uint32(max(credit, 0))
+	return limit
 }
 
 // handleTransfer runs in the reader without the lock.
@@ -115,7 +124,7 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 			return nil // sent before the peer saw our detach
 		}
 		dc := l.received.Load()
-		if l.exceedsOverdraft(Serial(dc).Diff(Serial(l.creditLimit.Load()))) { // CFG R25
+		if l.exceedsOverdraft(Serial(dc).Diff(l.announcedLimit())) { // CFG R25
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
 			c.reportDiscard(t)
 			c.failOverrun(l)

@@ -297,7 +297,11 @@ func (s *Session) sendFlow(l *Link) {
 		} else {
 			dc := l.received.Load()
 			f.DeliveryCount = Opt[uint32]{dc, l.remoteAttached}
-			f.LinkCredit = Some(l.announcedAt(Serial(dc)))
+			upTo := l.announcedLimit()
+			f.LinkCredit = Some(uint32(max(upTo.Diff(Serial(dc)), 0)))
+			if f.Properties == nil && upTo != l.Limit() {
+				f.Properties = s.Conn.CeilingProperties
+			}
 			if l.Choked {
 				f.LinkCredit.V = 0
 			}

@@ -21,13 +21,34 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
-	a = e.resumeSubscription(k, el, a)
+	if e.limiter.AdmitAttach() {
+		s.checkAndAnswer(k, el, a)
+	} else {
+		delayed := a.Clone()
+		e.limiter.DelayAttach(el, func() {
+			s.checkAndAnswer(k, el, delayed)
+			k.applyEarlyFlow(el)
+		})
+	}
+	return e.chargeLinks()
+}
+
+// checkAndAnswer answers a peer's attach as its guard decides.
+func (s *session) checkAndAnswer(k *core, el *amqp.Link, a *amqp.Attach) {
+	a = s.c.resumeSubscription(k, el, a)
 	var denial *amqp.Error
-	if e.guard != nil {
-		denial = e.guard.Attach(a)
+	if s.c.guard != nil {
+		denial = s.c.guard.Attach(a)
 	}
 	s.answerAttach(k, el, a, denial)
-	return e.chargeLinks()
+}
+
+// applyEarlyFlow lets a consumer use the credit that it gave while its attach was waiting for the answer.
+func (k *core) applyEarlyFlow(el *amqp.Link) {
+	if l, ok := el.Owner.(*outLink); ok && !l.detached {
+		l.newCredit = true
+		l.markReady(k)
+	}
 }
 
 // answerAttach answers the attach a by attaching or refusing the link el. denial is the guard's refusal, or nil if it allows the

@@ -169,13 +169,6 @@ func (s supervisedConn) Do(f func()) {
 	}
 }
 
-// Pause implements intercept.Host.
-func (s supervisedConn) Pause(wait func()) {
-	reader := frameHandler{s.c}
-	reader.yielder().unlocked(wait)
-	s.c.lastReadTick = reader.core().ticks
-}
-
 // Closing implements intercept.Host.
 func (s supervisedConn) Closing() bool {
 	c := s.c

@@ -402,10 +402,7 @@ func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *n
 		}
 		el.Owner = nil
 		answer(a)
-		if l, ok := el.Owner.(*outLink); ok && !l.detached {
-			l.newCredit = true // the peer may have sent a flow meanwhile
-			l.markReady(k)
-		}
+		k.applyEarlyFlow(el)
 	})
 }
 

@@ -65,8 +65,8 @@ func (g *VhostGroup) ineffectiveSettings(unknownUsers, claims bool) (texts []str
 	noUsers := len(g.List("users"))+len(g.List("tokenGroups")) == 0 && !(claims && g.IsSelectedByName())
 	switch {
 	case g.Name == "$connector":
-		if g.Int("maxConnectionsPerSecond") > 0 || g.Int("maxAttachesPerSecond") > 0 {
-			note("has limits on the rate of connections or attaches, which do not apply to connectors")
+		if g.Int("maxConnectionsPerSecond") > 0 {
+			note("has maxConnectionsPerSecond, which does not apply to connectors")
 		}
 	case noUsers && g.Name != "$default":
 		note("applies to no client: it has no users")

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
 )
 
 // A tokenServer is a [Server] that supports the login with tokens.
@@ -54,6 +53,6 @@ func refreshTokenIssuer(a *Agent, e *entity, attrs map[string]any) {
 		attrs["keysAgeSeconds"] = int64(time.Since(loadedAt).Seconds())
 	}
 	if err != nil {
-		attrs["lastError"] = safetext.Truncate(safetext.Redact(err.Error()), 1024)
+		attrs["lastError"] = err.Error()
 	}
 }

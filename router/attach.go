@@ -42,7 +42,7 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 		k.in.rejections = queuelink.RejectionsOf(a.Source)
 	}
-	e.in.b.post(event{kind: eventAttach, link: k, attach: a, permit: e.out.admitLink(k, a)})
+	e.postAttach(event{kind: eventAttach, link: k, attach: a, permit: e.out.admitLink(k, a)})
 	return e.out.chargeLinks()
 }
 

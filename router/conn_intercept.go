@@ -1,15 +1,12 @@
 package router
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/intercept"
-	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 )
 
@@ -37,7 +34,7 @@ type interceptedConn struct {
 	engine    *amqp.Conn
 	options   *ConnOptions
 	admission *Admission
-	peer      ratelimit.Peer
+	classOf   func(*amqp.Attach) ratelimit.Class
 	event     func(what, reason string) Failure
 	expire    func(*core) // closes the connection
 }
@@ -49,7 +46,7 @@ func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
 		r.NoteFailure(c.event(renewalRefused, err.Error()))
 	}
 	if rates := c.admission.Rates; rates != nil { // first, so that it does not see renewals
-		x.limiter = ratelimit.NewLimiter(c.engine, rates, c.Host, c.peer)
+		x.limiter = ratelimit.NewLimiter(c.engine, rates, c.Host, c.classOf)
 	}
 	if login := c.options.Token; login != nil {
 		x.lease = bearer.NewLease(login, bearer.Holder{Permits: c.admission.PermitsToken, Refused: refused, Expired: func() {
@@ -96,7 +93,10 @@ func (o *ConnOptions) offerRenewal(ours *amqp.ConnConfig, container string) *Dis
 // admitLogin waits for the turn of the peer's user, and checks its token. It reports whether the router's open is still to be sent.
 func (e frameHandler) admitLogin(a *Admission, container string) bool {
 	if a.Delay > 0 {
-		if (connHost{e.Conn}).Pause(func() { ratelimit.Sleep(a.Delay, e.isEnding) }); e.out.eng.CloseSent() {
+		e.Unlock()
+		e.in.pause(func() { ratelimit.Sleep(a.Delay, e.isEnding) })
+		e.Lock()
+		if e.out.eng.CloseSent() {
 			return false
 		}
 	}
@@ -112,9 +112,12 @@ func (e frameHandler) admitLogin(a *Admission, container string) bool {
 // intercept starts the interceptors of a connection that the router serves.
 func (e frameHandler) intercept(a *Admission) {
 	c := e.Conn
+	if c.o.Role == RoleEdge {
+		c.out.eng.CeilingProperties = rateLimitedProperties
+	}
 	c.out.interceptors = c.r.startInterceptors(interceptedConn{
 		Host: connHost{c}, engine: c.out.eng, options: &c.o, admission: a, event: c.peerEvent,
-		peer: ratelimit.Peer{Exempt: c.carriesCommands, Shared: c.o.Role == RoleEdge || !c.o.Incoming},
+		classOf: c.rateClass,
 		expire: func(r *core) {
 			if c.o.Role == RoleInterRouter {
 				(&gracefulClose{r: r, c: c, reason: expiredReason}).closeConn() // its traffic never pauses
@@ -128,23 +131,11 @@ func (e frameHandler) intercept(a *Admission) {
 // Intercept starts the interceptors of an admitted client.
 func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.Limiter {
 	v.interceptors = v.r.startInterceptors(interceptedConn{
-		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event, peer: ratelimit.Peer{Exempt: isCoordinatorLink},
-		expire: func(r *core) { v.closeWithin(r, expiredReason, expirySettleWait) },
+		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event,
+		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, v.properties) },
+		expire:  func(r *core) { v.closeWithin(r, expiredReason, expirySettleWait) },
 	})
 	return v.interceptors.limiter
-}
-
-func isCoordinatorLink(a *amqp.Attach) bool { return a.Coordinator != nil }
-
-// carriesCommands reports whether the deliveries on a peer's link are commands of a transaction or of an edge router's protocols. They
-// reach no consumer, and rate limits do not apply to them.
-func (c *Conn) carriesCommands(a *amqp.Attach) bool {
-	if c.o.Role != RoleEdge || a.Target == nil || a.Target.Dynamic {
-		return isCoordinatorLink(a)
-	}
-	target := a.Target.Address.V
-	to, isBrokerLink := queuelink.ParseAddress(target)
-	return c.isListLink(a) || c.isIDLink(a) || (isBrokerLink && to.Queue == "") || target == edgeHeartbeat || target == edgeLookup || target == edgeTracking
 }
 
 // connHost is the intercept.Host of a connection that the router serves.
@@ -161,21 +152,4 @@ func (h connHost) Do(f func()) {
 	b.finish()
 }
 
-func (h connHost) Pause(wait func()) {
-	h.c.unlock()
-	defer h.c.lock()
-	h.c.in.routeBuffered()
-	h.c.in.runBatch()
-	h.c.in.pause(wait)
-}
-
 func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c.isEnding() }
-
-// blockedByRate explains a sender that waits for a rate limit. It returns nil if limit is "".
-func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
-	if limit == "" {
-		return nil
-	}
-	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
-		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
-}

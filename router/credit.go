@@ -248,6 +248,7 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			l.Fail(queuelink.ErrAcquisition)
 			return
 		}
+		k.noteRateLimit(f)
 		if l.Credit() > 0 {
 			k.noCreditSince, k.blocked = 0, false
 		} else if k.noCreditSince == 0 {

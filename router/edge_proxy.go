@@ -19,6 +19,7 @@ type addressProxy struct {
 	receiver  proxyLink
 	sender    proxyLink
 	reachable bool // the interior router reports a destination beyond this router
+	flushing  bool // a timer checks whether the sender still has a backlog
 }
 
 // proxyLink is the receiver or the sender of an addressProxy.
@@ -49,7 +50,7 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 		e.proxies[a] = p
 	}
 	p.receiver.perform(p.receiver.Want(consumers))
-	p.sender.perform(p.sender.Want(producers))
+	p.sender.perform(p.sender.Want(producers || p.awaitBacklog()))
 	if !consumers && e.stale.addresses[a] { // without a local consumer, a doubtful destination is the best there is
 		delete(e.stale.addresses, a)
 		p.updateBinding()
@@ -57,6 +58,29 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 	if p.receiver.Idle() && p.sender.Idle() && e.proxies[a] == p {
 		delete(e.proxies, a)
 	}
+}
+
+// backlogPollInterval is how often a proxy sender without producers is checked for unsent messages.
+const backlogPollInterval = 100 * time.Millisecond
+
+// awaitBacklog reports whether the proxy's sender has messages of departed producers that can still be delivered (EDGE 3.8). If so, the
+// address is reconciled again later.
+func (p *addressProxy) awaitBacklog() bool {
+	if p.sender.boundCount() == 0 {
+		return false
+	}
+	s := p.sender.link.conn.lock()
+	queued := p.sender.link.out.queue.len() > 0
+	s.unlock()
+	if queued && !p.flushing {
+		p.flushing = true
+		p.e.r.after(backlogPollInterval, func() {
+			if p.flushing = false; p.e.proxies[p.a] == p {
+				p.e.r.updateEdgeProxies(p.a)
+			}
+		})
+	}
+	return queued
 }
 
 // hasProducers reports whether a local sender or an exchange sends to a.

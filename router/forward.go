@@ -111,6 +111,9 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
 	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous) {
 		creditTo = m.in
+		if len(legs) > 1 && c.r.opts.Mode == Edge {
+			rateLimitedFirst(legs)
+		}
 	}
 	for i := range legs {
 		l := &legs[i]

@@ -122,7 +122,6 @@ func (c *connReader) awaitSpace(w *userWindow) {
 func (c *connReader) pause(wait func()) {
 	c.shard.gate.yield(&c.slot)
 	c.paused.Store(true)
-	c.partialFrameSince.Store(0)
 	wait()
 	c.b.setTime(c.r.now())
 	c.lastRead.Store(c.b.now)

@@ -33,7 +33,8 @@ const (
 
 // slowTracker is the part of an outgoing link that tracks a slow consumer.
 type slowTracker struct {
-	slow atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
+	slow        atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
+	rateLimited atomic.Bool   // the link lacks credit only because of a rate limit, and so does not stall
 
 	// Guarded by the connection's mutex.
 	othersFlowing bool     // another consumer of the address was receiving at the last scan
@@ -82,7 +83,7 @@ func (c *lockedConn) overloadByteLimit(out *outLink) int {
 // observe describes a link whose queue is not empty.
 func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.nextQueueScan, ToRouter: out.neighbour != nil}
-	if !out.queue.at(0).started {
+	if !out.queue.at(0).started && !out.rateLimited.Load() {
 		o.NoCreditSince = out.noCreditSince
 	}
 	if out.blockedAt != 0 {

@@ -66,6 +66,7 @@ func namesNode(a *amqp.Attach) bool {
 
 func (n *node) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Owner != nil || !namesNode(a) {
+		l.Secret = l.Owner == nil && a.Role == amqp.RoleSender && a.Coordinator == nil && (a.Target == nil || a.Target.Address.V == "") // see ErrUsage
 		return n.Next.RemoteAttach(l, a)
 	}
 	n.links = slices.DeleteFunc(n.links, func(l *amqp.Link) bool { return l.RemoteDetached() || l.Session.Ended() })

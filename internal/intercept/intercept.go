@@ -10,9 +10,6 @@ type Host interface {
 	// Do calls f with the connection's lock held, and then writes its output. It does nothing if the connection has ended. The caller
 	// must hold no lock.
 	Do(f func())
-	// Pause completes the work of the frames read so far, and calls wait without the lock. The peer does not count as silent meanwhile.
-	// Only the reader may call it, with the lock held.
-	Pause(wait func())
 	// Closing reports whether the owner has begun to close the connection. The caller holds the lock.
 	Closing() bool
 }

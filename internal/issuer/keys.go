@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/safetext"
 	"qdrouter/internal/textfile"
 )
 
@@ -25,9 +26,10 @@ const (
 	demandBurst    = 3
 	demandInterval = 5 * time.Second
 
-	maxDocument = 1 << 20 // bytes of a key set or discovery document
-	maxKeys     = 100
-	minRSABits  = 2048
+	maxDocument  = 1 << 20 // bytes of a key set or discovery document
+	maxKeys      = 100
+	minRSABits   = 2048
+	maxErrorText = 1024 // bytes
 )
 
 // keyState is the result of the loads so far.
@@ -164,7 +166,10 @@ func (i *Issuer) Status() (keyIDs []string, loadedAt time.Time, err error) {
 	for _, key := range k.keys {
 		keyIDs = append(keyIDs, key.KeyID)
 	}
-	return keyIDs, k.loadedAt, k.err
+	if k.err != nil { // the provider writes some of the text
+		err = errors.New(safetext.Truncate(safetext.Redact(k.err.Error()), maxErrorText))
+	}
+	return keyIDs, k.loadedAt, err
 }
 
 // CheckFile returns why a file has no usable keys, or nil.

@@ -1,8 +1,8 @@
 // Package ratelimit limits the rates of a user's messages, bytes, connections and attaches at one router (SEC 9). It slows the user down
 // and drops nothing.
 //
-// The size of a message is not known when its credit is granted, and credit may never be used. So a user pays afterwards: a link gets a
-// little credit, its messages are charged as they arrive, and it gets more when everything up to its last message is paid for. Links
+// The size of a message is not known when its credit is granted, and credit may never be used. So a user pays afterwards: a link gets its
+// share of credit, its messages are charged as they arrive, and it gets more when everything up to its last message is paid for. Links
 // therefore take turns, and an idle one costs nothing.
 package ratelimit
 
@@ -41,22 +41,14 @@ func (l *Limits) Describe(k Kind) string {
 	return fmt.Sprintf("%v %d of %s", k, l.PerSecond[k], l.Group)
 }
 
-func (l *Limits) limitsSending() bool { return l.PerSecond[Messages]|l.PerSecond[Bytes] != 0 }
+// sendingRates are the limits on Messages and Bytes.
+type sendingRates [2]int64
 
-// cost returns the time, in seconds, that the limits allow for a message of a size.
-func (l *Limits) cost(size int) (seconds float64) {
-	if n := l.PerSecond[Messages]; n > 0 {
-		seconds = 1 / float64(n)
-	}
-	if n := l.PerSecond[Bytes]; n > 0 {
-		seconds = max(seconds, float64(size)/float64(n))
-	}
-	return seconds
-}
+func (r sendingRates) any() bool { return r != sendingRates{} }
 
 const (
 	// burst is the time for which an idle user saves up its rates.
-	burst = 500 * time.Millisecond
+	burst = time.Second
 	// recheckInterval is the longest single wait, after which a changed limit or a closing connection is noticed.
 	recheckInterval = 250 * time.Millisecond
 	// slowedFor is how long after a wait a user or link still counts as slowed.
@@ -73,7 +65,8 @@ type ticket [Kinds]float64
 
 // An Account holds one user's usage, on all its connections. It is safe for concurrent use.
 type Account struct {
-	limits atomic.Pointer[Limits]
+	limits  atomic.Pointer[Limits]
+	senders atomic.Int64 // the user's limited links
 
 	mu         sync.Mutex
 	delays     *Delays
@@ -91,11 +84,18 @@ func NewAccount(l *Limits, d *Delays) *Account {
 
 // SetLimits changes the limits, also for open connections. A debt is paid off at the new rate.
 func (a *Account) SetLimits(l *Limits, d *Delays) {
-	a.lock()
+	before := a.lock()
 	defer a.mu.Unlock()
+	for k, n := range before.PerSecond {
+		if n == 0 {
+			a.paid[k] += float64(l.PerSecond[k]) * burst.Seconds()
+		}
+	}
 	a.limits.Store(l)
 	a.delays = d
 }
+
+func (a *Account) sendingRates() sendingRates { return sendingRates(a.limits.Load().PerSecond[:2]) }
 
 // lock locks the account, and credits it with the time that has passed.
 func (a *Account) lock() *Limits {
@@ -121,13 +121,12 @@ func (a *Account) chargeSent(messages, bytes int) ticket {
 	return ticket{Messages: a.used[Messages], Bytes: a.used[Bytes]}
 }
 
-// enqueue adds a connection or an attach, and returns the ticket for those before it.
-func (a *Account) enqueue(k Kind) (t ticket) {
+// chargeAttach adds an attach, and returns its ticket.
+func (a *Account) chargeAttach() ticket {
 	a.lock()
 	defer a.mu.Unlock()
-	t[k] = a.used[k]
-	a.used[k]++
-	return t
+	a.used[Attaches]++
+	return ticket{Attaches: a.used[Attaches]}
 }
 
 // delay returns the time until a ticket is paid for, up to an hour, and the limit that decides it.
@@ -148,17 +147,17 @@ func duration(seconds float64) time.Duration {
 	return time.Duration(min(seconds, time.Hour.Seconds()) * float64(time.Second))
 }
 
-// savings returns for how long senders have not used their rates, up to burst.
-func (a *Account) savings() time.Duration {
+// savings returns for how long senders have not used their rates, up to burst, and the equal share of each.
+func (a *Account) savings() (saved, share time.Duration) {
 	l := a.lock()
 	defer a.mu.Unlock()
-	saved := burst
+	saved = burst
 	for _, k := range [...]Kind{Messages, Bytes} {
 		if n := l.PerSecond[k]; n > 0 {
 			saved = min(saved, duration(max(a.paid[k]-a.used[k], 0)/float64(n)))
 		}
 	}
-	return saved
+	return saved, saved / time.Duration(max(a.senders.Load(), 1))
 }
 
 // noteWait records that the user is waiting. first is false if that wait has been counted.
@@ -197,7 +196,7 @@ func (a *Account) IsIdle() bool {
 // Connect counts a new connection, and returns how long it must wait. If that would be too long, it counts nothing and returns false.
 func (a *Account) Connect() (wait time.Duration, ok bool) {
 	l := a.lock()
-	if owed := a.used[Connections] - a.paid[Connections]; owed > 0 {
+	if owed := a.used[Connections] + 1 - a.paid[Connections]; owed > 0 && l.PerSecond[Connections] > 0 {
 		wait = duration(owed / float64(l.PerSecond[Connections]))
 	}
 	if ok = wait <= maxConnectionDelay; ok {

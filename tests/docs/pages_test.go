@@ -33,9 +33,8 @@ func TestTutorial(t *testing.T) {
 // guides are the pages that TestGuides follows.
 var guides = []string{
 	"addresses", "authentication", "backup", "brokers", "client-examples", "client-ids", "clusters", "configuration", "console",
-	"rate-limits", "tokens",
-	"dead-letters", "drain", "edge", "memory", "monitoring", "network", "policy", "production", "queues", "reloading", "replication", "salvage",
-	"subscriptions", "tls", "tools", "tracing", "topics", "transactions", "troubleshooting", "websocket",
+	"dead-letters", "drain", "edge", "memory", "monitoring", "network", "policy", "production", "queues", "rate-limits", "reloading", "replication",
+	"salvage", "subscriptions", "tls", "tokens", "tools", "tracing", "topics", "transactions", "troubleshooting", "websocket",
 }
 
 // Each guide works from top to bottom in an empty directory, and leaves no process running.

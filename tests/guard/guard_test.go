@@ -63,7 +63,7 @@ var rules = []rule{
 	{folder: "internal/intercept", imports: []string{"amqp"}, pure: true},
 	{folder: "internal/bearer", imports: []string{"address", "amqp", "internal/intercept"}},
 	{folder: "internal/issuer", imports: []string{"amqp", "internal/bearer"}, modules: []string{"github.com/go-jose/go-jose/v4", "golang.org/x/time"}},
-	{folder: "internal/ratelimit", imports: []string{"amqp", "internal/intercept"}},
+	{folder: "internal/ratelimit", imports: []string{"amqp", "internal/intercept", "internal/queuelink"}},
 	{folder: "internal/brokerconn", imports: []string{"internal/intercept", "internal/ratelimit", "address", "amqp", "internal/queuelink"}},
 	{folder: "internal/queuelink", imports: []string{"address", "amqp", "broker/selector"}},
 	{folder: "internal/directory", imports: []string{"internal/queuelink"}, pure: true},

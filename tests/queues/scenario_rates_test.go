@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/rawpeer"
 )
 
 const anyAddress = `"sources": "*", "targets": "*"`
@@ -169,25 +170,136 @@ func TestRateOnOtherPaths(t *testing.T) {
 	}
 }
 
-// SEC 9.3: credit that was granted for small messages, or not at all, is no way around the limits.
-func TestRateBeyondCredit(t *testing.T) {
+// SEC 9.2: a user below its limits has credit for a burst, which some libraries send before they close without checking for credit.
+func TestIdleSenderHasCredit(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "new and after a debt", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 100`)
+		start(r.router)
+		l := r.login("alice").sender(named, "q")
+		for range 2 {
+			if l.awaitCredit(); locked(l.conn, l.credit) < 98 {
+				t.Errorf("credit %d, want that of a second", locked(l.conn, l.credit))
+			}
+			l.put(numbered(300)...)
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
+// SEC 9.3: a transaction has its credit from the start, because the commit of Proton would overtake messages that wait.
+func TestTransactionsAreSlowedAsAWhole(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "larger than the rate", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		expectNear(t, "transactions in two minutes", countFor(2*time.Minute, func() {
+			x := c.declare()
+			if credit := locked(l.conn, l.credit); credit < 50 {
+				t.Errorf("credit %d after the declare", credit)
+			}
+			x.post(l, numbered(50)...)
+			x.commit()
+		}), 48)
+	})
+}
+
+// SEC 9.2: credit is honoured at once and paid for afterwards. Sending without it is no way around the limits.
+func TestBurstsArePaidFor(t *testing.T) {
 	t.Parallel()
 	forBothRoles(t, "larger messages", func(t *simulation, role string) {
 		r := newLimitedRouter(t, role, `"maxBytesPerSecond": 100000`)
 		start(r.router)
-		l, large := r.login("alice").sender(named, "q"), text(largeBody(25000))
-		l.put(numbered(500)...)
-		expectNear(t, "large messages in a minute", countFor(time.Minute, func() { l.put(large) }), 4*60)
+		l, large := r.login("alice").sender(named, "q"), text(largeBody(10000))
+		l.put(numbered(100)...)
+		began := time.Now()
+		for range 100 {
+			l.send(large, presettled)
+		}
+		if l.put(large); time.Since(began) > time.Second {
+			t.Errorf("messages with credit have waited for %v", time.Since(began))
+		}
+		expectNear(t, "large messages in a minute", 101+countFor(time.Minute, func() { l.put(large) }), 10*60)
 	})
 	forBothRoles(t, "no credit", func(t *simulation, role string) {
 		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 2`)
 		start(r.router)
-		l := r.login("alice").sender(named, "q")
-		l.awaitCredit()
-		l.conn.do(func() { l.limit += 119 })
-		began := time.Now()
-		l.put(numbered(120)...)
-		expectNear(t, "milliseconds for 120 messages", int(time.Since(began).Milliseconds()), 60000)
+		for range 5 {
+			l := r.login("alice").sender(named, "q")
+			time.Sleep(time.Second)
+			l.conn.do(func() {
+				l.limit += 200
+				for d := l.prepare(text("")); d.tryWriteTransfer(&amqp.Transfer{}, d.payload); {
+					d = l.prepare(text(""))
+				}
+			})
+			l.conn.await("the detach", func() bool { return strings.Contains(fmt.Sprint(l.lost()), "transfer-limit-exceeded") })
+		}
+		r.agent(t).await("queue", "q", attributes{"msgDepth": atMost(65)})
+	})
+}
+
+// SEC 9.5, EDGE 3.8: a limited edge router passes the wait on to its presettled senders, and forwards the backlog of one that has left.
+func TestLimitedEdgeRouterDropsNothing(t *testing.T) {
+	t.Parallel()
+	for _, kind := range senderKinds {
+		for _, distribution := range []string{"balanced", "multicast"} {
+			simulated(t, string(kind)+"/"+distribution, func(t *simulation) {
+				address := section("address", attributes{"prefix": "service", "distribution": distribution})
+				r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 3`), edge(t, "E", address)
+				r.sections = append(r.sections, address)
+				site.connectTo(r.port)
+				start(r.router, site)
+				consumer := r.connect(t).receiver("service")
+				if consumer.acceptAll(); distribution == "multicast" {
+					site.connect(t).receiver("service").acceptAll()
+				}
+				l := site.connect(t).sender(kind, "service")
+				time.Sleep(5 * time.Second)
+				sent := 0
+				for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && sent < 3000; sent++ {
+					l.send(text(""), presettled)
+				}
+				l.conn.close()
+				time.Sleep(100 * time.Second)
+				if got := len(consumer.unread()); got != sent {
+					t.Errorf("%d of %d messages have arrived", got, sent)
+				}
+			})
+		}
+	}
+}
+
+// SEC 9.3, 9.5: a link whose messages reach consumers cannot pass for an exempt one.
+func TestExemptionsCannotBeClaimed(t *testing.T) {
+	t.Parallel()
+	simulated(t, "answer to an autolink", func(t *simulation) {
+		r := newLimitedRouter(t, "route-container", `"maxMessagesPerSecond": 2`)
+		r.sections = append(r.sections, section("autoLink", attributes{"address": "feed", "direction": "in", "containerId": "peer", "phase": 0}))
+		start(r.router)
+		r.connect(t).receiver("feed").acceptAll()
+		socket, _ := t.dial(r.port)
+		defer socket.Close()
+		p := rawpeer.New(t, socket)
+		p.Write(amqp.HeaderAMQP[:])
+		p.ExpectHeader(amqp.HeaderAMQP)
+		p.Send(0, &amqp.Open{ContainerID: "peer", Properties: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: qpidJMS}})})
+		ours, answer := rawpeer.Take[*amqp.Attach](p), senderAttach()
+		answer.Name, answer.Source, answer.Target, answer.Coordinator = ours.Name, ours.Source, nil, &amqp.Coordinator{}
+		p.Send(0, &amqp.Begin{RemoteChannel: amqp.Some[uint16](0), IncomingWindow: wideWindow, OutgoingWindow: wideWindow}, answer)
+		if credit := rawpeer.Take[*amqp.Flow](p).LinkCredit.V; credit != 2 {
+			t.Errorf("credit %d, want 2", credit)
+		}
+	})
+	simulated(t, "fallback of an endpoint", func(t *simulation) {
+		r := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 2`)
+		start(r.router)
+		const address = "_$qd.edge_heartbeat"
+		r.connect(t).receiver(address, func(a *amqp.Attach) { a.Source.Capabilities = symbols("qd.fallback") }).acceptAll()
+		l := dial(t, r.port).session().sender(named, address, func(a *amqp.Attach) { a.Target.Capabilities = symbols("qd.fallback") })
+		expectNear(t, "messages in a minute", countFor(time.Minute, func() { l.put(text("")) }), 120)
 	})
 }
 
@@ -203,6 +315,7 @@ func TestRateChangesLive(t *testing.T) {
 		unlimited, usual := countFor(time.Second, put), timeOfOther()
 		for _, rate := range []int{10, 40, 5} {
 			r.setLimits(fmt.Sprint(`"maxMessagesPerSecond": `, rate))
+			countFor(2*time.Second, put) // uses the credit that it had
 			var load sync.WaitGroup
 			load.Go(func() { expectNear(t, "messages in a minute", countFor(time.Minute, put), rate*60) })
 			time.Sleep(10 * time.Second)
@@ -217,7 +330,11 @@ func TestRateChangesLive(t *testing.T) {
 			load.Wait()
 		}
 		r.setLimits(`"maxBytesPerSecond": 1`)
-		l.put(text(largeBody(100000))) // a debt of a day
+		l = r.login("alice").sender(named, "q")
+		l.awaitCredit()
+		for range locked(l.conn, l.credit) {
+			l.put(text(largeBody(10000))) // a debt of hours
+		}
 		r.setLimits(`"maxBytesPerSecond": 0`)
 		time.Sleep(time.Second)
 		expectNear(t, "messages in a second without a limit", countFor(time.Second, put), unlimited)
@@ -237,7 +354,12 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 			}
 		})
 		began := time.Now()
-		for _, l := range links { // each is answered in its turn, and the connection outlasts its idle timeout
+		links[119].sendDetach()
+		s.conn.await("the answer to a link that has stopped waiting", func() bool { return links[119].lost() != nil })
+		if (&sender{links[0], anonymous}).put(addressed(text(""), "q")); time.Since(began) > 100*time.Millisecond {
+			t.Errorf("a message has waited for %v behind the attaches", time.Since(began))
+		}
+		for _, l := range links[:119] {
 			(&sender{link: l}).awaitCredit()
 		}
 		expectNear(t, "milliseconds for 120 attaches", int(time.Since(began).Milliseconds()), 60000)

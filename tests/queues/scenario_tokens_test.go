@@ -36,7 +36,7 @@ var traceEverything = section("log", attributes{"module": "PROTOCOL", "enable": 
 
 func (r *router) expectNoToken(tokens ...string) {
 	r.t.Helper()
-	r.awaitLog("@transfer")
+	r.awaitLog(":FRAME:")
 	log := strings.Join(r.process.Log(), "\n")
 	for _, token := range tokens {
 		if strings.Contains(log, token[len(token)-20:]) || strings.Contains(log, token[50:70]) {
@@ -110,7 +110,7 @@ func TestTokenRenewal(t *testing.T) {
 		listener.acceptAll()
 		end := time.Now().Add(time.Minute)
 		s := loginWith(t, port, "", tokenFor("alice", time.Minute, "admins"), "app").session()
-		l, valid := s.sender(named, "amqp:/$cbs"), tokenFor("alice", time.Hour, "admins")
+		l, valid := s.sender(named, "amqp:/$cbs"), tokenFor("alice", time.Hour, "admins", strings.Repeat("long", 200))
 		for cause, d := range map[string]*delivery{
 			"for the user 'corp:bob'": l.send(text(tokenFor("bob", time.Hour, "admins"))),
 			"user group":              l.send(text(tokenFor("alice", time.Hour, "apps"))),
@@ -127,6 +127,7 @@ func TestTokenRenewal(t *testing.T) {
 		}
 		s.receiver("$cbs").expectRefusal()
 		expectExpiry(s.conn, end)
+		r.expectNoToken(valid)
 		if got := listener.unread(); len(got) > 0 {
 			t.Errorf("another client has received %v", bodies(got))
 		}
@@ -157,7 +158,9 @@ func TestRenewalsAreBounded(t *testing.T) {
 					add(l)
 				}
 			})
-			c.await("the close", func() bool { return c.peerClose != nil && c.peerClose.Error.Condition == amqp.ErrCondResourceLimitExceeded })
+			c.await("the close", func() bool {
+				return c.peerClose != nil && c.peerClose.Error.Condition == amqp.ErrCondResourceLimitExceeded
+			})
 		})
 	}
 }

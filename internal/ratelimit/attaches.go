@@ -1,0 +1,78 @@
+package ratelimit
+
+import (
+	"container/list"
+
+	"qdrouter/amqp"
+)
+
+// maxAnswersAtOnce bounds the time under the connection's lock when a limit is raised.
+const maxAnswersAtOnce = 100
+
+var errAttachAbandoned = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+	Description: "the link was detached while its attach was waiting for the user's " + Attaches.String()}
+
+// An attachQueue has a connection's attaches that wait for their turn. Only the first has been charged, so a user's connections take turns,
+// and one that ends leaves no debt.
+type attachQueue struct {
+	order   list.List // of delayedAttach
+	byLink  map[*amqp.Link]*list.Element
+	ticket  ticket
+	charged bool // ticket has not been used
+}
+
+type delayedAttach struct {
+	link   *amqp.Link
+	answer func()
+}
+
+func (q *attachQueue) remove(l *amqp.Link) {
+	if e := q.byLink[l]; e != nil {
+		q.order.Remove(e)
+		delete(q.byLink, l)
+	}
+}
+
+// AdmitAttach counts an attach of the peer, and reports whether the owner may answer it now. If not, the owner must call DelayAttach. m may
+// be nil.
+func (m *Limiter) AdmitAttach() bool {
+	return m == nil || (m.attaches.order.Len() == 0 && m.takeAttachTurn())
+}
+
+// DelayAttach calls answer, with the connection's lock held, when it is the link's turn, unless the link ends first.
+func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
+	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
+}
+
+// takeAttachTurn reports whether the next attach may be answered. If not, it sets the timer.
+func (m *Limiter) takeAttachTurn() bool {
+	q := &m.attaches
+	if m.account.limits.Load().PerSecond[Attaches] == 0 {
+		return true
+	}
+	first := !q.charged
+	if first {
+		q.ticket = m.account.chargeAttach()
+	}
+	d, by := m.account.delay(q.ticket)
+	if q.charged = d > 0; q.charged {
+		m.await(d, by, first)
+	}
+	return d == 0
+}
+
+func (m *Limiter) answerAttaches() {
+	for q, n := &m.attaches, 0; q.order.Len() > 0; n++ {
+		if n == maxAnswersAtOnce {
+			m.wakeAfter(0)
+			return
+		}
+		if !m.takeAttachTurn() {
+			return
+		}
+		next := q.order.Front().Value.(delayedAttach)
+		if q.remove(next.link); !hasEnded(next.link) {
+			next.answer()
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package ratelimit
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// This file decides when the senders of a Limiter get credit, and reports those that wait.
+
+// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. Only the reader may call it.
+func (m *Limiter) requestCredit(s *sender) {
+	if !s.needsCredit() {
+		return
+	}
+	d, by := m.account.delay(s.ticket)
+	if d == 0 {
+		m.WriteLater(s.link.Session)
+		m.grant(s)
+		return
+	}
+	m.await(d, by, s.credit() <= 0)
+	s.slowed, s.waiting = m.slowed, m.waiting.PushBack(s)
+}
+
+func (m *Limiter) stopWaiting(s *sender) {
+	if s.waiting != nil {
+		m.waiting.Remove(s.waiting)
+		s.waiting = nil
+	}
+}
+
+// grant gives no credit for messages on a connection that is closing, so that none is in flight at its end.
+func (m *Limiter) grant(s *sender) {
+	switch {
+	case s.coordinator:
+		s.allow(1)
+	case !m.host.Closing():
+		s.follow(m.account.sendingRates(), 0)
+		s.grant(m.account.savings())
+		if x := m.transacted[s.link.Session]; x != nil && s.largest == 0 { // it may have been attached in a transaction
+			s.allow(usualCredit)
+		}
+	}
+}
+
+// await records that the connection has to wait for a limit, and sets the timer. first is false if that wait has been counted.
+func (m *Limiter) await(d time.Duration, by Kind, first bool) {
+	m.slowed = slowdown{time.Now(), by}
+	m.account.noteWait(by, first)
+	m.wakeAfter(d)
+}
+
+// wakeAfter makes wake run after d at the latest.
+func (m *Limiter) wakeAfter(d time.Duration) {
+	d = min(max(d, time.Millisecond), recheckInterval)
+	at := time.Now().Add(d)
+	switch {
+	case m.timer == nil:
+		m.timer = time.AfterFunc(d, func() { m.host.Do(m.wake) })
+	case m.wakeAt.IsZero() || at.Before(m.wakeAt):
+		m.timer.Reset(d)
+	default:
+		return
+	}
+	m.wakeAt = at
+}
+
+func (m *Limiter) wake() {
+	m.wakeAt = time.Time{}
+	m.grantWaiting()
+	if !m.host.Closing() {
+		m.topUp()
+		m.answerAttaches()
+	}
+}
+
+// grantWaiting gives credit to the senders whose tickets are paid for.
+func (m *Limiter) grantWaiting() {
+	for m.waiting.Len() > 0 {
+		s := m.waiting.Front().Value.(*sender)
+		if d, by := m.account.delay(s.ticket); d > 0 && !hasEnded(s.link) {
+			m.await(d, by, false)
+			return
+		}
+		m.stopWaiting(s)
+		s.slowed.at = time.Now()
+		m.grant(s)
+	}
+}
+
+// topUp gives idle links their share as the user's savings grow again, so that a user below its limits finds credit for a burst.
+func (m *Limiter) topUp() {
+	if savings, share := m.account.savings(); savings > quantum && time.Since(m.toppedUpAt) >= recheckInterval {
+		m.toppedUpAt = time.Now()
+		for s := range m.depleted {
+			if !s.arriving {
+				s.follow(m.account.sendingRates(), 0)
+				s.allow(s.affordable(share))
+			}
+		}
+		if savings > burst-quantum {
+			m.depleted = nil
+		}
+	}
+	if len(m.depleted) > 0 {
+		m.wakeAfter(recheckInterval)
+	}
+}
+
+// SlowedBy describes the limit for which the connection is waiting, or just was. It returns "" if there is none, or m is nil.
+func (m *Limiter) SlowedBy() string {
+	if m == nil {
+		return ""
+	}
+	return m.describe(m.slowed, false)
+}
+
+// LinkSlowedBy is SlowedBy for one link.
+func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
+	if m == nil || m.senders[l] == nil {
+		return ""
+	}
+	s := m.senders[l]
+	if x := m.transacted[l.Session]; x != nil && s.transacted && s.waiting == nil {
+		s = x.coordinator
+	}
+	return m.describe(s.slowed, s.waiting != nil)
+}
+
+func (m *Limiter) describe(s slowdown, continues bool) string {
+	if l := m.account.limits.Load(); l.PerSecond[s.by] > 0 && (continues || time.Since(s.at) < slowedFor) {
+		return l.Describe(s.by)
+	}
+	return ""
+}

@@ -1,0 +1,78 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/ratelimit"
+)
+
+// This file has the router's own part of rate limits (SEC 9).
+
+// clientRateClass classifies a sender of a client whose open has the properties. Qpid JMS waits for credit in a transaction, and its commit
+// would wait for the next declare.
+func clientRateClass(a *amqp.Attach, properties amqp.Map) ratelimit.Class {
+	switch {
+	case a.Coordinator == nil:
+		return ratelimit.Ordinary
+	case queuelink.IsQpidJMS(properties):
+		return ratelimit.Exempt
+	}
+	return ratelimit.Coordinator
+}
+
+// rateClass classifies a sender of the peer. The links of an edge router's own protocols are exempt.
+func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
+	if c.o.Role != RoleEdge {
+		return clientRateClass(a, c.remote.Load().properties)
+	}
+	t := terminusOf(a)
+	to, isBrokerLink := queuelink.ParseAddress(t.address)
+	toEndpoint := (t.address == edgeHeartbeat || t.address == edgeLookup) && len(t.capabilities) == 0 // a capability may select another phase
+	if a.Coordinator != nil || c.isListLink(a) || c.isIDLink(a) || (!t.dynamic && (toEndpoint || (isBrokerLink && to.Queue == ""))) {
+		return ratelimit.Exempt
+	}
+	return ratelimit.Ordinary
+}
+
+// postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
+func (e frameHandler) postAttach(ev event) {
+	if limiter := e.out.interceptors.limiter; e.o.Role != RoleEdge && !limiter.AdmitAttach() {
+		delayed := ev
+		delayed.attach = ev.attach.Clone()
+		limiter.DelayAttach(ev.link.l, func() { e.r.postEvent(delayed) })
+	} else {
+		e.in.b.post(ev)
+	}
+}
+
+// propRateLimited is a flow property with which an interior router tells an edge router that more credit will follow (SEC 9.5).
+const propRateLimited amqp.Symbol = "qd.rate-limited"
+
+var rateLimitedProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propRateLimited, Value: true}})
+
+// noteRateLimit records propRateLimited of a flow from this edge router's interior router.
+func (out *outLink) noteRateLimit(f *amqp.Flow) {
+	if c := out.conn; c.o.Role == RoleEdge && c.r.opts.Mode == Edge {
+		out.rateLimited.Store(queuelink.Lookup(f.Properties, propRateLimited) != nil)
+	}
+}
+
+// rateLimitedFirst moves the copy for a rate-limited uplink to the front, where it holds the credit of a presettled multicast.
+func rateLimitedFirst(legs []leg) {
+	if i := slices.IndexFunc(legs, func(l leg) bool { return l.out != nil && l.out.rateLimited.Load() }); i > 0 {
+		legs[0], legs[i] = legs[i], legs[0]
+	}
+}
+
+// blockedByRate explains a sender that waits for a rate limit. It returns nil if limit is "".
+func (r *Router) blockedByRate(o *ConnOptions, limit string) *Blocked {
+	if limit == "" {
+		return nil
+	}
+	return &Blocked{Code: blockedRateLimit, Connection: o.ID, Router: r.opts.ID,
+		Text: fmt.Sprintf("The sender of user '%s' at %s is slowed by its rate limit: %s", cmp.Or(o.User, "anonymous"), o.Host, limit)}
+}
