@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/ratelimit"
+	"qdrouter/internal/socket"
 )
 
 // Limits of a connection.
@@ -103,7 +104,10 @@ func (c *conn) run() error {
 	}
 	k.unlock()
 	c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
-	c.writers.Wait() // the deadline bounds the last writes
+	c.writers.Wait()                     // the deadline bounds the last writes
+	if e != nil && c.supervisor != nil { // unread frames would reset the connection before the client has read the error
+		socket.Dismiss(c.wire.nc)
+	}
 	if err == errClosedByPeer || errors.Is(err, io.EOF) {
 		return nil
 	}

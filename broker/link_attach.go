@@ -21,7 +21,7 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
-	if e.limiter.AdmitAttach() {
+	if e.limiter.AdmitAttach(el) {
 		s.checkAndAnswer(k, el, a)
 	} else {
 		delayed := a.Clone()

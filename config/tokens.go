@@ -109,6 +109,8 @@ func (c *Config) tokenWarnings() (problems []*Problem) {
 			}
 			switch other := vhostOf[g.Name]; {
 			case !g.IsSelectedByName() || len(issuers) == 0:
+			case len(g.List("users")) > 0 && !slices.Contains(g.List("users"), "*"):
+				note(e, "groups", "'%s' admits not only its users, but also every token with a group of that name: set tokenGroups, which may be empty", g.Name)
 			case len(issuers) > 1:
 				note(e, "groups", "'%s' admits the group of that name from every tokenIssuer: set tokenGroups to choose", g.Name)
 			case other != "" && choosesVhost:

@@ -32,6 +32,7 @@ func TestTokenSettings(t *testing.T) {
 		{policy + vhost("a", `, "tokenGroups": "crop:ops"`), "no tokenIssuer 'crop'"},
 		{policy + vhost("a", `, "tokenGroup": "corp:ops"`), "is unknown"},
 		{policy + vhost("a", "") + vhost("b", ""), "admits the same tokens"},
+		{policy + vhost("a", `, "users": "root"`), "not only its users"},
 		{valid, "every token has all rights"},
 		{valid + `, ["router", {"mode": "interior"}], ["listener", {"port": "1", "role": "inter-router", "tokenIssuer": "corp"}]`, "join as a router"},
 	} {

@@ -122,7 +122,7 @@ func newKinds() []*entityKind {
 		},
 		"sslProfile":        {onCreate: setSSLProfile, onUpdate: setSSLProfile, onDelete: deleteSSLProfile, refresh: refreshSSLProfile},
 		"authServicePlugin": {onCreate: createAuthService, onDelete: deleteAuthService},
-		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: setTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer},
+		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: updateTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer},
 		"listener":          {onCreate: createListener, onDelete: deleteListener, refresh: refreshListener},
 		"connector":         {onCreate: createConnector, onDelete: deleteConnector, refresh: refreshConnector},
 		"log":               {onUpdate: updateLog},

@@ -8,6 +8,8 @@ import (
 
 // A tokenServer is a [Server] that supports the login with tokens.
 type tokenServer interface {
+	// CheckTokenIssuer returns why a file that the entity names is unusable, or nil.
+	CheckTokenIssuer(e *config.Entity) error
 	SetTokenIssuer(e *config.Entity)
 	DeleteTokenIssuer(name string)
 	TokenIssuerStatus(name string) (keyIDs []string, loadedAt time.Time, err error)
@@ -23,6 +25,16 @@ func setTokenIssuer(a *Agent, e *entity) error {
 	}
 	s.SetTokenIssuer(e.config)
 	return nil
+}
+
+// updateTokenIssuer refuses an unusable file, which could lock out every user, including the one who would correct it.
+func updateTokenIssuer(a *Agent, e *entity) error {
+	if s, ok := a.server.(tokenServer); ok {
+		if err := s.CheckTokenIssuer(e.config); err != nil {
+			return internalError("%s", oneLine(err))
+		}
+	}
+	return setTokenIssuer(a, e)
 }
 
 // checkReference refuses a request whose attribute names an entity that does not exist. The attribute has the name of that type. The

@@ -40,13 +40,20 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
-	if limiter := e.out.interceptors.limiter; e.o.Role != RoleEdge && !limiter.AdmitAttach() {
-		delayed := ev
-		delayed.attach = ev.attach.Clone()
-		limiter.DelayAttach(ev.link.l, func() { e.r.postEvent(delayed) })
-	} else {
+	limiter := e.out.interceptors.limiter
+	if e.o.Role == RoleEdge || limiter.AdmitAttach(ev.link.l) {
 		e.in.b.post(ev)
+		return
 	}
+	delayed, awaited := ev, 2 // its turn, and the earlier events of this read
+	delayed.attach = ev.attach.Clone()
+	arrive := func(r *core) {
+		if awaited--; awaited == 0 {
+			r.handleEvent(&delayed)
+		}
+	}
+	e.in.b.post(event{kind: eventCall, call: arrive})
+	limiter.DelayAttach(ev.link.l, func() { e.r.postCall(arrive) })
 }
 
 // propRateLimited is a flow property with which an interior router tells an edge router that more credit will follow (SEC 9.5).

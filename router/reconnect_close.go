@@ -31,7 +31,14 @@ type gracefulClose struct {
 
 // closeGracefully starts to close a client's connection, with as few messages in flight as possible, unless that has already
 // started. reason is the description of the close frame's error; with "", the socket is cut without a close frame.
-func (r *core) closeGracefully(c *Conn, reason string) { r.closeWithin(c, reason, settleWait) }
+func (r *core) closeGracefully(c *Conn, reason string) {
+	s := c.lock()
+	if c.o.Role == RoleEdge && !s.leaving { // its backlog would be lost
+		s.interceptors.limiter.Release()
+	}
+	c.unlock()
+	r.closeWithin(c, reason, settleWait)
+}
 
 // closeWithin is closeGracefully with the time that deliveries have to be settled.
 func (r *core) closeWithin(c *Conn, reason string, settleWait time.Duration) {

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -167,5 +169,15 @@ func TestBrokerListenerClientsAreManaged(t *testing.T) {
 			_, listed := r.connectionOf(how)
 			return !listed && !slices.ContainsFunc(r.router.Reconnects(), func(x router.Reconnect) bool { return x.Gone != 1 })
 		})
+	}
+}
+
+// SEC 1.11: the frames that a refused client has sent ahead do not reset its connection.
+func TestRefusalOfABrokerListenerIsNotReset(t *testing.T) {
+	r := start(t, section("queue", "name: q")+section("policy", "enableVhostPolicy: yes")+section("listener", "name: b", "host: 127.0.0.1", "port: 0", "role: broker"))
+	nc, heartbeat := r.dialTo("b"), amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil)
+	must(nc.Write(append(amqp.AppendFrame(amqp.HeaderAMQP[:], amqp.FrameAMQP, 0, &amqp.Open{ContainerID: "c"}), bytes.Repeat(heartbeat, 4000)...)))(t)
+	if got, err := io.ReadAll(nc); err != nil || !bytes.Contains(got, []byte("disallowed by local policy")) {
+		t.Errorf("read %q, %v", got, err)
 	}
 }

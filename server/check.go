@@ -107,8 +107,8 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 				remark(e, fault.Attr, "%s: %s", e.Str("name"), fault.Text)
 			}
 		case "tokenIssuer":
-			if attr, err := issuerFileFault(e); err != nil {
-				remark(e, attr, "%s: its keys cannot be loaded: %v", e.Str("name"), err)
+			if err := checkIssuerFiles(e); err != nil {
+				remark(e, "", "%s: its keys cannot be loaded: %v", e.Str("name"), err)
 			}
 		case "broker":
 			if why := dataDirFault(e.Str("dataDir")); why != "" {

@@ -98,13 +98,16 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 }
 
 // runDrain diverts transit traffic, closes the client listeners, hands over cluster leadership and closes the clients. It then
-// pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
+// waits for the messages that a rate limit holds back, pauses the remaining queue traffic, waits for it to settle, and detaches its
+// consumers. The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
 	s.handOverClusters(ctx)
 	s.closeClients(ctx)
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
+	for s.router.Traffic().RateLimited && sleep(ctx, drainPollInterval) {
+	}
 	waitIdle(ctx, finalSettleWait, func() router.Traffic {
 		s.router.PauseQueues("", true)
 		return s.router.Traffic()

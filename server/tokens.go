@@ -111,15 +111,17 @@ func (set *issuerSet) fault(name string) string {
 	return ""
 }
 
-// issuerFileFault returns the attribute of a tokenIssuer whose file is unusable, and the reason, which is nil if there is none.
-func issuerFileFault(e *config.Entity) (attr string, err error) {
+// CheckTokenIssuer returns why a file of a tokenIssuer is unusable, or nil.
+func (agentServer) CheckTokenIssuer(e *config.Entity) error { return checkIssuerFiles(e) }
+
+func checkIssuerFiles(e *config.Entity) (err error) {
 	if e.Has("jwksFile") {
-		return "jwksFile", issuer.CheckFile(e.Str("jwksFile"))
+		return issuer.CheckFile(e.Str("jwksFile"))
 	}
 	if file := e.Str("fetchTokenFile"); file != "" {
 		_, err = bearer.ReadFile(file)
 	}
-	return "fetchTokenFile", err
+	return err
 }
 
 // connectorToken reads a connector's token file. The source is nil if it has none.

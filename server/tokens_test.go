@@ -24,8 +24,6 @@ import (
 
 var corpKey = issuertest.NewKey("k1")
 
-var corpListener = section("listener", "name: tokens", "host: 127.0.0.1", "port: 0", "authenticatePeer: yes", "tokenIssuer: corp")
-
 // presentToken returns the outcome of a login with each mechanism for tokens.
 func (r *testServer) presentToken(token string) (codes []uint8) {
 	r.t.Helper()
@@ -55,7 +53,7 @@ func (r *testServer) expectOutcomes(what, token string, want uint8) {
 // SEC 8.1, 8.3, 8.8.
 func TestInvalidTokensAreRefused(t *testing.T) {
 	type claims = issuertest.Claims
-	r := start(t, corpKey.Section(t, "corp")+corpListener+listenerL+section("log", "module: SERVER", "enable: debug+"))
+	r := start(t, corpKey.Section(t, "corp")+listenerForTokens+listenerL+section("log", "module: SERVER", "enable: debug+"))
 	valid := corpKey.Token("alice", time.Hour, claims{"padding": strings.Repeat("x", 11000)})
 	r.expectOutcomes("a valid token", valid, amqp.SASLCodeOK)
 
@@ -95,7 +93,7 @@ func TestInvalidTokensAreRefused(t *testing.T) {
 func TestTokenUserIsNoPasswordUser(t *testing.T) {
 	users := filepath.Join(t.TempDir(), "users")
 	issuertest.WriteFile(t, users, "alice:secret\n")
-	conf := section("router", "usersFile: "+users) + corpKey.Section(t, "corp") + corpListener + section("policy", "enableVhostPolicy: yes") +
+	conf := section("router", "usersFile: "+users) + corpKey.Section(t, "corp") + listenerForTokens + section("policy", "enableVhostPolicy: yes") +
 		section("vhost", "hostname: $default", "groups: {\n"+`"staff": {"users": "alice", "remoteHosts": "*"}`+"\n}")
 	r, token := start(t, conf), corpKey.Token("alice", time.Hour, nil)
 	admitted := func(user, password string) bool {
@@ -123,12 +121,16 @@ func TestProviderOutage(t *testing.T) {
 	provider := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	defer provider.Close()
 	conf := func(more ...string) string {
-		return corpListener + listenerL +
+		return listenerForTokens + listenerL + httpListener("web", "console: yes", "tokenIssuer: corp") +
 			section("tokenIssuer", append(more, "name: corp", "issuer: "+issuertest.Issuer, "audience: qdrouter", "jwksUrl: "+provider.URL+"/keys")...)
 	}
 	r, token := start(t, conf()), corpKey.Token("alice", time.Hour, nil)
 	r.awaitLog("Cannot load the keys of tokenIssuer 'corp'")
 	r.expectOutcomes("without keys", token, amqp.SASLCodeSysTemp)
+	wantTexts(t, r.tool(tool.Qdstat("test"), "tokens", "--token-file", fileWithText(t, token)), "try again later")
+	v := r.visit("web")
+	wantTexts(t, v.answer("login", `{"token": "`+token+`"}`), "try again later")
+	wantTexts(t, r.tool(tool.Qdmanage("test"), "l", "update", "--type", "tokenIssuer", "--name", "corp", "fetchTokenFile=typo"), "InternalServerError", "typo")
 	if got := r.tool(tool.Qdmanage("test"), "l", "read", "--type", "listener", "--name", "tokens"); !strings.Contains(got, "HTTP status 404") {
 		t.Errorf("listener: %s", got)
 	}

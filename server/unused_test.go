@@ -3,6 +3,7 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/config"
@@ -87,6 +89,17 @@ var listenerCases = map[string]attributeCase{
 			return x.accept().Close() == nil
 		},
 	},
+	"tokenIssuer": {
+		value:    "corp",
+		sections: func(x *socketTrial) string { return corpKey.Section(x.t, "corp") },
+		applied: func(x *socketTrial) bool { // by PLAIN, because the mech_list has no other mechanism for tokens
+			nc, login := x.startSASL(), amqp.Some([]byte("\x00\x00"+corpKey.Token("alice", time.Hour, nil)))
+			must(io.ReadFull(nc, make([]byte, len(amqp.HeaderSASL))))(x.t)
+			readSASL(x.t, nc)
+			x.peer.send(nc, amqp.FrameSASL, &amqp.SASLInit{Mechanism: "PLAIN", InitialResponse: login})
+			return readSASL(x.t, nc).(*amqp.SASLOutcome).Code == amqp.SASLCodeOK
+		},
+	},
 	"initialHandshakeTimeoutSeconds": {value: 1, applied: func(x *socketTrial) bool {
 		nc, err := x.dial()
 		if err == nil { // else the timeout has expired during the WebSocket upgrade
@@ -152,6 +165,9 @@ var connectorCases = map[string]attributeCase{
 	}},
 	"saslUsername": {value: "alice", with: map[string]any{"saslPassword": "secret"}, applied: (*socketTrial).logsInAsAlice},
 	"saslPassword": {value: "secret", with: map[string]any{"saslUsername": "alice"}, applied: (*socketTrial).logsInAsAlice},
+	"saslTokenFile": {value: func(x *socketTrial) any { return fileWithText(x.t, "opaque") }, applied: func(x *socketTrial) bool {
+		return strings.HasSuffix(string(x.saslInit().InitialResponse.V), "opaque")
+	}},
 	"alternateUrls": {value: func(x *socketTrial) any { return newPeer(x.t).ln.Addr().String() }, applied: func(x *socketTrial) bool {
 		return strings.Contains(x.connectorStatus("failoverUrls"), x.attrs["alternateUrls"].(string))
 	}},

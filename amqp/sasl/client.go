@@ -44,6 +44,7 @@ type Client struct {
 	offered   []amqp.Symbol
 	state     clientState
 	mechanism ClientMechanism // nil until chosen
+	temporary bool
 }
 
 // NewClient returns the exchange of a connection we opened, which will use the
@@ -79,6 +80,7 @@ func (c *Client) Frame(body, out []byte) (newOut []byte, done bool, err error) {
 		if c.state != awaitOutcome {
 			return out, false, unexpected(p)
 		}
+		c.temporary = p.Code == amqp.SASLCodeSysTemp
 		if p.Code != amqp.SASLCodeOK || c.mechanism.Finish(p.AdditionalData) != nil {
 			return out, false, c.fail()
 		}
@@ -118,6 +120,9 @@ func (c *Client) fail() error {
 		Description: fmt.Sprintf("Authentication failed [mech=%s]", name),
 	}
 }
+
+// FailedTemporarily reports whether the server's outcome says that the same credentials may succeed later.
+func (c *Client) FailedTemporarily() bool { return c.temporary }
 
 // Offered returns the server's mechanisms, or nil before sasl-mechanisms has arrived.
 func (c *Client) Offered() []amqp.Symbol { return c.offered }

@@ -23,6 +23,9 @@ const MaxEnvelope = MaxToken + 4<<10
 // ErrTooLarge is the error for a token above MaxToken.
 var ErrTooLarge = fmt.Errorf("the token is too large: the limit is %d bytes", MaxToken)
 
+// ErrUnverifiable explains a temporary refusal to a client.
+var ErrUnverifiable = errors.New("the router lacks the key for this token and cannot load it now: try again later, or see the router's log")
+
 // An Identity is what a valid token says about its holder.
 type Identity struct {
 	User    string   // with the issuer's prefix

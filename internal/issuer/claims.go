@@ -32,7 +32,7 @@ func (i *Issuer) identify(payload []byte) (bearer.Identity, error) {
 	var registered jwt.Claims
 	var all map[string]any
 	if json.Unmarshal(payload, &registered) != nil || json.Unmarshal(payload, &all) != nil {
-		return bearer.Identity{}, errors.New("the token's claims are malformed")
+		return bearer.Identity{}, errors.New("the token's claims are invalid: iss, sub, aud and jti must be strings, exp, nbf and iat numbers, and no claim may be repeated")
 	}
 	user, userErr := i.userOf(all)
 	groups, groupsErr := i.groupsOf(all)

@@ -73,7 +73,7 @@ func TestClaims(t *testing.T) {
 		{"sub", "", claims{"sub": "anonymous"}, "reserved"},
 		{"sub", "", claims{"sub": "a\nb"}, "invalid characters"},
 		{"sub", "", claims{"exp": nil, "EXP": time.Now().Unix() + 100}, "no expiry"},
-		{"sub", "", claims{"exp": "soon"}, "malformed"},
+		{"sub", "", claims{"exp": "soon"}, "claims are invalid"},
 		{"sub", "", claims{"iat": time.Now().Unix() + 1000}, "in the future"},
 	} {
 		s := withFile(t, key)

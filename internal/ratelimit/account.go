@@ -44,8 +44,6 @@ func (l *Limits) Describe(k Kind) string {
 // sendingRates are the limits on Messages and Bytes.
 type sendingRates [2]int64
 
-func (r sendingRates) any() bool { return r != sendingRates{} }
-
 const (
 	// burst is the time for which an idle user saves up its rates.
 	burst = time.Second
@@ -62,6 +60,12 @@ type Delays [Kinds]atomic.Int64
 
 // A ticket has the totals that must be paid for before its holder may continue.
 type ticket [Kinds]float64
+
+func (t *ticket) include(other ticket) {
+	for k := range t {
+		t[k] = max(t[k], other[k])
+	}
+}
 
 // An Account holds one user's usage, on all its connections. It is safe for concurrent use.
 type Account struct {
@@ -96,6 +100,8 @@ func (a *Account) SetLimits(l *Limits, d *Delays) {
 }
 
 func (a *Account) sendingRates() sendingRates { return sendingRates(a.limits.Load().PerSecond[:2]) }
+
+func (a *Account) limitsAttaches() bool { return a.limits.Load().PerSecond[Attaches] > 0 }
 
 // lock locks the account, and credits it with the time that has passed.
 func (a *Account) lock() *Limits {

@@ -9,6 +9,9 @@ import (
 // maxAnswersAtOnce bounds the time under the connection's lock when a limit is raised.
 const maxAnswersAtOnce = 100
 
+// transactedAdvance is how many attaches a transactedSession may be ahead of the limit. A commit would overtake one that waits.
+const transactedAdvance = 16
+
 var errAttachAbandoned = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the link was detached while its attach was waiting for the user's " + Attaches.String()}
 
@@ -35,8 +38,8 @@ func (q *attachQueue) remove(l *amqp.Link) {
 
 // AdmitAttach counts an attach of the peer, and reports whether the owner may answer it now. If not, the owner must call DelayAttach. m may
 // be nil.
-func (m *Limiter) AdmitAttach() bool {
-	return m == nil || (m.attaches.order.Len() == 0 && m.takeAttachTurn())
+func (m *Limiter) AdmitAttach(l *amqp.Link) bool {
+	return m == nil || (m.attaches.order.Len() == 0 && m.takeAttachTurn(l))
 }
 
 // DelayAttach calls answer, with the connection's lock held, when it is the link's turn, unless the link ends first.
@@ -44,17 +47,22 @@ func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
 }
 
-// takeAttachTurn reports whether the next attach may be answered. If not, it sets the timer.
-func (m *Limiter) takeAttachTurn() bool {
+// takeAttachTurn reports whether the next attach, that of l, may be answered. If not, it sets the timer.
+func (m *Limiter) takeAttachTurn(l *amqp.Link) bool {
 	q := &m.attaches
-	if m.account.limits.Load().PerSecond[Attaches] == 0 {
+	if !m.account.limitsAttaches() {
 		return true
 	}
 	first := !q.charged
 	if first {
 		q.ticket = m.account.chargeAttach()
 	}
-	d, by := m.account.delay(q.ticket)
+	due := q.ticket
+	if x := m.transacted[l.Session]; x != nil && m.classes[l] == Ordinary {
+		x.ticket.include(due)
+		due[Attaches] -= transactedAdvance
+	}
+	d, by := m.account.delay(due)
 	if q.charged = d > 0; q.charged {
 		m.await(d, by, first)
 	}
@@ -67,10 +75,10 @@ func (m *Limiter) answerAttaches() {
 			m.wakeAfter(0)
 			return
 		}
-		if !m.takeAttachTurn() {
+		next := q.order.Front().Value.(delayedAttach)
+		if !m.takeAttachTurn(next.link) {
 			return
 		}
-		next := q.order.Front().Value.(delayedAttach)
 		if q.remove(next.link); !hasEnded(next.link) {
 			next.answer()
 		}

@@ -19,9 +19,10 @@ type Limiter struct {
 	classOf func(*amqp.Attach) Class
 
 	// Only the reader changes these.
-	senders map[*amqp.Link]*sender
-	classes map[*amqp.Link]Class // of the links that are not Ordinary
-	sweepAt int
+	senders        map[*amqp.Link]*sender
+	classes        map[*amqp.Link]Class // of the links that are not Ordinary
+	sweepAt        int
+	hasCoordinator bool // or has had one
 
 	waiting    list.List            // of the senders that need credit, in the order of their tickets
 	depleted   map[*sender]struct{} // may have less credit than an idle user's share
@@ -59,14 +60,21 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
+// rates returns the limits on sending, and whether the connection's links need ceilings.
+func (m *Limiter) rates() (r sendingRates, limited bool) {
+	r = m.account.sendingRates()
+	return r, r != sendingRates{} || (m.hasCoordinator && m.account.limitsAttaches())
+}
+
 // RemoteAttach implements amqp.Handler.
 func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Role == amqp.RoleReceiver {
 		m.sweep()
 		if class := m.classOf(a); class != Ordinary && l.Owner == nil { // the answer to our attach does not decide where its messages go
 			put(&m.classes, l, class)
+			m.hasCoordinator = m.hasCoordinator || class == Coordinator
 		}
-		if rates := m.account.sendingRates(); rates.any() && m.classes[l] != Exempt {
+		if rates, limited := m.rates(); limited && m.classes[l] != Exempt {
 			s := m.addSender(l)
 			s.rates = rates
 			m.requestCredit(s)
@@ -81,19 +89,21 @@ func (m *Limiter) addSender(l *amqp.Link) *sender {
 		m.addCoordinator(s)
 	} else {
 		s.ceiling += amqp.Serial(min(l.CreditOut(), maxCredit))
+		s.hasShare = true
 		m.account.senders.Add(1)
-		m.noteUse(s, true)
+		m.noteUse(s)
 	}
 	l.SetCeiling(amqp.Some(s.ceiling))
 	put(&m.senders, l, s)
 	return s
 }
 
-// noteUse records that a link is new or has sent a frame, which is or may be part of a transaction if transacted is set.
-func (m *Limiter) noteUse(s *sender, transacted bool) {
+// noteUse records that a link is new or has sent a frame.
+func (m *Limiter) noteUse(s *sender) {
 	put(&m.depleted, s, struct{}{})
-	if x := m.transacted[s.link.Session]; x != nil && transacted {
-		x.senders[s], x.ticket = struct{}{}, s.ticket
+	if x := m.transacted[s.link.Session]; x != nil {
+		put(&x.senders, s, struct{}{})
+		x.ticket.include(s.ticket)
 	}
 	if m.wakeAt.IsZero() {
 		m.wakeAfter(recheckInterval)
@@ -107,7 +117,12 @@ func (m *Limiter) removeSender(s *sender) {
 	if x := m.transacted[s.link.Session]; x != nil {
 		delete(x.senders, s)
 	}
-	if !s.coordinator {
+	m.releaseShare(s)
+}
+
+func (m *Limiter) releaseShare(s *sender) {
+	if s.hasShare {
+		s.hasShare = false
 		m.account.senders.Add(-1)
 	}
 }
@@ -164,9 +179,9 @@ func (m *Limiter) forget(l *amqp.Link) {
 
 // Transfer implements amqp.Handler.
 func (m *Limiter) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	if rates := m.account.sendingRates(); (rates.any() || len(m.senders) > 0) && m.classes[l] != Exempt {
+	if rates, limited := m.rates(); (limited || len(m.senders) > 0) && m.classes[l] != Exempt {
 		m.Lock()
-		if rates.any() {
+		if limited {
 			m.charge(l, t, payload, rates)
 		} else {
 			m.WriteLater(l.Session)
@@ -198,11 +213,11 @@ func (m *Limiter) charge(l *amqp.Link, t *amqp.Transfer, payload []byte, rates s
 		return
 	}
 	s.follow(rates, 1)
-	if !s.arriving {
-		s.transacted = t.State != nil
-	}
 	s.ticket = m.account.chargeSent(s.countFrame(len(payload), t.More && !t.Aborted))
-	m.noteUse(s, s.transacted)
+	if s.credit() > 2*s.affordable(burst) && (m.transacted[l.Session] == nil || s.credit() > usualCredit) { // its messages have become larger
+		s.trim()
+	}
+	m.noteUse(s)
 	m.requestCredit(s)
 }
 

@@ -43,8 +43,9 @@ type sender struct {
 	arriving bool // a message is incomplete
 	size     int  // its bytes so far
 
-	transacted  bool // its latest message is part of a transaction
+	hasShare    bool // it counts in Account.senders
 	coordinator bool // the link carries the commands of transactions
+	declared    bool // the latest of them is a declare
 
 	ticket  ticket
 	waiting *list.Element // in Limiter.waiting, or nil
@@ -123,12 +124,8 @@ func (s *sender) countFrame(size int, more bool) (messages, bytes int) {
 			messages = 1
 		}
 	}
-	if s.size, s.arriving = s.size+size, more; more {
-		return messages, bytes
-	}
-	s.messages, s.largest, s.size, s.free = s.messages+1, max(s.largest, s.size), 0, max(0, s.free-1)
-	if s.credit() > 2*s.affordable(burst) { // its messages have become larger
-		s.trim()
+	if s.size, s.arriving = s.size+size, more; !more {
+		s.messages, s.largest, s.size, s.free = s.messages+1, max(s.largest, s.size), 0, max(0, s.free-1)
 	}
 	return messages, bytes
 }

@@ -10,8 +10,8 @@ import (
 // coordinator link gets the credit for the next one when their messages are paid for.
 type transactedSession struct {
 	coordinator *sender              // of the latest command
-	senders     map[*sender]struct{} // those that are new, or have sent in a transaction, since they last got their usual credit
-	ticket      ticket               // of the latest of those messages
+	senders     map[*sender]struct{} // those that have been attached or have sent since the latest declare
+	ticket      ticket               // of their messages and attaches
 }
 
 func (m *Limiter) addCoordinator(c *sender) {
@@ -19,10 +19,10 @@ func (m *Limiter) addCoordinator(c *sender) {
 	if m.transacted[session] != nil {
 		return
 	}
-	x := &transactedSession{coordinator: c, senders: map[*sender]struct{}{}, ticket: c.ticket}
+	x := &transactedSession{coordinator: c, ticket: c.ticket}
 	session.Links(func(l *amqp.Link) {
 		if s := m.senders[l]; s != nil {
-			x.senders[s] = struct{}{}
+			put(&x.senders, s, struct{}{})
 		}
 	})
 	put(&m.transacted, session, x)
@@ -32,18 +32,19 @@ func (m *Limiter) addCoordinator(c *sender) {
 func (m *Limiter) noteCommand(c *sender, payload []byte) {
 	x := m.transacted[c.link.Session]
 	x.coordinator = c
-	if request, err := queuelink.ParseRequest(payload); err != nil || !request.Declare {
-		c.ticket = x.ticket
-		m.requestCredit(c)
-		return
-	}
-	m.WriteLater(c.link.Session)
-	c.allow(1) // for the discharge
-	for s := range x.senders {
-		if d, _ := m.account.delay(s.ticket); d == 0 {
+	request, err := queuelink.ParseRequest(payload)
+	follows := c.declared
+	if c.declared = err == nil && request.Declare && c.credit() >= 0; c.declared {
+		m.WriteLater(c.link.Session)
+		for s := range x.senders {
 			s.allow(usualCredit)
-			delete(x.senders, s)
 		}
+		x.senders = nil
+		if !follows { // for the discharge; a series of declares must wait
+			c.allow(1)
+		}
+		c.link.Session.Conn.Prepare() // the credit precedes the answer
 	}
-	c.link.Session.Conn.Prepare() // the credit precedes the answer
+	c.ticket = x.ticket
+	m.requestCredit(c)
 }

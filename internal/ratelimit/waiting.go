@@ -94,9 +94,11 @@ func (m *Limiter) topUp() {
 	if savings, share := m.account.savings(); savings > quantum && time.Since(m.toppedUpAt) >= recheckInterval {
 		m.toppedUpAt = time.Now()
 		for s := range m.depleted {
-			if !s.arriving {
+			if hasEnded(s.link) {
+				m.releaseShare(s)
+			} else if !s.arriving {
 				s.follow(m.account.sendingRates(), 0)
-				s.allow(s.affordable(share))
+				s.allow(max(1, s.affordable(share)))
 			}
 		}
 		if savings > burst-quantum {
@@ -105,6 +107,16 @@ func (m *Limiter) topUp() {
 	}
 	if len(m.depleted) > 0 {
 		m.wakeAfter(recheckInterval)
+	}
+}
+
+// Release lets the senders use all the credit that the owner has granted, for a last burst. m may be nil.
+func (m *Limiter) Release() {
+	if m == nil {
+		return
+	}
+	for l, s := range m.senders {
+		s.allow(int32(min(l.CreditOut(), maxCredit)))
 	}
 }
 
@@ -122,7 +134,7 @@ func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
 		return ""
 	}
 	s := m.senders[l]
-	if x := m.transacted[l.Session]; x != nil && s.transacted && s.waiting == nil {
+	if x := m.transacted[l.Session]; x != nil && s.largest > 0 && s.waiting == nil && x.coordinator.slowed.at.After(s.slowed.at) {
 		s = x.coordinator
 	}
 	return m.describe(s.slowed, s.waiting != nil)

@@ -30,7 +30,7 @@ func (c *Conn) OpenSender(ctx context.Context, address string) (*Sender, error) 
 // connection's timeout applies to the wait for credit, and again to the wait for the outcome.
 func (s *Sender) Send(ctx context.Context, message []byte) error {
 	c := s.conn
-	err := c.runStep(ctx, "no credit to send to "+s.address+": it has no consumer or queue, or they take no more messages",
+	err := c.runStep(ctx, "no credit to send to "+s.address+": it has no consumer or queue, they take no more messages, or the user is over its rate limit",
 		func(ctx context.Context) error {
 			return wrapDetach(c.wire.awaitCredit(ctx, s.link), "sender to %s", s.address)
 		})

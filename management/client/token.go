@@ -29,6 +29,9 @@ func (o Options) addTokenHint(err error, client *sasl.Client) error {
 	if !ok || o.Token == "" || refusal.Condition != amqp.ErrCondUnauthorizedAccess {
 		return err
 	}
+	if client.FailedTemporarily() {
+		return fmt.Errorf("%s; %w", formatCondition(refusal), bearer.ErrUnverifiable)
+	}
 	hint := "the token may have expired, or be for another issuer or audience"
 	if client.Mechanism() == sasl.Plain {
 		hint += ", or the listener may have no tokenIssuer"

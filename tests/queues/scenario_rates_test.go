@@ -204,6 +204,73 @@ func TestTransactionsAreSlowedAsAWhole(t *testing.T) {
 			x.commit()
 		}), 48)
 	})
+	forBothRoles(t, "overlapping, and mixed with other messages", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 40`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		l.put(numbered(300)...)
+		fill := func() *txn {
+			x, began := c.declare(), time.Now()
+			for _, m := range numbered(200) {
+				l.send(m, x.enlist)
+			}
+			if time.Since(began) > 100*time.Millisecond {
+				t.Errorf("a transaction's messages have waited for %v", time.Since(began))
+			}
+			return x
+		}
+		for range 3 {
+			x, y := fill(), fill()
+			x.commit()
+			y.commit()
+			l.put(text(""))
+		}
+	})
+	forBothRoles(t, "a new sender for each", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxAttachesPerSecond": 2`)
+		start(r.router)
+		s := r.login("alice")
+		c := s.controller()
+		expectNear(t, "transactions in a minute", countFor(time.Minute, func() {
+			began := time.Now()
+			l := s.sender(named, "q")
+			if l.awaitCredit(); time.Since(began) > 10*time.Millisecond {
+				t.Errorf("the sender has waited for %v", time.Since(began))
+			}
+			x := c.declare()
+			x.post(l, text(""))
+			x.commit()
+			l.detach()
+		}), 120)
+	})
+	forBothRoles(t, "declares without discharges", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		expectNear(t, "batches in a minute", countFor(time.Minute, func() { c.declare(); l.put(numbered(10)...) }), 120)
+	})
+}
+
+// SEC 9.6: senders that have no credit while the limit changes get some later, however small their share.
+func TestRateChangesWhileSendersWait(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r := newLimitedRouter(t, "normal", `"maxMessagesPerSecond": 5`)
+		start(r.router)
+		s := r.login("alice")
+		var senders []*sender
+		for range 10 {
+			senders = append(senders, s.sender(named, "service"))
+		}
+		r.setLimits(`"maxMessagesPerSecond": 8`)
+		time.Sleep(5 * time.Second)
+		r.connect(t).receiver("service").acceptAll()
+		for _, l := range senders {
+			l.put(text(""))
+		}
+	})
 }
 
 // SEC 9.2: credit is honoured at once and paid for afterwards. Sending without it is no way around the limits.
@@ -269,6 +336,26 @@ func TestLimitedEdgeRouterDropsNothing(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// SEC 9.5.
+func TestDrainForwardsALimitedBacklog(t *testing.T) {
+	t.Parallel()
+	for _, drained := range []string{"R", "E"} {
+		simulated(t, drained, func(t *simulation) {
+			r, site, host := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E"), interior(t, "H")
+			site.connectTo(r.port)
+			start(host, r.join(host), site)
+			consumer, l := host.connect(t).receiver("service"), site.connect(t).sender(named, "service")
+			consumer.acceptAll()
+			for _, m := range numbered(200) {
+				l.send(m, presettled)
+			}
+			time.Sleep(time.Second)
+			map[string]*router{"R": r.router, "E": site}[drained].process.(*simProcess).drain()
+			consumer.receive(200)
+		})
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/internal/bearer"
 	"qdrouter/management/client"
 )
 
@@ -138,6 +139,9 @@ func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.
 
 // loginFailure returns the message that a refused user sees.
 func loginFailure(err error, who credentials) string {
+	if errors.Is(err, bearer.ErrUnverifiable) {
+		return bearer.ErrUnverifiable.Error()
+	}
 	var refusal *amqp.Error
 	if !who.isAnonymous() && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
 		if who.Token != "" {
