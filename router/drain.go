@@ -50,7 +50,7 @@ func (r *Router) CloseGracefully(id uint64) (open bool) {
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
 type Traffic struct {
 	Busy        bool   // a delivery is queued or unsettled
-	RateLimited bool   // a delivery is queued for a rate limit of the interior router
+	RateLimited int    // deliveries that are queued for a rate limit of the interior router
 	Deliveries  uint64 // so far
 }
 
@@ -74,6 +74,8 @@ func (t *Traffic) add(l *link) {
 		t.Busy = t.Busy || l.in.first != nil
 	} else {
 		t.Busy = t.Busy || l.out.first != nil || l.out.queue.n > 0
-		t.RateLimited = t.RateLimited || (l.out.queue.n > 0 && l.out.rateLimited.Load())
+		if l.out.rateLimited.Load() {
+			t.RateLimited += l.out.queue.len()
+		}
 	}
 }

@@ -98,22 +98,31 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 }
 
 // runDrain diverts transit traffic, closes the client listeners, hands over cluster leadership and closes the clients. It then
-// waits for the messages that a rate limit holds back, pauses the remaining queue traffic, waits for it to settle, and detaches its
-// consumers. The end of ctx cuts the waits short.
+// pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
 	s.handOverClusters(ctx)
 	s.closeClients(ctx)
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
-	for s.router.Traffic().RateLimited && sleep(ctx, drainPollInterval) {
-	}
 	waitIdle(ctx, finalSettleWait, func() router.Traffic {
 		s.router.PauseQueues("", true)
 		return s.router.Traffic()
 	})
 	s.closeClients(ctx) // those that were still in their handshake
 	s.router.DetachRelayedConsumers()
+	s.awaitRateLimited(ctx)
+}
+
+// awaitRateLimited waits until an edge router has sent the messages that its interior router's rate limit holds back.
+func (s *Server) awaitRateLimited(ctx context.Context) {
+	for left := s.router.Traffic().RateLimited; left > 0; left = s.router.Traffic().RateLimited {
+		if !sleep(ctx, drainPollInterval) {
+			s.logf(logging.Server, logging.Error, "Drain: %d messages still wait for the interior router's rate limit and will not be delivered; "+
+				"raise drainTimeoutSeconds or that limit", left)
+			return
+		}
+	}
 }
 
 // closeClientListeners closes the listeners for clients and edge routers, so that those reconnect elsewhere. Interior routers may

@@ -9,9 +9,6 @@ import (
 // maxAnswersAtOnce bounds the time under the connection's lock when a limit is raised.
 const maxAnswersAtOnce = 100
 
-// transactedAdvance is how many attaches a transactedSession may be ahead of the limit. A commit would overtake one that waits.
-const transactedAdvance = 16
-
 var errAttachAbandoned = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the link was detached while its attach was waiting for the user's " + Attaches.String()}
 

@@ -3,6 +3,7 @@ package ratelimit
 import (
 	"container/list"
 	"maps"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -17,6 +18,7 @@ type Limiter struct {
 	account *Account
 	host    intercept.Host
 	classOf func(*amqp.Attach) Class
+	lifted  atomic.Bool
 
 	// Only the reader changes these.
 	senders        map[*amqp.Link]*sender
@@ -63,7 +65,7 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 // rates returns the limits on sending, and whether the connection's links need ceilings.
 func (m *Limiter) rates() (r sendingRates, limited bool) {
 	r = m.account.sendingRates()
-	return r, r != sendingRates{} || (m.hasCoordinator && m.account.limitsAttaches())
+	return r, (r != sendingRates{} || (m.hasCoordinator && m.account.limitsAttaches())) && !m.lifted.Load()
 }
 
 // RemoteAttach implements amqp.Handler.
@@ -77,6 +79,7 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		if rates, limited := m.rates(); limited && m.classes[l] != Exempt {
 			s := m.addSender(l)
 			s.rates = rates
+			m.transacted[l.Session].join(s)
 			m.requestCredit(s)
 		}
 	}
@@ -208,12 +211,13 @@ func (m *Limiter) charge(l *amqp.Link, t *amqp.Transfer, payload []byte, rates s
 		s = m.addSender(l)
 	}
 	m.stopWaiting(s)
+	more := t.More && !t.Aborted
 	if s.coordinator {
-		m.noteCommand(s, payload)
+		m.noteCommand(s, payload, more)
 		return
 	}
 	s.follow(rates, 1)
-	s.ticket = m.account.chargeSent(s.countFrame(len(payload), t.More && !t.Aborted))
+	s.ticket = m.account.chargeSent(s.countFrame(len(payload), more))
 	if s.credit() > 2*s.affordable(burst) && (m.transacted[l.Session] == nil || s.credit() > usualCredit) { // its messages have become larger
 		s.trim()
 	}

@@ -38,9 +38,6 @@ func (m *Limiter) grant(s *sender) {
 	case !m.host.Closing():
 		s.follow(m.account.sendingRates(), 0)
 		s.grant(m.account.savings())
-		if x := m.transacted[s.link.Session]; x != nil && s.largest == 0 { // it may have been attached in a transaction
-			s.allow(usualCredit)
-		}
 	}
 }
 
@@ -110,14 +107,15 @@ func (m *Limiter) topUp() {
 	}
 }
 
-// Release lets the senders use all the credit that the owner has granted, for a last burst. m may be nil.
-func (m *Limiter) Release() {
-	if m == nil {
-		return
+// Lift ends the limits on sending for the rest of the connection. It reports whether that is a change. m may be nil.
+func (m *Limiter) Lift() bool {
+	if m == nil || len(m.senders) == 0 || m.lifted.Swap(true) {
+		return false
 	}
-	for l, s := range m.senders {
-		s.allow(int32(min(l.CreditOut(), maxCredit)))
+	for _, s := range m.senders {
+		s.allow(maxCredit) // the next transfer removes the ceilings
 	}
+	return true
 }
 
 // SlowedBy describes the limit for which the connection is waiting, or just was. It returns "" if there is none, or m is nil.

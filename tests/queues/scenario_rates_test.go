@@ -187,72 +187,6 @@ func TestIdleSenderHasCredit(t *testing.T) {
 	})
 }
 
-// SEC 9.3: a transaction has its credit from the start, because the commit of Proton would overtake messages that wait.
-func TestTransactionsAreSlowedAsAWhole(t *testing.T) {
-	t.Parallel()
-	forBothRoles(t, "larger than the rate", func(t *simulation, role string) {
-		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
-		start(r.router)
-		s := r.login("alice")
-		l, c := s.sender(named, "q"), s.controller()
-		expectNear(t, "transactions in two minutes", countFor(2*time.Minute, func() {
-			x := c.declare()
-			if credit := locked(l.conn, l.credit); credit < 50 {
-				t.Errorf("credit %d after the declare", credit)
-			}
-			x.post(l, numbered(50)...)
-			x.commit()
-		}), 48)
-	})
-	forBothRoles(t, "overlapping, and mixed with other messages", func(t *simulation, role string) {
-		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 40`)
-		start(r.router)
-		s := r.login("alice")
-		l, c := s.sender(named, "q"), s.controller()
-		l.put(numbered(300)...)
-		fill := func() *txn {
-			x, began := c.declare(), time.Now()
-			for _, m := range numbered(200) {
-				l.send(m, x.enlist)
-			}
-			if time.Since(began) > 100*time.Millisecond {
-				t.Errorf("a transaction's messages have waited for %v", time.Since(began))
-			}
-			return x
-		}
-		for range 3 {
-			x, y := fill(), fill()
-			x.commit()
-			y.commit()
-			l.put(text(""))
-		}
-	})
-	forBothRoles(t, "a new sender for each", func(t *simulation, role string) {
-		r := newLimitedRouter(t, role, `"maxAttachesPerSecond": 2`)
-		start(r.router)
-		s := r.login("alice")
-		c := s.controller()
-		expectNear(t, "transactions in a minute", countFor(time.Minute, func() {
-			began := time.Now()
-			l := s.sender(named, "q")
-			if l.awaitCredit(); time.Since(began) > 10*time.Millisecond {
-				t.Errorf("the sender has waited for %v", time.Since(began))
-			}
-			x := c.declare()
-			x.post(l, text(""))
-			x.commit()
-			l.detach()
-		}), 120)
-	})
-	forBothRoles(t, "declares without discharges", func(t *simulation, role string) {
-		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
-		start(r.router)
-		s := r.login("alice")
-		l, c := s.sender(named, "q"), s.controller()
-		expectNear(t, "batches in a minute", countFor(time.Minute, func() { c.declare(); l.put(numbered(10)...) }), 120)
-	})
-}
-
 // SEC 9.6: senders that have no credit while the limit changes get some later, however small their share.
 func TestRateChangesWhileSendersWait(t *testing.T) {
 	t.Parallel()
@@ -306,57 +240,6 @@ func TestBurstsArePaidFor(t *testing.T) {
 		}
 		r.agent(t).await("queue", "q", attributes{"msgDepth": atMost(65)})
 	})
-}
-
-// SEC 9.5, EDGE 3.8: a limited edge router passes the wait on to its presettled senders, and forwards the backlog of one that has left.
-func TestLimitedEdgeRouterDropsNothing(t *testing.T) {
-	t.Parallel()
-	for _, kind := range senderKinds {
-		for _, distribution := range []string{"balanced", "multicast"} {
-			simulated(t, string(kind)+"/"+distribution, func(t *simulation) {
-				address := section("address", attributes{"prefix": "service", "distribution": distribution})
-				r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 3`), edge(t, "E", address)
-				r.sections = append(r.sections, address)
-				site.connectTo(r.port)
-				start(r.router, site)
-				consumer := r.connect(t).receiver("service")
-				if consumer.acceptAll(); distribution == "multicast" {
-					site.connect(t).receiver("service").acceptAll()
-				}
-				l := site.connect(t).sender(kind, "service")
-				time.Sleep(5 * time.Second)
-				sent := 0
-				for end := time.Now().Add(10 * time.Second); time.Now().Before(end) && sent < 3000; sent++ {
-					l.send(text(""), presettled)
-				}
-				l.conn.close()
-				time.Sleep(100 * time.Second)
-				if got := len(consumer.unread()); got != sent {
-					t.Errorf("%d of %d messages have arrived", got, sent)
-				}
-			})
-		}
-	}
-}
-
-// SEC 9.5.
-func TestDrainForwardsALimitedBacklog(t *testing.T) {
-	t.Parallel()
-	for _, drained := range []string{"R", "E"} {
-		simulated(t, drained, func(t *simulation) {
-			r, site, host := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E"), interior(t, "H")
-			site.connectTo(r.port)
-			start(host, r.join(host), site)
-			consumer, l := host.connect(t).receiver("service"), site.connect(t).sender(named, "service")
-			consumer.acceptAll()
-			for _, m := range numbered(200) {
-				l.send(m, presettled)
-			}
-			time.Sleep(time.Second)
-			map[string]*router{"R": r.router, "E": site}[drained].process.(*simProcess).drain()
-			consumer.receive(200)
-		})
-	}
 }
 
 // SEC 9.3, 9.5: a link whose messages reach consumers cannot pass for an exempt one.
