@@ -36,6 +36,8 @@ type entityKind struct {
 	onCreate func(a *Agent, e *entity) error
 	onUpdate func(a *Agent, e *entity) error
 	onDelete func(a *Agent, e *entity) error
+	// replaces says that onCreate takes over from the running entity of the same name, so a reload that changes it skips onDelete.
+	replaces bool
 	// refresh adds the status and statistics of a stored entity to attrs.
 	refresh func(a *Agent, e *entity, attrs map[string]any)
 
@@ -122,7 +124,7 @@ func newKinds() []*entityKind {
 		},
 		"sslProfile":        {onCreate: setSSLProfile, onUpdate: setSSLProfile, onDelete: deleteSSLProfile, refresh: refreshSSLProfile},
 		"authServicePlugin": {onCreate: createAuthService, onDelete: deleteAuthService},
-		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: updateTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer},
+		"tokenIssuer":       {onCreate: setTokenIssuer, onUpdate: updateTokenIssuer, onDelete: deleteTokenIssuer, refresh: refreshTokenIssuer, replaces: true},
 		"listener":          {onCreate: createListener, onDelete: deleteListener, refresh: refreshListener},
 		"connector":         {onCreate: createConnector, onDelete: deleteConnector, refresh: refreshConnector},
 		"log":               {onUpdate: updateLog},

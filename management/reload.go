@@ -208,7 +208,7 @@ func (a *Agent) reloadEntities(r *Reload, changes []change) {
 	for i, c := range changes {
 		switch e := a.entity(c.key); {
 		case c.before == nil || e == nil:
-		case c.after != nil && c.kind.Name == "tokenIssuer": // it serves until it is replaced, and passes its keys on
+		case c.after != nil && c.kind.replaces:
 			a.entities.remove(e)
 		default:
 			errs[i] = a.removeEntity(e)

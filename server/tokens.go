@@ -125,10 +125,9 @@ func checkIssuerFiles(e *config.Entity) (err error) {
 }
 
 // connectorToken reads a connector's token file. The source is nil if it has none.
-func connectorToken(e *config.Entity) (source *bearer.Source, err error) {
+func connectorToken(e *config.Entity) (*bearer.Source, error) {
 	if file := e.Str("saslTokenFile"); file != "" {
-		source = &bearer.Source{Read: func() (string, error) { return bearer.ReadFile(file) }}
-		source.Initial, err = source.Read()
+		return bearer.FileSource(file)
 	}
-	return source, err
+	return nil, nil
 }

@@ -21,6 +21,13 @@ type Source struct {
 	Read    func() (string, error) // returns the current token
 }
 
+// FileSource returns the source of the tokens in a file. With an error, the result lacks only the initial token.
+func FileSource(path string) (s *Source, err error) {
+	s = &Source{Read: func() (string, error) { return ReadFile(path) }}
+	s.Initial, err = s.Read()
+	return s, err
+}
+
 // A Renewer sends a client's new tokens to its peer. Each renewal has its own session, which the connection's owner does not see.
 type Renewer struct {
 	intercept.Next

@@ -23,7 +23,9 @@ const (
 
 // isForeign reports whether a payload names another issuer.
 func (i *Issuer) isForeign(payload []byte) bool {
-	var c jwt.Claims
+	var c struct {
+		Issuer string `json:"iss"`
+	}
 	return json.Unmarshal(payload, &c) == nil && c.Issuer != i.Issuer
 }
 

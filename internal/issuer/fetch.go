@@ -1,6 +1,7 @@
 package issuer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -73,13 +75,6 @@ func (f *fetch) get(ctx context.Context, location string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s is not a URL", quote(location))
 	}
-	if f.FetchTokenFile != "" {
-		token, err := bearer.ReadFile(f.FetchTokenFile)
-		if err != nil {
-			return nil, err
-		}
-		req.Header.Set("Authorization", "Bearer "+token) // net/http drops it at a redirect to another domain
-	}
 	client := http.Client{Transport: f, CheckRedirect: func(_ *http.Request, via []*http.Request) error {
 		if len(via) > maxRedirects {
 			return errors.New("too many redirects")
@@ -112,6 +107,10 @@ func (f *fetch) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, errors.New("keys must be fetched by https, unless the provider is on loopback")
 	}
 	f.usedTLS = secure
+	req, err := f.authorize(req)
+	if err != nil {
+		return nil, err
+	}
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaders,
 		DialContext: func(_ context.Context, _, address string) (net.Conn, error) { // net/http lets a dial and a handshake outlast their request
@@ -123,7 +122,6 @@ func (f *fetch) RoundTrip(req *http.Request) (*http.Response, error) {
 		},
 	}
 	if secure && f.TLS != nil {
-		var err error
 		if t.TLSClientConfig, err = f.TLS(req.URL.Hostname()); err != nil {
 			return nil, err
 		}
@@ -134,4 +132,16 @@ func (f *fetch) RoundTrip(req *http.Request) (*http.Response, error) {
 		err = context.Cause(req.Context())
 	}
 	return resp, err
+}
+
+// authorize adds the router's own token to a request for the configured server. The provider may refer to any other.
+func (f *fetch) authorize(req *http.Request) (*http.Request, error) {
+	configured, err := url.Parse(cmp.Or(f.URL, f.Issuer))
+	if err != nil || f.FetchTokenFile == "" || req.URL.Scheme != configured.Scheme || req.URL.Host != configured.Host {
+		return req, err
+	}
+	token, err := bearer.ReadFile(f.FetchTokenFile)
+	req = req.Clone(req.Context())
+	req.Header.Set("Authorization", "Bearer "+token)
+	return req, err
 }

@@ -3,8 +3,10 @@
 package issuer
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
@@ -63,6 +65,9 @@ var algorithms = []jose.SignatureAlgorithm{
 // tokenTypes are the values of the header typ that an access token can have (RFC 8725 §3.11).
 var tokenTypes = []string{"", "jwt", "at+jwt", "jose"}
 
+// maxHeaderNesting bounds the lists and objects of a header, which go-jose decodes recursively before it checks the signature.
+const maxHeaderNesting = 32
+
 var (
 	errMalformed = errors.New("the token is malformed: it must be a signed JSON Web Token, not an opaque or encrypted one")
 	errSignature = errors.New("the token has a bad signature")
@@ -84,6 +89,11 @@ func (i *Issuer) Verify(ctx context.Context, token string) (bearer.Identity, err
 func parse(token string) (*jose.JSONWebSignature, error) {
 	if len(token) > bearer.MaxToken {
 		return nil, bearer.ErrTooLarge
+	}
+	encoded, _, _ := strings.Cut(token, ".")
+	header, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil || bytes.Count(header, []byte("["))+bytes.Count(header, []byte("{")) > maxHeaderNesting {
+		return nil, errMalformed
 	}
 	signed, err := jose.ParseSignedCompact(token, algorithms)
 	if e, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
@@ -115,7 +125,7 @@ func (i *Issuer) verifySignature(ctx context.Context, signed *jose.JSONWebSignat
 		}
 	}
 	switch {
-	case err == nil, err == errSignature:
+	case err == nil, err == errSignature && keys.has(signed.Signatures[0].Header.KeyID):
 		return payload, err
 	case i.isForeign(signed.UnsafePayloadWithoutVerification()):
 		return nil, fmt.Errorf("%w, and a wrong issuer: expected %s", err, quote(i.Issuer))
@@ -125,6 +135,11 @@ func (i *Issuer) verifySignature(ctx context.Context, signed *jose.JSONWebSignat
 		return nil, fmt.Errorf("%w, and the keys cannot be fetched again yet: %w", err, sasl.ErrTemporary)
 	}
 	return nil, err
+}
+
+// has reports whether id names one of the keys. Otherwise a bad signature may be that of a new key.
+func (k *keyState) has(id string) bool {
+	return id != "" && slices.ContainsFunc(k.keys, func(key jose.JSONWebKey) bool { return key.KeyID == id })
 }
 
 // verify checks a token's signature. It ignores any key or URL in the token's own header.

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/tls"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
@@ -180,6 +181,7 @@ func TestRotationAndOutage(t *testing.T) {
 		p.answer(http.NotFound)
 		time.Sleep(2 * refreshInterval)
 		expect(t, i, b, "")
+		expect(t, i, issuertest.NewKey(""), "try again later")
 		s.GroupsClaim = "changed"
 		expect(t, open(t, s, i), b, "")
 		s.Issuer += "/other"
@@ -256,4 +258,32 @@ func TestFetchWithTLS(t *testing.T) {
 		return server.Client().Transport.(*http.Transport).TLSClientConfig.Clone(), nil
 	}
 	expect(t, open(t, s, nil), key, "")
+}
+
+// SEC 8.2.
+func TestOwnTokenGoesOnlyToTheConfiguredServer(t *testing.T) {
+	withProvider(t, func(t *testing.T, p *provider, s Settings) {
+		key := issuertest.NewKey("a")
+		p.answer(func(w http.ResponseWriter, r *http.Request) {
+			if configured := "http://"+r.Host == providerURL; configured != (r.Header.Get("Authorization") != "") {
+				t.Errorf("%s got the authorization %q", r.Host, r.Header.Get("Authorization"))
+			} else if configured {
+				http.Redirect(w, r, "http://127.0.0.1:2/keys", http.StatusFound)
+			} else {
+				w.Write(issuertest.KeySet(key))
+			}
+		})
+		s.FetchTokenFile = filepath.Join(t.TempDir(), "token")
+		issuertest.WriteFile(t, s.FetchTokenFile, "own")
+		expect(t, open(t, s, nil), key, "")
+	})
+}
+
+func TestNestedHeaderIsNotDecoded(t *testing.T) {
+	for depth, want := range map[int]error{maxHeaderNesting - 1: nil, maxHeaderNesting: errMalformed} {
+		header := `{"alg":"ES256","x":` + strings.Repeat("[", depth) + strings.Repeat("]", depth) + "}"
+		if _, err := parse(base64.RawURLEncoding.EncodeToString([]byte(header)) + ".e30.AAAA"); err != want {
+			t.Errorf("depth %d: %v, want %v", depth, err, want)
+		}
+	}
 }

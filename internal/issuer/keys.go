@@ -1,6 +1,7 @@
 package issuer
 
 import (
+	"bytes"
 	"context"
 	"crypto/rsa"
 	"encoding/json"
@@ -50,6 +51,7 @@ type keyCache struct {
 
 	mu       sync.Mutex
 	state    keyState
+	file     []byte        // the content of the key file that has given the keys, or nil
 	fetching chan struct{} // closed when the fetch in progress ends; nil if there is none
 }
 
@@ -85,9 +87,25 @@ func (c *keyCache) forLogin() (k keyState, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if fresh = c.settings.File != ""; fresh {
-		c.record(readKeys(c.settings.File))
+		c.record(c.readFile())
 	}
 	return c.state, fresh
+}
+
+// readFile returns the keys in the file, which it parses only if it has changed. The caller holds mu.
+func (c *keyCache) readFile() ([]jose.JSONWebKey, error) {
+	data, err := safefile.Read(c.settings.File, maxDocument)
+	if err != nil {
+		return nil, err
+	}
+	if c.file != nil && bytes.Equal(data, c.file) {
+		return c.state.keys, nil
+	}
+	keys, err := parseKeys(c.settings.File, data)
+	if c.file = data; err != nil {
+		c.file = nil
+	}
+	return keys, err
 }
 
 // refresh waits for the fetch in progress, or for a new one if the rate allows that. It returns the keys, and whether a fetch has ended.
@@ -174,16 +192,11 @@ func (i *Issuer) Status() (keyIDs []string, loadedAt time.Time, err error) {
 
 // CheckFile returns why a file has no usable keys, or nil.
 func CheckFile(path string) error {
-	_, err := readKeys(path)
-	return err
-}
-
-func readKeys(path string) ([]jose.JSONWebKey, error) {
 	data, err := safefile.Read(path, maxDocument)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		_, err = parseKeys(path, data)
 	}
-	return parseKeys(path, data)
+	return err
 }
 
 var errNoKeys = fmt.Errorf("it has no signature key of the types EC, Ed25519, or RSA with at least %d bits", minRSABits)

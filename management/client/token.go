@@ -12,15 +12,13 @@ import (
 )
 
 // loadToken sets Token from TokenFile, and returns the source of later tokens. It returns nil if there is no file.
-func (o *Options) loadToken() (_ *bearer.Source, err error) {
-	path := o.TokenFile
-	if path == "" {
+func (o *Options) loadToken() (*bearer.Source, error) {
+	if o.TokenFile == "" {
 		return nil, nil
 	}
-	if o.Token, err = bearer.ReadFile(path); err != nil {
-		return nil, err
-	}
-	return &bearer.Source{Initial: o.Token, Read: func() (string, error) { return bearer.ReadFile(path) }}, nil
+	source, err := bearer.FileSource(o.TokenFile)
+	o.Token = source.Initial
+	return source, err
 }
 
 // addTokenHint extends the error for a refused token, because a SASL outcome has no reason.
