@@ -14,6 +14,12 @@ func (l *Link) Allow(credit uint32, ask bool) {
 	l.FlowDue()
 }
 
+// RequestEcho schedules a flow that asks the peer for its own.
+func (l *Link) RequestEcho() {
+	l.echo = true
+	l.FlowDue()
+}
+
 // SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. It schedules a flow if the
 // limit changed.
 func (l *Link) SetLimit(limit Serial) {

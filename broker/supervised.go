@@ -169,6 +169,15 @@ func (s supervisedConn) Do(f func()) {
 	}
 }
 
+// FailTransaction implements intercept.Host.
+func (s supervisedConn) FailTransaction(id, reason string) {
+	k := frameHandler{s.c}.core()
+	if t := s.c.openTransaction(k, id); t != nil {
+		t.interrupted = true
+		t.fail(k, &amqp.Error{Description: reason})
+	}
+}
+
 // Closing implements intercept.Host.
 func (s supervisedConn) Closing() bool {
 	c := s.c

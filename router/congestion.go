@@ -42,7 +42,7 @@ func (c *lockedConn) noteCongestion(b *batch) {
 
 // isTrusted reports whether the peer is an embedded broker or an interior router. Unlike other peers, it does not stop reading on purpose.
 func (c *Conn) isTrusted() bool {
-	return c.o.Broker != "" || c.o.Role == RoleInterRouter || (c.o.Role == RoleEdge && c.r.opts.Mode == Edge)
+	return c.o.Broker != "" || c.o.Role == RoleInterRouter || c.isUplink()
 }
 
 // awaitCongested slows a reader that keeps adding to a congested connection. It waits for a trusted peer until that has caught up, and

@@ -62,10 +62,9 @@ type Conn struct {
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
-	catchingUp bool // a graceful close will start after catchUpWait; owned by the core
-
 	anonymous anonymousBindings // owned by the core
 
+	commitsOvertake   atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
 	routesCoordinator atomic.Bool // the peer has attached a routed link to a coordinator, whose transactions the router does not know
 
 	timer timerEntry // owned by Router.timers

@@ -153,3 +153,12 @@ func (h connHost) Do(f func()) {
 }
 
 func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c.isEnding() }
+
+func (h connHost) FailTransaction(id, reason string) {
+	if t, ofRouter := h.c.out.findTransaction(id); t != nil {
+		t.interrupted = true
+		t.fail("%s", reason)
+	} else if !ofRouter {
+		h.c.out.failForeign(id, reason)
+	}
+}

@@ -271,6 +271,7 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			e.out.sendQueued(k, e.in.b)
 			e.in.b.scheduleFlush(e.Conn)
 		}
+		k.reportBacklog()
 	case *inLink:
 		if k.direct != nil {
 			k.noteFull(f, e.in.b)

@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 
+	"qdrouter/internal/ratelimit"
 	"qdrouter/router/linkstate"
 )
 
@@ -14,6 +15,17 @@ func (r *Router) AvoidTransit() {
 		r.queues.draining = true
 		r.stepLinkState(linkstate.AvoidTransit{})
 	})
+}
+
+// LiftEdgeLimits ends the rate limits of the edge routers that are connected. It returns what they still have to send of the messages that
+// were waiting for those limits, and may be called again to find out.
+func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
+	for _, c := range r.allConns() {
+		if c.o.Role == RoleEdge {
+			connHost{c}.Do(func() { c.out.interceptors.limiter.Lift(&left) })
+		}
+	}
+	return left
 }
 
 // ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.
@@ -50,7 +62,8 @@ func (r *Router) CloseGracefully(id uint64) (open bool) {
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
 type Traffic struct {
 	Busy        bool   // a delivery is queued or unsettled
-	RateLimited int    // deliveries that are queued for a rate limit of the interior router
+	Queued      int    // deliveries that wait to be sent
+	RateLimited int    // those that wait for a rate limit of the interior router
 	Deliveries  uint64 // so far
 }
 
@@ -74,7 +87,7 @@ func (t *Traffic) add(l *link) {
 		t.Busy = t.Busy || l.in.first != nil
 	} else {
 		t.Busy = t.Busy || l.out.first != nil || l.out.queue.n > 0
-		if l.out.rateLimited.Load() {
+		if t.Queued += l.out.queue.len(); l.out.rateLimited.Load() {
 			t.RateLimited += l.out.queue.len()
 		}
 	}

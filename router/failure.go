@@ -113,7 +113,9 @@ type failureHistory struct {
 func (r *Router) NoteFailure(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
 	f.sanitize()
-	r.events.add(f)
+	if r.events.add(f); f.What == MessagesDropped && r.stopping.Load() { // no query will show it
+		r.logf("ROUTER_CORE", Warning, "%d messages to %q are dropped at the shutdown: %s", f.Count, f.Address, f.Reason)
+	}
 	s := &r.failures
 	s.mu.Lock()
 	defer s.mu.Unlock()

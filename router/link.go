@@ -101,6 +101,7 @@ type inLink struct {
 	advancedCredit   uint32    // credit already granted in advance for deliveries that have just been settled
 	withheld         bool      // in addressEntry.waiting, or being removed from it
 	waitingForMemory bool      // on the memory keeper's list; pendingCredit is granted when memory allows
+	leftInOrder      bool      // its client has closed it without an error, and will not send its messages again
 
 	skipped           atomic.Uint32 // delivery-count minus counts.Deliveries: the initial count, aborted deliveries, drained credit
 	advancedUnsettled atomic.Int32  // unsettled deliveries whose credit was granted in advance
@@ -241,6 +242,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	if out.direct != nil { // first, so that the broker does not offer this link the released messages
 		c.offerCredit(out, b)
 	}
+	c.saveUnsent(out)
 	dropped := 0
 	for it := range out.queue.all() {
 		if out.isUnrecoverable(it) {
@@ -280,7 +282,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		}
 	}
 	out.queue = linkQueue{}
-	c.noteDropped(out, dropped, "they had not been sent when the link to their broker ended")
+	c.noteDropped(out, dropped, notSent)
 	c.leaveBacklog(out)
 	if out.pair != nil {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)

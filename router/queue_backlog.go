@@ -54,14 +54,24 @@ func (c *lockedConn) leaveBacklog(out *outLink) {
 	}
 }
 
-// isUnrecoverable reports whether no sender will learn that a message in the queue of a sender's broker link was not sent.
+// isUnrecoverable reports whether no sender will learn that a message was not sent, which waits in a sender's broker link or for a rate
+// limit.
 func (out *outLink) isUnrecoverable(it *queuedDelivery) bool {
-	return out.backlog != nil && (it.settled || (it.copy != nil && !out.direct.relay && it.copy.isOrphan()))
+	if out.backlog == nil {
+		return it.settled && out.rateLimited.Load()
+	}
+	return it.settled || (it.copy != nil && !out.direct.relay && it.copy.isOrphan())
 }
 
-// noteDropped records that a sender's broker link has dropped unrecoverable messages.
+const notSent = "they had not been sent when the link to their broker ended"
+
+// noteDropped records that a link has dropped unrecoverable messages.
 func (c *lockedConn) noteDropped(out *outLink, count int, why string) {
-	if count > 0 {
+	switch {
+	case count == 0:
+	case out.backlog != nil:
 		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
+	default:
+		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: uint64(count), Reason: "they could not wait any longer for the interior router's rate limit"})
 	}
 }

@@ -33,7 +33,9 @@ type brokerLink struct {
 	inBatch  int32 // deliveries that the current read or resendPass has routed here, which out.credit does not show yet
 	hadAmple bool  // out has had more than scarceCredit
 
-	mostOffered uint32 // the highest count in offer so far; guarded by out's connection
+	// Guarded by out's connection.
+	mostOffered uint32          // the highest count in offer so far
+	unsent      []unsentMessage // from the end of out until the core takes them
 
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker
@@ -44,6 +46,7 @@ type brokerLink struct {
 	numbered    uint64 // the number of a sender's latest message
 	consumerRecord
 
+	outClosed   atomic.Bool // of a client's sender: out has ended, which the core may not know yet
 	canResume   atomic.Bool // store has an id
 	hasReported atomic.Bool // a flow has had the property
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
@@ -427,6 +430,7 @@ func (x *brokerLink) detach() {
 	}
 	l.conn.unlock()
 	l.Detach(true, x.farewell)
+	x.takeBackUnsent()
 	if !orderly || !x.awaitConfirmation() {
 		r.releaseSession(l.sess)
 	}

@@ -101,13 +101,17 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	if waiting > 0 && out.queue.at(0).started {
 		waiting--
 	}
-	room := uint32(min(max(int64(out.l.Credit())-waiting, 0), maxOffer))
+	credit := int64(out.l.Credit())
+	if x := out.brokerLink; x != nil {
+		credit = int64(out.creditFor(x.in))
+	}
+	room := uint32(min(max(credit-waiting, 0), maxOffer))
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}
 	var backlog uint32 // a sender's messages that wait for the broker's credit; see limitByGroups
 	if !d.consumer && !d.relay {
-		backlog = uint32(max(waiting-int64(out.l.Credit()), 0))
+		backlog = uint32(max(waiting-credit, 0))
 	}
 	drain := out.l.Drain && d.consumer
 	for _, x := range d.links {

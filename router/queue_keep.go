@@ -122,16 +122,8 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 	if fits {
 		k.content = append(append(append(k.content, parts[0]...), parts[1]...), parts[2]...)
 	}
-	k.buffer, k.d, k.format, k.incomplete, k.dropped = s, m.d, m.format, m.incomplete, !fits
-	k.group = m.group
-	c.chargeKept(k, cap(k.content)+keptOverhead)
-	if k.prev = s.last; k.prev == nil {
-		s.first = k
-	} else {
-		k.prev.next = k
-	}
-	s.last = k
-	s.count++
+	k.d, k.format, k.incomplete, k.dropped, k.group = m.d, m.format, m.incomplete, !fits, m.group
+	c.insertKept(s, k, nil)
 	if m.kept = s; m.d != nil {
 		m.d.kept = true
 		m.in.sess.resumption().kept.Put(m.d.id, k)
@@ -146,6 +138,22 @@ func (c *lockedConn) keep(s *sendBuffer, m *message, b *batch) {
 	}
 	k.heldSince = b.now
 	s.hold()
+}
+
+// insertKept charges for an entry, and adds it to a buffer before next, or with nil at the end.
+func (c *lockedConn) insertKept(s *sendBuffer, k, next *keptMessage) {
+	c.chargeKept(k, cap(k.content)+keptOverhead)
+	if k.buffer, k.next = s, next; next == nil {
+		k.prev, s.last = s.last, k
+	} else {
+		k.prev, next.prev = next.prev, k
+	}
+	if k.prev == nil {
+		s.first = k
+	} else {
+		k.prev.next = k
+	}
+	s.count++
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy of one that is on its way is only a precaution, and
@@ -380,7 +388,8 @@ func (c *lockedConn) endBySender(d *delivery, state amqp.Raw) {
 // leaveKept lets the messages that an outage has delayed go on as presettled ones when their client closes its link in good order. A
 // client that has lost its link sends them again by itself.
 func (c *lockedConn) leaveKept(in *inLink) {
-	for d := in.first; d != nil && c.closingCleanly && !in.isFromBroker(); d = d.next {
+	in.leftInOrder = c.closingCleanly && !in.isFromBroker()
+	for d := in.first; d != nil && in.leftInOrder; d = d.next {
 		if k := d.keptMessage(); k != nil && k.state != keptSent && !k.incomplete {
 			k.detachDelivery()
 		}

@@ -75,6 +75,20 @@ func (b *queueBinding) continueFlushing() {
 	}
 }
 
+// endFlushing drops the messages of closed senders that still wait when the router stops.
+func (r *core) endFlushing() {
+	for _, bindings := range r.queues.bindings {
+		for b := range bindings {
+			if b.flushing {
+				b.setRefusal(errStopping)
+				b.finishClose()
+			}
+		}
+	}
+}
+
+var errStopping = &amqp.Error{Condition: queuelink.Unavailable, Description: "the message was not stored: the router has stopped"}
+
 // startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
 // consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
 func (b *queueBinding) startLeaving() bool {

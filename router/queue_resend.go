@@ -224,7 +224,7 @@ func (p *resendPass) end(k *keptMessage, outcome amqp.Raw) {
 // send sends the waiting messages in order, over the broker links that are up.
 func (p *resendPass) send() {
 	b := p.binding
-	shards := directEnd{links: slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up })}
+	shards := directEnd{links: slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })}
 	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
 	room, inFlight := p.r.budget.Limit.Load()/2-p.r.budget.Used.Load(), false
 	passedTxns := map[*transaction]bool{} // once one of these has a broker, the next pass sends its messages there, in order

@@ -8,7 +8,6 @@ import (
 
 // The timing of a graceful close.
 const (
-	catchUpWait       = 2 * time.Second        // for an edge router to send the backlog of a rate limit
 	drainWait         = time.Second            // for the client's senders to use up or return their credit
 	settleWait        = 5 * time.Second        // then, for all deliveries to be settled
 	expirySettleWait  = time.Second            // the same for a client whose token has expired
@@ -32,17 +31,7 @@ type gracefulClose struct {
 
 // closeGracefully starts to close a client's connection, with as few messages in flight as possible, unless that has already
 // started. reason is the description of the close frame's error; with "", the socket is cut without a close frame.
-func (r *core) closeGracefully(c *Conn, reason string) {
-	s := c.lock()
-	if c.o.Role == RoleEdge && s.interceptors.limiter.Lift() {
-		c.catchingUp = true
-		r.after(catchUpWait, func() { r.closeWithin(c, reason, settleWait) })
-		r.scheduleFlush(c)
-	}
-	if c.unlock(); !c.catchingUp {
-		r.closeWithin(c, reason, settleWait)
-	}
-}
+func (r *core) closeGracefully(c *Conn, reason string) { r.closeWithin(c, reason, settleWait) }
 
 // closeWithin is closeGracefully with the time that deliveries have to be settled.
 func (r *core) closeWithin(c *Conn, reason string, settleWait time.Duration) {

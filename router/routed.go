@@ -137,7 +137,8 @@ func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 func (c *lockedConn) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
 	passed := uint32(out.pair.creditLimit - out.l.DeliveryCount()) // credit that was passed on and is still unused
-	n := out.l.Credit() - min(out.l.Credit(), passed)
+	credit := out.creditFor(in)
+	n := credit - min(credit, passed)
 	out.pair.creditLimit += amqp.Serial(n)
 	drain := out.l.Drain
 	if was := out.pair.drain.Swap(drain); n > 0 || drain || was {

@@ -259,6 +259,7 @@ func (r *Router) Close() {
 		}
 		<-r.empty
 	}
+	r.callCore((*core).endFlushing)
 	r.timers.close()
 	for i := range r.shards {
 		r.shards[i].flusher.stop()

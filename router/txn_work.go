@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,8 +20,8 @@ type connTransactions struct {
 	client string // the key under which brokers know the connection
 	open   map[string]*transaction
 
-	// Transactions of an external coordinator that must not commit, because they touched an embedded queue.
-	foreign    map[string]struct{}
+	// Transactions of an external coordinator that must not commit, with the reason.
+	foreign    map[string]string
 	allForeign bool // there were too many to remember
 
 	// Owned by the core.
@@ -85,7 +86,7 @@ func (t *transaction) fail(format string, args ...any) {
 func (c *lockedConn) ensureTransactions() *connTransactions {
 	if c.transactions == nil {
 		c.transactions = &connTransactions{
-			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[string]struct{}{},
+			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[string]string{},
 			controls: map[queuelink.Host]*controlLink{}, discharges: map[*discharge]struct{}{},
 		}
 	}
@@ -129,7 +130,7 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	case ofRouter:
 		m.refusal = amqp.AppendRejected(nil, errUnknownTransaction)
 	case toQueue && !isTemporaryNode(address.Plain(m.address())):
-		c.failForeign(id)
+		c.failForeign(id, foreignToQueue)
 		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)
 	}
 	return nil
@@ -286,7 +287,7 @@ func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy,
 	case !a.ofRouter && isTemporaryNode(via.queue):
 		return a.outcome // it takes effect at once, as at a dynamic address (QUEUE 8.5)
 	case !a.ofRouter && c.routesCoordinator.Load():
-		c.failForeign(a.id)
+		c.failForeign(a.id, foreignToQueue)
 	case t == nil:
 		a.refuseUnknown(st, b)
 	case host != "" && !queuelink.IsWork(st.state, a.state) && !st.isOrphan():
@@ -361,10 +362,10 @@ func (r *core) detachReceiver(out *outLink, err *amqp.Error) {
 }
 
 // failForeign notes that a transaction of an external coordinator must roll back.
-func (c *lockedConn) failForeign(id string) {
+func (c *lockedConn) failForeign(id, reason string) {
 	s := c.ensureTransactions()
 	if len(s.foreign) < queuelink.MaxTransactions && len(id) <= amqp.MaxTag {
-		s.foreign[id] = struct{}{}
+		s.foreign[id] = reason
 	} else {
 		s.allForeign = true
 	}
@@ -378,7 +379,8 @@ func (c *lockedConn) vetoCommit(m *message, b *batch) {
 		return
 	}
 	request, err := queuelink.ParseRequest(m.payload)
-	if _, failed := s.foreign[request.ID]; err != nil || request.Declare || !(failed || s.allForeign) {
+	reason, failed := s.foreign[request.ID]
+	if err != nil || request.Declare || !(failed || s.allForeign) {
 		return
 	}
 	delete(s.foreign, request.ID)
@@ -387,7 +389,7 @@ func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	}
 	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
 	if m.d != nil {
-		b.addInDisposition(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
+		b.addInDisposition(m.d, rejection(queuelink.Rollback, cmp.Or(reason, foreignToQueue)), true, false)
 		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
 	}
 }

@@ -97,11 +97,12 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 	return ctx
 }
 
-// runDrain diverts transit traffic, closes the client listeners, hands over cluster leadership and closes the clients. It then
-// pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
+// runDrain diverts transit traffic, closes the client listeners, takes the backlogs of limited edge routers, hands over cluster leadership and
+// closes the clients. It then pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
+	s.awaitEdgeBacklogs(ctx)
 	s.handOverClusters(ctx)
 	s.closeClients(ctx)
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
@@ -112,6 +113,34 @@ func (s *Server) runDrain(ctx context.Context) {
 	s.closeClients(ctx) // those that were still in their handshake
 	s.router.DetachRelayedConsumers()
 	s.awaitRateLimited(ctx)
+}
+
+// awaitEdgeBacklogs lifts the rate limits of edge routers, and waits until the messages that those have held back have arrived and left
+// again. It gives up when they make no progress for finalSettleWait, or after two thirds of the time until ctx's deadline.
+func (s *Server) awaitEdgeBacklogs(ctx context.Context) {
+	left, progressAt := s.router.LiftEdgeLimits(), time.Now()
+	if left.Links == 0 {
+		return
+	}
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)*2/3)
+	defer cancel()
+	mayWait := func() bool { return time.Since(progressAt) < finalSettleWait && sleep(ctx, drainPollInterval) }
+	for left.Links > 0 && mayWait() {
+		if now := s.router.LiftEdgeLimits(); now != left {
+			left, progressAt = now, time.Now()
+		}
+	}
+	queued := s.router.Traffic().Queued
+	for queued > 0 && mayWait() {
+		if now := s.router.Traffic().Queued; now < queued {
+			queued, progressAt = now, time.Now()
+		}
+	}
+	if n := left.Messages + queued; n > 0 {
+		s.logf(logging.Server, logging.Error, "Drain: %d messages still wait here or at rate-limited edge routers, and presettled ones may be lost: "+
+			"their consumers are too slow, or drainTimeoutSeconds is too short", n)
+	}
 }
 
 // awaitRateLimited waits until an edge router has sent the messages that its interior router's rate limit holds back.

@@ -12,6 +12,8 @@ type Host interface {
 	Do(f func())
 	// Closing reports whether the owner has begun to close the connection. The caller holds the lock.
 	Closing() bool
+	// FailTransaction makes the commit of the peer's transaction fail for a reason. Only the reader may call it, with the lock held.
+	FailTransaction(id, reason string)
 }
 
 // Next is the handler to which an interceptor passes the frames. An interceptor embeds it.

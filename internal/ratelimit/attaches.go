@@ -42,6 +42,7 @@ func (m *Limiter) AdmitAttach(l *amqp.Link) bool {
 // DelayAttach calls answer, with the connection's lock held, when it is the link's turn, unless the link ends first.
 func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
+	m.txns.holdAttach(m.senders[l])
 }
 
 // takeAttachTurn reports whether the next attach, that of l, may be answered. If not, it sets the timer.
@@ -55,7 +56,7 @@ func (m *Limiter) takeAttachTurn(l *amqp.Link) bool {
 		q.ticket = m.account.chargeAttach()
 	}
 	due := q.ticket
-	if x := m.transacted[l.Session]; x != nil && m.classes[l] == Ordinary {
+	if x := m.txns; x != nil && m.classes[l] == Ordinary {
 		x.ticket.include(due)
 		due[Attaches] -= transactedAdvance
 	}
@@ -77,6 +78,7 @@ func (m *Limiter) answerAttaches() {
 			return
 		}
 		if q.remove(next.link); !hasEnded(next.link) {
+			m.txns.holdAttach(m.senders[next.link])
 			next.answer()
 		}
 	}

@@ -21,15 +21,16 @@ type Limiter struct {
 	lifted  atomic.Bool
 
 	// Only the reader changes these.
-	senders        map[*amqp.Link]*sender
-	classes        map[*amqp.Link]Class // of the links that are not Ordinary
-	sweepAt        int
-	hasCoordinator bool // or has had one
+	senders map[*amqp.Link]*sender
+	classes map[*amqp.Link]Class // of the links that are not Ordinary
+	sweepAt int
+	txns    *transactions // nil unless it has had a coordinator link
 
-	waiting    list.List            // of the senders that need credit, in the order of their tickets
-	depleted   map[*sender]struct{} // may have less credit than an idle user's share
-	transacted map[*amqp.Session]*transactedSession
-	attaches   attachQueue
+	waiting  list.List                   // of the senders that need credit, in the order of their tickets
+	depleted map[*sender]struct{}        // may have less credit than an idle user's share
+	shares   int                         // its part of Account.senders
+	backlogs map[*amqp.Link]*linkBacklog // see Lift
+	attaches attachQueue
 
 	timer      *time.Timer
 	wakeAt     time.Time // of timer; zero if it is not running
@@ -44,7 +45,7 @@ type Class uint8
 const (
 	Ordinary    Class = iota
 	Exempt            // it carries commands that reach no consumer
-	Coordinator       // it is not charged, but a transaction waits for the messages of the previous one; see transactedSession
+	Coordinator       // it is not charged, but a transaction waits for the messages of the previous one; see transactions
 )
 
 // NewLimiter starts to limit c. Only the reader may call it, before the first attach.
@@ -65,7 +66,7 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 // rates returns the limits on sending, and whether the connection's links need ceilings.
 func (m *Limiter) rates() (r sendingRates, limited bool) {
 	r = m.account.sendingRates()
-	return r, (r != sendingRates{} || (m.hasCoordinator && m.account.limitsAttaches())) && !m.lifted.Load()
+	return r, (r != sendingRates{} || (m.txns != nil && m.account.limitsAttaches())) && !m.lifted.Load()
 }
 
 // RemoteAttach implements amqp.Handler.
@@ -73,13 +74,14 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Role == amqp.RoleReceiver {
 		m.sweep()
 		if class := m.classOf(a); class != Ordinary && l.Owner == nil { // the answer to our attach does not decide where its messages go
-			put(&m.classes, l, class)
-			m.hasCoordinator = m.hasCoordinator || class == Coordinator
+			if put(&m.classes, l, class); class == Coordinator && m.txns == nil {
+				m.startTransactions()
+			}
 		}
 		if rates, limited := m.rates(); limited && m.classes[l] != Exempt {
 			s := m.addSender(l)
 			s.rates = rates
-			m.transacted[l.Session].join(s)
+			m.join(s)
 			m.requestCredit(s)
 		}
 	}
@@ -88,11 +90,10 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 
 func (m *Limiter) addSender(l *amqp.Link) *sender {
 	s := &sender{link: l, ceiling: l.Received(), grantedAt: time.Now(), ticket: m.account.chargeSent(0, 0), coordinator: m.classes[l] == Coordinator}
-	if s.coordinator {
-		m.addCoordinator(s)
-	} else {
+	if !s.coordinator {
 		s.ceiling += amqp.Serial(min(l.CreditOut(), maxCredit))
-		s.hasShare = true
+		s.advancedTo, s.hasShare = l.Received(), true
+		m.shares++
 		m.account.senders.Add(1)
 		m.noteUse(s)
 	}
@@ -104,10 +105,7 @@ func (m *Limiter) addSender(l *amqp.Link) *sender {
 // noteUse records that a link is new or has sent a frame.
 func (m *Limiter) noteUse(s *sender) {
 	put(&m.depleted, s, struct{}{})
-	if x := m.transacted[s.link.Session]; x != nil {
-		put(&x.senders, s, struct{}{})
-		x.ticket.include(s.ticket)
-	}
+	m.txns.noteUse(s)
 	if m.wakeAt.IsZero() {
 		m.wakeAfter(recheckInterval)
 	}
@@ -117,8 +115,9 @@ func (m *Limiter) removeSender(s *sender) {
 	m.stopWaiting(s)
 	delete(m.senders, s.link)
 	delete(m.depleted, s)
-	if x := m.transacted[s.link.Session]; x != nil {
-		delete(x.senders, s)
+	if m.txns != nil {
+		m.endWaitForAdvance(s)
+		delete(m.txns.used, s)
 	}
 	m.releaseShare(s)
 }
@@ -126,6 +125,7 @@ func (m *Limiter) removeSender(s *sender) {
 func (m *Limiter) releaseShare(s *sender) {
 	if s.hasShare {
 		s.hasShare = false
+		m.shares--
 		m.account.senders.Add(-1)
 	}
 }
@@ -136,13 +136,12 @@ func (m *Limiter) sweep() {
 	if len(m.senders)+len(m.classes) < m.sweepAt {
 		return
 	}
-	for l, s := range m.senders {
+	for l := range m.senders {
 		if hasEnded(l) {
-			m.removeSender(s)
+			m.forget(l)
 		}
 	}
 	maps.DeleteFunc(m.classes, func(l *amqp.Link, _ Class) bool { return hasEnded(l) })
-	maps.DeleteFunc(m.transacted, func(s *amqp.Session, _ *transactedSession) bool { return s.Ended() })
 	m.sweepAt = 2*(len(m.senders)+len(m.classes)) + 2
 }
 
@@ -168,7 +167,6 @@ func (m *Limiter) LinkFailed(l *amqp.Link, e *amqp.Error) {
 // RemoteEnd implements amqp.Handler.
 func (m *Limiter) RemoteEnd(s *amqp.Session, e *amqp.End) {
 	s.Links(m.forget)
-	delete(m.transacted, s)
 	m.Next.RemoteEnd(s, e)
 }
 
@@ -178,21 +176,46 @@ func (m *Limiter) forget(l *amqp.Link) {
 	if s := m.senders[l]; s != nil {
 		m.removeSender(s)
 	}
+	if m.txns != nil {
+		delete(m.txns.held, l)
+	}
 }
 
 // Transfer implements amqp.Handler.
 func (m *Limiter) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	if rates, limited := m.rates(); (limited || len(m.senders) > 0) && m.classes[l] != Exempt {
-		m.Lock()
-		if limited {
-			m.charge(l, t, payload, rates)
-		} else {
-			m.WriteLater(l.Session)
-			m.removeSenders()
+	if rates, limited := m.rates(); limited || len(m.senders) > 0 || m.txns != nil {
+		if class := m.classes[l]; class == Coordinator || (class == Ordinary && (limited || len(m.senders) > 0)) {
+			m.Lock()
+			m.noteFrame(l, t, payload, rates, limited)
+			m.Unlock()
 		}
-		m.Unlock()
 	}
 	return m.Next.Transfer(l, t, payload)
+}
+
+// noteFrame handles a transfer frame on a link that is not exempt. It counts transactions even without limits, which may come during one.
+func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rates sendingRates, limited bool) {
+	s, more := m.senders[l], t.More && !t.Aborted
+	switch {
+	case limited && s == nil: // the limits are new
+		m.WriteLater(l.Session)
+		s = m.addSender(l)
+	case !limited && len(m.senders) > 0:
+		m.WriteLater(l.Session)
+		m.removeSenders()
+	}
+	if m.classes[l] == Coordinator && !t.More && !t.Aborted {
+		m.noteCommand(l, payload)
+	}
+	if !limited {
+		return
+	}
+	if m.stopWaiting(s); s.coordinator {
+		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
+	} else {
+		m.charge(s, len(payload), more, rates)
+	}
+	m.requestCredit(s)
 }
 
 func (m *Limiter) removeSenders() {
@@ -200,29 +223,21 @@ func (m *Limiter) removeSenders() {
 		m.removeSender(s)
 		l.SetCeiling(amqp.Opt[amqp.Serial]{})
 	}
-	m.transacted = nil
 }
 
-// charge counts a transfer frame.
-func (m *Limiter) charge(l *amqp.Link, t *amqp.Transfer, payload []byte, rates sendingRates) {
-	s := m.senders[l]
-	if s == nil { // the limits are new
-		m.WriteLater(l.Session)
-		s = m.addSender(l)
-	}
-	m.stopWaiting(s)
-	more := t.More && !t.Aborted
-	if s.coordinator {
-		m.noteCommand(s, payload, more)
-		return
+// charge counts a frame of a message. more says that it is not the last.
+func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
+	if s.advancedTo.Before(s.link.Received()) {
+		s.advancedTo = s.link.Received() - 1 // keeps up with the delivery-count, which wraps around
+	} else if m.txns != nil && !s.arriving {
+		m.txns.sent++
 	}
 	s.follow(rates, 1)
-	s.ticket = m.account.chargeSent(s.countFrame(len(payload), more))
-	if s.credit() > 2*s.affordable(burst) && (m.transacted[l.Session] == nil || s.credit() > usualCredit) { // its messages have become larger
+	s.ticket = m.account.chargeSent(s.countFrame(size, more))
+	if s.credit() > 2*s.affordable(burst) && (m.txns == nil || s.credit() > usualCredit) { // its messages have become larger
 		s.trim()
 	}
 	m.noteUse(s)
-	m.requestCredit(s)
 }
 
 // LinkFlow implements amqp.Handler.
@@ -234,6 +249,7 @@ func (m *Limiter) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			m.requestCredit(s)
 		}
 	}
+	m.backlogs[l].noteFlow(l, f)
 	m.Next.LinkFlow(l, f, drained)
 }
 

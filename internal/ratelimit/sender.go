@@ -47,6 +47,11 @@ type sender struct {
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest of them is a declare
 
+	// See transactions.
+	advancedTo    amqp.Serial // the end of its latest advance
+	awaitsAdvance bool
+	sentBefore    int // transactions.sent, as of ticket
+
 	ticket  ticket
 	waiting *list.Element // in Limiter.waiting, or nil
 	slowed  slowdown
@@ -61,7 +66,9 @@ type slowdown struct {
 // credit returns how many messages the ceiling still allows. It is negative if the peer has exceeded it.
 func (s *sender) credit() int32 { return s.ceiling.Diff(s.link.Received()) }
 
-func (s *sender) needsCredit() bool { return !s.arriving && s.credit() <= s.window/2 }
+func (s *sender) needsCredit() bool {
+	return !s.arriving && (s.credit() <= s.window/2 || s.awaitsAdvance)
+}
 
 // allow gives the link at least that much credit.
 func (s *sender) allow(credit int32) {

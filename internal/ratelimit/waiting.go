@@ -21,6 +21,9 @@ func (m *Limiter) requestCredit(s *sender) {
 	}
 	m.await(d, by, s.credit() <= 0)
 	s.slowed, s.waiting = m.slowed, m.waiting.PushBack(s)
+	if s.coordinator {
+		m.txns.coordinator = s
+	}
 }
 
 func (m *Limiter) stopWaiting(s *sender) {
@@ -32,11 +35,16 @@ func (m *Limiter) stopWaiting(s *sender) {
 
 // grant gives no credit for messages on a connection that is closing, so that none is in flight at its end.
 func (m *Limiter) grant(s *sender) {
+	if x := m.txns; x != nil && !hasEnded(s.link) { // an ended link stops waiting before it has paid
+		x.paid = max(x.paid, s.sentBefore)
+	}
 	switch {
 	case s.coordinator:
 		s.allow(1)
 	case !m.host.Closing():
-		s.follow(m.account.sendingRates(), 0)
+		if s.follow(m.account.sendingRates(), 0); s.awaitsAdvance {
+			m.advance(s, true)
+		}
 		s.grant(m.account.savings())
 	}
 }
@@ -107,17 +115,6 @@ func (m *Limiter) topUp() {
 	}
 }
 
-// Lift ends the limits on sending for the rest of the connection. It reports whether that is a change. m may be nil.
-func (m *Limiter) Lift() bool {
-	if m == nil || len(m.senders) == 0 || m.lifted.Swap(true) {
-		return false
-	}
-	for _, s := range m.senders {
-		s.allow(maxCredit) // the next transfer removes the ceilings
-	}
-	return true
-}
-
 // SlowedBy describes the limit for which the connection is waiting, or just was. It returns "" if there is none, or m is nil.
 func (m *Limiter) SlowedBy() string {
 	if m == nil {
@@ -132,7 +129,7 @@ func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
 		return ""
 	}
 	s := m.senders[l]
-	if x := m.transacted[l.Session]; x != nil && s.largest > 0 && s.waiting == nil && x.coordinator.slowed.at.After(s.slowed.at) {
+	if x := m.txns; x != nil && x.coordinator != nil && s.largest > 0 && s.waiting == nil && x.coordinator.slowed.at.After(s.slowed.at) {
 		s = x.coordinator
 	}
 	return m.describe(s.slowed, s.waiting != nil)

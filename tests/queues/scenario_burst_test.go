@@ -130,13 +130,15 @@ func TestBacklogForAnotherRouterDoesNotRefuseItsMessages(t *testing.T) {
 	})
 }
 
-func TestMessagesThatAreDroppedOnTheirWayAreReported(t *testing.T) {
+// QUEUE 9.3: messages that wait in the link to a paused topic survive a change of leader. Their loss in a long outage is reported.
+func TestUnsentMessagesWaitOrAreReported(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"closed", "presettled"} {
-		simulated(t, how, func(t *simulation) {
+		setUp := func(t *simulation) (*cluster, *router, *receiver) {
 			c, access := startClusterAndAccess(t, section("topic", attributes{"name": "news", "maxCount": 10}))
 			awaitTopic(t, access.clients, "news")
-			access.connect(t).receiver("news", durableSubscriber("all")).expectAttached()
+			r := access.connect(t).receiver("news", durableSubscriber("all"))
+			r.expectAttached()
 			out := access.connect(t).sender(anonymous, "news")
 			for i := range 100 {
 				out.send(durable(fmt.Sprint(i)), func(d *delivery) { d.presettled = how == "presettled" })
@@ -145,8 +147,21 @@ func TestMessagesThatAreDroppedOnTheirWayAreReported(t *testing.T) {
 			if how == "closed" {
 				out.conn.close()
 			}
+			return c, access, r
+		}
+		simulated(t, how+"/transfer", func(t *simulation) {
+			c, _, r := setUp(t)
 			c.transferFrom(c.awaitLeader())
 			time.Sleep(10 * time.Second)
+			r.acceptAll()
+			r.expect(numbers(0, 100)...)
+		})
+		simulated(t, how+"/outage", func(t *simulation) {
+			c, access, _ := setUp(t)
+			for _, m := range c.members {
+				killAndWait(m)
+			}
+			time.Sleep(70 * time.Second)
 			events := access.query(t, "event", "what", "count")
 			if !slices.ContainsFunc(events, func(e attributes) bool { return e["what"] == "messages dropped" && matches(e["count"], 90) }) {
 				t.Errorf("the events are %v, want 90 dropped messages", events)

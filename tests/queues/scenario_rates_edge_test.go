@@ -1,8 +1,11 @@
 package queues
 
 import (
+	"fmt"
 	"testing"
 	"time"
+
+	"qdrouter/tests/internal/simnet"
 )
 
 // SEC 9.5, EDGE 3.8: a limited edge router passes the wait on to its presettled senders, and forwards the backlog of one that has left.
@@ -56,5 +59,126 @@ func TestDrainForwardsALimitedBacklog(t *testing.T) {
 			map[string]*router{"R": r.router, "E": site}[drained].process.(*simProcess).drain()
 			consumer.receive(200 * senders)
 		})
+	}
+}
+
+// startThrottledEdge starts the router R, and an edge router that it limits to ten messages a second.
+func startThrottledEdge(t *simulation) (r *limitedRouter, site *router, consumer *receiver) {
+	r, site = newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E")
+	site.connectTo(r.port)
+	start(r.router)
+	consumer = r.connect(t).receiver("service")
+	consumer.acceptAll()
+	start(site)
+	time.Sleep(10 * time.Second)
+	return r, site, consumer
+}
+
+func sendPresettled(l *sender, count int) {
+	for _, m := range numbered(count) {
+		l.send(m, presettled)
+	}
+}
+
+// SEC 9.5: the drain waits for the backlog, also for a consumer that is its oldest client, and not for later messages.
+func TestDrainTakesTheWholeBacklog(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		kind    senderKind
+		senders int
+		latency time.Duration
+	}{{named, 1, time.Millisecond}, {anonymous, 100, 100 * time.Millisecond}} {
+		t.Run(string(c.kind), func(t *testing.T) {
+			simulate(t, c.latency, func(t *simulation) {
+				r, site, consumer := startThrottledEdge(t)
+				consumer.grant(200 * c.senders)
+				s := site.connect(t)
+				for range c.senders {
+					sendPresettled(s.sender(c.kind, "service"), 200)
+				}
+				time.Sleep(time.Second)
+				r.process.(*simProcess).drain()
+				time.Sleep(time.Minute)
+				if got := len(consumer.unread()); got != 200*c.senders {
+					t.Errorf("%d of %d messages have arrived", got, 200*c.senders)
+				}
+			})
+		})
+	}
+	simulated(t, "slow consumer", func(t *simulation) {
+		r, site, _ := startThrottledEdge(t)
+		consumer := r.connect(t).receiver("slow")
+		sendPresettled(site.connect(t).sender(named, "slow"), 200)
+		time.Sleep(100 * time.Millisecond)
+		go r.process.(*simProcess).drain()
+		for _, body := range numbers(0, 200) {
+			consumer.fetch(body)
+			time.Sleep(70 * time.Millisecond)
+		}
+	})
+	simulated(t, "steady sender", func(t *simulation) {
+		r, site, _ := startThrottledEdge(t)
+		l := site.connect(t).sender(anonymous, "service")
+		sendPresettled(l, 200)
+		p := r.process.(*simProcess)
+		go p.drain()
+		countFor(2*time.Second, func() { l.send(text("")); time.Sleep(time.Millisecond) })
+		select {
+		case <-p.ended:
+		default:
+			t.Error("the drain has not ended")
+		}
+	})
+}
+
+// SEC 9.5: presettled messages that are lost with the uplink or the edge router are reported.
+func TestLostBacklogIsReported(t *testing.T) {
+	t.Parallel()
+	for _, stops := range []bool{false, true} {
+		simulated(t, fmt.Sprint("stops=", stops), func(t *simulation) {
+			r, site, _ := startThrottledEdge(t)
+			sendPresettled(site.connect(t).sender(named, "service"), 200)
+			if time.Sleep(time.Second); stops {
+				site.process.Terminate(t)
+				site.awaitLog(`messages to "service" are dropped at the shutdown`)
+				return
+			}
+			t.network.Reset(simnet.Between(r.id, site.id))
+			time.Sleep(time.Second)
+			expectEvent(t, site, "messages dropped", "rate limit")
+		})
+	}
+}
+
+// QUEUE 9.3: messages that wait at a limited edge router for a queue survive the end of their broker link, in order.
+func TestLimitedBacklogSurvivesItsBrokerLink(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*simulation, *cluster, *router){
+		"transfer": func(_ *simulation, c *cluster, _ *router) { c.transferFrom(c.awaitLeader()) },
+		"uplink":   func(t *simulation, _ *cluster, hub *router) { t.network.Reset(simnet.Between(hub.id, "E")) },
+	} {
+		for _, closes := range []bool{false, true} {
+			simulated(t, fmt.Sprint(name, "/closes=", closes), func(t *simulation) {
+				c, site := newCluster(t, []string{queueSection("q")}), edge(t, "E")
+				hub := interior(t, "R", limitedPolicy(`"maxMessagesPerSecond": 1`)...).join(c.members...)
+				site.connectTo(hub.listen(attributes{"role": "edge", "policyVhost": "limited"}))
+				start(append(c.members, hub, site)...)
+				c.awaitLeader()
+				time.Sleep(10 * time.Second)
+				l := site.connect(t).sender(anonymous, "q")
+				for i, body := range numbers(0, 200) {
+					l.send(durable(body), func(d *delivery) { d.presettled = i%7 != 0 })
+				}
+				if time.Sleep(2200 * time.Millisecond); closes {
+					l.conn.close()
+				}
+				for range 2 {
+					time.Sleep(70 * time.Second)
+					change(t, c, hub)
+				}
+				time.Sleep(100 * time.Second)
+				hub.connect(t).receiver("q").expectOnly(numbers(0, 200)...)
+			})
+		}
 	}
 }
