@@ -76,14 +76,17 @@ func (l *inLink) grantUnboundCredit(k *core) {
 	}
 }
 
-// sendCredit sends a flow with the link's credit, which is 0 on a quiesced connection except for a control link. With echo, the
-// flow asks the peer to reply.
+// sendCredit sends a flow with the link's credit, which a quiesced connection renews only for a control link. With echo, the flow asks the
+// peer to reply.
 func (l *inLink) sendCredit(k *core, echo bool) {
 	credit := l.sender.Credit()
-	if l.s.c.quiesced && !l.control {
-		credit = 0
-	} else if l.partial != nil && credit > 0 {
+	if l.partial != nil && credit > 0 {
 		credit-- // the budget counts a message when it is complete, the peer when it starts
+	}
+	if c := l.s.c; c.quiesced && !l.control {
+		if credit = min(credit, l.e.CreditOut()); !c.keepsCredit() {
+			credit = 0
+		}
 	}
 	l.s.c.markDirty(k)
 	l.e.Allow(credit, echo)

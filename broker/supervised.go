@@ -127,7 +127,7 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	c.quiesced, idle = true, len(c.txns) == 0
 	c.eachLink(func(l *inLink) {
 		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil
-		if !l.control && l.e.CreditOut() > 0 {
+		if !l.control && l.e.CreditOut() > 0 && !c.keepsCredit() {
 			c.markDirty(k)
 			l.e.Allow(0, false)
 		}

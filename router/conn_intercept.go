@@ -156,8 +156,7 @@ func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c
 
 func (h connHost) FailTransaction(id, reason string) {
 	if t, ofRouter := h.c.out.findTransaction(id); t != nil {
-		t.interrupted = true
-		t.fail("%s", reason)
+		t.interrupt(reason)
 	} else if !ofRouter {
 		h.c.out.failForeign(id, reason)
 	}

@@ -283,7 +283,7 @@ func (c *connReader) routeBuffered() {
 			m.via.inBatch++
 			direct = true
 		}
-		if s.transactions != nil && m.in.pair != nil && m.in.pair.toCoordinator {
+		if m.in.pair != nil && m.in.pair.toCoordinator {
 			s.vetoCommit(m, b)
 		}
 	}

@@ -32,6 +32,7 @@ type lockedConn struct {
 	blockedLinks      []*outLink                 // links whose queue waits for output space or session window
 	blockedSpare      []*outLink                 // an empty slice, swapped with blockedLinks to avoid allocation
 	lanes             []*session                 // sessions whose lane has waiting entries
+	enlisted          map[any]*enlistment        // by the *session or *Conn of a client
 	readyCommits      []*outLink                 // links to coordinators whose commit no longer has to wait
 	ownSessions       [sessionClasses][]*session // sessions that the router began; may include ended ones
 	dedicatedSessions []*session                 // sessions dedicated to a single link

@@ -28,6 +28,32 @@ func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
 	return left
 }
 
+// RateLimitedBacklog reports whether an interior router limits this edge router's rate, and how many messages wait here because of that.
+// They include those that wait for their queue after an outage.
+func (r *Router) RateLimitedBacklog() (count int, limited bool) {
+	r.callCore(func(r *core) {
+		limited = r.uplinkWasLimited()
+		for _, c := range r.allConns() {
+			c.lock().forEachLink(func(l *link) {
+				if out := l.out; out != nil && (out.rateLimited.Load() || (limited && out.backlog != nil)) {
+					count += out.queue.len()
+				}
+			})
+			c.unlock()
+		}
+		for _, bindings := range r.queues.bindings {
+			for b := range bindings {
+				if limited && b.flushing {
+					b.client.conn.lock()
+					count += b.kept.count
+					b.client.conn.unlock()
+				}
+			}
+		}
+	})
+	return count, limited || count > 0
+}
+
 // ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.
 func (r *Router) ClientConnections() (ids []uint64) {
 	r.callCore(func(r *core) {
@@ -61,10 +87,9 @@ func (r *Router) CloseGracefully(id uint64) (open bool) {
 
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
 type Traffic struct {
-	Busy        bool   // a delivery is queued or unsettled
-	Queued      int    // deliveries that wait to be sent
-	RateLimited int    // those that wait for a rate limit of the interior router
-	Deliveries  uint64 // so far
+	Busy       bool   // a delivery is queued or unsettled
+	Queued     int    // deliveries that wait to be sent
+	Deliveries uint64 // so far
 }
 
 // Traffic samples all links, except those of the routing protocol.
@@ -87,8 +112,6 @@ func (t *Traffic) add(l *link) {
 		t.Busy = t.Busy || l.in.first != nil
 	} else {
 		t.Busy = t.Busy || l.out.first != nil || l.out.queue.n > 0
-		if t.Queued += l.out.queue.len(); l.out.rateLimited.Load() {
-			t.RateLimited += l.out.queue.len()
-		}
+		t.Queued += l.out.queue.len()
 	}
 }

@@ -101,6 +101,7 @@ type inLink struct {
 	advancedCredit   uint32    // credit already granted in advance for deliveries that have just been settled
 	withheld         bool      // in addressEntry.waiting, or being removed from it
 	waitingForMemory bool      // on the memory keeper's list; pendingCredit is granted when memory allows
+	hasWork, blamed  bool      // it has sent in a transaction, and has failed a commit; see doubtCommit
 	leftInOrder      bool      // its client has closed it without an error, and will not send its messages again
 
 	skipped           atomic.Uint32 // delivery-count minus counts.Deliveries: the initial count, aborted deliveries, drained credit
@@ -287,7 +288,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	if out.pair != nil {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
 		c.unblockLane(out)
-		delete(out.sess.deferredCommits, out)
+		c.forgetCommits(out)
 		c.releaseLaneEntries(out, b)
 		b.scheduleFlush(c.Conn) // lane entries may have been waiting behind this link
 	}

@@ -44,7 +44,7 @@ type queuedDelivery struct {
 	relayed   bool // is presettled and has come from another router
 	own       bool // originates at this router
 	started   bool
-	enlisted  bool // counted in session.enlisted
+	enlisted  bool // counted in lockedConn.enlisted
 	old       bool // counted in linkQueue.oldCount
 	gap       bool // removed from the queue; all other fields are zero
 }

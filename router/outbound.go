@@ -328,7 +328,6 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	}
 	c.unblockLane(out)
 	if out.queue.n > 0 && c.mustDeferCommit(out) {
-		c.deferCommit(out)
 		return
 	}
 	if c.beginOvertake(out) {

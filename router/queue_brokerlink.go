@@ -397,7 +397,7 @@ func (x *brokerLink) idle() bool {
 	if !x.binding.isSender() {
 		return unsettled == 0
 	}
-	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)
+	return x.arrived == routed && x.out.queue.n+len(x.unsent) == 0 && (clientGone || x.out.first == nil)
 }
 
 // detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. Unless it reports

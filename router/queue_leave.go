@@ -36,10 +36,15 @@ func (b *queueBinding) limitLeaving(limited bool) {
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
+// mayFlush reports whether the binding is that of a sender whose link has ended, and whose messages may outlast it.
+func (b *queueBinding) mayFlush() bool {
+	return b.kept != nil && b.Kind != bindstate.Creator && b.client.removed && !b.r.stopping.Load()
+}
+
 // startFlushing reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave a part of the
 // memory's reserve to clients that are connected.
 func (b *queueBinding) startFlushing() bool {
-	if b.kept == nil || b.Kind == bindstate.Creator || !b.usesBrokerLinks() || !b.client.removed || b.r.stopping.Load() {
+	if !b.mayFlush() || !b.usesBrokerLinks() {
 		return false
 	}
 	s := b.client.conn.lock()

@@ -52,14 +52,14 @@ func (x *brokerLink) takeBackUnsent() {
 	if len(unsent) == 0 {
 		return
 	}
-	if b.State == bindstate.Closed && b.client.removed && mayPass(x.failure) && b.r.budget.HalfOfReserveFree() {
+	if b.State == bindstate.Closed && b.mayFlush() && mayPass(x.failure) && b.r.budget.HalfOfReserveFree() {
 		b = b.successor()
 		defer b.reconcile()
 	}
 	dropped := 0
 	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
 		s := b.kept
-		next := s.first
+		next, unpaid := s.first, b.flushing && s.first == nil
 		for _, m := range unsent {
 			if s.in.anonymous && !m.holdsCredit { // its sender has settled it, and must not get its credit twice
 				s.in.advancedCredit++
@@ -70,16 +70,31 @@ func (x *brokerLink) takeBackUnsent() {
 				work.dropPresettled(s.in)
 				continue
 			}
-			for next != nil && (next.state != keptWaiting || (next.via == x && next.number <= m.number)) {
-				next = next.next
-			}
+			next = m.successorFrom(next)
 			c.insertKept(s, m.keptMessage, next)
+		}
+		if unpaid && s.last != nil {
+			c.chargeKept(s.last, flushOverhead)
 		}
 		s.hold()
 	})
 	if dropped > 0 {
 		b.noteFailure(MessagesDropped, dropped, notSent)
 	}
+}
+
+// successorFrom returns the entry before which the message belongs, which is k or a later one, or nil for the end of the buffer. It follows
+// the earlier messages of its link, and precedes the later ones and those that have never been sent. An incomplete message stays the last.
+func (m unsentMessage) successorFrom(k *keptMessage) *keptMessage {
+	for later := k; later != nil && !later.incomplete; later = later.next {
+		if later.via == m.via && later.number <= m.number {
+			k = later.next
+		}
+	}
+	for k != nil && !k.incomplete && k.via != nil && k.via != m.via {
+		k = k.next
+	}
+	return k
 }
 
 // successor returns a binding for the unsent messages of b, which has ended with its client's link. It is leaving from the start.

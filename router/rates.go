@@ -44,6 +44,9 @@ func (e frameHandler) postAttach(ev event) {
 		e.in.b.post(event{kind: eventCall, call: func(r *core) { r.passUsualCredit(e.Conn) }})
 	}
 	limiter := e.out.interceptors.limiter
+	if e.o.Role == RoleEdge {
+		limiter.ExemptAttach(ev.link.l)
+	}
 	if e.o.Role == RoleEdge || limiter.AdmitAttach(ev.link.l) {
 		e.in.b.post(ev)
 		return
@@ -70,52 +73,25 @@ func (c *Conn) isUplink() bool { return c.o.Role == RoleEdge && c.r.opts.Mode ==
 // noteRateLimit records propRateLimited of a flow from this edge router's interior router. It stays in effect for the backlog that the
 // limit has caused, which the end of the limit would otherwise expose to the rules for slow consumers.
 func (out *outLink) noteRateLimit(f *amqp.Flow) {
-	if out.conn.isUplink() {
-		out.rateLimited.Store(queuelink.Lookup(f.Properties, propRateLimited) != nil || (out.rateLimited.Load() && out.queue.n > 0))
+	if !out.conn.isUplink() {
+		return
 	}
+	if out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil; out.atCeiling {
+		r := out.conn.r
+		r.limitedUntil.Store(r.now() + int64(limitedFor))
+	}
+	out.rateLimited.Store(out.atCeiling || (out.rateLimited.Load() && out.queue.n > 0))
 }
+
+// limitedFor is how long after a flow with propRateLimited an edge router counts as limited. It outlasts the wait for a queue.
+const limitedFor = 2 * queuelink.SendPatience
+
+func (r *Router) uplinkWasLimited() bool { return r.now() < r.limitedUntil.Load() }
 
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow, for [Router.LiftEdgeLimits].
 func (out *outLink) reportBacklog() {
 	if out.conn.isUplink() {
 		out.l.Available = amqp.Some(uint32(out.queue.len()))
-	}
-}
-
-// creditFor returns the link's credit as it is passed on to the sender in. A commit must not overtake messages for which only the interior
-// router's rate limit withholds credit. Its client therefore gets the usual credit, and the messages wait here, as the commit then does.
-func (out *outLink) creditFor(in *inLink) uint32 {
-	if out.rateLimited.Load() && in.conn.commitsOvertake.Load() {
-		return max(out.l.Credit(), brokerWindow)
-	}
-	return out.l.Credit()
-}
-
-// passUsualCredit applies creditFor to the senders that a client has attached before its first coordinator link.
-func (r *core) passUsualCredit(c *Conn) {
-	var outs []*outLink
-	c.lock().forEachLink(func(l *link) {
-		switch {
-		case l.in == nil:
-		case l.pair != nil:
-			outs = append(outs, l.pair.out)
-		case l.direct != nil:
-			for _, x := range l.direct.links {
-				outs = append(outs, x.out)
-			}
-		}
-	})
-	c.unlock()
-	for _, out := range outs {
-		r.withConnLocked(out.conn, func(s *lockedConn, b *batch) {
-			switch {
-			case out.closed || !out.rateLimited.Load():
-			case out.pair != nil:
-				s.passCredit(out, b)
-			default:
-				s.refreshDirect(&out.link, b)
-			}
-		})
 	}
 }
 

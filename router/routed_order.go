@@ -1,6 +1,7 @@
 package router
 
 import (
+	"maps"
 	"slices"
 
 	"qdrouter/amqp"
@@ -217,44 +218,75 @@ func (c *lockedConn) advanceLanes(b *batch) {
 }
 
 // A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the commit. Messages to a
-// coordinator therefore wait until no such delivery from the same session is queued.
+// coordinator therefore wait until no such delivery from the same session is queued. If the router itself has given their credit
+// (creditFor), they wait for those of the whole connection.
+
+// An enlistment is a client's session or connection that has transactional deliveries queued on another connection.
+type enlistment struct {
+	queued  int
+	commits map[*outLink]struct{} // links to coordinators that wait for them
+}
+
+// enlistmentKeys returns the keys of lockedConn.enlisted under which the deliveries of a routed link count.
+func (out *outLink) enlistmentKeys() [2]any { return [2]any{out.pair.in.sess, out.pair.in.conn} }
 
 // enlistQueued counts a queued delivery if it is part of a transaction.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
-	if code, _ := amqp.StateCode(it.state); it.state == nil || code != amqp.CodeTransactionalState {
+	if it.state == nil || !isTransactional(it.state) {
 		return
 	}
-	s := out.sess
-	if s.enlisted == nil {
-		s.enlisted = make(map[*session]int)
+	if c.enlisted == nil {
+		c.enlisted = map[any]*enlistment{}
 	}
-	s.enlisted[out.pair.in.sess]++
+	for _, key := range out.enlistmentKeys() {
+		if c.enlisted[key] == nil {
+			c.enlisted[key] = &enlistment{}
+		}
+		c.enlisted[key].queued++
+	}
 	it.enlisted = true
 }
 
 // delistQueued uncounts a transactional delivery that has left the queue. After the last one, the waiting commits may be sent.
 func (c *lockedConn) delistQueued(out *outLink) {
-	s, from := out.sess, out.pair.in.sess
-	if s.enlisted[from]--; s.enlisted[from] > 0 {
-		return
+	for _, key := range out.enlistmentKeys() {
+		e := c.enlisted[key]
+		if e.queued--; e.queued == 0 {
+			delete(c.enlisted, key)
+			c.readyCommits = slices.AppendSeq(c.readyCommits, maps.Keys(e.commits))
+		}
 	}
-	delete(s.enlisted, from)
-	for out := range s.deferredCommits {
-		c.readyCommits = append(c.readyCommits, out)
-	}
-	s.deferredCommits = nil
 }
 
-// mustDeferCommit reports whether out leads to a coordinator and must wait for transactional deliveries on other links.
+// awaitedBy returns the deliveries for which the commits on a routed link must wait, or nil.
+func (c *lockedConn) awaitedBy(out *outLink) *enlistment {
+	if in := out.pair.in; in.conn.commitsOvertake.Load() && c.r.uplinkWasLimited() {
+		return c.enlisted[in.conn]
+	}
+	return c.enlisted[out.pair.in.sess]
+}
+
+// mustDeferCommit reports whether out leads to a coordinator and must wait for transactional deliveries on other links. It then registers
+// the link, until delistQueued makes it ready.
 func (c *lockedConn) mustDeferCommit(out *outLink) bool {
-	return out.pair != nil && out.pair.toCoordinator && out.sess.enlisted[out.pair.in.sess] > 0
+	if out.pair == nil || !out.pair.toCoordinator {
+		return false
+	}
+	e := c.awaitedBy(out)
+	if e != nil {
+		if e.commits == nil {
+			e.commits = map[*outLink]struct{}{}
+		}
+		e.commits[out] = struct{}{}
+	}
+	return e != nil
 }
 
-// deferCommit registers a link to a coordinator as waiting, until delistQueued makes it ready.
-func (c *lockedConn) deferCommit(out *outLink) {
-	s := out.sess
-	if s.deferredCommits == nil {
-		s.deferredCommits = make(map[*outLink]struct{})
+// forgetCommits undoes mustDeferCommit for a routed link that has ended.
+func (c *lockedConn) forgetCommits(out *outLink) {
+	for _, key := range out.enlistmentKeys() {
+		if e := c.enlisted[key]; e != nil {
+			delete(e.commits, out)
+		}
 	}
-	s.deferredCommits[out] = struct{}{}
 }

@@ -37,9 +37,7 @@ type session struct {
 	unlimitedWindow bool // see liftWindow; owned by the reader
 
 	// Guarded by the connection's mutex; see lane.
-	lane            lane
-	enlisted        map[*session]int      // queued transactional deliveries, counted by the session on which they arrived
-	deferredCommits map[*outLink]struct{} // links to coordinators that wait for the enlisted deliveries
+	lane lane
 
 	carriesHeartbeats bool        // has the link for an edge router's heartbeats
 	routerLinks       int         // incoming links that another router has attached so far

@@ -37,6 +37,7 @@ type slowTracker struct {
 	rateLimited atomic.Bool   // the link lacks credit only because of a rate limit, and so does not stall
 
 	// Guarded by the connection's mutex.
+	atCeiling     bool     // the latest flow had propRateLimited
 	othersFlowing bool     // another consumer of the address was receiving at the last scan
 	watched       bool     // the link is in the connection's list of links to check
 	blockedAt     int64    // when the session window or the socket began to block the queue; 0 = neither does

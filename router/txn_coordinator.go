@@ -26,10 +26,12 @@ type coordinatorRequest struct {
 	failure *amqp.Error // of a commit
 }
 
+var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
+
 // attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
-	inbox := &addressEntry{key: address.NewKey(address.Local, queuelink.Coordinator), dist: Closest, priority: -1, pinned: true} // in no table
+	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !r.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)
@@ -76,7 +78,7 @@ func (x *coordinator) handleRequest(q *Request) {
 		x.answerRequest(req, amqp.AppendRejected(nil, err))
 		return
 	}
-	x.conn.lock()
+	c := x.conn.lock()
 	open := x.transactions.open
 	t := open[request.ID]
 	var answer amqp.Raw
@@ -90,6 +92,9 @@ func (x *coordinator) handleRequest(q *Request) {
 	case t == nil || t.coordinator != x || t.discharging:
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
+		if !request.Fail {
+			t.interrupt(c.doubtCommit())
+		}
 		t.discharging = true
 	}
 	x.conn.unlock()

@@ -25,11 +25,12 @@ type discharge struct {
 	prepared int          // how many of them are prepared
 	result   *amqp.Error  // from dischargeFollowing on, why the primary branch did not commit, or nil
 
-	since   queuelink.Position // of the broker's journal before the commit
-	control *controlLink       // the link on which an answer is awaited
-	asked   []queuelink.Host   // brokers whose journal does not have the answer
-	retry   *Timer
-	expiry  *Timer
+	since    queuelink.Position // of the broker's journal before the commit
+	control  *controlLink       // the link on which an answer is awaited
+	asked    []queuelink.Host   // brokers whose journal does not have the answer
+	retry    *Timer
+	expiry   *Timer
+	ratePoll *Timer // see awaitRateLimit
 }
 
 type dischargeState uint8
@@ -143,6 +144,7 @@ func (d *discharge) advance() {
 	switch control := d.coordinator.transactions.controls[d.primary.host]; {
 	case control == nil:
 		d.finish(t.failure)
+	case d.awaitRateLimit():
 	case d.rollback || t.failure != nil:
 		d.state = dischargeAborting
 		d.send(queuelink.Abort, d.primary)

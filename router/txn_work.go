@@ -83,6 +83,14 @@ func (t *transaction) fail(format string, args ...any) {
 	}
 }
 
+// interrupt fails the transaction through no fault of its client, unless reason is "".
+func (t *transaction) interrupt(reason string) {
+	if reason != "" {
+		t.interrupted = true
+		t.fail("%s", reason)
+	}
+}
+
 func (c *lockedConn) ensureTransactions() *connTransactions {
 	if c.transactions == nil {
 		c.transactions = &connTransactions{
@@ -371,25 +379,34 @@ func (c *lockedConn) failForeign(id, reason string) {
 	}
 }
 
-// vetoCommit inspects a request to an external coordinator. If m commits a transaction that failForeign has marked, it rewrites m
-// as a rollback and rejects the client's delivery.
+// vetoCommit inspects a request to an external coordinator. If m commits a transaction that failForeign has marked, or may have overtaken
+// messages, it rewrites m as a rollback and rejects the client's delivery.
 func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	s := c.transactions
-	if m.incomplete || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
+	marked := s != nil && (len(s.foreign) > 0 || s.allForeign)
+	if m.incomplete || m.refusal != nil || (!marked && !c.mayDoubtCommits()) {
 		return
 	}
 	request, err := queuelink.ParseRequest(m.payload)
-	reason, failed := s.foreign[request.ID]
-	if err != nil || request.Declare || !(failed || s.allForeign) {
+	if err != nil || request.Declare {
 		return
 	}
-	delete(s.foreign, request.ID)
+	reason := ""
+	if marked {
+		if reason = s.foreign[request.ID]; s.allForeign {
+			reason = cmp.Or(reason, foreignToQueue)
+		}
+		delete(s.foreign, request.ID)
+	}
 	if request.Fail {
+		return
+	}
+	if reason = cmp.Or(reason, c.doubtCommit()); reason == "" {
 		return
 	}
 	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
 	if m.d != nil {
-		b.addInDisposition(m.d, rejection(queuelink.Rollback, cmp.Or(reason, foreignToQueue)), true, false)
+		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
 		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
 	}
 }

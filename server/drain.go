@@ -127,11 +127,15 @@ func (s *Server) awaitEdgeBacklogs(ctx context.Context) {
 	defer cancel()
 	mayWait := func() bool { return time.Since(progressAt) < finalSettleWait && sleep(ctx, drainPollInterval) }
 	for left.Links > 0 && mayWait() {
-		if now := s.router.LiftEdgeLimits(); now != left {
-			left, progressAt = now, time.Now()
+		before := left.Arrived
+		if left = s.router.LiftEdgeLimits(); left.Arrived != before {
+			progressAt = time.Now()
 		}
 	}
-	queued := s.router.Traffic().Queued
+	queued := 0
+	if left.Arrived > 0 {
+		queued = s.router.Traffic().Queued
+	}
 	for queued > 0 && mayWait() {
 		if now := s.router.Traffic().Queued; now < queued {
 			queued, progressAt = now, time.Now()
@@ -144,11 +148,18 @@ func (s *Server) awaitEdgeBacklogs(ctx context.Context) {
 }
 
 // awaitRateLimited waits until an edge router has sent the messages that its interior router's rate limit holds back.
+// They are not counted for a moment while they move to another link.
 func (s *Server) awaitRateLimited(ctx context.Context) {
-	for left := s.router.Traffic().RateLimited; left > 0; left = s.router.Traffic().RateLimited {
-		if !sleep(ctx, drainPollInterval) {
-			s.logf(logging.Server, logging.Error, "Drain: %d messages still wait for the interior router's rate limit and will not be delivered; "+
-				"raise drainTimeoutSeconds or that limit", left)
+	for seenAt := time.Now(); time.Since(seenAt) < drainQuietPeriod; {
+		left, limited := s.router.RateLimitedBacklog()
+		if left > 0 {
+			seenAt = time.Now()
+		}
+		if !limited || !sleep(ctx, drainPollInterval) {
+			if left > 0 {
+				s.logf(logging.Server, logging.Error, "Drain: %d messages still wait for the interior router's rate limit and will not be "+
+					"delivered; raise drainTimeoutSeconds or that limit", left)
+			}
 			return
 		}
 	}

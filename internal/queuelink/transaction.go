@@ -115,6 +115,10 @@ var ErrAcquisition = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Descript
 // Acquires reports whether a flow asks for transactional acquisition.
 func Acquires(f *amqp.Flow) bool { return !Lookup(f.Properties, "txn-id").IsNull() }
 
+// OvertakenAtClose is why a commit fails on a connection whose senders get no more credit.
+const OvertakenAtClose = "the router is closing the connection and a sender has no credit, so the commit may have overtaken its messages: " +
+	"connect again, and repeat the transaction"
+
 // IsQpidJMS reports whether the properties of a peer's open are those of Qpid JMS.
 func IsQpidJMS(open amqp.Map) bool {
 	product, _ := open.Get(amqp.Symbol("product"))

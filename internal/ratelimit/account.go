@@ -149,6 +149,11 @@ func (a *Account) delay(t ticket) (d time.Duration, by Kind) {
 	return d, by
 }
 
+func (a *Account) isPaid(t ticket) bool {
+	d, _ := a.delay(t)
+	return d == 0
+}
+
 func duration(seconds float64) time.Duration {
 	return time.Duration(min(seconds, time.Hour.Seconds()) * float64(time.Second))
 }

@@ -33,16 +33,47 @@ func (q *attachQueue) remove(l *amqp.Link) {
 	}
 }
 
-// AdmitAttach counts an attach of the peer, and reports whether the owner may answer it now. If not, the owner must call DelayAttach. m may
-// be nil.
+// AdmitAttach counts an attach of the peer, and reports whether the owner may answer it now. If not, the owner must call DelayAttach. A sender
+// has no credit before that. m may be nil.
 func (m *Limiter) AdmitAttach(l *amqp.Link) bool {
-	return m == nil || (m.attaches.order.Len() == 0 && m.takeAttachTurn(l))
+	if m == nil {
+		return true
+	}
+	admitted := m.attaches.order.Len() == 0 && m.takeAttachTurn(l)
+	if admitted {
+		m.giveFirstCredit(l)
+	}
+	return admitted
 }
+
+// ExemptAttach is AdmitAttach for an attach that is not counted. m may be nil.
+func (m *Limiter) ExemptAttach(l *amqp.Link) {
+	if m != nil {
+		m.giveFirstCredit(l)
+	}
+}
+
+// giveFirstCredit sets the ceiling of a link whose attach is about to be answered. The owner's credit then announces it.
+func (m *Limiter) giveFirstCredit(l *amqp.Link) {
+	if s := m.senders[l]; s != nil {
+		if s.ticket = m.account.chargeSent(0, 0); !s.coordinator {
+			m.noteUse(s)
+		}
+		if s.coordinator || !m.txns.hasDeclared() || !m.advance(s) {
+			m.requestCredit(s)
+		}
+	}
+}
+
+// awaitsAdmission reports whether the sender's attach waits. It gets no credit meanwhile, because maxSenders does not count it yet.
+func (m *Limiter) awaitsAdmission(s *sender) bool { return m.attaches.byLink[s.link] != nil }
 
 // DelayAttach calls answer, with the connection's lock held, when it is the link's turn, unless the link ends first.
 func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
-	m.txns.holdAttach(m.senders[l])
+	if s := m.senders[l]; s != nil {
+		s.slowed.by, s.wasDelayed = Attaches, true
+	}
 }
 
 // takeAttachTurn reports whether the next attach, that of l, may be answered. If not, it sets the timer.
@@ -58,7 +89,7 @@ func (m *Limiter) takeAttachTurn(l *amqp.Link) bool {
 	due := q.ticket
 	if x := m.txns; x != nil && m.classes[l] == Ordinary {
 		x.ticket.include(due)
-		due[Attaches] -= transactedAdvance
+		due[Attaches] -= advanceOfAttaches
 	}
 	d, by := m.account.delay(due)
 	if q.charged = d > 0; q.charged {
@@ -78,7 +109,7 @@ func (m *Limiter) answerAttaches() {
 			return
 		}
 		if q.remove(next.link); !hasEnded(next.link) {
-			m.txns.holdAttach(m.senders[next.link])
+			m.giveFirstCredit(next.link)
 			next.answer()
 		}
 	}

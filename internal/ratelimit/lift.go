@@ -4,15 +4,16 @@ import "qdrouter/amqp"
 
 // A Backlog is what peers still have to send of the messages that were waiting when their limits were lifted.
 type Backlog struct {
-	Links    int    // that have such messages, or have not said yet
-	Messages int    // as far as it is known
-	Progress uint32 // changes when a message arrives on one of those links
+	Links    int // that have such messages, or have not said yet
+	Messages int // as far as it is known
+	Arrived  int // since the lift
 }
 
 // A linkBacklog is the part of a Backlog on one link.
 type linkBacklog struct {
-	end   amqp.Opt[amqp.Serial] // the delivery-count after its last message
-	asked bool                  // an echo is outstanding
+	end     amqp.Opt[amqp.Serial] // the delivery-count after its last message
+	counted amqp.Serial           // the delivery-count up to which Limiter.arrived has its messages
+	asked   bool                  // an echo is outstanding
 }
 
 // Lift ends the limits on sending for the rest of the connection, and adds the peer's backlog to b. Each call asks the peer again, which
@@ -24,22 +25,25 @@ func (m *Limiter) Lift(b *Backlog) {
 	if !m.lifted.Swap(true) {
 		for l, s := range m.senders {
 			s.allow(maxCredit) // the next transfer removes the ceilings
-			put(&m.backlogs, l, &linkBacklog{})
+			put(&m.backlogs, l, &linkBacklog{counted: l.Received()})
 		}
 	}
 	for l, x := range m.backlogs {
-		if hasEnded(l) || (x.end.Set && !l.Received().Before(x.end.V)) {
+		count := l.Received()
+		m.arrived, x.counted = m.arrived+int(count.Diff(x.counted)), count
+		if hasEnded(l) || (x.end.Set && !count.Before(x.end.V)) {
 			delete(m.backlogs, l)
 			continue
 		}
 		if b.Links++; x.end.Set {
-			b.Messages += int(x.end.V.Diff(l.Received()))
+			b.Messages += int(x.end.V.Diff(count))
 		}
-		if b.Progress += uint32(l.Received()); !x.asked {
+		if !x.asked {
 			x.asked = true
 			l.RequestEcho()
 		}
 	}
+	b.Arrived += m.arrived
 }
 
 // noteFlow records how many messages the peer has. Those that it has got since an earlier answer do not count. x may be nil.

@@ -3,6 +3,7 @@ package ratelimit
 import (
 	"container/list"
 	"maps"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -26,11 +27,13 @@ type Limiter struct {
 	sweepAt int
 	txns    *transactions // nil unless it has had a coordinator link
 
-	waiting  list.List                   // of the senders that need credit, in the order of their tickets
-	depleted map[*sender]struct{}        // may have less credit than an idle user's share
-	shares   int                         // its part of Account.senders
-	backlogs map[*amqp.Link]*linkBacklog // see Lift
+	waiting  list.List            // of the senders that need credit, in the order of their tickets
+	depleted map[*sender]struct{} // may have less credit than an idle user's share
 	attaches attachQueue
+
+	// See Lift.
+	backlogs map[*amqp.Link]*linkBacklog
+	arrived  int
 
 	timer      *time.Timer
 	wakeAt     time.Time // of timer; zero if it is not running
@@ -79,10 +82,10 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 			}
 		}
 		if rates, limited := m.rates(); limited && m.classes[l] != Exempt {
-			s := m.addSender(l)
-			s.rates = rates
-			m.join(s)
-			m.requestCredit(s)
+			if m.addSender(l).rates = rates; l.Owner != nil { // the answer to our attach is not admitted
+				m.WriteLater(l.Session)
+				m.giveFirstCredit(l)
+			}
 		}
 	}
 	return m.Next.RemoteAttach(l, a)
@@ -92,8 +95,7 @@ func (m *Limiter) addSender(l *amqp.Link) *sender {
 	s := &sender{link: l, ceiling: l.Received(), grantedAt: time.Now(), ticket: m.account.chargeSent(0, 0), coordinator: m.classes[l] == Coordinator}
 	if !s.coordinator {
 		s.ceiling += amqp.Serial(min(l.CreditOut(), maxCredit))
-		s.advancedTo, s.hasShare = l.Received(), true
-		m.shares++
+		s.hasShare = true
 		m.account.senders.Add(1)
 		m.noteUse(s)
 	}
@@ -116,7 +118,6 @@ func (m *Limiter) removeSender(s *sender) {
 	delete(m.senders, s.link)
 	delete(m.depleted, s)
 	if m.txns != nil {
-		m.endWaitForAdvance(s)
 		delete(m.txns.used, s)
 	}
 	m.releaseShare(s)
@@ -125,7 +126,6 @@ func (m *Limiter) removeSender(s *sender) {
 func (m *Limiter) releaseShare(s *sender) {
 	if s.hasShare {
 		s.hasShare = false
-		m.shares--
 		m.account.senders.Add(-1)
 	}
 }
@@ -177,7 +177,7 @@ func (m *Limiter) forget(l *amqp.Link) {
 		m.removeSender(s)
 	}
 	if m.txns != nil {
-		delete(m.txns.held, l)
+		m.txns.endTransactions(l, math.MaxInt)
 	}
 }
 
@@ -196,26 +196,28 @@ func (m *Limiter) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp
 // noteFrame handles a transfer frame on a link that is not exempt. It counts transactions even without limits, which may come during one.
 func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rates sendingRates, limited bool) {
 	s, more := m.senders[l], t.More && !t.Aborted
-	switch {
-	case limited && s == nil: // the limits are new
+	if limited && s == nil { // the limits are new
 		m.WriteLater(l.Session)
 		s = m.addSender(l)
-	case !limited && len(m.senders) > 0:
-		m.WriteLater(l.Session)
-		m.removeSenders()
 	}
 	if m.classes[l] == Coordinator && !t.More && !t.Aborted {
 		m.noteCommand(l, payload)
 	}
 	if !limited {
+		if len(m.senders) > 0 {
+			m.WriteLater(l.Session)
+			m.removeSenders()
+		}
 		return
 	}
 	if m.stopWaiting(s); s.coordinator {
 		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
 	} else {
-		m.charge(s, len(payload), more, rates)
+		m.charge(s, t.State, len(payload), more, rates)
 	}
-	m.requestCredit(s)
+	if m.requestCredit(s) {
+		m.WriteLater(l.Session)
+	}
 }
 
 func (m *Limiter) removeSenders() {
@@ -226,11 +228,9 @@ func (m *Limiter) removeSenders() {
 }
 
 // charge counts a frame of a message. more says that it is not the last.
-func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
-	if s.advancedTo.Before(s.link.Received()) {
-		s.advancedTo = s.link.Received() - 1 // keeps up with the delivery-count, which wraps around
-	} else if m.txns != nil && !s.arriving {
-		m.txns.sent++
+func (m *Limiter) charge(s *sender, state amqp.Raw, size int, more bool, rates sendingRates) {
+	if !s.arriving {
+		m.txns.noteMessage(s, state)
 	}
 	s.follow(rates, 1)
 	s.ticket = m.account.chargeSent(s.countFrame(size, more))
@@ -246,7 +246,9 @@ func (m *Limiter) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		f.LinkCredit.V += l.CreditOut() - l.Announced() // the owner compares it with what it has granted
 		if drained > 0 && s.waiting == nil {
 			s.drained, s.ticket = true, m.account.chargeSent(0, 0)
-			m.requestCredit(s)
+			if m.requestCredit(s) {
+				m.WriteLater(l.Session)
+			}
 		}
 	}
 	m.backlogs[l].noteFlow(l, f)

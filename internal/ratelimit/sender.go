@@ -47,10 +47,7 @@ type sender struct {
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest of them is a declare
 
-	// See transactions.
-	advancedTo    amqp.Serial // the end of its latest advance
-	awaitsAdvance bool
-	sentBefore    int // transactions.sent, as of ticket
+	transactedSender
 
 	ticket  ticket
 	waiting *list.Element // in Limiter.waiting, or nil
@@ -66,9 +63,7 @@ type slowdown struct {
 // credit returns how many messages the ceiling still allows. It is negative if the peer has exceeded it.
 func (s *sender) credit() int32 { return s.ceiling.Diff(s.link.Received()) }
 
-func (s *sender) needsCredit() bool {
-	return !s.arriving && (s.credit() <= s.window/2 || s.awaitsAdvance)
-}
+func (s *sender) needsCredit() bool { return !s.arriving && s.credit() <= s.window/2 }
 
 // allow gives the link at least that much credit.
 func (s *sender) allow(credit int32) {
@@ -112,8 +107,8 @@ func (s *sender) affordable(d time.Duration) int32 {
 	return int32(min(perSecond*max(d, 1).Seconds(), maxCredit))
 }
 
-// grant gives the link its next credit. share is its part of the user's savings.
-func (s *sender) grant(savings, share time.Duration) {
+// nextWindow returns the link's next credit. share is its part of the user's savings.
+func (s *sender) nextWindow(savings, share time.Duration) int32 {
 	now := time.Now()
 	recent := float64(s.messages) * min(growth, horizon.Seconds()/max(now.Sub(s.grantedAt), 1).Seconds())
 	s.window = max(1, s.affordable(share), min(int32(math.Ceil(min(recent, maxCredit))), s.affordable(max(savings, quantum))))
@@ -121,7 +116,7 @@ func (s *sender) grant(savings, share time.Duration) {
 		s.window = max(s.window, int32(min(s.link.CreditOut(), usualCredit)))
 	}
 	s.grantedAt, s.messages, s.drained, s.largest = now, 0, false, s.largest-s.largest/8
-	s.allow(s.window)
+	return s.window
 }
 
 // countFrame adds a frame to the current message, and returns what to charge for it. more says that it is not the last.

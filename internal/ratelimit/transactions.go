@@ -2,35 +2,60 @@ package ratelimit
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
-// A connection with a coordinator link is slowed between its transactions instead of within them (SEC 9.3). Proton buffers the messages that
-// lack credit, and lets the commit overtake them, which would commit a part of the transaction. So the senders get their usual credit in
-// advance, and the coordinator link gets the credit for the next declare when their messages are paid for. The advance is bounded. A
-// commit fails if it may have overtaken a sender that had to wait.
+// Proton buffers the messages that lack credit, and lets a commit overtake them, which would commit a part of the transaction. Two rules
+// prevent that on a connection that has declared one (SEC 9.3):
+//
+//   - It is slowed between its transactions. The senders get their usual credit at a declare, as an advance, and the coordinator link gets
+//     the credit for the next declare when their messages are paid for.
+//   - A peer with buffered messages has used exactly the credit that it knows of. So a commit fails if a sender's delivery-count is at one
+//     of its ceilings. Those are far apart and random, which makes a coincidence rare, and a repetition succeed.
 type transactions struct {
+	hasDeclares          bool
 	declares, discharges int
-	coordinator          *sender // the latest that had to wait, or nil
+	open                 map[*amqp.Link]int // by coordinator link
+	coordinator          *sender            // the latest that had to wait, or nil
 
 	start      ticket               // the user's usage before the first coordinator link
 	ticket     ticket               // of the connection's messages and attaches
-	sent, paid int                  // the messages that have used an advance, and how many of them are known to be paid for
-	used       map[*sender]struct{} // the senders that have been attached or have sent since their latest advance
-	held       map[*amqp.Link]hold
+	sent, paid int                  // the connection's messages, and how many of them are known to be paid for
+	used       map[*sender]struct{} // the senders that may be at a ceiling, or have sent since their latest advance
+
+	lateIsPlain bool // the latest sender that had no credit at a commit has then sent outside a transaction
 }
 
-// A hold is the wait of a sender for its advance, or for the answer to its attach.
-type hold struct {
-	by       Kind
-	ceiling  amqp.Serial // a message beyond it shows that the peer has seen the end of the wait
-	declares int         // the transactions that were declared before that end
+// transactedSender is the part of a sender for transactions.
+type transactedSender struct {
+	stops      []stop // those that it has passed are removed with the next
+	exhausted  bool   // its latest message has reached a ceiling
+	sentBefore int    // transactions.sent, as of its ticket
+
+	hasSent, hasWork bool // any message, and one in a transaction
+	wasAdvanced      bool
+	wasDelayed       bool // its attach or first credit had to wait
+	blamed           bool // it has been at a ceiling at a commit
 }
 
-// transactedAdvance is by how many new senders a connection with transactions may be ahead of its limits.
-const transactedAdvance = 16
+// A stop is a ceiling that has been raised. The peer may not know that when it commits a transaction that was declared before.
+type stop struct {
+	at       amqp.Serial
+	declares int
+}
+
+// A connection may be this far ahead of its limits when it attaches a sender that does not have to wait.
+const (
+	advanceOfAttaches = 16
+	advanceOfMessages = 4000
+)
+
+// ceilingSpread is the range of the random part of a ceiling.
+const ceilingSpread = 25
 
 func (m *Limiter) startTransactions() {
 	start := m.account.chargeSent(0, 0)
@@ -39,6 +64,9 @@ func (m *Limiter) startTransactions() {
 		m.txns.noteUse(s)
 	}
 }
+
+// hasDeclared reports whether the rules for transactions apply. x may be nil.
+func (x *transactions) hasDeclared() bool { return x != nil && x.hasDeclares }
 
 // noteUse records that a sender is new or has sent a frame. x may be nil.
 func (x *transactions) noteUse(s *sender) {
@@ -49,108 +77,135 @@ func (x *transactions) noteUse(s *sender) {
 	}
 }
 
-// join gives its advance to a sender that has been attached during a transaction.
-func (m *Limiter) join(s *sender) {
-	if x := m.txns; x != nil && x.declares > x.discharges && !s.coordinator {
-		m.advance(s, m.mayAdvance(transactedAdvance))
-	}
-}
-
-// mayAdvance reports whether the unpaid messages are fewer than two advances for each sender, and spare more.
-func (m *Limiter) mayAdvance(spare int) bool {
-	d, _ := m.account.delay(m.txns.start)
-	return d == 0 && m.txns.sent-m.txns.paid < (2*m.shares+spare)*usualCredit
-}
-
-// advance gives a sender its usual credit: at once if now is set, and otherwise when its ticket is paid for. It reports whether the sender
-// has to wait.
-func (m *Limiter) advance(s *sender, now bool) (waits bool) {
-	if !now {
-		if d, by := m.account.delay(s.ticket); d > 0 {
-			if s.credit() < usualCredit/2 && !s.awaitsAdvance {
-				s.awaitsAdvance = true
-				put(&m.txns.held, s.link, hold{by: by})
-			}
-			return true
+// noteMessage records the first frame of a message, which has a state. x may be nil.
+func (x *transactions) noteMessage(s *sender, state amqp.Raw) {
+	if x != nil {
+		code, _ := amqp.StateCode(state)
+		if s.hasWork = s.hasWork || code == amqp.CodeTransactionalState; s.blamed && !s.hasSent {
+			x.lateIsPlain = !s.hasWork
 		}
+		x.sent++
 	}
-	m.endWaitForAdvance(s)
-	s.advancedTo = s.link.Received() + usualCredit
-	s.allow(usualCredit)
-	return false
+	s.hasSent, s.exhausted = true, s.isAtCeiling(-1)
 }
 
-func (m *Limiter) endWaitForAdvance(s *sender) {
-	if s.awaitsAdvance {
-		s.awaitsAdvance = false
-		x := m.txns
-		x.held[s.link] = hold{by: x.held[s.link].by, ceiling: s.ceiling, declares: x.declares}
-	}
+// isAtCeiling reports whether the peer may have used all the credit that it knows of, after that many transactions have ended.
+func (s *sender) isAtCeiling(discharges int) bool {
+	count := s.link.Received()
+	return s.credit() <= 0 || slices.ContainsFunc(s.stops, func(p stop) bool { return p.at == count && p.declares > discharges })
 }
 
-// holdAttach records that an attach waits, or has waited until now. x may be nil.
-func (x *transactions) holdAttach(s *sender) {
-	if x == nil || s == nil || s.coordinator {
+// allow gives a sender at least that much credit, and at least its usual credit on a connection that has declared.
+func (m *Limiter) allow(s *sender, credit int32) {
+	if !m.txns.hasDeclared() {
+		s.allow(credit)
 		return
 	}
-	h, known := x.held[s.link]
-	if !known {
-		h = hold{by: Attaches, ceiling: s.link.Received()}
+	// The messages that an exhausted sender may have buffered must stop at a ceiling, not at the end of the owner's credit.
+	granted := int32(min(s.link.CreditOut(), usualCredit))
+	hasBuffer := s.exhausted && credit <= usualCredit && granted >= usualCredit/2
+	if credit = max(credit, usualCredit); hasBuffer {
+		credit -= 1 + rand.Int32N(ceilingSpread)
+	} else if credit > s.credit() {
+		credit += 1 + rand.Int32N(ceilingSpread)
 	}
-	h.declares = x.declares
-	put(&x.held, s.link, h)
+	before, limit := s.ceiling, s.link.Limit()
+	mayStop := s.wasDelayed // a new link has no credit without a limit either
+	if s.hasSent || s.credit() > 0 {
+		mayStop = !limit.Before(before)
+	}
+	if s.allow(credit); s.ceiling == before {
+		return
+	}
+	s.stops = slices.DeleteFunc(s.stops, func(p stop) bool { return p.at.Before(s.link.Received()) })
+	if s.window = credit; mayStop {
+		s.stops = append(s.stops, stop{before, m.txns.declares})
+	}
+	if hasBuffer && before.Before(limit) && limit.Before(s.ceiling) {
+		s.stops = append(s.stops, stop{limit, m.txns.declares + 1})
+	}
+}
+
+// advance gives a sender its usual credit, unless it is in debt and its connection too far ahead. It reports whether it has done so.
+func (m *Limiter) advance(s *sender) bool {
+	x, allowed := m.txns, advanceOfMessages
+	if s.wasAdvanced {
+		allowed = 2 * usualCredit
+	}
+	inBounds := x.sent-x.paid < allowed && m.account.isPaid(x.start)
+	if m.awaitsAdmission(s) || (!inBounds && !m.account.isPaid(s.ticket)) {
+		return false
+	}
+	s.wasAdvanced = true
+	m.allow(s, 0)
+	return true
 }
 
 // noteCommand handles the last frame of a command on the coordinator link l.
 func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	x := m.txns
 	request, err := queuelink.ParseRequest(payload)
-	if c := m.senders[l]; c != nil {
-		follows := c.declared
-		if c.declared = err == nil && request.Declare; c.declared {
-			if !follows { // for the discharge; a series of declares must wait
+	c := m.senders[l]
+	follows := c != nil && c.declared
+	if c != nil {
+		c.declared = err == nil && request.Declare
+	}
+	switch {
+	case err != nil:
+	case request.Declare:
+		x.hasDeclares = true
+		if c != nil {
+			if !follows && c.credit() >= 0 { // for the discharge; a series of declares must wait
 				c.allow(1)
 			}
 			m.advanceAll()
 			m.WriteLater(l.Session)
 			l.Session.Conn.Prepare() // the credit precedes the answer
 		}
-	}
-	switch {
-	case err != nil:
-	case request.Declare:
 		x.declares++
+		put(&x.open, l, x.open[l]+1)
 	default:
-		if by, overtakes := m.overtakesSender(); overtakes && !request.Fail {
-			m.host.FailTransaction(request.ID, fmt.Sprintf("a sender had to wait for the user's %v, so the commit may have overtaken its "+
-				"messages: repeat the transaction, and attach its senders before it starts", by))
+		if !request.Fail {
+			m.checkCommit(request.ID)
 		}
-		x.discharges = min(x.discharges+1, x.declares)
+		x.endTransactions(l, 1)
+	}
+}
+
+// endTransactions counts up to n open transactions of a coordinator link as discharged.
+func (x *transactions) endTransactions(l *amqp.Link, n int) {
+	n = min(n, x.open[l])
+	if x.discharges += n; n == x.open[l] {
+		delete(x.open, l)
+	} else {
+		x.open[l] -= n
 	}
 }
 
 func (m *Limiter) advanceAll() {
-	now := m.mayAdvance(0)
 	for s := range m.txns.used {
-		if !m.advance(s, now) {
+		if m.advance(s) && !s.isAtCeiling(m.txns.discharges) {
 			delete(m.txns.used, s)
-		} else if s.waiting == nil {
-			m.requestCredit(s)
 		}
 	}
 }
 
-// overtakesSender reports whether the peer may have buffered messages of its oldest transaction because of a limit, and which. It forgets
-// the holds that are over.
-func (m *Limiter) overtakesSender() (by Kind, overtakes bool) {
+// checkCommit fails a transaction whose commit may have overtaken messages. Senders that stay outside transactions fail only one, so that
+// they do not stop all transactions of their connection.
+func (m *Limiter) checkCommit(id string) {
 	x := m.txns
-	for l, h := range x.held {
-		s := m.senders[l]
-		waits := m.attaches.byLink[l] != nil || (s != nil && s.awaitsAdvance)
-		if !hasEnded(l) && (waits || (x.discharges < h.declares && !h.ceiling.Before(l.Received()))) {
-			return h.by, true
+	failed, by := false, Kind(0)
+	for s := range x.used {
+		if hasEnded(s.link) || !s.isAtCeiling(x.discharges) {
+			continue
 		}
-		delete(x.held, l)
+		if s.hasWork || (s.hasSent && !s.blamed) || (!s.hasSent && !x.lateIsPlain) {
+			failed, by = true, s.slowed.by
+		}
+		s.blamed = true
 	}
-	return 0, false
+	if failed {
+		m.host.FailTransaction(id, fmt.Sprintf("a sender had no credit because of the user's %v, so the commit may have overtaken its messages: "+
+			"repeat the transaction, and wait for the outcomes of its messages before the commit", by))
+	}
 }

@@ -8,22 +8,22 @@ import (
 
 // This file decides when the senders of a Limiter get credit, and reports those that wait.
 
-// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. Only the reader may call it.
-func (m *Limiter) requestCredit(s *sender) {
-	if !s.needsCredit() {
-		return
+// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. It reports whether it has given some.
+func (m *Limiter) requestCredit(s *sender) (granted bool) {
+	if !s.needsCredit() || s.waiting != nil || m.awaitsAdmission(s) {
+		return false
 	}
 	d, by := m.account.delay(s.ticket)
 	if d == 0 {
-		m.WriteLater(s.link.Session)
 		m.grant(s)
-		return
+		return true
 	}
 	m.await(d, by, s.credit() <= 0)
-	s.slowed, s.waiting = m.slowed, m.waiting.PushBack(s)
+	s.slowed, s.waiting, s.wasDelayed = m.slowed, m.waiting.PushBack(s), true
 	if s.coordinator {
 		m.txns.coordinator = s
 	}
+	return false
 }
 
 func (m *Limiter) stopWaiting(s *sender) {
@@ -42,10 +42,8 @@ func (m *Limiter) grant(s *sender) {
 	case s.coordinator:
 		s.allow(1)
 	case !m.host.Closing():
-		if s.follow(m.account.sendingRates(), 0); s.awaitsAdvance {
-			m.advance(s, true)
-		}
-		s.grant(m.account.savings())
+		s.follow(m.account.sendingRates(), 0)
+		m.allow(s, s.nextWindow(m.account.savings()))
 	}
 }
 
@@ -101,9 +99,9 @@ func (m *Limiter) topUp() {
 		for s := range m.depleted {
 			if hasEnded(s.link) {
 				m.releaseShare(s)
-			} else if !s.arriving {
+			} else if !s.arriving && !m.awaitsAdmission(s) {
 				s.follow(m.account.sendingRates(), 0)
-				s.allow(max(1, s.affordable(share)))
+				m.allow(s, max(1, s.affordable(share)))
 			}
 		}
 		if savings > burst-quantum {

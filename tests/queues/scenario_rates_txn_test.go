@@ -169,24 +169,91 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 		s := r.login("alice")
 		s.conn.patience = time.Minute
 		c := s.controller()
-		fill := func() *txn {
+		fill := func() (*txn, *sender) {
 			x := c.declare()
 			for range 18 {
 				l := s.sender(named, "q")
+				if time.Sleep(10 * time.Millisecond); locked(l.conn, l.credit) == 0 {
+					return x, l
+				}
 				for range 250 {
 					l.send(text(""), x.enlist)
 				}
 				l.detach()
 			}
-			return x
+			t.Fatal("no new sender has had to wait")
+			return nil, nil
 		}
-		expectRolledBackBy(t, "maxMessagesPerSecond", commitAsProton(fill(), 5, attachSenders(s, "q", 1)...))
+		x, l := fill()
+		expectRolledBackBy(t, "maxMessagesPerSecond", commitAsProton(x, 5, l))
 		r.agent(t).await("queue", "q", attributes{"msgDepth": 0})
 
-		x, l := fill(), s.sender(named, "q")
+		l.detach()
+		x, l = fill()
 		l.awaitCredit()
 		expectCommitted(t, commitAsProton(x, 100, l))
 	})
+	forBothRoles(t, "other messages use the advance", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		x := c.declare()
+		l.put(numbered(240)...)
+		expectRolledBackBy(t, "maxMessagesPerSecond", commitAsProton(x, 50, l))
+		expectCommitted(t, commitAsProton(c.declare(), 50, l))
+	})
+	forBothRoles(t, "messages that are buffered at the declare", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s := r.login("alice")
+		l := s.sender(named, "q")
+		l.put(numbered(30)...)
+		x := s.controller().declare()
+		sendPresettled(l, locked(l.conn, l.credit))
+		expectRolledBackBy(t, "maxMessagesPerSecond", x.discharge(false))
+	})
+	forBothRoles(t, "a large transaction that waits for credit", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 50`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		for _, size := range []int{250, 500, 1000} {
+			for attempt := 1; ; attempt++ { // its last message may happen to reach a ceiling
+				x := c.declare()
+				if x.post(l, numbered(size)...); x.discharge(false).code == amqp.CodeAccepted {
+					break
+				} else if attempt == 8 {
+					t.Fatalf("no transaction of %d messages has committed", size)
+				}
+			}
+		}
+	})
+	for name, other := range map[string]func(*session) func(){
+		"a sender that is always at its limit": func(s *session) func() { return sendingOn(s.sender(named, "q"), text(""), presettled) },
+		"a new sender for each other message": func(s *session) func() {
+			return func() {
+				l := s.sender(named, "q")
+				l.put(text(""))
+				l.detach()
+			}
+		},
+	} {
+		forBothRoles(t, name, func(t *simulation, role string) {
+			r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 100, "maxAttachesPerSecond": 5`)
+			start(r.router)
+			s, failed := r.login("alice"), 0
+			l, c := s.sender(named, "q"), s.controller()
+			countFor(time.Minute, other(s), func() {
+				if commitAsProton(c.declare(), 1, l).code != amqp.CodeAccepted {
+					failed++
+				}
+			})
+			if failed > 1 {
+				t.Errorf("%d commits have failed", failed)
+			}
+		})
+	}
 	for _, address := range []string{"q", "routed"} {
 		simulated(t, "beyond the advance of attaches/"+address, func(t *simulation) {
 			r := newLimitedRouter(t, "normal", `"maxAttachesPerSecond": 2`)
@@ -201,17 +268,114 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 			expectCommitted(t, commitAsProton(c.declare(), 1, senders...))
 			r.connect(t).receiver(address).expectOnly(make([]string, 30)...)
 		})
-		simulated(t, "at an edge router/"+address, func(t *simulation) {
+	}
+}
+
+// SEC 9.5: the limit of an interior router causes no partial commit at an edge router.
+func TestCommitAtALimitedEdgeRouter(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"q", "routed"} {
+		setUp := func(t *simulation) (*limitedRouter, *sender, *controller) {
 			r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 20`), edge(t, "E")
 			site.connectTo(r.port)
 			r.startFor(address, site)
 			s := site.connect(t)
-			l := s.sender(named, address)
+			s.conn.patience = 2 * time.Minute
+			l := s.conn.session().sender(named, address)
 			l.awaitCredit()
-			c := s.controller()
-			expectNear(t, "transactions in four minutes", countFor(4*time.Minute, func() {
-				expectCommitted(t, commitAsProton(c.declare(), 100, l))
-			}), 48)
+			return r, l, s.controller()
+		}
+		simulated(t, "rate/"+address, func(t *simulation) {
+			r, l, c := setUp(t)
+			count := countFor(4*time.Minute, func() { expectCommitted(t, commitAsProton(c.declare(), 100, l)) })
+			expectNear(t, "transactions in four minutes", count, 48)
+			r.connect(t).receiver(address).expectOnly(make([]string, 100*(count+1))...)
+		})
+		simulated(t, "behind other messages/"+address, func(t *simulation) {
+			_, l, c := setUp(t)
+			sendPresettled(l, 240)
+			expectRolledBackBy(t, "rate limit", commitAsProton(c.declare(), 100, l))
+			time.Sleep(10 * time.Second)
+			expectCommitted(t, commitAsProton(c.declare(), 100, l))
+		})
+	}
+	simulated(t, "after rollbacks, and beside busy senders", func(t *simulation) {
+		r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E")
+		site.connectTo(r.port)
+		r.startFor("q", site)
+		s := site.connect(t)
+		s.conn.patience = 10 * time.Minute
+		l, c := s.sender(named, "q"), s.controller()
+		for range 3 {
+			x := c.declare()
+			for range 100 {
+				l.send(text(""), x.enlist)
+			}
+			x.rollback()
+		}
+		expectCommitted(t, commitAsProton(c.declare(), 100, l))
+		for range 80 {
+			sendPresettled(site.connect(t).sender(anonymous, "q"), 20)
+		}
+		for range 3 {
+			expectCommitted(t, commitAsProton(c.declare(), 5, l))
+		}
+	})
+}
+
+// SEC 8.5: a connection that is being closed can complete a transaction, but not commit a part of one.
+func TestCommitWhileTheConnectionCloses(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "reconnect", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 0`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		x, y := c.declare(), c.declare()
+		x.post(l, text(""))
+		r.agent(t).must("CREATE", "reconnect", "all", attributes{"user": "alice"})
+		expectCommitted(t, commitAsProton(x, 10, l))
+		expectRolledBackBy(t, "closing the connection", commitAsProton(y, 300, l))
+		r.agent(t).await("queue", "q", attributes{"msgDepth": 11})
+	})
+}
+
+// SEC 9.3: an open transaction gives new senders one bounded advance, however the client uses them.
+func TestAdvanceIsBounded(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"keeps its senders", "keeps attaches waiting", "skips its credit and overdraws"} {
+		forBothRoles(t, how, func(t *simulation, role string) {
+			r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20, "maxAttachesPerSecond": 2`)
+			start(r.router)
+			s := r.login("alice")
+			s.controller().declare()
+			var next []*sender
+			if how == "keeps attaches waiting" {
+				next = attachSenders(s, "q", 100)
+			}
+			sent := 0
+			countFor(time.Minute, func() {
+				next = append(next, attachSenders(s, "q", 1)...)
+				l := next[0]
+				next = next[1:]
+				l.await("the answer", func() bool { return l.answer != nil })
+				time.Sleep(100 * time.Millisecond)
+				n := locked(l.conn, l.credit)
+				if how == "skips its credit and overdraws" {
+					l.conn.do(func() {
+						l.deliveryCount += uint32(n)
+						l.writeFlow(0, false)
+						l.limit += uint32(n)
+					})
+				}
+				sendPresettled(l, n)
+				if sent += n; how != "keeps its senders" {
+					l.detach()
+				}
+			})
+			if sent > 20*60+4000+500 {
+				t.Errorf("%d messages in a minute", sent)
+			}
 		})
 	}
 }
