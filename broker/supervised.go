@@ -116,7 +116,7 @@ func (s supervisedConn) Silence() time.Duration {
 }
 
 // Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all deliveries are
-// settled and no transaction is open.
+// settled and no transaction is open. See keepsCredit for an exception.
 func (s supervisedConn) Quiesce() (idle bool) {
 	c := s.c
 	k := c.b.lock()

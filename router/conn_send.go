@@ -28,26 +28,26 @@ type lockedConn struct {
 	cutAfterFlush     bool      // cut the socket once all output is written
 	lastTag           uint64    // the last delivery tag generated
 	freeDeliveries    []*delivery
-	spans             map[*delivery]*Span        // trace spans of unsettled incoming deliveries
-	blockedLinks      []*outLink                 // links whose queue waits for output space or session window
-	blockedSpare      []*outLink                 // an empty slice, swapped with blockedLinks to avoid allocation
-	lanes             []*session                 // sessions whose lane has waiting entries
-	enlisted          map[any]*enlistment        // by the *session or *Conn of a client
-	readyCommits      []*outLink                 // links to coordinators whose commit no longer has to wait
-	ownSessions       [sessionClasses][]*session // sessions that the router began; may include ended ones
-	dedicatedSessions []*session                 // sessions dedicated to a single link
-	streams           streamLinks                // to another router
-	peerLinkCounts    [tallies]int               // the peer's links that count towards its limits
-	leaving           bool                       // the peer's senders get no more credit
-	peerStopped       bool                       // the peer is a router, and has closed the connection because it shuts down
-	rejectsDrain      bool                       // the peer ended a session when asked to drain a link
-	stallWatch        []*outLink                 // links to check for a stall
-	unresponsiveWatch []*outLink                 // links to check for an unresponsive consumer
-	unackedBytes      int                        // bytes in the socket that the peer's host had not accepted at the last check
-	socketProgressAt  int64                      // when unackedBytes was last seen to change
-	displaced         bool                       // a live client has lost its id to another connection
-	closingCleanly    bool                       // set while links close because the peer closed them without an error
-	writeDone         chan struct{}              // see endOfWrite
+	spans             map[*delivery]*Span           // trace spans of unsettled incoming deliveries
+	blockedLinks      []*outLink                    // links whose queue waits for output space or session window
+	blockedSpare      []*outLink                    // an empty slice, swapped with blockedLinks to avoid allocation
+	lanes             []*session                    // sessions whose lane has waiting entries
+	enlisted          map[enlistmentKey]*enlistment // see mustDeferCommit
+	readyCommits      []*outLink                    // links to coordinators whose commit no longer has to wait
+	ownSessions       [sessionClasses][]*session    // sessions that the router began; may include ended ones
+	dedicatedSessions []*session                    // sessions dedicated to a single link
+	streams           streamLinks                   // to another router
+	peerLinkCounts    [tallies]int                  // the peer's links that count towards its limits
+	leaving           bool                          // the peer's senders get no more credit
+	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
+	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
+	stallWatch        []*outLink                    // links to check for a stall
+	unresponsiveWatch []*outLink                    // links to check for an unresponsive consumer
+	unackedBytes      int                           // bytes in the socket that the peer's host had not accepted at the last check
+	socketProgressAt  int64                         // when unackedBytes was last seen to change
+	displaced         bool                          // a live client has lost its id to another connection
+	closingCleanly    bool                          // set while links close because the peer closed them without an error
+	writeDone         chan struct{}                 // see endOfWrite
 
 	interceptors interceptors
 

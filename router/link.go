@@ -101,7 +101,6 @@ type inLink struct {
 	advancedCredit   uint32    // credit already granted in advance for deliveries that have just been settled
 	withheld         bool      // in addressEntry.waiting, or being removed from it
 	waitingForMemory bool      // on the memory keeper's list; pendingCredit is granted when memory allows
-	hasWork, blamed  bool      // it has sent in a transaction, and has failed a commit; see doubtCommit
 	leftInOrder      bool      // its client has closed it without an error, and will not send its messages again
 
 	skipped           atomic.Uint32 // delivery-count minus counts.Deliveries: the initial count, aborted deliveries, drained credit
@@ -250,9 +249,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 			dropped++
 		}
 		c.releaseQueued(out, it)
-		if it.enlisted {
-			c.delistQueued(out)
-		}
+		c.delistQueued(out, it)
 		if it.stream != nil {
 			it.stream.dead = true
 			c.dropChunks(it.stream, b)
@@ -288,7 +285,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	if out.pair != nil {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
 		c.unblockLane(out)
-		c.forgetCommits(out)
+		c.forgetCommit(out)
 		c.releaseLaneEntries(out, b)
 		b.scheduleFlush(c.Conn) // lane entries may have been waiting behind this link
 	}

@@ -34,9 +34,10 @@ type queuedDelivery struct {
 	pooled    *bufpool.Buffer // holds data, or nil
 	tag       []byte          // nil = generate one
 	stream    *stream
-	span      *Span   // nil if the message is not traced
-	creditTo  *inLink // regains one credit when this delivery leaves the queue
-	charged   int     // bytes charged to the receiver's account
+	span      *Span       // nil if the message is not traced
+	creditTo  *inLink     // regains one credit when this delivery leaves the queue
+	enlisted  *enlistment // of its transaction, on a routed link
+	charged   int         // bytes charged to the receiver's account
 	format    uint32
 	arrivedAt uint32
 	settled   bool // is sent settled
@@ -44,7 +45,6 @@ type queuedDelivery struct {
 	relayed   bool // is presettled and has come from another router
 	own       bool // originates at this router
 	started   bool
-	enlisted  bool // counted in lockedConn.enlisted
 	old       bool // counted in linkQueue.oldCount
 	gap       bool // removed from the queue; all other fields are zero
 }

@@ -52,7 +52,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
-		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferCommit(out)) {
+		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferCommit(out, o.parts[0])) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
 			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: o.state,
@@ -261,9 +261,7 @@ func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 func (c *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	c.releaseQueued(out, it)
-	if it.enlisted {
-		c.delistQueued(out)
-	}
+	c.delistQueued(out, it)
 	out.undroppable, out.scannedBytes = max(0, out.undroppable-1), min(out.scannedBytes, out.queuedBytes)
 	out.queue.pop()
 	out.counts.Undelivered--
@@ -327,14 +325,18 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		return
 	}
 	c.unblockLane(out)
-	if out.queue.n > 0 && c.mustDeferCommit(out) {
-		return
-	}
 	if c.beginOvertake(out) {
 		defer c.eng.EndOvertake()
 	}
 	first := out.sess.s.NextOutgoingID()
-	for out.queue.n > 0 && c.sendHead(out, out.queue.at(0), b) {
+	for out.queue.n > 0 {
+		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).data) {
+			out.credit.Store(int32(min(out.l.Credit(), 1<<30)))
+			return
+		}
+		if !c.sendHead(out, out.queue.at(0), b) {
+			break
+		}
 		c.popQueue(out)
 	}
 	credit := out.l.Credit()

@@ -242,7 +242,7 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 	}
 	var t *transaction
 	if m.state != nil && c.servesClients() {
-		t, m.in.hasWork = c.transactionOf(m, d != nil), m.in.hasWork || isTransactional(m.state)
+		t = c.transactionOf(m, d != nil)
 	}
 	if d != nil {
 		m.fwd = noForwarding

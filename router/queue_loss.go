@@ -33,6 +33,10 @@ func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := st.out; {
 	case out.onLoss == ignoreOnLoss && out.closed:
 		return
+	case out.pair != nil && out.pair.toCoordinator:
+		if outcome = stateCommandUnsent; sent {
+			outcome = stateCommandInDoubt
+		}
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
 	case isTransactional(st.state): // the commit tells whether the broker has it
 		outcome = st.state

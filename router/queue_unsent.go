@@ -1,6 +1,8 @@
 package router
 
 import (
+	"math"
+
 	"qdrouter/address"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
@@ -24,7 +26,7 @@ func (c *lockedConn) saveUnsent(out *outLink) {
 		return
 	}
 	x.outClosed.Store(true)
-	old, number := out.queue, uint64(0)
+	old, number := out.queue, out.queue.numberBefore()
 	out.queue = linkQueue{}
 	for it := range old.all() {
 		if it.tag != nil {
@@ -40,6 +42,16 @@ func (c *lockedConn) saveUnsent(out *outLink) {
 		c.releaseQueued(out, it)
 		out.releaseLoad(it.copy)
 	}
+}
+
+// numberBefore returns a number that no message exceeds which has left the queue, and all in the queue do.
+func (q *linkQueue) numberBefore() uint64 {
+	for it := range q.all() {
+		if number, _ := queuelink.ParseNumber(it.tag); number > 0 {
+			return number - 1
+		}
+	}
+	return math.MaxUint64
 }
 
 // takeBackUnsent puts the saved messages of a link that has ended into the sendBuffer, each at its place among those that wait.

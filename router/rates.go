@@ -40,7 +40,7 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
-	if e.r.opts.Mode == Edge && e.servesClients() && e.rateClass(ev.attach) == ratelimit.Coordinator && !e.commitsOvertake.Swap(true) {
+	if e.r.opts.Mode == Edge && ev.attach.Coordinator != nil && e.hasBufferingClient() && !e.commitsOvertake.Swap(true) {
 		e.in.b.post(event{kind: eventCall, call: func(r *core) { r.passUsualCredit(e.Conn) }})
 	}
 	limiter := e.out.interceptors.limiter

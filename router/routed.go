@@ -32,6 +32,7 @@ type linkPair struct {
 	backlog          int          // bytes in the out-link's queue
 	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
+	awaited          *enlistment  // for which its latest message to a coordinator had to wait
 	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
 }
 

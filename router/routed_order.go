@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A lane preserves the order of the frames that a session with routed links sends, while the next transfer is blocked by the peer's
@@ -218,75 +219,89 @@ func (c *lockedConn) advanceLanes(b *batch) {
 }
 
 // A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the commit. Messages to a
-// coordinator therefore wait until no such delivery from the same session is queued. If the router itself has given their credit
-// (creditFor), they wait for those of the whole connection.
+// coordinator therefore wait until no such delivery from the same session is queued, and a commit also for those of its transaction from
+// other sessions.
 
-// An enlistment is a client's session or connection that has transactional deliveries queued on another connection.
+// An enlistmentKey names a client's session, or a transaction of its connection.
+type enlistmentKey struct {
+	session *session
+	conn    *Conn
+	txn     string
+}
+
+// An enlistment counts the transactional deliveries of its key that are queued on a connection.
 type enlistment struct {
+	key     enlistmentKey
 	queued  int
 	commits map[*outLink]struct{} // links to coordinators that wait for them
 }
-
-// enlistmentKeys returns the keys of lockedConn.enlisted under which the deliveries of a routed link count.
-func (out *outLink) enlistmentKeys() [2]any { return [2]any{out.pair.in.sess, out.pair.in.conn} }
 
 // enlistQueued counts a queued delivery if it is part of a transaction.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
 	if it.state == nil || !isTransactional(it.state) {
 		return
 	}
-	if c.enlisted == nil {
-		c.enlisted = map[any]*enlistment{}
-	}
-	for _, key := range out.enlistmentKeys() {
-		if c.enlisted[key] == nil {
-			c.enlisted[key] = &enlistment{}
-		}
-		c.enlisted[key].queued++
-	}
-	it.enlisted = true
+	id, _ := queuelink.ParseState(it.state)
+	c.enlist(enlistmentKey{session: out.pair.in.sess})
+	it.enlisted = c.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
 }
 
-// delistQueued uncounts a transactional delivery that has left the queue. After the last one, the waiting commits may be sent.
-func (c *lockedConn) delistQueued(out *outLink) {
-	for _, key := range out.enlistmentKeys() {
-		e := c.enlisted[key]
+func (c *lockedConn) enlist(key enlistmentKey) *enlistment {
+	if c.enlisted == nil {
+		c.enlisted = map[enlistmentKey]*enlistment{}
+	}
+	e := c.enlisted[key]
+	if e == nil {
+		e = &enlistment{key: key}
+		c.enlisted[key] = e
+	}
+	e.queued++
+	return e
+}
+
+// delistQueued uncounts a delivery that has left the queue. After the last one, the waiting commits may be sent.
+func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
+	if it.enlisted == nil {
+		return
+	}
+	for _, e := range [...]*enlistment{it.enlisted, c.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
 		if e.queued--; e.queued == 0 {
-			delete(c.enlisted, key)
+			delete(c.enlisted, e.key)
 			c.readyCommits = slices.AppendSeq(c.readyCommits, maps.Keys(e.commits))
 		}
 	}
 }
 
-// awaitedBy returns the deliveries for which the commits on a routed link must wait, or nil.
-func (c *lockedConn) awaitedBy(out *outLink) *enlistment {
-	if in := out.pair.in; in.conn.commitsOvertake.Load() && c.r.uplinkWasLimited() {
-		return c.enlisted[in.conn]
-	}
-	return c.enlisted[out.pair.in.sess]
-}
-
-// mustDeferCommit reports whether out leads to a coordinator and must wait for transactional deliveries on other links. It then registers
-// the link, until delistQueued makes it ready.
-func (c *lockedConn) mustDeferCommit(out *outLink) bool {
-	if out.pair == nil || !out.pair.toCoordinator {
+// mustDeferCommit reports whether out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
+// then registers the link, until delistQueued makes it ready.
+func (c *lockedConn) mustDeferCommit(out *outLink, message []byte) bool {
+	if out.pair == nil || !out.pair.toCoordinator || len(c.enlisted) == 0 {
 		return false
 	}
-	e := c.awaitedBy(out)
-	if e != nil {
-		if e.commits == nil {
-			e.commits = map[*outLink]struct{}{}
-		}
-		e.commits[out] = struct{}{}
+	in := out.pair.in
+	e := c.enlisted[enlistmentKey{session: in.sess}]
+	if request, err := queuelink.ParseRequest(message); e == nil && err == nil && !request.Declare && !request.Fail {
+		e = c.enlisted[enlistmentKey{conn: in.conn, txn: request.ID}]
 	}
-	return e != nil
+	if e == nil {
+		return false
+	}
+	if c.forgetCommit(out); e.commits == nil {
+		e.commits = map[*outLink]struct{}{}
+	}
+	e.commits[out], out.pair.awaited = struct{}{}, e
+	return true
 }
 
-// forgetCommits undoes mustDeferCommit for a routed link that has ended.
-func (c *lockedConn) forgetCommits(out *outLink) {
-	for _, key := range out.enlistmentKeys() {
-		if e := c.enlisted[key]; e != nil {
-			delete(e.commits, out)
-		}
+// forgetCommit undoes mustDeferCommit.
+func (c *lockedConn) forgetCommit(out *outLink) {
+	if e := out.pair.awaited; e != nil {
+		delete(e.commits, out)
 	}
 }
+
+// The outcomes of a declare or discharge whose routed link has ended. Proton takes released and modified for success.
+var (
+	stateCommandUnsent  = rejection(queuelink.Rollback, "the link to the coordinator was lost before this request was sent")
+	stateCommandInDoubt = rejection(queuelink.InDoubt, "the link to the coordinator was lost before its answer, so a commit may have taken effect")
+)

@@ -261,9 +261,7 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	}
 	c.abortQueued(out, it, b)
 	c.releaseQueued(out, it)
-	if it.enlisted {
-		c.delistQueued(out)
-	}
+	c.delistQueued(out, it)
 	out.queue.remove(it)
 	out.counts.Undelivered--
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 
 	"qdrouter/address"
@@ -93,7 +94,7 @@ func (x *coordinator) handleRequest(q *Request) {
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
 		if !request.Fail {
-			t.interrupt(c.doubtCommit())
+			t.interrupt(cmp.Or(c.doubtCommit(), c.doubtOutage(t)))
 		}
 		t.discharging = true
 	}

@@ -30,7 +30,7 @@ type discharge struct {
 	asked    []queuelink.Host   // brokers whose journal does not have the answer
 	retry    *Timer
 	expiry   *Timer
-	ratePoll *Timer // see awaitRateLimit
+	rateWait rateWait
 }
 
 type dischargeState uint8

@@ -1,6 +1,8 @@
 package router
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -8,19 +10,21 @@ import (
 )
 
 // Proton buffers the messages that lack credit, and lets a commit overtake them. Package ratelimit guards against that for the limits of this
-// router. This file does so for a connection that the router is closing, and for the limit of an interior router (SEC 8.5, 9.5).
-
-const overtakenAtEdge = "a sender was short of credit because of the interior router's rate limit, so the commit may have overtaken its messages: " +
-	"repeat the transaction, and wait for the outcomes of its messages before the commit"
+// router. This file does so for a connection that the router is closing, for an outage, and for the limit of an interior router (SEC 8.5, 9.5).
 
 // mayDoubtCommits reports whether doubtCommit can have a result.
-func (c *lockedConn) mayDoubtCommits() bool { return c.leaving || c.commitsOvertake.Load() }
+func (c *lockedConn) mayDoubtCommits() bool {
+	return (c.leaving && c.hasBufferingClient()) || (c.commitsOvertake.Load() && c.r.uplinkWasLimited())
+}
 
-// doubtCommit returns why a commit that has just arrived may have overtaken messages, or "". At an edge router, a sender that stays outside
-// transactions fails only one.
+// hasBufferingClient reports whether the peer is a client that may buffer messages. Qpid JMS waits for credit instead.
+func (c *Conn) hasBufferingClient() bool {
+	return c.servesClients() && !queuelink.IsQpidJMS(c.remote.Load().properties)
+}
+
+// doubtCommit returns why a commit that has just arrived may have overtaken messages, or "".
 func (c *lockedConn) doubtCommit() (reason string) {
-	limited := c.commitsOvertake.Load() && c.r.uplinkWasLimited()
-	if (!c.leaving && !limited) || queuelink.IsQpidJMS(c.remote.Load().properties) {
+	if !c.mayDoubtCommits() {
 		return ""
 	}
 	c.forEachLink(func(l *link) {
@@ -28,11 +32,29 @@ func (c *lockedConn) doubtCommit() (reason string) {
 		case in == nil || in.closed || in.leadsToCoordinator():
 		case c.leaving && in.pair == nil && in.l.Announced() == 0:
 			reason = queuelink.OvertakenAtClose
-		case limited && in.isShortOfCredit() && (in.hasWork || !in.blamed):
-			reason, in.blamed = overtakenAtEdge, true
+		case c.r.uplinkWasLimited() && in.isShortOfCredit():
+			reason = queuelink.Overtaken("a sender was short of credit while the interior router's rate limit applied")
 		}
 	})
 	return reason
+}
+
+// doubtOutage is doubtCommit for a sender that has lost its credit to an outage of its queue, or to the pause before a planned one. An outage
+// fails no transaction that has reached another broker. It runs in the core.
+func (c *lockedConn) doubtOutage(t *transaction) (reason string) {
+	isUp := func(x *brokerLink) bool { return x.up }
+	isPaused := func(x *brokerLink) bool { return x.offer.Load()&offerDrain != 0 }
+	for s := range c.sendBuffers {
+		b, in := s.binding, s.in
+		if in.direct == nil || in.closed || in.l.CreditOut() > 0 || !c.hasBufferingClient() {
+			continue
+		}
+		if slices.ContainsFunc(b.links, isPaused) || (b.hadOutage && len(t.branches) == 0 && !slices.ContainsFunc(b.links, isUp)) {
+			return fmt.Sprintf("%q is unavailable and its sender has no credit, so the commit may have overtaken its messages: "+
+				"repeat the transaction when the sender has credit", b.name)
+		}
+	}
+	return ""
 }
 
 func (in *inLink) leadsToCoordinator() bool {
@@ -96,57 +118,54 @@ func (r *core) passUsualCredit(c *Conn) {
 	}
 }
 
-// ratePollInterval is how often a discharge checks whether its messages still wait for a rate limit.
-const ratePollInterval = 20 * time.Millisecond
-
-// awaitRateLimit reports whether messages of the transaction wait for the interior router's rate limit, and then continues later. The broker
-// would give up a commit whose work is late, and a rollback would leave the next transaction without credit.
-func (d *discharge) awaitRateLimit() bool {
-	if d.request == nil || !d.hasRateLimitedWork() {
-		return false
-	}
-	if d.ratePoll == nil {
-		d.reportWait(d.state)
-	} else {
-		d.ratePoll.Stop()
-	}
-	d.ratePoll = d.coordinator.r.after(ratePollInterval, d.advance)
-	return true
+// A rateWait is the wait of a discharge for messages that the interior router's rate limit holds back. The broker would give up a commit whose
+// work is late, and a rollback would leave the next transaction without credit.
+type rateWait struct {
+	ends  map[*brokerLink]uint32 // how many messages each link must have sent
+	since int64
+	poll  *Timer
 }
 
-func (d *discharge) hasRateLimitedWork() bool {
-	for _, branch := range d.t.branches {
-		for _, x := range branch.links {
-			if x.out.rateLimited.Load() && x.awaitsCeilingWith(d.t.id) {
-				return true
+// awaitRateLimit reports whether the discharge must wait like that, and then continues it later.
+func (d *discharge) awaitRateLimit() bool {
+	r, w := d.coordinator.r, &d.rateWait
+	if d.request == nil || r.opts.Mode != Edge {
+		return false
+	}
+	if w.ends == nil {
+		w.ends, w.since = map[*brokerLink]uint32{}, r.now()
+		d.coordinator.conn.lock()
+		for _, branch := range d.t.branches {
+			for _, x := range branch.links {
+				if x.binding.isSender() {
+					w.ends[x] = x.routed
+				}
 			}
 		}
+		d.coordinator.conn.unlock()
+	}
+	for x, end := range w.ends {
+		if !x.awaitsCeiling(end) {
+			continue
+		}
+		if w.poll == nil {
+			d.reportWait(d.state)
+		} else {
+			w.poll.Stop()
+		}
+		w.poll = r.after(min(max(time.Duration(r.now()-w.since)/8, firstPollInterval), time.Second), d.advance)
+		return true
 	}
 	return false
 }
 
-// awaitsCeilingWith reports whether a message of a transaction may wait in a sender's link, and for no other reason than a rate limit.
-func (x *brokerLink) awaitsCeilingWith(id string) bool {
-	x.in.conn.lock()
-	routed := x.routed
-	x.in.conn.unlock()
+// awaitsCeiling reports whether a sender's link has sent fewer than count messages, and for no other reason than a rate limit.
+func (x *brokerLink) awaitsCeiling(count uint32) bool {
+	if !x.out.rateLimited.Load() {
+		return false
+	}
 	x.out.conn.lock()
 	defer x.out.conn.unlock()
-	if !x.out.atCeiling || x.out.closed {
-		return false
-	}
-	for it := range x.out.queue.all() {
-		if inTransaction(it.state, id) {
-			return true
-		}
-	}
-	return int32(routed-x.arrived) > 0 // the reader has not passed them on yet
-}
-
-func inTransaction(state amqp.Raw, id string) bool {
-	if !isTransactional(state) {
-		return false
-	}
-	its, _ := queuelink.ParseState(state)
-	return its == id
+	sent := x.arrived - uint32(x.out.queue.len())
+	return x.out.atCeiling && !x.out.closed && amqp.Serial(sent).Before(amqp.Serial(count))
 }

@@ -58,7 +58,7 @@ type Conn interface {
 	SlowedBy() string
 	// Silence returns the time since the client was last heard. It is 0 while the broker is busy with the client's frames.
 	Silence() time.Duration
-	// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all
+	// Quiesce gives the client's senders no more credit, and stops deliveries to its receivers. It reports whether all
 	// deliveries are settled and no transaction is open.
 	Quiesce() (idle bool)
 	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame. After Quiesce,

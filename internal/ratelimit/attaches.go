@@ -87,9 +87,10 @@ func (m *Limiter) takeAttachTurn(l *amqp.Link) bool {
 		q.ticket = m.account.chargeAttach()
 	}
 	due := q.ticket
-	if x := m.txns; x != nil && m.classes[l] == Ordinary {
-		x.ticket.include(due)
-		due[Attaches] -= advanceOfAttaches
+	if x := m.txns; x != nil {
+		if x.ticket.include(due); m.classes[l] == Ordinary {
+			due[Attaches] -= advanceOfAttaches
+		}
 	}
 	d, by := m.account.delay(due)
 	if q.charged = d > 0; q.charged {

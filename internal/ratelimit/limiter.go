@@ -119,6 +119,7 @@ func (m *Limiter) removeSender(s *sender) {
 	delete(m.depleted, s)
 	if m.txns != nil {
 		delete(m.txns.used, s)
+		delete(m.txns.stopped, s)
 	}
 	m.releaseShare(s)
 }
@@ -203,17 +204,18 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 	if m.classes[l] == Coordinator && !t.More && !t.Aborted {
 		m.noteCommand(l, payload)
 	}
-	if !limited {
-		if len(m.senders) > 0 {
-			m.WriteLater(l.Session)
-			m.removeSenders()
-		}
+	if !limited && len(m.senders) > 0 && !m.txns.isOpen() { // a commit must still find its senders at their ceilings
+		m.WriteLater(l.Session)
+		m.removeSenders()
+		return
+	}
+	if s == nil {
 		return
 	}
 	if m.stopWaiting(s); s.coordinator {
 		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
 	} else {
-		m.charge(s, t.State, len(payload), more, rates)
+		m.charge(s, len(payload), more, rates)
 	}
 	if m.requestCredit(s) {
 		m.WriteLater(l.Session)
@@ -228,13 +230,13 @@ func (m *Limiter) removeSenders() {
 }
 
 // charge counts a frame of a message. more says that it is not the last.
-func (m *Limiter) charge(s *sender, state amqp.Raw, size int, more bool, rates sendingRates) {
+func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 	if !s.arriving {
-		m.txns.noteMessage(s, state)
+		m.txns.noteMessage(s)
 	}
 	s.follow(rates, 1)
 	s.ticket = m.account.chargeSent(s.countFrame(size, more))
-	if s.credit() > 2*s.affordable(burst) && (m.txns == nil || s.credit() > usualCredit) { // its messages have become larger
+	if s.credit() > 2*s.affordable(burst) && (m.txns == nil || s.credit() > usualCredit+ceilingSpread) { // its messages have become larger
 		s.trim()
 	}
 	m.noteUse(s)

@@ -24,10 +24,9 @@ type transactions struct {
 
 	start      ticket               // the user's usage before the first coordinator link
 	ticket     ticket               // of the connection's messages and attaches
-	sent, paid int                  // the connection's messages, and how many of them are known to be paid for
-	used       map[*sender]struct{} // the senders that may be at a ceiling, or have sent since their latest advance
-
-	lateIsPlain bool // the latest sender that had no credit at a commit has then sent outside a transaction
+	sent, paid int                  // the connection's messages and late advances, and how many of them are known to be paid for
+	used       map[*sender]struct{} // the senders that have been attached or have sent since their latest advance
+	stopped    map[*sender]struct{} // those that may be at a ceiling
 }
 
 // transactedSender is the part of a sender for transactions.
@@ -36,10 +35,8 @@ type transactedSender struct {
 	exhausted  bool   // its latest message has reached a ceiling
 	sentBefore int    // transactions.sent, as of its ticket
 
-	hasSent, hasWork bool // any message, and one in a transaction
-	wasAdvanced      bool
-	wasDelayed       bool // its attach or first credit had to wait
-	blamed           bool // it has been at a ceiling at a commit
+	hasSent, wasAdvanced bool
+	wasDelayed           bool // its attach or first credit had to wait
 }
 
 // A stop is a ceiling that has been raised. The peer may not know that when it commits a transaction that was declared before.
@@ -68,22 +65,23 @@ func (m *Limiter) startTransactions() {
 // hasDeclared reports whether the rules for transactions apply. x may be nil.
 func (x *transactions) hasDeclared() bool { return x != nil && x.hasDeclares }
 
+// isOpen reports whether a transaction has been declared and not discharged. x may be nil.
+func (x *transactions) isOpen() bool { return x != nil && len(x.open) > 0 }
+
 // noteUse records that a sender is new or has sent a frame. x may be nil.
 func (x *transactions) noteUse(s *sender) {
 	if x != nil {
 		put(&x.used, s, struct{}{})
 		x.ticket.include(s.ticket)
-		s.sentBefore = x.sent
+		if s.sentBefore = x.sent; s.isAtCeiling(-1) {
+			put(&x.stopped, s, struct{}{})
+		}
 	}
 }
 
-// noteMessage records the first frame of a message, which has a state. x may be nil.
-func (x *transactions) noteMessage(s *sender, state amqp.Raw) {
+// noteMessage records the first frame of a message. x may be nil.
+func (x *transactions) noteMessage(s *sender) {
 	if x != nil {
-		code, _ := amqp.StateCode(state)
-		if s.hasWork = s.hasWork || code == amqp.CodeTransactionalState; s.blamed && !s.hasSent {
-			x.lateIsPlain = !s.hasWork
-		}
 		x.sent++
 	}
 	s.hasSent, s.exhausted = true, s.isAtCeiling(-1)
@@ -95,19 +93,24 @@ func (s *sender) isAtCeiling(discharges int) bool {
 	return s.credit() <= 0 || slices.ContainsFunc(s.stops, func(p stop) bool { return p.at == count && p.declares > discharges })
 }
 
-// allow gives a sender at least that much credit, and at least its usual credit on a connection that has declared.
+// allow gives a sender at least that much credit. On a connection that has declared, that is at least its usual credit, unless it is new and the
+// connection too far ahead.
 func (m *Limiter) allow(s *sender, credit int32) {
 	if !m.txns.hasDeclared() {
 		s.allow(credit)
 		return
 	}
+	if x := m.txns; !s.wasAdvanced && x.sent-x.paid < advanceOfMessages {
+		s.wasAdvanced, x.sent = true, x.sent+usualCredit // the turns of many new senders may come before any of their messages
+	}
 	// The messages that an exhausted sender may have buffered must stop at a ceiling, not at the end of the owner's credit.
 	granted := int32(min(s.link.CreditOut(), usualCredit))
-	hasBuffer := s.exhausted && credit <= usualCredit && granted >= usualCredit/2
-	if credit = max(credit, usualCredit); hasBuffer {
-		credit -= 1 + rand.Int32N(ceilingSpread)
-	} else if credit > s.credit() {
-		credit += 1 + rand.Int32N(ceilingSpread)
+	hasBuffer := s.wasAdvanced && s.exhausted && credit <= usualCredit && granted >= usualCredit/2
+	switch usual := max(credit, usualCredit); {
+	case hasBuffer:
+		credit = usual - 1 - rand.Int32N(ceilingSpread)
+	case s.wasAdvanced && usual > s.credit():
+		credit = usual + 1 + rand.Int32N(ceilingSpread)
 	}
 	before, limit := s.ceiling, s.link.Limit()
 	mayStop := s.wasDelayed // a new link has no credit without a limit either
@@ -184,28 +187,20 @@ func (x *transactions) endTransactions(l *amqp.Link, n int) {
 
 func (m *Limiter) advanceAll() {
 	for s := range m.txns.used {
-		if m.advance(s) && !s.isAtCeiling(m.txns.discharges) {
+		if m.advance(s) || m.awaitsAdmission(s) {
 			delete(m.txns.used, s)
 		}
 	}
 }
 
-// checkCommit fails a transaction whose commit may have overtaken messages. Senders that stay outside transactions fail only one, so that
-// they do not stop all transactions of their connection.
+// checkCommit fails a transaction whose commit may have overtaken messages. Any sender counts: nothing tells which transaction the messages
+// in a peer's buffer belong to.
 func (m *Limiter) checkCommit(id string) {
-	x := m.txns
-	failed, by := false, Kind(0)
-	for s := range x.used {
-		if hasEnded(s.link) || !s.isAtCeiling(x.discharges) {
-			continue
+	for s := range m.txns.stopped {
+		if !hasEnded(s.link) && s.isAtCeiling(m.txns.discharges) {
+			m.host.FailTransaction(id, queuelink.Overtaken(fmt.Sprint("a sender had no credit because of the user's ", s.slowed.by)))
+			return
 		}
-		if s.hasWork || (s.hasSent && !s.blamed) || (!s.hasSent && !x.lateIsPlain) {
-			failed, by = true, s.slowed.by
-		}
-		s.blamed = true
-	}
-	if failed {
-		m.host.FailTransaction(id, fmt.Sprintf("a sender had no credit because of the user's %v, so the commit may have overtaken its messages: "+
-			"repeat the transaction, and wait for the outcomes of its messages before the commit", by))
+		delete(m.txns.stopped, s)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/simnet"
 )
 
 // SEC 9.3: a transaction has its credit from the start, because the commit of Proton would overtake messages that wait.
@@ -217,15 +218,16 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 50`)
 		start(r.router)
 		s := r.login("alice")
-		l, c := s.sender(named, "q"), s.controller()
+		c := s.controller()
 		for _, size := range []int{250, 500, 1000} {
 			for attempt := 1; ; attempt++ { // its last message may happen to reach a ceiling
-				x := c.declare()
+				x, l := c.declare(), s.sender(named, "q")
 				if x.post(l, numbered(size)...); x.discharge(false).code == amqp.CodeAccepted {
 					break
 				} else if attempt == 8 {
 					t.Fatalf("no transaction of %d messages has committed", size)
 				}
+				l.detach()
 			}
 		}
 	})
@@ -242,18 +244,35 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 		forBothRoles(t, name, func(t *simulation, role string) {
 			r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 100, "maxAttachesPerSecond": 5`)
 			start(r.router)
-			s, failed := r.login("alice"), 0
+			s, own := r.login("alice"), r.login("alice")
 			l, c := s.sender(named, "q"), s.controller()
+			ownSender, ownController := own.sender(named, "q"), own.controller()
+			failed := 0
 			countFor(time.Minute, other(s), func() {
-				if commitAsProton(c.declare(), 1, l).code != amqp.CodeAccepted {
+				if got := commitAsProton(c.declare(), 1, l); got.code != amqp.CodeAccepted {
+					expectRolledBackBy(t, "a connection of its own", got)
 					failed++
 				}
+				expectCommitted(t, commitAsProton(ownController.declare(), 1, ownSender))
 			})
-			if failed > 1 {
-				t.Errorf("%d commits have failed", failed)
+			if failed == 0 {
+				t.Error("no commit beside the other sender has failed")
 			}
 		})
 	}
+	forBothRoles(t, "the limit is removed", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s := r.login("alice")
+		l, x := s.sender(named, "q"), s.controller().declare()
+		l.put(numbered(240)...)
+		time.Sleep(310 * time.Millisecond)
+		r.setLimits(`"maxMessagesPerSecond": 0`)
+		for range locked(l.conn, l.credit) {
+			l.send(text(""), x.enlist)
+		}
+		expectRolledBackBy(t, "no credit", x.discharge(false))
+	})
 	for _, address := range []string{"q", "routed"} {
 		simulated(t, "beyond the advance of attaches/"+address, func(t *simulation) {
 			r := newLimitedRouter(t, "normal", `"maxAttachesPerSecond": 2`)
@@ -271,34 +290,71 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 	}
 }
 
+// startEdgeTransactions returns a client's sender and controller, in two sessions at an edge router that R limits.
+func startEdgeTransactions(t *simulation, address string) (*limitedRouter, *sender, *controller) {
+	r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 20`), edge(t, "E")
+	site.connectTo(r.port)
+	r.startFor(address, site)
+	s := site.connect(t)
+	s.conn.patience = 2 * time.Minute
+	l := s.conn.session().sender(named, address)
+	l.awaitCredit()
+	return r, l, s.controller()
+}
+
 // SEC 9.5: the limit of an interior router causes no partial commit at an edge router.
 func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{"q", "routed"} {
-		setUp := func(t *simulation) (*limitedRouter, *sender, *controller) {
-			r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 20`), edge(t, "E")
-			site.connectTo(r.port)
-			r.startFor(address, site)
-			s := site.connect(t)
-			s.conn.patience = 2 * time.Minute
-			l := s.conn.session().sender(named, address)
-			l.awaitCredit()
-			return r, l, s.controller()
-		}
 		simulated(t, "rate/"+address, func(t *simulation) {
-			r, l, c := setUp(t)
+			r, l, c := startEdgeTransactions(t, address)
 			count := countFor(4*time.Minute, func() { expectCommitted(t, commitAsProton(c.declare(), 100, l)) })
 			expectNear(t, "transactions in four minutes", count, 48)
 			r.connect(t).receiver(address).expectOnly(make([]string, 100*(count+1))...)
 		})
 		simulated(t, "behind other messages/"+address, func(t *simulation) {
-			_, l, c := setUp(t)
+			_, l, c := startEdgeTransactions(t, address)
 			sendPresettled(l, 240)
 			expectRolledBackBy(t, "rate limit", commitAsProton(c.declare(), 100, l))
 			time.Sleep(10 * time.Second)
 			expectCommitted(t, commitAsProton(c.declare(), 100, l))
 		})
 	}
+	simulated(t, "the uplink ends while a routed commit waits", func(t *simulation) {
+		r, l, c := startEdgeTransactions(t, "routed")
+		x := c.declare()
+		for range 100 {
+			l.send(text(""), x.enlist)
+		}
+		time.AfterFunc(time.Second, func() { t.network.Reset(simnet.Between(r.id, "E")) })
+		expectRolledBackBy(t, "was lost", x.discharge(false))
+	})
+	simulated(t, "a routed transaction does not wait for another session's", func(t *simulation) {
+		_, l, c := startEdgeTransactions(t, "routed")
+		x := c.declare()
+		for range 150 {
+			l.send(text(""), x.enlist)
+		}
+		began := time.Now()
+		if c.declare().commit(); time.Since(began) > time.Second {
+			t.Errorf("an empty transaction took %v", time.Since(began))
+		}
+	})
+	simulated(t, "paused by a drain", func(t *simulation) {
+		r, l, c := startEdgeTransactions(t, "q")
+		r.connect(t).receiver("service").grant(10)
+		l.conn.session().sender(named, "service").send(text("")) // stays unsettled, so the close takes its time
+		x := c.declare()
+		x.post(l, text(""))
+		go r.process.(*simProcess).drain()
+		expectRolledBackBy(t, "may have overtaken", commitAsProton(x, 10, l))
+	})
+	simulated(t, "no uplink", func(t *simulation) {
+		r, l, c := startEdgeTransactions(t, "q")
+		killAndWait(r.router)
+		time.Sleep(time.Second)
+		expectRolledBackBy(t, "is unavailable", commitAsProton(c.declare(), 10, l))
+	})
 	simulated(t, "after rollbacks, and beside busy senders", func(t *simulation) {
 		r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E")
 		site.connectTo(r.port)
@@ -340,6 +396,21 @@ func TestCommitWhileTheConnectionCloses(t *testing.T) {
 	})
 }
 
+// SEC 8.5: the rule is not for the connection of an edge router, whose other clients use up their credit.
+func TestRoutedCommitPassesAClosingUplink(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r, l, c := startEdgeTransactions(t, "routed")
+		r.connect(t).receiver("service").grant(10)
+		l.conn.session().sender(named, "service").send(text("")) // stays unsettled, so the close takes its time
+		x := c.declare()
+		x.post(l, text(""))
+		go r.process.(*simProcess).drain()
+		time.Sleep(1500 * time.Millisecond)
+		x.commit()
+	})
+}
+
 // SEC 9.3: an open transaction gives new senders one bounded advance, however the client uses them.
 func TestAdvanceIsBounded(t *testing.T) {
 	t.Parallel()
@@ -378,6 +449,33 @@ func TestAdvanceIsBounded(t *testing.T) {
 			}
 		})
 	}
+}
+
+// SEC 9.3: new senders that have waited for their turn do not all get the usual credit.
+func TestLateAdvancesAreBounded(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "two senders a second", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
+		start(r.router)
+		s, sent := r.login("alice"), 0
+		s.controller().declare()
+		var waiting []*sender
+		countFor(10*time.Minute, func() {
+			waiting = append(waiting, s.sender(named, "q"))
+			time.Sleep(500 * time.Millisecond)
+			waiting = slices.DeleteFunc(waiting, func(l *sender) bool {
+				n := locked(l.conn, l.credit)
+				if sent += n; n > 0 {
+					sendPresettled(l, n)
+					l.detach()
+				}
+				return n > 0
+			})
+		})
+		if sent > 20*600+2*4500 {
+			t.Errorf("%d messages in ten minutes", sent)
+		}
+	})
 }
 
 // startFor starts the router and others. For the address "routed", the queue and the coordinator are those of an external broker.

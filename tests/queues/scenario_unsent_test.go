@@ -73,6 +73,26 @@ func TestUnsentMessagesKeepTheirGroupsInOrder(t *testing.T) {
 	})
 }
 
+func TestUnsentMessagesFollowOneInDoubt(t *testing.T) {
+	t.Parallel()
+	simulate(t, time.Millisecond, func(t *simulation) {
+		r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 5`), edge(t, "E")
+		site.connectTo(r.port)
+		r.startFor("q", site)
+		l := site.connect(t).sender(anonymous, "q")
+		l.put(text("first"))
+		end := t.network.Block(simnet.Between("R", "E"))
+		l.send(text("in doubt"))
+		sendPresettled(l, 30)
+		time.Sleep(500 * time.Millisecond)
+		t.network.Reset(simnet.Between("R", "E"))
+		end()
+		in := r.connect(t).receiver("q")
+		in.grant(2)
+		in.expect("first", "in doubt")
+	})
+}
+
 // SEC 9.5: the drain of a limited edge router also waits for the messages that are between two broker links.
 func TestEdgeDrainOutlastsItsUplink(t *testing.T) {
 	t.Parallel()
