@@ -327,7 +327,9 @@ func (c *connReader) routeBuffered() {
 func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
-	in.counts.Deliveries++
+	if in.counts.Deliveries++; c.commitsOvertake.Load() {
+		c.noteShortage(in, b.now)
+	}
 	var buffer *sendBuffer
 	if in.direct != nil || m.route != nil || m.state != nil {
 		buffer = c.assignBrokerLink(m, b)

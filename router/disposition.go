@@ -301,6 +301,8 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			} else if d.mustReplace(code) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
+			} else if c.awaitsDetach(d, r.state) {
+				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state
 				s.s.Dispose(amqp.RoleReceiver, id, id, false, c.fitState(r.state)) // RT F57

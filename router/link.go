@@ -243,6 +243,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		c.offerCredit(out, b)
 	}
 	c.saveUnsent(out)
+	c.failCommits(out, b)
 	dropped := 0
 	for it := range out.queue.all() {
 		if out.isUnrecoverable(it) {
@@ -318,6 +319,8 @@ func (e frameHandler) closeIn(in *inLink) {
 		return
 	}
 	e.out.markClosed(&in.link)
+	delete(e.out.shortOfCredit, in)
+	delete(e.out.interruptions, in)
 	if p := in.partial; p != nil {
 		in.endPartial()
 		if p.copies != nil {

@@ -291,6 +291,7 @@ func (x *brokerLink) enterService() {
 		b.publishLinks()
 		b.confirmSubscription(a)
 	default:
+		b.noteAvailability(true)
 		b.publishLinks()
 		b.replyAfterNearShards(x, a)
 	}
@@ -350,7 +351,9 @@ func (x *brokerLink) stopNewDeliveries() {
 	b := x.binding
 	x.retired = true
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
-	b.publishLinks()
+	if b.publishLinks(); x.up && !b.isClosed() && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up }) {
+		b.noteAvailability(false)
+	}
 	if !b.isSender() {
 		b.r.withConnLocked(x.out.conn, func(_ *lockedConn, work *batch) { x.publishOffer(x.arrived, false, work) })
 	}

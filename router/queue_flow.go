@@ -170,6 +170,9 @@ func (c *lockedConn) updateCredit(in *inLink) {
 			in.l.FlowDue()
 		}
 	}
+	if credit == 0 || len(c.interruptions) > 0 {
+		c.noteCredit(in, credit)
+	}
 	if credit > 0 {
 		in.noCreditSince, in.blocked = 0, false
 	} else if in.noCreditSince == 0 {

@@ -136,6 +136,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	}
 	if len(hosts) == 0 {
 		b.refusedSince, b.hadOutage = time.Time{}, true
+		b.noteAvailability(false)
 	}
 	b.setRefusal(nil)
 	if b.endLinksExcept(hosts); !b.isClosed() {

@@ -1,11 +1,9 @@
 package router
 
 import (
-	"maps"
 	"slices"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/queuelink"
 )
 
 // A lane preserves the order of the frames that a session with routed links sends, while the next transfer is blocked by the peer's
@@ -217,91 +215,3 @@ func (c *lockedConn) advanceLanes(b *batch) {
 		}
 	}
 }
-
-// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the commit. Messages to a
-// coordinator therefore wait until no such delivery from the same session is queued, and a commit also for those of its transaction from
-// other sessions.
-
-// An enlistmentKey names a client's session, or a transaction of its connection.
-type enlistmentKey struct {
-	session *session
-	conn    *Conn
-	txn     string
-}
-
-// An enlistment counts the transactional deliveries of its key that are queued on a connection.
-type enlistment struct {
-	key     enlistmentKey
-	queued  int
-	commits map[*outLink]struct{} // links to coordinators that wait for them
-}
-
-// enlistQueued counts a queued delivery if it is part of a transaction.
-func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
-	if it.state == nil || !isTransactional(it.state) {
-		return
-	}
-	id, _ := queuelink.ParseState(it.state)
-	c.enlist(enlistmentKey{session: out.pair.in.sess})
-	it.enlisted = c.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
-}
-
-func (c *lockedConn) enlist(key enlistmentKey) *enlistment {
-	if c.enlisted == nil {
-		c.enlisted = map[enlistmentKey]*enlistment{}
-	}
-	e := c.enlisted[key]
-	if e == nil {
-		e = &enlistment{key: key}
-		c.enlisted[key] = e
-	}
-	e.queued++
-	return e
-}
-
-// delistQueued uncounts a delivery that has left the queue. After the last one, the waiting commits may be sent.
-func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
-	if it.enlisted == nil {
-		return
-	}
-	for _, e := range [...]*enlistment{it.enlisted, c.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
-		if e.queued--; e.queued == 0 {
-			delete(c.enlisted, e.key)
-			c.readyCommits = slices.AppendSeq(c.readyCommits, maps.Keys(e.commits))
-		}
-	}
-}
-
-// mustDeferCommit reports whether out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
-// then registers the link, until delistQueued makes it ready.
-func (c *lockedConn) mustDeferCommit(out *outLink, message []byte) bool {
-	if out.pair == nil || !out.pair.toCoordinator || len(c.enlisted) == 0 {
-		return false
-	}
-	in := out.pair.in
-	e := c.enlisted[enlistmentKey{session: in.sess}]
-	if request, err := queuelink.ParseRequest(message); e == nil && err == nil && !request.Declare && !request.Fail {
-		e = c.enlisted[enlistmentKey{conn: in.conn, txn: request.ID}]
-	}
-	if e == nil {
-		return false
-	}
-	if c.forgetCommit(out); e.commits == nil {
-		e.commits = map[*outLink]struct{}{}
-	}
-	e.commits[out], out.pair.awaited = struct{}{}, e
-	return true
-}
-
-// forgetCommit undoes mustDeferCommit.
-func (c *lockedConn) forgetCommit(out *outLink) {
-	if e := out.pair.awaited; e != nil {
-		delete(e.commits, out)
-	}
-}
-
-// The outcomes of a declare or discharge whose routed link has ended. Proton takes released and modified for success.
-var (
-	stateCommandUnsent  = rejection(queuelink.Rollback, "the link to the coordinator was lost before this request was sent")
-	stateCommandInDoubt = rejection(queuelink.InDoubt, "the link to the coordinator was lost before its answer, so a commit may have taken effect")
-)

@@ -87,14 +87,14 @@ func (x *coordinator) handleRequest(q *Request) {
 	case request.Declare && (len(open) >= queuelink.MaxTransactions || x.closed):
 		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", len(open)))
 	case request.Declare:
-		t = &transaction{id: queuelink.NewID(x.transactions.client), coordinator: x}
+		t = &transaction{id: queuelink.NewID(x.transactions.client), coordinator: x, declaredAt: x.r.now()}
 		t.accepted, open[t.id] = queuelink.State(t.id, amqp.StateAccepted), t
 		answer = queuelink.Declared([]byte(t.id))
 	case t == nil || t.coordinator != x || t.discharging:
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
 		if !request.Fail {
-			t.interrupt(cmp.Or(c.doubtCommit(), c.doubtOutage(t)))
+			t.interrupt(cmp.Or(c.doubtCommit(), c.doubtInterrupted(t)))
 		}
 		t.discharging = true
 	}

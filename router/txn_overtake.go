@@ -1,7 +1,6 @@
 package router
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,7 +9,8 @@ import (
 )
 
 // Proton buffers the messages that lack credit, and lets a commit overtake them. Package ratelimit guards against that for the limits of this
-// router. This file does so for a connection that the router is closing, for an outage, and for the limit of an interior router (SEC 8.5, 9.5).
+// router. This file does so for a connection that the router is closing and for the limit of an interior router (SEC 8.5, 9.5), and
+// txn_interruption.go for an outage.
 
 // mayDoubtCommits reports whether doubtCommit can have a result.
 func (c *lockedConn) mayDoubtCommits() bool {
@@ -27,34 +27,36 @@ func (c *lockedConn) doubtCommit() (reason string) {
 	if !c.mayDoubtCommits() {
 		return ""
 	}
-	c.forEachLink(func(l *link) {
-		switch in := l.in; {
-		case in == nil || in.closed || in.leadsToCoordinator():
-		case c.leaving && in.pair == nil && in.l.Announced() == 0:
-			reason = queuelink.OvertakenAtClose
-		case c.r.uplinkWasLimited() && in.isShortOfCredit():
-			reason = queuelink.Overtaken("a sender was short of credit while the interior router's rate limit applied")
+	if c.leaving {
+		c.forEachLink(func(l *link) {
+			if in := l.in; in != nil && !in.closed && in.pair == nil && !in.leadsToCoordinator() && in.l.Announced() == 0 {
+				reason = queuelink.OvertakenAtClose
+			}
+		})
+	}
+	for in, at := range c.shortOfCredit {
+		recent := c.r.now()-at < creditInFlight
+		if c.r.uplinkWasLimited() && in.mayBeRateLimited() && (in.isShortOfCredit() || (recent && in.first != nil)) {
+			return queuelink.Overtaken("a sender was short of credit while the interior router's rate limit applied")
 		}
-	})
+		if !recent {
+			delete(c.shortOfCredit, in)
+		}
+	}
 	return reason
 }
 
-// doubtOutage is doubtCommit for a sender that has lost its credit to an outage of its queue, or to the pause before a planned one. An outage
-// fails no transaction that has reached another broker. It runs in the core.
-func (c *lockedConn) doubtOutage(t *transaction) (reason string) {
-	isUp := func(x *brokerLink) bool { return x.up }
-	isPaused := func(x *brokerLink) bool { return x.offer.Load()&offerDrain != 0 }
-	for s := range c.sendBuffers {
-		b, in := s.binding, s.in
-		if in.direct == nil || in.closed || in.l.CreditOut() > 0 || !c.hasBufferingClient() {
-			continue
+// creditInFlight is for how long a client may not know of new credit.
+const creditInFlight = int64(time.Second)
+
+// noteShortage records a sender whose messages have taken most of its credit, on a connection with commitsOvertake.
+func (c *lockedConn) noteShortage(in *inLink, now int64) {
+	if in.isShortOfCredit() && !in.closed && !in.leadsToCoordinator() {
+		if c.shortOfCredit == nil {
+			c.shortOfCredit = map[*inLink]int64{}
 		}
-		if slices.ContainsFunc(b.links, isPaused) || (b.hadOutage && len(t.branches) == 0 && !slices.ContainsFunc(b.links, isUp)) {
-			return fmt.Sprintf("%q is unavailable and its sender has no credit, so the commit may have overtaken its messages: "+
-				"repeat the transaction when the sender has credit", b.name)
-		}
+		c.shortOfCredit[in] = now
 	}
-	return ""
 }
 
 func (in *inLink) leadsToCoordinator() bool {
@@ -65,13 +67,13 @@ func (in *inLink) leadsToCoordinator() bool {
 	return a != nil && a.key == coordinatorKey
 }
 
-// isShortOfCredit reports whether messages that may wait for a rate limit have taken most of a sender's credit. The rest may be in flight.
 func (in *inLink) isShortOfCredit() bool {
-	limited, usual := in.anonymous, min(in.capacity, brokerWindow)
-	for _, out := range in.outLinks() {
-		limited = limited || out.rateLimited.Load()
-	}
-	return limited && in.counts.Deliveries > 0 && in.l.CreditOut() <= usual/5
+	return in.counts.Deliveries > 0 && in.l.CreditOut() <= min(in.capacity, brokerWindow)/5
+}
+
+// mayBeRateLimited reports whether the sender's messages may wait for the interior router's limit.
+func (in *inLink) mayBeRateLimited() bool {
+	return in.anonymous || slices.ContainsFunc(in.outLinks(), func(out *outLink) bool { return out.rateLimited.Load() })
 }
 
 // outLinks returns the links whose credit is passed on to in. Its connection must be locked.
@@ -99,8 +101,10 @@ func (out *outLink) creditFor(in *inLink) uint32 {
 // passUsualCredit applies creditFor to the senders that a client has attached before its first coordinator link.
 func (r *core) passUsualCredit(c *Conn) {
 	var outs []*outLink
-	c.lock().forEachLink(func(l *link) {
+	s := c.lock()
+	s.forEachLink(func(l *link) {
 		if l.in != nil {
+			s.noteShortage(l.in, r.now())
 			outs = append(outs, l.in.outLinks()...)
 		}
 	})

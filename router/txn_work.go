@@ -36,6 +36,7 @@ type transaction struct {
 	id          string
 	accepted    amqp.Raw // the state of its messages, which promises nothing until the commit
 	coordinator *coordinator
+	declaredAt  int64 // on the router's clock
 	discharging bool
 	failure     *amqp.Error // why it can only roll back
 	interrupted bool        // an outage has contributed to that
@@ -137,6 +138,7 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 		return t
 	case ofRouter:
 		m.refusal = amqp.AppendRejected(nil, errUnknownTransaction)
+		c.noteStale(m.in)
 	case toQueue && !isTemporaryNode(address.Plain(m.address())):
 		c.failForeign(id, foreignToQueue)
 		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)

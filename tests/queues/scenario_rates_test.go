@@ -25,12 +25,13 @@ type limitedRouter struct {
 	*router
 	sim  *simulation
 	port int
+	far  *router // see startFor
 }
 
 func newLimitedRouter(t *simulation, role, limits string) *limitedRouter {
 	r := interior(t, "R", append(limitedPolicy(limits), queueSection("q"))...)
 	r.withUsers("limited")
-	return &limitedRouter{r, t, r.listen(attributes{"role": role, "policyVhost": "limited"})}
+	return &limitedRouter{router: r, sim: t, port: r.listen(attributes{"role": role, "policyVhost": "limited"})}
 }
 
 func (r *limitedRouter) login(user string) *session {
