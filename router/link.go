@@ -287,6 +287,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
 		c.unblockLane(out)
 		c.forgetCommit(out)
+		delete(c.queuedCommands, out)
 		c.releaseLaneEntries(out, b)
 		b.scheduleFlush(c.Conn) // lane entries may have been waiting behind this link
 	}

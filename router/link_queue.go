@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bufpool"
+	"qdrouter/internal/queuelink"
 )
 
 // copyToPooled copies the parts of a message into a pooled buffer, which becomes it.data.
@@ -34,10 +35,11 @@ type queuedDelivery struct {
 	pooled    *bufpool.Buffer // holds data, or nil
 	tag       []byte          // nil = generate one
 	stream    *stream
-	span      *Span       // nil if the message is not traced
-	creditTo  *inLink     // regains one credit when this delivery leaves the queue
-	enlisted  *enlistment // of its transaction, on a routed link
-	charged   int         // bytes charged to the receiver's account
+	span      *Span              // nil if the message is not traced
+	creditTo  *inLink            // regains one credit when this delivery leaves the queue
+	enlisted  *enlistment        // of its transaction, on a routed link
+	discharge *queuelink.Request // on a routed link to a coordinator; nil for any other message
+	charged   int                // bytes charged to the receiver's account
 	format    uint32
 	arrivedAt uint32
 	settled   bool // is sent settled

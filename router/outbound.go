@@ -52,7 +52,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
-		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferCommit(out, o.parts[0])) {
+		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
 			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: o.state,
@@ -330,7 +330,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	}
 	first := out.sess.s.NextOutgoingID()
 	for out.queue.n > 0 {
-		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).data) {
+		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).discharge) {
 			out.credit.Store(int32(min(out.l.Credit(), 1<<30)))
 			return
 		}

@@ -27,8 +27,28 @@ type enlistment struct {
 	commits map[*outLink]struct{} // links to coordinators that wait for them
 }
 
-// enlistQueued counts a queued delivery if it is part of a transaction.
+// parseDischarge returns the request in a message to a coordinator if it is a commit or rollback, and otherwise nil.
+func parseDischarge(message []byte) *queuelink.Request {
+	if request, err := queuelink.ParseRequest(message); err == nil && !request.Declare {
+		return &request
+	}
+	return nil
+}
+
+// mustDeferMessage is mustDeferCommit for a message that has not been queued.
+func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
+	return out.pair.toCoordinator && len(c.enlisted) > 0 && c.mustDeferCommit(out, parseDischarge(message))
+}
+
+// enlistQueued counts a queued delivery if it is part of a transaction, and notes a command.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
+	if out.pair.toCoordinator {
+		if c.queuedCommands == nil {
+			c.queuedCommands = map[*outLink]struct{}{}
+		}
+		c.queuedCommands[out], it.discharge = struct{}{}, parseDischarge(it.data)
+		return // a command must not wait for itself
+	}
 	if it.state == nil || !isTransactional(it.state) {
 		return
 	}
@@ -63,16 +83,16 @@ func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
 	}
 }
 
-// mustDeferCommit reports whether out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
+// mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
 // then registers the link, until delistQueued makes it ready.
-func (c *lockedConn) mustDeferCommit(out *outLink, message []byte) bool {
-	if out.pair == nil || !out.pair.toCoordinator || len(c.enlisted) == 0 {
+func (c *lockedConn) mustDeferCommit(out *outLink, discharge *queuelink.Request) bool {
+	if !out.pair.toCoordinator || len(c.enlisted) == 0 {
 		return false
 	}
 	in := out.pair.in
 	e := c.enlisted[enlistmentKey{session: in.sess}]
-	if request, err := queuelink.ParseRequest(message); e == nil && err == nil && !request.Declare {
-		e = c.enlisted[enlistmentKey{conn: in.conn, txn: request.ID}]
+	if e == nil && discharge != nil {
+		e = c.enlisted[enlistmentKey{conn: in.conn, txn: discharge.ID}]
 	}
 	if e == nil {
 		return false
@@ -84,41 +104,49 @@ func (c *lockedConn) mustDeferCommit(out *outLink, message []byte) bool {
 	return true
 }
 
-// failCommits calls failCommit for the transactions whose deliveries are queued on a link that is closing.
+// failCommits follows the end of a link with enlisted deliveries. It ends the links on which their commits wait, so that the broker rolls
+// back. A client that commits later has been told of the loss.
 func (c *lockedConn) failCommits(out *outLink, b *batch) {
 	if out.pair == nil || len(c.enlisted) == 0 {
 		return
 	}
-	lost := map[*enlistment]bool{nil: true}
+	lost := map[string]bool{}
 	for it := range out.queue.all() {
-		if !lost[it.enlisted] {
-			lost[it.enlisted] = true
-			c.failCommit(out, it.enlisted, b)
+		if it.enlisted != nil {
+			lost[it.enlisted.key.txn] = true
+		}
+	}
+	if len(lost) == 0 {
+		return
+	}
+	for waiting := range c.queuedCommands {
+		if waiting.queue.n == 0 {
+			delete(c.queuedCommands, waiting)
+		} else if !waiting.closed && waiting.pair.in.conn == out.pair.in.conn && waiting.hasCommitOf(lost) {
+			c.closeOut(waiting, b)
+			b.postOutLinkEnd(event{kind: eventCall, link: &waiting.link, call: func(*core) { waiting.endChain(errWorkLost) }})
 		}
 	}
 }
 
-// failCommit follows the loss of an enlisted delivery. If the commit of its transaction waits, it ends that link, so that the broker rolls
-// back. Otherwise a later commit is vetoed.
-func (c *lockedConn) failCommit(out *outLink, e *enlistment, b *batch) {
-	waiting := slices.AppendSeq(slices.Collect(maps.Keys(e.commits)), maps.Keys(c.enlisted[enlistmentKey{session: out.pair.in.sess}].commits))
-	if i := slices.IndexFunc(waiting, func(l *outLink) bool { return l.hasCommitOf(e.key.txn) }); i >= 0 {
-		coordinator := waiting[i]
-		c.closeOut(coordinator, b)
-		b.postOutLinkEnd(event{kind: eventCall, link: &coordinator.link, call: func(r *core) { r.detachReceiver(coordinator, errWorkLost) }})
-	} else if !c.dead { // or the transaction has ended with the connection
-		b.post(event{kind: eventCall, call: func(*core) {
-			client := e.key.conn.lock()
-			defer client.unlock()
-			client.failForeign(e.key.txn, errWorkLost.Description)
-		}})
+// endChain detaches both halves of a routed link with an error, unless they have ended. It runs in the core.
+func (out *outLink) endChain(err *amqp.Error) {
+	if out.own == nil {
+		return
+	}
+	if h, routed := out.own.owner.(*chainHalf); routed {
+		for _, half := range [...]*chainHalf{h.other(), h} {
+			if !half.lost && !half.detachSent {
+				half.sendDetach(true, err)
+			}
+		}
 	}
 }
 
-// hasCommitOf reports whether the commit of a transaction is queued on an open link to a coordinator.
-func (out *outLink) hasCommitOf(id string) bool {
+// hasCommitOf reports whether the commit of one of the transactions is queued on a link to a coordinator.
+func (out *outLink) hasCommitOf(ids map[string]bool) bool {
 	for it := range out.queue.all() {
-		if request, err := queuelink.ParseRequest(it.data); !out.closed && err == nil && request.ID == id && !request.Fail {
+		if d := it.discharge; d != nil && !d.Fail && ids[d.ID] {
 			return true
 		}
 	}

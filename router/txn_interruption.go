@@ -11,13 +11,14 @@ import (
 type interruption struct {
 	queue   string
 	paused  bool
-	offline bool  // it has no broker link that is up
-	starved bool  // it has not had credit since
-	endedAt int64 // when its queue or its credit last returned, on the router's clock
-	staleAt int64 // when a message of a transaction that has ended last arrived, or 0
+	offline bool         // it has no broker link that is up
+	starved bool         // it has not had credit since
+	endedAt int64        // when its queue or its credit last returned, on the router's clock
+	work    *transaction // of its latest transactional message, or nil
+	staleAt int64        // when a message of a transaction that has ended last arrived, or 0
 }
 
-// interruptionMemory is for how long after its end an interruption can fail a commit.
+// interruptionMemory is for how long after its end an interruption is kept at least.
 const interruptionMemory = int64(time.Minute)
 
 // interruptionOf returns the record of a client's sender to a queue, and creates it if necessary.
@@ -57,10 +58,12 @@ func (c *lockedConn) noteCredit(in *inLink, credit uint32) {
 	}
 }
 
-// noteStale records a message that a commit has overtaken. Those of later transactions may be behind it.
-func (c *lockedConn) noteStale(in *inLink) {
+// noteWork records a message of t. Without t, a commit has overtaken it, and those of later transactions may be behind it.
+func (c *lockedConn) noteWork(in *inLink, t *transaction) {
 	if x := c.interruptions[in]; x != nil {
-		x.staleAt = c.r.now()
+		if x.work = t; t == nil {
+			x.staleAt = c.r.now()
+		}
 	}
 }
 
@@ -71,7 +74,7 @@ func (c *lockedConn) doubtInterrupted(t *transaction) string {
 		switch last := max(x.endedAt, x.staleAt); {
 		case in.direct == nil:
 			delete(c.interruptions, in)
-		case x.paused, x.offline && len(t.branches) == 0, x.staleAt >= t.declaredAt, x.endedAt >= t.declaredAt && in.direct.lastArrival < t.declaredAt:
+		case x.paused, x.offline && len(t.branches) == 0, x.staleAt >= t.declaredAt, x.endedAt >= t.declaredAt && in.direct.lastArrival < x.endedAt && x.work != t:
 			return fmt.Sprintf("the sender to %q had no credit while its queue was unavailable, so the commit may have overtaken its "+
 				"messages: repeat the transaction when the sender has credit", x.queue)
 		case !x.offline && c.r.now()-last > interruptionMemory:

@@ -135,10 +135,11 @@ func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	t, ofRouter := c.findTransaction(id)
 	switch {
 	case t != nil && !t.discharging:
+		c.noteWork(m.in, t)
 		return t
 	case ofRouter:
 		m.refusal = amqp.AppendRejected(nil, errUnknownTransaction)
-		c.noteStale(m.in)
+		c.noteWork(m.in, nil)
 	case toQueue && !isTemporaryNode(address.Plain(m.address())):
 		c.failForeign(id, foreignToQueue)
 		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)

@@ -260,16 +260,26 @@ func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 	simulated(t, "the broker detaches a sender while a routed commit waits", func(t *simulation) {
 		r, _, c := startEdgeTransactions(t, "routed")
 		r.far.agent(t).must("CREATE", "queue", "routed.b", nil)
-		l, x := c.session.sender(named, "routed.b"), c.declare()
-		sendPresettled(l, 80) // so that the broker has no message of the transaction
+		near, l, x := c.session.sender(named, "routed"), c.conn.session().sender(named, "routed.b"), c.declare()
+		sendPresettled(l, 80) // so that the broker has none of its messages of the transaction
 		for range 100 {
+			near.send(text(""), x.enlist)
 			l.send(text(""), x.enlist)
 		}
 		d := c.send(command(amqp.CodeDischarge, x.id, false))
 		time.Sleep(100 * time.Millisecond)
 		r.far.agent(t).must("DELETE", "queue", "routed.b", nil)
 		expectRolledBackBy(t, "", d.outcome())
-		c.await("the detach", func() bool { return c.lost() != nil })
+		c.expectDetach(condRollback)
+	})
+	simulated(t, "a routed command with a transactional state", func(t *simulation) {
+		_, l, c := startEdgeTransactions(t, "routed")
+		x := c.declare()
+		for range 100 {
+			l.send(text(""), x.enlist)
+		}
+		c.send(command(amqp.CodeDischarge, x.id, true))
+		c.send(command(amqp.CodeDeclare), x.enlist).outcome()
 	})
 	simulated(t, "after a routed rollback", func(t *simulation) {
 		_, l, c := startEdgeTransactions(t, "routed")
@@ -328,6 +338,7 @@ func TestCommitAfterAnInterruption(t *testing.T) {
 		l, controller := s.sender(named, "q"), s.controller()
 		l.awaitCredit()
 		first := controller.declare()
+		l.put(text("not in the transaction"))
 		c.transferFrom(c.awaitLeader())
 		time.Sleep(10 * time.Second)
 		l.awaitCredit()
