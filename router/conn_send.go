@@ -33,7 +33,7 @@ type lockedConn struct {
 	blockedSpare      []*outLink                    // an empty slice, swapped with blockedLinks to avoid allocation
 	lanes             []*session                    // sessions whose lane has waiting entries
 	enlisted          map[enlistmentKey]*enlistment // see mustDeferCommit
-	queuedCommands    map[*outLink]struct{}         // links to coordinators that may have a queue
+	lostWork          map[*Conn]*lostWork           // by client
 	readyCommits      []*outLink                    // links to coordinators whose commit no longer has to wait
 	ownSessions       [sessionClasses][]*session    // sessions that the router began; may include ended ones
 	dedicatedSessions []*session                    // sessions dedicated to a single link

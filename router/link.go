@@ -243,7 +243,9 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		c.offerCredit(out, b)
 	}
 	c.saveUnsent(out)
-	c.failCommits(out, b)
+	if out.pair != nil {
+		c.noteLostWork(out)
+	}
 	dropped := 0
 	for it := range out.queue.all() {
 		if out.isUnrecoverable(it) {
@@ -287,7 +289,6 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 		c.addRoutedBacklog(out, -out.pair.backlog, b)
 		c.unblockLane(out)
 		c.forgetCommit(out)
-		delete(c.queuedCommands, out)
 		c.releaseLaneEntries(out, b)
 		b.scheduleFlush(c.Conn) // lane entries may have been waiting behind this link
 	}

@@ -38,7 +38,7 @@ type queuedDelivery struct {
 	span      *Span              // nil if the message is not traced
 	creditTo  *inLink            // regains one credit when this delivery leaves the queue
 	enlisted  *enlistment        // of its transaction, on a routed link
-	discharge *queuelink.Request // on a routed link to a coordinator; nil for any other message
+	command   *queuelink.Request // on a routed link to a coordinator; nil for any other message
 	charged   int                // bytes charged to the receiver's account
 	format    uint32
 	arrivedAt uint32

@@ -330,7 +330,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	}
 	first := out.sess.s.NextOutgoingID()
 	for out.queue.n > 0 {
-		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).discharge) {
+		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).command) {
 			out.credit.Store(int32(min(out.l.Credit(), 1<<30)))
 			return
 		}

@@ -33,6 +33,7 @@ type linkPair struct {
 	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
 	awaited          *enlistment  // for which its latest message to a coordinator had to wait
+	lostWork         *lostWork    // of a link to a coordinator that has had a message
 	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
 }
 

@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 
@@ -9,9 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the commit. Messages to a
-// coordinator therefore wait until no such delivery from the same session is queued, and a discharge also for those of its transaction from
-// other sessions.
+// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the discharge of its transaction. A
+// message to a coordinator that the router cannot parse waits until no such delivery from the same session is queued.
 
 // An enlistmentKey names a client's session, or a transaction of its connection.
 type enlistmentKey struct {
@@ -27,9 +27,9 @@ type enlistment struct {
 	commits map[*outLink]struct{} // links to coordinators that wait for them
 }
 
-// parseDischarge returns the request in a message to a coordinator if it is a commit or rollback, and otherwise nil.
-func parseDischarge(message []byte) *queuelink.Request {
-	if request, err := queuelink.ParseRequest(message); err == nil && !request.Declare {
+// parseCommand returns the declare or discharge in a message to a coordinator, or nil.
+func parseCommand(message []byte) *queuelink.Request {
+	if request, err := queuelink.ParseRequest(message); err == nil {
 		return &request
 	}
 	return nil
@@ -37,16 +37,13 @@ func parseDischarge(message []byte) *queuelink.Request {
 
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
 func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
-	return out.pair.toCoordinator && len(c.enlisted) > 0 && c.mustDeferCommit(out, parseDischarge(message))
+	return out.pair.toCoordinator && (len(c.lostWorkOf(out).ids) > 0 || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
 }
 
 // enlistQueued counts a queued delivery if it is part of a transaction, and notes a command.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
 	if out.pair.toCoordinator {
-		if c.queuedCommands == nil {
-			c.queuedCommands = map[*outLink]struct{}{}
-		}
-		c.queuedCommands[out], it.discharge = struct{}{}, parseDischarge(it.data)
+		it.command = parseCommand(it.data)
 		return // a command must not wait for itself
 	}
 	if it.state == nil || !isTransactional(it.state) {
@@ -85,15 +82,24 @@ func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
 
 // mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
 // then registers the link, until delistQueued makes it ready.
-func (c *lockedConn) mustDeferCommit(out *outLink, discharge *queuelink.Request) bool {
-	if !out.pair.toCoordinator || len(c.enlisted) == 0 {
+func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
+	if !out.pair.toCoordinator {
 		return false
 	}
-	in := out.pair.in
-	e := c.enlisted[enlistmentKey{session: in.sess}]
-	if e == nil && discharge != nil {
-		e = c.enlisted[enlistmentKey{conn: in.conn, txn: discharge.ID}]
+	in, lost := out.pair.in, c.lostWorkOf(out).ids
+	key := enlistmentKey{session: in.sess}
+	switch {
+	case command == nil:
+	case command.Declare:
+		return false
+	case lost[command.ID] && !command.Fail:
+		c.r.postCall(func(r *core) { r.refuseCommit(out, command.ID) })
+		return true
+	default:
+		delete(lost, command.ID)
+		key = enlistmentKey{conn: in.conn, txn: command.ID}
 	}
+	e := c.enlisted[key]
 	if e == nil {
 		return false
 	}
@@ -104,53 +110,70 @@ func (c *lockedConn) mustDeferCommit(out *outLink, discharge *queuelink.Request)
 	return true
 }
 
-// failCommits follows the end of a link with enlisted deliveries. It ends the links on which their commits wait, so that the broker rolls
-// back. A client that commits later has been told of the loss.
-func (c *lockedConn) failCommits(out *outLink, b *batch) {
-	if out.pair == nil || len(c.enlisted) == 0 {
-		return
-	}
-	lost := map[string]bool{}
-	for it := range out.queue.all() {
-		if it.enlisted != nil {
-			lost[it.enlisted.key.txn] = true
+// lostWork has the transactions of another connection whose queued deliveries have been dropped on this one. Their broker knows nothing of
+// that. It lasts as long as that connection has a link to a coordinator here.
+type lostWork struct {
+	ids   map[string]bool
+	links int
+}
+
+// lostWorkOf returns the record for a link to a coordinator, which joins it at its first message.
+func (c *lockedConn) lostWorkOf(out *outLink) *lostWork {
+	p := out.pair
+	if p.lostWork == nil {
+		if c.lostWork == nil {
+			c.lostWork = map[*Conn]*lostWork{}
 		}
+		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{ids: map[string]bool{}})
+		c.lostWork[p.in.conn] = p.lostWork
+		p.lostWork.links++
 	}
-	if len(lost) == 0 {
+	return p.lostWork
+}
+
+// noteLostWork records the transactions of the deliveries that a closing routed link has not sent.
+func (c *lockedConn) noteLostWork(out *outLink) {
+	p := out.pair
+	w := c.lostWork[p.in.conn]
+	if w == nil {
 		return
 	}
-	for waiting := range c.queuedCommands {
-		if waiting.queue.n == 0 {
-			delete(c.queuedCommands, waiting)
-		} else if !waiting.closed && waiting.pair.in.conn == out.pair.in.conn && waiting.hasCommitOf(lost) {
-			c.closeOut(waiting, b)
-			b.postOutLinkEnd(event{kind: eventCall, link: &waiting.link, call: func(*core) { waiting.endChain(errWorkLost) }})
+	for it := range out.queue.all() {
+		if it.enlisted == nil || len(it.enlisted.key.txn) > amqp.MaxTag {
+			continue
+		}
+		for id := range w.ids { // those that were never discharged must not accumulate
+			if len(w.ids) < 4*queuelink.MaxTransactions {
+				break
+			}
+			delete(w.ids, id)
+		}
+		w.ids[it.enlisted.key.txn] = true
+	}
+	if p.lostWork != nil {
+		if w.links--; w.links == 0 {
+			delete(c.lostWork, p.in.conn)
 		}
 	}
 }
 
-// endChain detaches both halves of a routed link with an error, unless they have ended. It runs in the core.
-func (out *outLink) endChain(err *amqp.Error) {
+// refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
+func (r *core) refuseCommit(out *outLink, id string) {
+	r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
+		delete(out.pair.lostWork.ids, id)
+		c.closeOut(out, b)
+	})
 	if out.own == nil {
 		return
 	}
 	if h, routed := out.own.owner.(*chainHalf); routed {
 		for _, half := range [...]*chainHalf{h.other(), h} {
 			if !half.lost && !half.detachSent {
-				half.sendDetach(true, err)
+				half.sendDetach(true, errWorkLost)
 			}
 		}
+		h.link.sendPendingDetach() // of a client that has left
 	}
-}
-
-// hasCommitOf reports whether the commit of one of the transactions is queued on a link to a coordinator.
-func (out *outLink) hasCommitOf(ids map[string]bool) bool {
-	for it := range out.queue.all() {
-		if d := it.discharge; d != nil && !d.Fail && ids[d.ID] {
-			return true
-		}
-	}
-	return false
 }
 
 var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: "a link ended before it had sent the messages of the transaction"}

@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -231,11 +232,12 @@ func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 		time.AfterFunc(time.Second, func() { t.network.Reset(simnet.Between(r.id, "E")) })
 		expectRolledBackBy(t, "was lost", x.discharge(false))
 	})
-	simulated(t, "a routed transaction does not wait for another session's", func(t *simulation) {
-		_, l, c := startEdgeTransactions(t, "routed")
-		x := c.declare()
+	simulated(t, "a routed transaction does not wait for another's messages", func(t *simulation) {
+		_, other, c := startEdgeTransactions(t, "routed")
+		x, near := c.declare(), c.session.sender(named, "routed")
 		for range 150 {
-			l.send(text(""), x.enlist)
+			other.send(text(""), x.enlist)
+			near.send(text(""), x.enlist)
 		}
 		began := time.Now()
 		if c.declare().commit(); time.Since(began) > time.Second {
@@ -257,21 +259,36 @@ func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 			t.Errorf("the commit has the outcome %v, which JMS reports as a rollback", d.outcome())
 		}
 	})
-	simulated(t, "the broker detaches a sender while a routed commit waits", func(t *simulation) {
-		r, _, c := startEdgeTransactions(t, "routed")
-		r.far.agent(t).must("CREATE", "queue", "routed.b", nil)
-		near, l, x := c.session.sender(named, "routed"), c.conn.session().sender(named, "routed.b"), c.declare()
-		sendPresettled(l, 80) // so that the broker has none of its messages of the transaction
-		for range 100 {
-			near.send(text(""), x.enlist)
-			l.send(text(""), x.enlist)
-		}
-		d := c.send(command(amqp.CodeDischarge, x.id, false))
-		time.Sleep(100 * time.Millisecond)
-		r.far.agent(t).must("DELETE", "queue", "routed.b", nil)
-		expectRolledBackBy(t, "", d.outcome())
-		c.expectDetach(condRollback)
-	})
+	for _, commit := range []string{"waits", "comes later", "waits for a client that has left"} {
+		simulated(t, "the broker detaches a sender, and the routed commit "+commit, func(t *simulation) {
+			r, _, c := startEdgeTransactions(t, "routed")
+			r.far.agent(t).must("CREATE", "queue", "routed.b", nil)
+			near, l, x := c.session.sender(named, "routed"), c.conn.session().sender(named, "routed.b"), c.declare()
+			sendPresettled(l, 80) // so that the broker has none of its messages of the transaction
+			for range 100 {
+				near.send(text(""), x.enlist)
+				l.send(text(""), x.enlist)
+			}
+			d := c.prepare(command(amqp.CodeDischarge, x.id, false))
+			if commit != "comes later" {
+				d.finish()
+			}
+			if time.Sleep(100 * time.Millisecond); strings.HasSuffix(commit, "left") {
+				c.conn.cut()
+			}
+			r.far.agent(t).must("DELETE", "queue", "routed.b", nil)
+			if time.Sleep(20 * time.Second); strings.HasSuffix(commit, "left") {
+				if links := r.query(t, "router.link", "linkName"); strings.Contains(fmt.Sprint(links), c.name) {
+					t.Errorf("the link to the coordinator remains: %v", links)
+				}
+				return
+			}
+			d.finish()
+			expectRolledBackBy(t, "", d.outcome())
+			c.expectDetach(condRollback)
+			r.far.agent(t).await("queue", "routed", attributes{"msgDepth": 0})
+		})
+	}
 	simulated(t, "a routed command with a transactional state", func(t *simulation) {
 		_, l, c := startEdgeTransactions(t, "routed")
 		x := c.declare()
