@@ -212,7 +212,9 @@ func TestF56SendersThatLeave(t *testing.T) {
 				t.Fatal(why)
 			default:
 			}
-			p.T, p.Pending = t, nil
+			p.T = t
+			r.flush(t, p) // presettled messages may still be in the socket
+			p.Pending = nil
 			if d == router.Balanced { // F26, as on a fresh link
 				f := r.receiverGroup(t, address, 100, 100)
 				f.peers, f.links = append(f.peers, p), append(f.links, in)
