@@ -17,6 +17,9 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.via != nil {
 		o.via.arrived++
 	}
+	if o.state != nil && o.out.pair != nil && o.out.closed {
+		c.noteLateWork(o.out, o.state)
+	}
 	switch out := o.out; {
 	case o.via != nil && o.via.feedsClient && c.intercept(o, b):
 	case out.pair != nil && !out.closed && c.mustWaitInLane(out.sess, false):

@@ -3,6 +3,7 @@ package router
 import (
 	"bytes"
 	"cmp"
+	"hash/maphash"
 	"maps"
 	"slices"
 
@@ -92,11 +93,11 @@ func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) b
 	case command == nil:
 	case command.Declare:
 		return false
-	case lost[command.ID] && !command.Fail:
+	case lost[hashID(command.ID)] && !command.Fail:
 		c.r.postCall(func(r *core) { r.refuseCommit(out, command.ID) })
 		return true
 	default:
-		delete(lost, command.ID)
+		delete(lost, hashID(command.ID))
 		key = enlistmentKey{conn: in.conn, txn: command.ID}
 	}
 	e := c.enlisted[key]
@@ -113,8 +114,32 @@ func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) b
 // lostWork has the transactions of another connection whose queued deliveries have been dropped on this one. Their broker knows nothing of
 // that. It lasts as long as that connection has a link to a coordinator here.
 type lostWork struct {
-	ids   map[string]bool
+	ids   map[uint64]bool // see hashID
 	links int
+}
+
+var idSeed = maphash.MakeSeed()
+
+// hashID shortens a transaction id, which a peer chooses. Those of Artemis exceed the 32 bytes that AMQP allows.
+func hashID(id string) uint64 { return maphash.String(idSeed, id) }
+
+// add records a transaction. Those that were never discharged must not accumulate, so it may forget another.
+func (w *lostWork) add(id string) {
+	for other := range w.ids {
+		if len(w.ids) < 4*queuelink.MaxTransactions {
+			break
+		}
+		delete(w.ids, other)
+	}
+	w.ids[hashID(id)] = true
+}
+
+// noteLateWork records the transaction, if any, of a delivery for a routed link that has closed.
+func (c *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
+	if w := c.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
+		id, _ := queuelink.ParseState(state)
+		w.add(id)
+	}
 }
 
 // lostWorkOf returns the record for a link to a coordinator, which joins it at its first message.
@@ -124,7 +149,7 @@ func (c *lockedConn) lostWorkOf(out *outLink) *lostWork {
 		if c.lostWork == nil {
 			c.lostWork = map[*Conn]*lostWork{}
 		}
-		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{ids: map[string]bool{}})
+		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{ids: map[uint64]bool{}})
 		c.lostWork[p.in.conn] = p.lostWork
 		p.lostWork.links++
 	}
@@ -139,16 +164,9 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 		return
 	}
 	for it := range out.queue.all() {
-		if it.enlisted == nil || len(it.enlisted.key.txn) > amqp.MaxTag {
-			continue
+		if it.enlisted != nil {
+			w.add(it.enlisted.key.txn)
 		}
-		for id := range w.ids { // those that were never discharged must not accumulate
-			if len(w.ids) < 4*queuelink.MaxTransactions {
-				break
-			}
-			delete(w.ids, id)
-		}
-		w.ids[it.enlisted.key.txn] = true
 	}
 	if p.lostWork != nil {
 		if w.links--; w.links == 0 {
@@ -160,7 +178,7 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 // refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
 func (r *core) refuseCommit(out *outLink, id string) {
 	r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
-		delete(out.pair.lostWork.ids, id)
+		delete(out.pair.lostWork.ids, hashID(id))
 		c.closeOut(out, b)
 	})
 	if out.own == nil {
