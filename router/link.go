@@ -252,7 +252,7 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 			dropped++
 		}
 		c.releaseQueued(out, it)
-		c.delistQueued(out, it)
+		c.delist(out, it.enlisted)
 		if it.stream != nil {
 			it.stream.dead = true
 			c.dropChunks(it.stream, b)

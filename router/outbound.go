@@ -264,7 +264,7 @@ func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 func (c *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	c.releaseQueued(out, it)
-	c.delistQueued(out, it)
+	c.delist(out, it.enlisted)
 	out.undroppable, out.scannedBytes = max(0, out.undroppable-1), min(out.scannedBytes, out.queuedBytes)
 	out.queue.pop()
 	out.counts.Undelivered--

@@ -41,18 +41,22 @@ func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
 	return out.pair.toCoordinator && (len(c.lostWorkOf(out).ids) > 0 || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
 }
 
-// enlistQueued counts a queued delivery if it is part of a transaction, and notes a command.
+// enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
-	if out.pair.toCoordinator {
+	if it.enlisted = c.enlistDelivery(out, it.state); out.pair.toCoordinator {
 		it.command = parseCommand(it.data)
-		return // a command must not wait for itself
 	}
-	if it.state == nil || !isTransactional(it.state) {
-		return
+}
+
+// enlistDelivery counts a delivery with a state that waits in a routed link or its lane. It returns nil unless that is the work of a
+// transaction. A command is none, or it would wait for itself.
+func (c *lockedConn) enlistDelivery(out *outLink, state amqp.Raw) *enlistment {
+	if state == nil || !isTransactional(state) || out.pair.toCoordinator {
+		return nil
 	}
-	id, _ := queuelink.ParseState(it.state)
+	id, _ := queuelink.ParseState(state)
 	c.enlist(enlistmentKey{session: out.pair.in.sess})
-	it.enlisted = c.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
+	return c.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
 }
 
 func (c *lockedConn) enlist(key enlistmentKey) *enlistment {
@@ -68,12 +72,12 @@ func (c *lockedConn) enlist(key enlistmentKey) *enlistment {
 	return e
 }
 
-// delistQueued uncounts a delivery that has left the queue. After the last one, the waiting commits may be sent.
-func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
-	if it.enlisted == nil {
+// delist undoes enlistDelivery, which has returned enlisted. After the last delivery, the waiting commits may be sent.
+func (c *lockedConn) delist(out *outLink, enlisted *enlistment) {
+	if enlisted == nil {
 		return
 	}
-	for _, e := range [...]*enlistment{it.enlisted, c.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
+	for _, e := range [...]*enlistment{enlisted, c.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
 		if e.queued--; e.queued == 0 {
 			delete(c.enlisted, e.key)
 			c.readyCommits = slices.AppendSeq(c.readyCommits, maps.Keys(e.commits))
@@ -82,7 +86,7 @@ func (c *lockedConn) delistQueued(out *outLink, it *queuedDelivery) {
 }
 
 // mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
-// then registers the link, until delistQueued makes it ready.
+// then registers the link, until delist makes it ready.
 func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
 	if !out.pair.toCoordinator {
 		return false

@@ -85,7 +85,9 @@ func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	} else if n > 0 {
 		t.id = out.pair.waitingTransfers[n-1].id
 	}
+	enlisted := c.enlistDelivery(out, o.state)
 	t.do = func(b *batch) {
+		defer c.delist(out, enlisted)
 		c.chargeQueued(out, -kept)
 		if !out.closed { // otherwise closing the link has reset these counts
 			out.pair.waitingTransfers = out.pair.waitingTransfers[1:]

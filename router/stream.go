@@ -173,7 +173,7 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 	}
 	head := out.queue.at(0)
 	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.canTransfer(out.sess) {
+		!c.canTransfer(out.sess) || (out.pair != nil && c.mustDeferCommit(out, head.command)) {
 		return false
 	}
 	final := -1
@@ -261,7 +261,7 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	}
 	c.abortQueued(out, it, b)
 	c.releaseQueued(out, it)
-	c.delistQueued(out, it)
+	c.delist(out, it.enlisted)
 	out.queue.remove(it)
 	out.counts.Undelivered--
 }

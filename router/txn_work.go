@@ -21,8 +21,8 @@ type connTransactions struct {
 	open   map[string]*transaction
 
 	// Transactions of an external coordinator that must not commit, with the reason.
-	foreign    map[string]string
-	allForeign bool // there were too many to remember
+	foreign    map[uint64]string // see hashID
+	allForeign bool              // there were too many to remember
 
 	// Owned by the core.
 	coordinators int
@@ -95,7 +95,7 @@ func (t *transaction) interrupt(reason string) {
 func (c *lockedConn) ensureTransactions() *connTransactions {
 	if c.transactions == nil {
 		c.transactions = &connTransactions{
-			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[string]string{},
+			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[uint64]string{},
 			controls: map[queuelink.Host]*controlLink{}, discharges: map[*discharge]struct{}{},
 		}
 	}
@@ -258,9 +258,12 @@ func (c *connReader) withdrawTransfer(p *partialDelivery) {
 
 // Discarded fails the transaction of a message that was sent on a link which the router had detached.
 func (e frameHandler) Discarded(state amqp.Raw) {
+	const reason = "a message of the transaction was sent on a link that the router had detached"
 	id, _ := queuelink.ParseState(state)
-	if t, _ := e.out.findTransaction(id); t != nil {
-		t.fail("a message of the transaction was sent on a link that the router had detached")
+	if t, ofRouter := e.out.findTransaction(id); t != nil {
+		t.fail(reason)
+	} else if !ofRouter && isTransactional(state) && e.servesClients() && e.routesCoordinator.Load() {
+		e.out.failForeign(id, reason)
 	}
 }
 
@@ -375,8 +378,8 @@ func (r *core) detachReceiver(out *outLink, err *amqp.Error) {
 // failForeign notes that a transaction of an external coordinator must roll back.
 func (c *lockedConn) failForeign(id, reason string) {
 	s := c.ensureTransactions()
-	if len(s.foreign) < queuelink.MaxTransactions && len(id) <= amqp.MaxTag {
-		s.foreign[id] = reason
+	if len(s.foreign) < queuelink.MaxTransactions {
+		s.foreign[hashID(id)] = reason
 	} else {
 		s.allForeign = true
 	}
@@ -396,10 +399,10 @@ func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	}
 	reason := ""
 	if marked {
-		if reason = s.foreign[request.ID]; s.allForeign {
+		if reason = s.foreign[hashID(request.ID)]; s.allForeign {
 			reason = cmp.Or(reason, foreignToQueue)
 		}
-		delete(s.foreign, request.ID)
+		delete(s.foreign, hashID(request.ID))
 	}
 	if request.Fail {
 		return
