@@ -74,6 +74,11 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 		in.endPartial()
 		c.freePartial(p)
 		c.b.refundAborted(in)
+	case in.pair != nil && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
+		if p.sizeLimit == 0 {
+			p.sizeLimit, p.tag = maxRequestSize, bytes.Clone(p.tag)
+		}
+		c.bufferFrame(in, p, payload, t.More)
 	case in.pair != nil:
 		c.startRoutedStream(in, p, payload, t.More)
 	default:

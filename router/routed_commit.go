@@ -200,6 +200,18 @@ func (r *core) refuseCommit(out *outLink, id string) {
 
 var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: "a link ended before it had sent the messages of the transaction"}
 
+func (c *lockedConn) sendReadyCommits(b *batch) {
+	for len(c.readyCommits) > 0 {
+		list := c.readyCommits
+		c.readyCommits = nil
+		for _, out := range list {
+			if !out.closed {
+				c.sendQueued(out, b)
+			}
+		}
+	}
+}
+
 // forgetCommit undoes mustDeferCommit.
 func (c *lockedConn) forgetCommit(out *outLink) {
 	if e := out.pair.awaited; e != nil {

@@ -15,7 +15,7 @@ type routedTransaction struct {
 	coordinator, farCoordinator *end
 }
 
-func newRoutedTransaction(t *testing.T, twoSessions bool) *routedTransaction {
+func newRoutedTransaction(t *testing.T) *routedTransaction {
 	g, client, container := routed(t)
 	container.onAttach = func(e *end) {
 		e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target, Coordinator: e.answer.Coordinator})
@@ -24,11 +24,7 @@ func newRoutedTransaction(t *testing.T, twoSessions bool) *routedTransaction {
 	g.r.SetLinkRouting(routeCommits{routeTo{g, container}})
 	x := &routedTransaction{g: g, client: client, container: container}
 	x.sender, x.far = routedSender(t, client, container)
-	s := client.s
-	if twoSessions {
-		s = client.begin()
-	}
-	x.coordinator = client.attachOn(s, amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}})
+	x.coordinator = client.attachOn(client.begin(), amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}})
 	g.run()
 	x.farCoordinator = container.routerLinks[1]
 	x.coordinator.send("declare")
@@ -55,7 +51,7 @@ func commitOf(id []byte) []byte {
 func TestRoutedCommitOfLostWork(t *testing.T) {
 	for _, how := range []string{"waits", "comes later"} {
 		t.Run(how, func(t *testing.T) {
-			x := newRoutedTransaction(t, true)
+			x := newRoutedTransaction(t)
 			x.publish()
 			if x.g.run(); how == "comes later" {
 				x.far.close()
@@ -74,7 +70,7 @@ func TestRoutedCommitOfLostWork(t *testing.T) {
 
 // The commit of a message that crosses the detach is vetoed, and that of the next transaction is not.
 func TestRoutedCommitCrossesADetach(t *testing.T) {
-	x := newRoutedTransaction(t, true)
+	x := newRoutedTransaction(t)
 	x.publish()
 	vetoed := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
 	next := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf([]byte("next")))
@@ -91,7 +87,7 @@ func TestRoutedCommitCrossesADetach(t *testing.T) {
 }
 
 func TestRoutedCommitInTwoFramesWaits(t *testing.T) {
-	x := newRoutedTransaction(t, false)
+	x := newRoutedTransaction(t)
 	x.publish()
 	x.g.run()
 	commit, d := commitOf(longID), x.coordinator.start(&amqp.OutDelivery{})
@@ -100,11 +96,17 @@ func TestRoutedCommitInTwoFramesWaits(t *testing.T) {
 	d.last(commit[5:])
 	x.g.run()
 	wantBodies(t, x.farCoordinator, "declare")
+	x.far.l.Choked = false
+	x.far.grant(1)
+	wantBodies(t, x.far, "published")
+	if len(x.farCoordinator.bodies()) != 2 {
+		t.Error("the commit has not followed its message")
+	}
 }
 
 // A commit waits for a message in the lane of another session.
 func TestRoutedCommitWaitsForALane(t *testing.T) {
-	x := newRoutedTransaction(t, true)
+	x := newRoutedTransaction(t)
 	block := func(n int) { // stands for another link whose transfer waits for the session window
 		c := x.container.c.lock()
 		defer c.unlock()

@@ -172,18 +172,10 @@ func (c *Conn) expireLaneWaits(now int64) {
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
 // again.
 func (c *lockedConn) advanceLanes(b *batch) {
-	for len(c.readyCommits) > 0 {
-		list := c.readyCommits
-		c.readyCommits = nil
-		for _, out := range list {
-			if !out.closed {
-				c.sendQueued(out, b)
-			}
-		}
-	}
-	if len(c.lanes) == 0 {
+	if c.sendReadyCommits(b); len(c.lanes) == 0 {
 		return
 	}
+	defer c.sendReadyCommits(b) // they may have waited for the entries
 	lanes := c.lanes
 	c.lanes = nil
 	c.laneDue.Store(0)

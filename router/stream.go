@@ -173,7 +173,7 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 	}
 	head := out.queue.at(0)
 	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.canTransfer(out.sess) || (out.pair != nil && c.mustDeferCommit(out, head.command)) {
+		!c.canTransfer(out.sess) {
 		return false
 	}
 	final := -1

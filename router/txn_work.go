@@ -262,7 +262,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 	id, _ := queuelink.ParseState(state)
 	if t, ofRouter := e.out.findTransaction(id); t != nil {
 		t.fail(reason)
-	} else if !ofRouter && isTransactional(state) && e.servesClients() && e.routesCoordinator.Load() {
+	} else if !ofRouter && isTransactional(state) && e.routesCoordinator.Load() {
 		e.out.failForeign(id, reason)
 	}
 }
@@ -375,9 +375,20 @@ func (r *core) detachReceiver(out *outLink, err *amqp.Error) {
 	r.unbindLink(&out.link, "Link detached", nil)
 }
 
-// failForeign notes that a transaction of an external coordinator must roll back.
+// failForeign notes that a transaction of an external coordinator must roll back. Transactions that are never discharged accumulate, so it
+// may forget one that has only lost or overtaken a message. Those of a router's connection belong to many clients.
 func (c *lockedConn) failForeign(id, reason string) {
 	s := c.ensureTransactions()
+	if s.allForeign {
+		return
+	}
+	for other, why := range s.foreign {
+		if len(s.foreign) < queuelink.MaxTransactions {
+			break
+		} else if why != foreignToQueue {
+			delete(s.foreign, other)
+		}
+	}
 	if len(s.foreign) < queuelink.MaxTransactions {
 		s.foreign[hashID(id)] = reason
 	} else {

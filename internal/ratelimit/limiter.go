@@ -201,8 +201,10 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 		m.WriteLater(l.Session)
 		s = m.addSender(l)
 	}
-	if m.classes[l] == Coordinator && !t.More && !t.Aborted {
-		m.noteCommand(l, payload)
+	if m.classes[l] == Coordinator {
+		if command := s.joinCommand(payload, more); !more && !t.Aborted {
+			m.noteCommand(l, command)
+		}
 	}
 	if !limited && len(m.senders) > 0 && !m.txns.isOpen() { // a commit must still find its senders at their ceilings
 		m.WriteLater(l.Session)

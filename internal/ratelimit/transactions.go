@@ -144,7 +144,22 @@ func (m *Limiter) advance(s *sender) bool {
 	return true
 }
 
-// noteCommand handles the last frame of a command on the coordinator link l.
+// maxCommand is how many bytes of a command in several frames are kept. queuelink.ParseRequest refuses a longer one.
+const maxCommand = 8 << 10
+
+// joinCommand returns the frames so far of a command on a coordinator link. more says that this one is not the last. s may be nil.
+func (s *sender) joinCommand(frame []byte, more bool) []byte {
+	if s == nil || (s.command == nil && !more) {
+		return frame
+	}
+	whole := append(s.command, frame[:min(len(frame), maxCommand-len(s.command))]...)
+	if s.command = whole; !more {
+		s.command = nil
+	}
+	return whole
+}
+
+// noteCommand handles a command on the coordinator link l.
 func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	x := m.txns
 	request, err := queuelink.ParseRequest(payload)

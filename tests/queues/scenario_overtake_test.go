@@ -115,7 +115,10 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 		l.put(numbered(30)...)
 		x := s.controller().declare()
 		sendPresettled(l, locked(l.conn, l.credit))
-		expectRolledBackBy(t, "maxMessagesPerSecond", x.discharge(false))
+		commit := x.controller.prepare(command(amqp.CodeDischarge, x.id, false))
+		commit.sendUpTo(5) // in two frames
+		commit.finish()
+		expectRolledBackBy(t, "maxMessagesPerSecond", commit.outcome())
 	})
 	forBothRoles(t, "a large transaction that waits for credit", func(t *simulation, role string) {
 		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 50`)
