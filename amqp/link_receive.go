@@ -142,8 +142,18 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 	}
 	l.inProgress = t.More && !t.Aborted
 	if l.localDetached.Load() {
+		if t.State == nil {
+			t.State = l.inState
+		}
+		l.inState = nil
+		c.reportDiscard(t)
 		c.renewWindowAfterDiscard(s)
 		return nil
+	}
+	if !l.inProgress {
+		l.inState = nil
+	} else if t.State != nil && l.inState == nil {
+		l.inState = t.State.Clone()
 	}
 	t.DeliveryID = Some(uint32(l.inID))
 	t.Settled = Some(l.inSettled)
@@ -167,9 +177,9 @@ const (
 	overdraftLeast = 50
 )
 
-// A DiscardHandler is a [Handler] that is notified of deliveries which the engine drops because their link is detached. Such a
-// delivery may belong to a transaction, which then must not commit. Discarded is called with the lock held, and only for a delivery
-// with a state.
+// A DiscardHandler is a [Handler] that is notified of deliveries which the engine drops, as a whole or from some frame on, because
+// their link is detached. Such a delivery may belong to a transaction, which then must not commit. Discarded is called with the lock
+// held, and only for a delivery with a state.
 type DiscardHandler interface {
 	Discarded(state Raw)
 }

@@ -328,9 +328,7 @@ func (e frameHandler) closeIn(in *inLink) {
 		if p.copies != nil {
 			e.in.abortStream(p)
 		}
-		if t := p.enlisted; t != nil {
-			t.fail("a link ended in the middle of one of the transaction's messages")
-		}
+		e.out.failWork(p.state, "a link ended in the middle of one of the transaction's messages")
 		if k := p.kept.arriving(); k != nil {
 			e.out.forgetKept(k)
 		}

@@ -37,6 +37,9 @@ type partialDelivery struct {
 	enlisted *transaction // the transaction that counts it as work
 }
 
+// maxRoutedCommandSize bounds a message of several frames to an external coordinator, which the router reads whole.
+const maxRoutedCommandSize = 64 << 10
+
 // message returns the part received so far as a message.
 func (p *partialDelivery) message(in *inLink) message {
 	return message{in: in, id: p.id, settled: p.settled, format: p.format, state: p.state, payload: p.buf, tag: p.tag, startedAt: p.startedAt}
@@ -76,7 +79,7 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 		c.b.refundAborted(in)
 	case in.pair != nil && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
 		if p.sizeLimit == 0 {
-			p.sizeLimit, p.tag = maxRequestSize, bytes.Clone(p.tag)
+			p.sizeLimit, p.tag = maxRoutedCommandSize, bytes.Clone(p.tag)
 		}
 		c.bufferFrame(in, p, payload, t.More)
 	case in.pair != nil:

@@ -3,7 +3,6 @@ package router
 import (
 	"bytes"
 	"cmp"
-	"hash/maphash"
 	"maps"
 	"slices"
 
@@ -38,7 +37,7 @@ func parseCommand(message []byte) *queuelink.Request {
 
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
 func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
-	return out.pair.toCoordinator && (len(c.lostWorkOf(out).ids) > 0 || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
+	return out.pair.toCoordinator && (!c.lostWorkOf(out).isEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
 }
 
 // enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
@@ -85,23 +84,23 @@ func (c *lockedConn) delist(out *outLink, enlisted *enlistment) {
 	}
 }
 
-// mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries on other links. It
-// then registers the link, until delist makes it ready.
+// mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries
+// on other links. It then registers the link, until delist makes it ready.
 func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
 	if !out.pair.toCoordinator {
 		return false
 	}
-	in, lost := out.pair.in, c.lostWorkOf(out).ids
+	in, lost := out.pair.in, c.lostWorkOf(out)
 	key := enlistmentKey{session: in.sess}
 	switch {
 	case command == nil:
 	case command.Declare:
 		return false
-	case lost[hashID(command.ID)] && !command.Fail:
+	case !command.Fail && lost.reason(command.ID) != "":
 		c.r.postCall(func(r *core) { r.refuseCommit(out, command.ID) })
 		return true
 	default:
-		delete(lost, hashID(command.ID))
+		lost.remove(command.ID)
 		key = enlistmentKey{conn: in.conn, txn: command.ID}
 	}
 	e := c.enlisted[key]
@@ -118,31 +117,15 @@ func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) b
 // lostWork has the transactions of another connection whose queued deliveries have been dropped on this one. Their broker knows nothing of
 // that. It lasts as long as that connection has a link to a coordinator here.
 type lostWork struct {
-	ids   map[uint64]bool // see hashID
+	failedTransactions
 	links int
-}
-
-var idSeed = maphash.MakeSeed()
-
-// hashID shortens a transaction id, which a peer chooses. Those of Artemis exceed the 32 bytes that AMQP allows.
-func hashID(id string) uint64 { return maphash.String(idSeed, id) }
-
-// add records a transaction. Those that were never discharged must not accumulate, so it may forget another.
-func (w *lostWork) add(id string) {
-	for other := range w.ids {
-		if len(w.ids) < 4*queuelink.MaxTransactions {
-			break
-		}
-		delete(w.ids, other)
-	}
-	w.ids[hashID(id)] = true
 }
 
 // noteLateWork records the transaction, if any, of a delivery for a routed link that has closed.
 func (c *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	if w := c.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
 		id, _ := queuelink.ParseState(state)
-		w.add(id)
+		w.add(id, workLost)
 	}
 }
 
@@ -153,7 +136,7 @@ func (c *lockedConn) lostWorkOf(out *outLink) *lostWork {
 		if c.lostWork == nil {
 			c.lostWork = map[*Conn]*lostWork{}
 		}
-		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{ids: map[uint64]bool{}})
+		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{})
 		c.lostWork[p.in.conn] = p.lostWork
 		p.lostWork.links++
 	}
@@ -169,7 +152,7 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 	}
 	for it := range out.queue.all() {
 		if it.enlisted != nil {
-			w.add(it.enlisted.key.txn)
+			w.add(it.enlisted.key.txn, workLost)
 		}
 	}
 	if p.lostWork != nil {
@@ -182,7 +165,7 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 // refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
 func (r *core) refuseCommit(out *outLink, id string) {
 	r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
-		delete(out.pair.lostWork.ids, hashID(id))
+		out.pair.lostWork.remove(id)
 		c.closeOut(out, b)
 	})
 	if out.own == nil {
@@ -198,7 +181,9 @@ func (r *core) refuseCommit(out *outLink, id string) {
 	}
 }
 
-var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: "a link ended before it had sent the messages of the transaction"}
+const workLost = "a link ended before it had sent the messages of the transaction"
+
+var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: workLost}
 
 func (c *lockedConn) sendReadyCommits(b *batch) {
 	for len(c.readyCommits) > 0 {

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -37,9 +38,21 @@ func newRoutedTransaction(t *testing.T) *routedTransaction {
 // longID has the length of the transaction ids of Artemis.
 var longID = []byte(strings.Repeat("x", 36))
 
-func (x *routedTransaction) publish() {
+func (x *routedTransaction) startWork() *sending {
 	state := amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{longID}})
-	x.sender.transfer(&amqp.OutDelivery{State: state}, plain("published"))
+	return x.sender.start(&amqp.OutDelivery{State: state})
+}
+
+func (x *routedTransaction) publish() { x.startWork().last(plain("published")) }
+
+// detachUnseen makes the container detach the sender's link, while the client reads and writes nothing.
+func (x *routedTransaction) detachUnseen() {
+	x.far.l.Detach(true, nil)
+	for range 3 {
+		x.container.pump()
+		x.g.awaitCore()
+		x.g.awaitFlushers()
+	}
 }
 
 func commitOf(id []byte) []byte {
@@ -74,16 +87,65 @@ func TestRoutedCommitCrossesADetach(t *testing.T) {
 	x.publish()
 	vetoed := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
 	next := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf([]byte("next")))
-	x.far.l.Detach(true, nil)
-	for range 3 { // the client's frames stay unread
-		x.container.pump()
-		x.g.awaitCore()
-		x.g.awaitFlushers()
-	}
+	x.detachUnseen()
 	x.g.run()
 	wantDispositions(t, []*sent{vetoed},
 		`rejected amqp:transaction:rollback "a message of the transaction was sent on a link that the router had detached" settled`)
 	wantDispositions(t, []*sent{next})
+}
+
+// The link ends when the router has too little of a message to forward it.
+func TestRoutedCommitOfAnIncompleteMessage(t *testing.T) {
+	begin := func(t *testing.T) (*routedTransaction, *sending, []byte) {
+		x, m := newRoutedTransaction(t), plain("published")
+		d := x.startWork()
+		d.more(m[:2])
+		x.g.run()
+		return x, d, m[2:]
+	}
+	t.Run("the rest crosses the detach", func(t *testing.T) {
+		x, d, rest := begin(t)
+		d.last(rest)
+		commit := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
+		x.detachUnseen()
+		x.g.run()
+		wantDispositions(t, []*sent{commit},
+			`rejected amqp:transaction:rollback "a message of the transaction was sent on a link that the router had detached" settled`)
+	})
+	t.Run("the rest is never sent", func(t *testing.T) {
+		x, _, _ := begin(t)
+		x.far.close()
+		x.sender.close()
+		commit := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
+		x.g.run()
+		wantDispositions(t, []*sent{commit},
+			`rejected amqp:transaction:rollback "a link ended in the middle of one of the transaction's messages" settled`)
+	})
+}
+
+func TestRoutedCommandIsBounded(t *testing.T) {
+	x := newRoutedTransaction(t)
+	command := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(make([]byte, 4*maxRoutedCommandSize)))
+	x.g.run()
+	wantBodies(t, x.farCoordinator, "declare")
+	wantDispositions(t, []*sent{command},
+		`rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 65536 bytes" settled`)
+}
+
+func TestOnlyOldFailedTransactionsAreForgotten(t *testing.T) {
+	var f failedTransactions
+	const count = 5*failureGeneration + 7
+	for i := range count {
+		f.add(strconv.Itoa(i), "lost")
+	}
+	for i := count - failureGeneration; i < count; i++ {
+		if f.reason(strconv.Itoa(i)) != "lost" {
+			t.Fatalf("transaction %d of %d is forgotten", i, count)
+		}
+	}
+	if n := len(f.recent) + len(f.older); n > 2*failureGeneration {
+		t.Errorf("%d transactions are remembered", n)
+	}
 }
 
 func TestRoutedCommitInTwoFramesWaits(t *testing.T) {

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,9 +19,7 @@ type connTransactions struct {
 	client string // the key under which brokers know the connection
 	open   map[string]*transaction
 
-	// Transactions of an external coordinator that must not commit, with the reason.
-	foreign    map[uint64]string // see hashID
-	allForeign bool              // there were too many to remember
+	foreign foreignFailures
 
 	// Owned by the core.
 	coordinators int
@@ -95,7 +92,7 @@ func (t *transaction) interrupt(reason string) {
 func (c *lockedConn) ensureTransactions() *connTransactions {
 	if c.transactions == nil {
 		c.transactions = &connTransactions{
-			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[uint64]string{},
+			client: queuelink.NewClient(), open: map[string]*transaction{},
 			controls: map[queuelink.Host]*controlLink{}, discharges: map[*discharge]struct{}{},
 		}
 	}
@@ -120,8 +117,6 @@ func isTransactional(state amqp.Raw) bool {
 func rejection(condition amqp.Symbol, description string) amqp.Raw {
 	return amqp.AppendRejected(nil, &amqp.Error{Condition: condition, Description: description})
 }
-
-const foreignToQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
 
 // transactionOf returns the open transaction of a client's message, or nil. It sets m.refusal if the id is a router's but the
 // transaction is unknown or discharging. It also refuses a message of an external coordinator's transaction if toQueue is set,
@@ -258,12 +253,19 @@ func (c *connReader) withdrawTransfer(p *partialDelivery) {
 
 // Discarded fails the transaction of a message that was sent on a link which the router had detached.
 func (e frameHandler) Discarded(state amqp.Raw) {
-	const reason = "a message of the transaction was sent on a link that the router had detached"
+	e.out.failWork(state, "a message of the transaction was sent on a link that the router had detached")
+}
+
+// failWork fails the transaction, if any, of a message with a state that will not reach its broker.
+func (c *lockedConn) failWork(state amqp.Raw, reason string) {
+	if !isTransactional(state) {
+		return
+	}
 	id, _ := queuelink.ParseState(state)
-	if t, ofRouter := e.out.findTransaction(id); t != nil {
-		t.fail(reason)
-	} else if !ofRouter && isTransactional(state) && e.routesCoordinator.Load() {
-		e.out.failForeign(id, reason)
+	if t, ofRouter := c.findTransaction(id); t != nil {
+		t.fail("%s", reason)
+	} else if !ofRouter && c.routesCoordinator.Load() {
+		c.failForeign(id, reason)
 	}
 }
 
@@ -373,59 +375,6 @@ func (r *core) detachReceiver(out *outLink, err *amqp.Error) {
 		}
 	})
 	r.unbindLink(&out.link, "Link detached", nil)
-}
-
-// failForeign notes that a transaction of an external coordinator must roll back. Transactions that are never discharged accumulate, so it
-// may forget one that has only lost or overtaken a message. Those of a router's connection belong to many clients.
-func (c *lockedConn) failForeign(id, reason string) {
-	s := c.ensureTransactions()
-	if s.allForeign {
-		return
-	}
-	for other, why := range s.foreign {
-		if len(s.foreign) < queuelink.MaxTransactions {
-			break
-		} else if why != foreignToQueue {
-			delete(s.foreign, other)
-		}
-	}
-	if len(s.foreign) < queuelink.MaxTransactions {
-		s.foreign[hashID(id)] = reason
-	} else {
-		s.allForeign = true
-	}
-}
-
-// vetoCommit inspects a request to an external coordinator. If m commits a transaction that failForeign has marked, or may have overtaken
-// messages, it rewrites m as a rollback and rejects the client's delivery.
-func (c *lockedConn) vetoCommit(m *message, b *batch) {
-	s := c.transactions
-	marked := s != nil && (len(s.foreign) > 0 || s.allForeign)
-	if m.incomplete || m.refusal != nil || (!marked && !c.mayDoubtCommits()) {
-		return
-	}
-	request, err := queuelink.ParseRequest(m.payload)
-	if err != nil || request.Declare {
-		return
-	}
-	reason := ""
-	if marked {
-		if reason = s.foreign[hashID(request.ID)]; s.allForeign {
-			reason = cmp.Or(reason, foreignToQueue)
-		}
-		delete(s.foreign, hashID(request.ID))
-	}
-	if request.Fail {
-		return
-	}
-	if reason = cmp.Or(reason, c.doubtCommit()); reason == "" {
-		return
-	}
-	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
-	if m.d != nil {
-		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
-		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
-	}
 }
 
 // isVolatile reports whether an address is multicast or dynamic, so that no broker stores its messages.
