@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"container/list"
-	"maps"
 	"math"
 	"sync/atomic"
 	"time"
@@ -142,7 +141,11 @@ func (m *Limiter) sweep() {
 			m.forget(l)
 		}
 	}
-	maps.DeleteFunc(m.classes, func(l *amqp.Link, _ Class) bool { return hasEnded(l) })
+	for l := range m.classes {
+		if hasEnded(l) {
+			m.forget(l)
+		}
+	}
 	m.sweepAt = 2*(len(m.senders)+len(m.classes)) + 2
 }
 
@@ -178,6 +181,7 @@ func (m *Limiter) forget(l *amqp.Link) {
 		m.removeSender(s)
 	}
 	if m.txns != nil {
+		delete(m.txns.commands, l)
 		m.txns.endTransactions(l, math.MaxInt)
 	}
 }
@@ -202,7 +206,7 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 		s = m.addSender(l)
 	}
 	if m.classes[l] == Coordinator {
-		if command := s.joinCommand(payload, more); !more && !t.Aborted {
+		if command := m.txns.joinCommand(l, payload, more); !more && !t.Aborted {
 			m.noteCommand(l, command)
 		}
 	}

@@ -47,8 +47,6 @@ type sender struct {
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest of them is a declare
 
-	command []byte // the start of one in several frames
-
 	transactedSender
 
 	ticket  ticket

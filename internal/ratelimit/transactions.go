@@ -19,8 +19,9 @@ import (
 type transactions struct {
 	hasDeclares          bool
 	declares, discharges int
-	open                 map[*amqp.Link]int // by coordinator link
-	coordinator          *sender            // the latest that had to wait, or nil
+	open                 map[*amqp.Link]int    // by coordinator link
+	commands             map[*amqp.Link][]byte // the start of one in several frames
+	coordinator          *sender               // the latest that had to wait, or nil
 
 	start      ticket               // the user's usage before the first coordinator link
 	ticket     ticket               // of the connection's messages and attaches
@@ -147,14 +148,17 @@ func (m *Limiter) advance(s *sender) bool {
 // maxCommand is how many bytes of a command in several frames are kept. queuelink.ParseRequest refuses a longer one.
 const maxCommand = 8 << 10
 
-// joinCommand returns the frames so far of a command on a coordinator link. more says that this one is not the last. s may be nil.
-func (s *sender) joinCommand(frame []byte, more bool) []byte {
-	if s == nil || (s.command == nil && !more) {
+// joinCommand returns the frames so far of a command on the coordinator link l. more says that this one is not the last.
+func (x *transactions) joinCommand(l *amqp.Link, frame []byte, more bool) []byte {
+	whole := x.commands[l]
+	if whole == nil && !more {
 		return frame
 	}
-	whole := append(s.command, frame[:min(len(frame), maxCommand-len(s.command))]...)
-	if s.command = whole; !more {
-		s.command = nil
+	whole = append(whole, frame[:min(len(frame), maxCommand-len(whole))]...)
+	if more {
+		put(&x.commands, l, whole)
+	} else {
+		delete(x.commands, l)
 	}
 	return whole
 }

@@ -166,6 +166,23 @@ func TestCommitOvertakesNoLimitedSender(t *testing.T) {
 			}
 		})
 	}
+	forBothRoles(t, "the limit is added after a declare in two frames", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 0`)
+		start(r.router)
+		s := r.login("alice")
+		l, c := s.sender(named, "q"), s.controller()
+		d := c.prepare(command(amqp.CodeDeclare))
+		d.sendUpTo(5)
+		d.finish()
+		x := &txn{c, d.outcome().txnID}
+		l.awaitCredit()
+		r.setLimits(`"maxMessagesPerSecond": 20`)
+		for range locked(l.conn, l.credit) {
+			l.send(text(""), x.enlist)
+		}
+		l.awaitCredit()
+		expectRolledBackBy(t, "no credit", x.discharge(false))
+	})
 	forBothRoles(t, "the limit is removed", func(t *simulation, role string) {
 		r := newLimitedRouter(t, role, `"maxMessagesPerSecond": 20`)
 		start(r.router)
