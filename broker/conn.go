@@ -63,6 +63,8 @@ type conn struct {
 	displaced          bool               // because a live client has lost its id to another connection
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
+	commitsOvertake    bool // the client may let a commit overtake the messages that lack credit, as Proton does
+	failsByDetach      bool // see queuelink.FailsByDetach
 }
 
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {

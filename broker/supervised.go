@@ -173,8 +173,7 @@ func (s supervisedConn) Do(f func()) {
 func (s supervisedConn) FailTransaction(id, reason string) {
 	k := frameHandler{s.c}.core()
 	if t := s.c.openTransaction(k, id); t != nil {
-		t.interrupted = true
-		t.fail(k, &amqp.Error{Description: reason})
+		t.interrupt(k, reason)
 	}
 }
 

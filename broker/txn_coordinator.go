@@ -45,33 +45,30 @@ func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bo
 	}
 }
 
-// commitsOvertake reports whether the client may let a commit overtake the messages that lack credit, as Proton does.
-func (c *conn) commitsOvertake() bool {
-	v, _ := c.e.Remote.Properties.Value()
-	open, _ := v.(amqp.Map)
-	return !queuelink.IsQpidJMS(open)
-}
-
 // keepsCredit reports whether the senders of a quiesced connection may use the credit that they have, to complete a transaction.
-func (c *conn) keepsCredit() bool { return len(c.txns) > 0 && c.commitsOvertake() }
+func (c *conn) keepsCredit() bool { return len(c.txns) > 0 && c.commitsOvertake }
 
 // doubtCommit fails a transaction whose commit may have overtaken messages, because the connection is quiesced (SEC 8.5).
 func (c *conn) doubtCommit(k *core, t *txn) {
-	if !c.quiesced || !c.commitsOvertake() {
+	if !c.quiesced || !c.commitsOvertake {
 		return
 	}
 	c.eachLink(func(l *inLink) {
 		if !l.control && l.e.Announced() == 0 {
-			t.interrupted = true
-			t.fail(k, &amqp.Error{Description: queuelink.OvertakenAtClose})
+			t.interrupt(k, queuelink.OvertakenAtClose)
 		}
 	}, func(*outLink) {})
 }
 
+// interrupt fails the transaction through no fault of its client.
+func (t *txn) interrupt(k *core, reason string) {
+	t.interrupted = true
+	t.fail(k, &amqp.Error{Description: reason})
+}
+
 // failByDetach detaches the link with err if the client learns of a failed commit only that way, and reports whether it did.
 func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
-	v, _ := l.s.c.e.Remote.Properties.Value()
-	if open, _ := v.(amqp.Map); !queuelink.FailsByDetach(open) {
+	if !l.s.c.failsByDetach {
 		return false
 	}
 	l.detachWithError(k, err)
