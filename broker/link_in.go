@@ -289,6 +289,11 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 	}
 	l.detached = true
 	l.s.c.notifyGuardDetach(amqp.RoleSender)
+	if l.partial != nil && !l.s.c.uplink { // a router decides that for its clients
+		if t, _ := l.s.c.transactionOf(k, l.state); t != nil {
+			t.fail(k, &amqp.Error{Description: queuelink.EndedInMessage})
+		}
+	}
 	l.dropPartial(k)
 	l.linkAccount.close(k)
 	l.budget().Detach(&l.sender)

@@ -288,6 +288,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		return
 	}
 	code, _ := amqp.StateCode(r.state)
+	if code == amqp.CodeDeclared && c.transactions != nil { // some brokers reuse their ids
+		c.transactions.foreign.take(string(queuelink.ParseDeclared(r.state)))
+	}
 	now := b.second
 	var in *inLink // link of the deliveries counted in settled
 	var settled uint32

@@ -328,7 +328,7 @@ func (e frameHandler) closeIn(in *inLink) {
 		if p.copies != nil {
 			e.in.abortStream(p)
 		}
-		e.out.failWork(p.state, "a link ended in the middle of one of the transaction's messages")
+		e.out.failWork(p.state, queuelink.EndedInMessage)
 		if k := p.kept.arriving(); k != nil {
 			e.out.forgetKept(k)
 		}

@@ -44,9 +44,9 @@ const noMemory = "queued messages have reached the router's messageMemory limit"
 
 // memoryRefusal returns the outcome of a message for which there is no memory. A client's message is rejected with the reason. A
 // broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another
-// router, which may have come from a broker.
+// router, which may have come from a broker. A commit is never released, which Proton takes for success.
 func memoryRefusal(in *inLink) amqp.Raw {
-	if in.isFromBroker() {
+	if in.isFromBroker() && (in.pair == nil || !in.pair.toCoordinator) {
 		return amqp.StateReleased
 	}
 	return rejectNoMemory

@@ -29,6 +29,9 @@ type enlistment struct {
 
 // parseCommand returns the declare or discharge in a message to a coordinator, or nil.
 func parseCommand(message []byte) *queuelink.Request {
+	if s, err := amqp.WalkMessage(message, amqp.DepthAll, true); err == nil && s.Body > 0 {
+		message = message[s.Body:] // an external coordinator may accept longer messages than ParseRequest does
+	}
 	if request, err := queuelink.ParseRequest(message); err == nil {
 		return &request
 	}

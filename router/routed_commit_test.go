@@ -62,15 +62,19 @@ func commitOf(id []byte) []byte {
 
 // A commit is not sent after a message of its transaction has been dropped.
 func TestRoutedCommitOfLostWork(t *testing.T) {
-	for _, how := range []string{"waits", "comes later"} {
+	for _, how := range []string{"waits", "comes later", "is long"} {
 		t.Run(how, func(t *testing.T) {
 			x := newRoutedTransaction(t)
 			x.publish()
 			if x.g.run(); how == "comes later" {
 				x.far.close()
 			}
-			commit := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
-			if x.g.run(); how == "waits" {
+			var head []byte
+			if how == "is long" {
+				head = (&amqp.Properties{Subject: amqp.Some(strings.Repeat("x", 5000))}).Append(nil)
+			}
+			commit := x.coordinator.transfer(&amqp.OutDelivery{}, append(head, commitOf(longID)...))
+			if x.g.run(); how != "comes later" {
 				x.far.close()
 			}
 			x.g.run()
@@ -121,6 +125,38 @@ func TestRoutedCommitOfAnIncompleteMessage(t *testing.T) {
 		wantDispositions(t, []*sent{commit},
 			`rejected amqp:transaction:rollback "a link ended in the middle of one of the transaction's messages" settled`)
 	})
+}
+
+// Some brokers give the next transaction the same id.
+func TestRoutedCommitWithTheIDOfAFailedTransaction(t *testing.T) {
+	x := newRoutedTransaction(t)
+	x.startWork().more(plain("published")[:2])
+	x.g.run()
+	x.sender.close()
+	x.farCoordinator.sendDisposition(0, 0, amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeDeclared), Value: amqp.List{longID}}), true)
+	commit := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(longID))
+	x.g.run()
+	wantDispositions(t, []*sent{commit})
+	if len(x.farCoordinator.bodies()) != 2 {
+		t.Error("the commit has not been sent")
+	}
+}
+
+// Proton would take released for success.
+func TestRoutedCommitWithoutMemoryIsRejected(t *testing.T) {
+	x := newRoutedTransaction(t)
+	x.g.r.SetMessageMemory(1 << 20)
+	for range 8 {
+		x.sender.send(strings.Repeat("x", 200<<10))
+	}
+	x.g.run()
+	commit, d := commitOf(longID), x.coordinator.start(&amqp.OutDelivery{})
+	d.more(commit[:5])
+	d.last(commit[5:])
+	x.g.run()
+	if len(d.dispositions) != 1 || !strings.HasPrefix(d.dispositions[0], "rejected amqp:resource-limit-exceeded") {
+		t.Errorf("dispositions %q", d.dispositions)
+	}
 }
 
 func TestRoutedCommandIsBounded(t *testing.T) {

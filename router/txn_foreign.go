@@ -91,8 +91,8 @@ func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	if m.incomplete || m.refusal != nil || (!marked && !c.mayDoubtCommits()) {
 		return
 	}
-	request, err := queuelink.ParseRequest(m.payload)
-	if err != nil || request.Declare {
+	request := parseCommand(m.payload)
+	if request == nil || request.Declare {
 		return
 	}
 	reason := ""

@@ -125,6 +125,9 @@ func Overtaken(cause string) string {
 const OvertakenAtClose = "the router is closing the connection and a sender has no credit, so the commit may have overtaken its messages: " +
 	"connect again, and repeat the transaction"
 
+// EndedInMessage is why a transaction fails that has an incomplete message.
+const EndedInMessage = "a link ended in the middle of one of the transaction's messages"
+
 // IsQpidJMS reports whether the properties of a peer's open are those of Qpid JMS.
 func IsQpidJMS(open amqp.Map) bool {
 	product, _ := open.Get(amqp.Symbol("product"))

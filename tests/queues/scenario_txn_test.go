@@ -236,3 +236,26 @@ func TestTransactionLimitIsPerClient(t *testing.T) {
 		})
 	}
 }
+
+func TestLinkThatEndsInAMessageFailsCommit(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*session, *sender){
+		"detach": func(_ *session, l *sender) { l.detach() },
+		"end":    func(s *session, _ *sender) { s.end() },
+	} {
+		forBothRoles(t, name, func(t *simulation, role string) {
+			r := interior(t, "R", queueSection("q"))
+			port := r.listen(attributes{"role": role})
+			start(r)
+			awaitQueue(t, port, "q")
+			s := dial(t, port).session()
+			other := s.conn.session()
+			l, x := other.sender(named, "q"), s.controller().declare()
+			x.post(l, text("first"))
+			l.prepare(text(largeBody(200<<10)), x.enlist).sendUpTo(100 << 10)
+			end(other, l)
+			expectRolledBackBy(t, "in the middle", x.discharge(false))
+			r.agent(t).await("queue", "q", attributes{"msgDepth": 0})
+		})
+	}
+}
