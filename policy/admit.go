@@ -57,7 +57,7 @@ func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	delay, ok := m.rates.Connect()
 	if !ok {
 		v.denied++
-		return router.Admission{Vhost: v.name, Refused: "Connection denied by rate limit: " + g.rates.Describe(ratelimit.Connections)}
+		return router.Admission{Vhost: v.name, TooFast: true, Refused: "Connection denied by rate limit: " + g.rates.Describe(ratelimit.Connections)}
 	}
 	v.addMember(m)
 	rights := g.rights

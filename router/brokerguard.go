@@ -43,8 +43,8 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.admission.applyLimits(ours)
 	if v.admission.Refused != "" {
 		v.r.logDeniedOpen(&v.o, &v.admission, o)
-		v.disallowed = &Disallowed{ErrDisallowed, v.admission.Refused, v.container}
-		return ErrDisallowed
+		v.disallowed = &Disallowed{v.admission.refusal(), v.admission.Refused, v.container}
+		return v.disallowed.Told
 	}
 	v.vhost = cmp.Or(v.admission.Vhost, v.o.PolicyVhost, o.Hostname.V)
 	if v.o.MultiTenant {

@@ -64,6 +64,7 @@ func (r *Router) admit(o *ConnOptions, theirs *amqp.Open) Admission {
 // An Admission is the policy decision about an Opening: refused, or admitted with rights.
 type Admission struct {
 	Refused string // the reason, naming the limit; "" = admitted. The peer learns only that it was refused.
+	TooFast bool   // the reason is the user's rate of connections, so the peer is told to try again
 
 	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant (CFG U2). It is "" if vhost policy is
 	// off.
@@ -106,6 +107,18 @@ func deniedMessages(d *Denials) *atomic.Int64  { return &d.Messages }
 // ErrDisallowed is the error that the peer of a refused connection receives (CFG P11).
 var ErrDisallowed = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "connection disallowed by local policy"}
 
+// errConnectsTooFast has the only condition after which Proton and rhea connect again (SEC 9.4).
+var errConnectsTooFast = &amqp.Error{Condition: amqp.ErrCondConnectionForced,
+	Description: "the user has exceeded its " + ratelimit.Connections.String() + ": connect again later"}
+
+// refusal returns the error for the peer of a refused connection.
+func (a *Admission) refusal() *amqp.Error {
+	if a.TooFast {
+		return errConnectsTooFast
+	}
+	return ErrDisallowed
+}
+
 // A Disallowed describes why policy ended a connection.
 type Disallowed struct {
 	Told      *amqp.Error // the error sent to the peer
@@ -137,7 +150,7 @@ func (e frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePe
 	} else {
 		c.r.logf("POLICY", Error, "[C%d] Failed to find policyVhost settings for connection '%d', policyVhost: '%s'", c.o.ID, c.o.ID, c.o.PolicyVhost)
 	}
-	e.refuseOpen(&Disallowed{ErrDisallowed, a.Refused, o.ContainerID})
+	e.refuseOpen(&Disallowed{a.refusal(), a.Refused, o.ContainerID})
 	return false
 }
 
@@ -197,6 +210,11 @@ func (c *connReader) noteSessionDenied(e *amqp.Error) {
 // frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
 func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
+	c.linger(e, wait)
+}
+
+// linger ends the connection after wait, unless the peer has answered the close with e by then.
+func (c *lockedConn) linger(e *amqp.Error, wait time.Duration) {
 	c.abortReason.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
 }

@@ -135,12 +135,19 @@ func (a *Account) chargeAttach() ticket {
 	return ticket{Attaches: a.used[Attaches]}
 }
 
+// refundAttach takes back an attach that was never answered.
+func (a *Account) refundAttach() {
+	a.lock()
+	defer a.mu.Unlock()
+	a.used[Attaches]--
+}
+
 // delay returns the time until a ticket is paid for, up to an hour, and the limit that decides it.
 func (a *Account) delay(t ticket) (d time.Duration, by Kind) {
 	l := a.lock()
 	defer a.mu.Unlock()
 	for k, n := range l.PerSecond {
-		if owed := t[k] - a.paid[k]; owed > 0 {
+		if owed := min(t[k], a.used[k]) - a.paid[k]; owed > 0 { // after refunds, a ticket may exceed the usage
 			if wait := duration(owed / float64(n)); wait > d {
 				d, by = wait, Kind(k)
 			}

@@ -12,8 +12,8 @@ const maxAnswersAtOnce = 100
 var errAttachAbandoned = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the link was detached while its attach was waiting for the user's " + Attaches.String()}
 
-// An attachQueue has a connection's attaches that wait for their turn. Only the first has been charged, so a user's connections take turns,
-// and one that ends leaves no debt.
+// An attachQueue has a connection's attaches that wait for their turn. Only the first has been charged, so a user's connections take turns.
+// One that ends gets a refund, or clients that give up and try again would build up a debt that none of them outlasts.
 type attachQueue struct {
 	order   list.List // of delayedAttach
 	byLink  map[*amqp.Link]*list.Element

@@ -271,6 +271,10 @@ func (m *Limiter) Close() {
 	for _, s := range m.senders {
 		m.removeSender(s)
 	}
+	if m.attaches.charged {
+		m.attaches.charged = false
+		m.account.refundAttach()
+	}
 	if m.timer != nil {
 		m.timer.Stop()
 	}

@@ -204,10 +204,16 @@ func (x *transactions) endTransactions(l *amqp.Link, n int) {
 	}
 }
 
+// maxRefusals bounds the cost of a declare, because the next one visits the senders that get no advance again.
+const maxRefusals = 32
+
 func (m *Limiter) advanceAll() {
+	refusals := 0
 	for s := range m.txns.used {
 		if m.advance(s) || m.awaitsAdmission(s) {
 			delete(m.txns.used, s)
+		} else if refusals++; refusals == maxRefusals {
+			return
 		}
 	}
 }

@@ -335,13 +335,38 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 		}
 		expectNear(t, "milliseconds for 120 attaches", int(time.Since(began).Milliseconds()), 60000)
 	})
+	forBothRoles(t, "clients that give up an attach and connect again", func(t *simulation, role string) {
+		r := newLimitedRouter(t, role, `"maxAttachesPerSecond": 2`)
+		start(r.router)
+		attaches := func() bool {
+			s := r.login("alice")
+			defer s.conn.close()
+			l := attachSenders(s, "q", 1)[0]
+			time.Sleep(5 * time.Second)
+			return locked(s.conn, func() bool { return l.answer != nil })
+		}
+		var clients sync.WaitGroup
+		end := time.Now().Add(40 * time.Second)
+		for range 40 {
+			clients.Go(func() {
+				for !attaches() {
+					if time.Now().After(end) {
+						t.Error("a client has not attached in twice the time that the limit requires")
+						return
+					}
+				}
+			})
+		}
+		clients.Wait()
+	})
 	forBothRoles(t, "connections", func(t *simulation, role string) {
 		r := newLimitedRouter(t, role, `"maxConnectionsPerSecond": 2`)
 		start(r.router)
 		expectNear(t, "connections in a minute", countFor(time.Minute, func() { r.login("alice").conn.close() }), 120)
 		var storm sync.WaitGroup
-		for range 20 {
-			storm.Go(func() { loginAs(t, r.port, "alice", "storm") })
+		conns := make([]*conn, 20)
+		for i := range conns {
+			storm.Go(func() { conns[i] = loginAs(t, r.port, "alice", "storm") })
 		}
 		time.Sleep(100 * time.Millisecond)
 		began := time.Now()
@@ -351,5 +376,15 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 		storm.Wait()
 		r.agent(t).await("vhostStats", "vhostStats/limited", attributes{"connectionsDenied": 14})
 		r.awaitLog("Connection denied by rate limit: maxConnectionsPerSecond 2")
+		toRetry := 0
+		for _, c := range conns {
+			if cl := locked(c, func() *amqp.Close { return c.peerClose }); cl != nil && cl.Error.Condition == amqp.ErrCondConnectionForced &&
+				strings.Contains(cl.Error.Description, "maxConnectionsPerSecond") {
+				toRetry++
+			}
+		}
+		if toRetry != 14 {
+			t.Errorf("%d clients are told to try again, want 14", toRetry)
+		}
 	})
 }
