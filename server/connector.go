@@ -191,7 +191,7 @@ func (c *connector) recordFailure(id uint64, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failures++
-	c.lastError = why
+	c.lastError = safetext.Redact(why)
 }
 
 // connected reports whether the connector has an open connection.
@@ -221,7 +221,9 @@ func (c *connector) info() management.ConnectorStatus {
 	}
 }
 
-func truncateConnectionMsg(text string) string { return safetext.Truncate(text, maxConnectionMsg) }
+func truncateConnectionMsg(text string) string {
+	return safetext.Truncate(safetext.Redact(text), maxConnectionMsg)
+}
 
 // failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {

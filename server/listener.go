@@ -14,6 +14,7 @@ import (
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
@@ -231,7 +232,7 @@ func (l *listener) countRefusal(from, why string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refusals++
-	l.lastError = why
+	l.lastError = safetext.Redact(why)
 }
 
 // countFailure counts a refused or failed connection. It does nothing if f is nil.
@@ -246,7 +247,7 @@ func (l *listener) countFailure(f *router.Failure) {
 	} else {
 		l.failures++
 	}
-	l.lastError = f.Reason
+	l.lastError = safetext.Redact(f.Reason)
 }
 
 // info returns the read-only attributes of the listener entity.

@@ -103,12 +103,21 @@ func TestTokenUserIsNoPasswordUser(t *testing.T) {
 		}
 		return err == nil
 	}
-	if !admitted("alice", "secret") || admitted("alice", "wrong") || admitted("alice", token) || admitted(token, "secret") {
+	if !admitted("alice", "secret") || admitted("alice", "wrong") || admitted("alice", token) {
 		t.Errorf("failures: %+v", r.router.Failures())
+	}
+	l := r.listenerNamed("tokens")
+	eventually(t, "the listener counts the refusals", func() bool { return l.info().Refused == 2 })
+	if admitted(token, "secret") {
+		t.Error("a token is accepted as a user name")
 	}
 	eventually(t, "the refusals are recorded", func() bool { return r.router.Failures().ConnectionsRefused == 3 })
 	if failures := fmt.Sprint(r.router.Failures()); !strings.Contains(failures, "corp:alice") || strings.Contains(failures, "eyJ") {
 		t.Errorf("failures: %s", failures)
+	}
+	eventually(t, "the listener counts the last", func() bool { return l.info().Refused == 3 })
+	if shown := l.info().LastError; strings.Contains(shown, "eyJ") {
+		t.Errorf("lastError: %s", shown)
 	}
 	if err := r.Reload(parse(t, strings.Replace(conf, "groupsClaim: groups", "userPrefix: -", 1))); err != nil || !admitted("", token) {
 		t.Errorf("without a prefix: %v, %+v", err, r.router.Failures())
