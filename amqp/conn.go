@@ -82,7 +82,7 @@ type Conn struct {
 	cfg                ConnConfig
 	unprepared         int // see Pending
 	h                  Handler
-	state              atomic.Uint32 // bit set of openSent to closeReceived; written under the lock
+	state              atomic.Uint32 // bit set of openSent to takesCrossing; set under the lock
 	remoteMaxFrameSize uint32        // octets the peer accepts in one frame
 	maxChan            uint16        // highest channel we may use
 	remoteMaxChan      uint16        // the peer's channel-max
@@ -107,6 +107,7 @@ const (
 	openReceived
 	closeSent
 	closeReceived
+	takesCrossing // see Dismiss
 )
 
 // UnlimitedWindow is the largest session window within which serial numbers can be compared.
@@ -180,8 +181,13 @@ func (c *Conn) Open() {
 }
 
 // Close sends our close; before an open it is preceded by a minimal one, so that a peer can
-// read the reason (CFG 11.1 "error close"). A second call does nothing.
+// read the reason (CFG 11.1 "error close"). A second call sends nothing. All transfers are discarded from then on, also after Dismiss.
 func (c *Conn) Close(err *Error) {
+	c.state.And(^takesCrossing)
+	c.sendClose(err)
+}
+
+func (c *Conn) sendClose(err *Error) {
 	if c.CloseSent() {
 		return
 	}
@@ -309,6 +315,9 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 	if c.CloseSent() { // discarding: only the peer's close still matters (part 2 §2.4.6)
 		if cl, ok := p.(*Close); ok {
 			return c.handleClose(cl)
+		}
+		if c.state.Load()&takesCrossing != 0 {
+			c.handleCrossing(hdr.Channel, p, body[n:])
 		}
 		return nil
 	}

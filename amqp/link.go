@@ -39,6 +39,7 @@ type Link struct {
 	echo         bool          // our next flow requests a flow from the peer
 	inProgress   bool          // a multi-frame delivery is being received
 	inSettled    bool
+	inAbandoned  bool // its detach or a part of a delivery has been ignored since Conn.Dismiss
 	inID         Serial
 	inFormat     uint32
 	inState      Raw // of that delivery, until it ends or is reported as discarded

@@ -159,12 +159,18 @@ func (c *conn) processFrames(b []byte) (n int, err error) {
 
 // closeConn sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
 func (k *core) closeConn(c *conn, e *amqp.Error) {
-	if c.ended || c.e.CloseSent() {
-		return
+	if !c.ended {
+		c.closeWith(k, c.e.Close, e)
 	}
-	c.markDirty(k)
-	c.e.Close(e)
-	c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
+}
+
+// closeWith is closeConn with the engine's Close or Dismiss.
+func (c *conn) closeWith(k *core, send func(*amqp.Error), e *amqp.Error) {
+	if !c.e.CloseSent() {
+		c.markDirty(k)
+		c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
+	}
+	send(e)
 }
 
 // abort ends the connection without a close frame, by letting its deadline expire.

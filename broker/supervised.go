@@ -146,9 +146,12 @@ func (s supervisedConn) Close(e *amqp.Error) {
 	}
 	s.c.closedBySupervisor = true
 	s.c.displaced = s.c.displaced || (s.c.quiesced && e != nil && e.Condition == amqp.ErrCondResourceLocked)
-	if e == nil {
+	switch {
+	case e == nil:
 		s.c.abort()
-	} else {
+	case s.c.quiesced && e.Condition == amqp.ErrCondConnectionForced:
+		s.c.closeWith(k, s.c.e.Dismiss, e)
+	default:
 		k.closeConn(s.c, e)
 	}
 }

@@ -142,7 +142,9 @@ func (x *gracefulClose) closeConn() {
 	if x.reason == "" {
 		s.cutAfterFlush = true
 	} else {
-		s.closeAndLinger(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: x.reason}, lingerWait)
+		e := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: x.reason}
+		s.eng.Dismiss(e)
+		s.linger(e, lingerWait)
 	}
 	c.unlock()
 	x.r.scheduleFlush(c)

@@ -83,6 +83,39 @@ func TestConnectionEndsWithItsToken(t *testing.T) {
 	})
 }
 
+// SEC 8.5: a sender that ignores the drain loses no presettled message that crosses the close.
+func TestPresettledMessagesCrossTheExpiry(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		between func(*session, *sender)
+		want    []string
+	}{
+		"and an unsettled one": {func(_ *session, l *sender) { l.send(text("unsettled")) }, []string{"first", "last"}},
+		"and a new link with the same handle": {func(s *session, l *sender) {
+			s.conn.do(func() { s.conn.write(s.channel, &amqp.Detach{Handle: l.handle, Closed: true}) })
+		}, []string{"first"}},
+		"and the work of a transaction": {func(_ *session, l *sender) { l.send(text("work"), (&txn{id: []byte("x")}).enlist) }, []string{"first"}},
+	} {
+		forBothRoles(t, name, func(t *simulation, role string) {
+			r := interior(t, "R", providerKey.Section(t, "corp"), queueSection("q"))
+			port := r.listen(attributes{"role": role, "authenticatePeer": "yes", "tokenIssuer": "corp"})
+			start(r)
+			end := time.Now().Add(5 * time.Second).Truncate(time.Second)
+			s := loginWith(t, port, "", tokenFor("alice", 5*time.Second), "app").session()
+			l := s.sender(named, "q")
+			l.awaitCredit()
+			s.conn.batch(func() { // these frames are under way until the close has arrived
+				l.send(text("first"), presettled)
+				c.between(s, l)
+				l.send(text("last"), presettled)
+				expectExpiry(s.conn, end)
+			})
+			time.Sleep(time.Second)
+			r.connect(t).receiver("q").expectOnly(c.want...)
+		})
+	}
+}
+
 // SEC 8.6, 8.8.
 func TestTokenRenewal(t *testing.T) {
 	t.Parallel()
