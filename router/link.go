@@ -239,6 +239,9 @@ func (c *lockedConn) closeOut(out *outLink, b *batch) {
 	}
 	c.markClosed(&out.link)
 	out.credit.Store(0)
+	if out.rateLimited.Load() {
+		c.r.endLinkLimit()
+	}
 	if out.direct != nil { // first, so that the broker does not offer this link the released messages
 		c.offerCredit(out, b)
 	}

@@ -38,6 +38,9 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	return ratelimit.Ordinary
 }
 
+// ReceivesClaimAnswers implements ratelimit.ClaimReceiver.
+func (in *inLink) ReceivesClaimAnswers() bool { return in.fromQueue && in.keepsTags }
+
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
 	if e.r.opts.Mode == Edge && ev.attach.Coordinator != nil && e.hasBufferingClient() && !e.commitsOvertake.Swap(true) {
@@ -73,20 +76,33 @@ func (c *Conn) isUplink() bool { return c.o.Role == RoleEdge && c.r.opts.Mode ==
 // noteRateLimit records propRateLimited of a flow from this edge router's interior router. It stays in effect for the backlog that the
 // limit has caused, which the end of the limit would otherwise expose to the rules for slow consumers.
 func (out *outLink) noteRateLimit(f *amqp.Flow) {
-	if !out.conn.isUplink() {
+	if !out.conn.isUplink() || out.closed {
 		return
 	}
-	if out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil; out.atCeiling {
-		r := out.conn.r
-		r.limitedUntil.Store(r.now() + int64(limitedFor))
+	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
+	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
+	case out.atCeiling && !was:
+		out.conn.r.limitedLinks.Add(1)
+		out.rateLimited.Store(true)
+	case was && !limited:
+		out.conn.r.endLinkLimit()
+		out.rateLimited.Store(false)
 	}
-	out.rateLimited.Store(out.atCeiling || (out.rateLimited.Load() && out.queue.n > 0))
 }
 
-// limitedFor is how long after a flow with propRateLimited an edge router counts as limited. It outlasts the wait for a queue.
+// endLinkLimit records that a rate-limited link has closed, or is not limited any more.
+func (r *Router) endLinkLimit() {
+	r.limitedUntil.Store(r.now() + int64(limitedFor))
+	r.limitedLinks.Add(-1)
+}
+
+// limitedFor is how long after its last rate-limited link an edge router counts as limited. It outlasts the wait for a queue.
 const limitedFor = 2 * queuelink.SendPatience
 
-func (r *Router) uplinkWasLimited() bool { return r.now() < r.limitedUntil.Load() }
+// uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had one.
+func (r *Router) uplinkWasLimited() bool {
+	return r.limitedLinks.Load() > 0 || r.now() < r.limitedUntil.Load()
+}
 
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow, for [Router.LiftEdgeLimits].
 func (out *outLink) reportBacklog() {

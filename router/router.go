@@ -31,6 +31,7 @@ type Router struct {
 	slowSettlements atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks       atomic.Uint64 // number of autolinks
 	traceAll        atomic.Bool
+	limitedLinks    atomic.Int32            // open links with rateLimited
 	limitedUntil    atomic.Int64            // see uplinkWasLimited
 	stopping        atomic.Bool             // Close has been called
 	tracing         atomic.Pointer[Tracing] // nil = no spans

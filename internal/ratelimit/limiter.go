@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"bytes"
 	"container/list"
 	"math"
 	"sync/atomic"
@@ -8,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/intercept"
+	"qdrouter/internal/queuelink"
 )
 
 // A Limiter applies the limits of an account to one connection. It puts a ceiling on the credit that the connection's owner grants, so to
@@ -218,14 +220,29 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 	if s == nil {
 		return
 	}
-	if m.stopWaiting(s); s.coordinator {
+	switch m.stopWaiting(s); {
+	case s.coordinator:
 		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
-	} else {
+	case !s.hasSent && !more && answersClaim(l, t, payload): // a consumer has only seconds to resume (SEC 9.5)
+		m.WriteLater(l.Session)
+		s.allow(int32(min(l.CreditOut(), maxCredit)))
+	default:
 		m.charge(s, len(payload), more, rates)
 	}
 	if m.requestCredit(s) {
 		m.WriteLater(l.Session)
 	}
+}
+
+// A ClaimReceiver is the owner of a link that may begin with a broker's answers to claims (QUEUE 9.4), which reach no consumer.
+type ClaimReceiver interface {
+	ReceivesClaimAnswers() bool
+}
+
+func answersClaim(l *amqp.Link, t *amqp.Transfer, payload []byte) bool {
+	owner, ok := l.Owner.(ClaimReceiver)
+	mark, _ := queuelink.ParseTag(t.DeliveryTag)
+	return ok && owner.ReceivesClaimAnswers() && mark.Stamp&queuelink.Claimed != 0 && bytes.Equal(payload, queuelink.EmptyMessage)
 }
 
 func (m *Limiter) removeSenders() {

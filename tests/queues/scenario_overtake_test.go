@@ -225,6 +225,28 @@ func startEdgeTransactions(t *simulation, address string) (*limitedRouter, *send
 	return r, l, s.controller()
 }
 
+// SEC 9.5: a link stays limited although no flow says so again.
+func TestCommitAtAnEdgeRouterWithALongDebt(t *testing.T) {
+	t.Parallel()
+	for _, kind := range senderKinds {
+		simulated(t, fmt.Sprint(kind), func(t *simulation) {
+			r, site := newLimitedRouter(t, "edge", `"maxBytesPerSecond": 10000`), edge(t, "E")
+			site.connectTo(r.port)
+			r.startFor("q", site)
+			s := site.connect(t)
+			s.conn.patience = 10 * time.Minute
+			l, c := s.sender(kind, "q"), s.controller()
+			l.awaitCredit()
+			site.connect(t).sender(named, "q").put(text(largeBody(2_000_000)))
+			for range 240 {
+				l.send(text(""))
+			}
+			time.Sleep(130 * time.Second)
+			expectRolledBackBy(t, "rate limit", commitAsProton(c.declare(), 100, l))
+		})
+	}
+}
+
 // SEC 9.5: the limit of an interior router causes no partial commit at an edge router.
 func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 	t.Parallel()

@@ -182,3 +182,39 @@ func TestLimitedBacklogSurvivesItsBrokerLink(t *testing.T) {
 		}
 	}
 }
+
+// SEC 9.5: the answers to a consumer's claims do not wait for the limit of its broker's edge router.
+func TestConsumerResumesAtALimitedEdgeRouter(t *testing.T) {
+	t.Parallel()
+	for _, at := range []string{"R", "S"} {
+		simulated(t, "consumer at "+at, func(t *simulation) {
+			r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E", storeSection(t), queueSection("e"))
+			site.connectTo(r.port)
+			far := interior(t, "S").join(r.router)
+			start(r.router, far, site)
+			near := map[string]*router{"R": r.router, "S": far}[at]
+			awaitQueue(t, near.clients, "e")
+			l := site.connect(t).sender(named, "e")
+			for _, body := range numbers(0, 600) {
+				l.put(durable(body))
+			}
+			holder := near.connect(t).receiver("e")
+			holder.grant(601)
+			time.Sleep(70 * time.Second)
+			if n := len(holder.unread()); n != 600 {
+				t.Fatalf("the consumer holds %d messages", n)
+			}
+			other := near.connect(t).receiver("e")
+			other.acceptAll()
+			site.process.Terminate(t)
+			start(site)
+			time.Sleep(40 * time.Second)
+			if got := bodies(other.unread()); len(got) > 0 {
+				t.Errorf("another consumer also gets %q", got)
+			}
+			other.detach()
+			site.connect(t).sender(named, "e").put(durable("next"))
+			holder.expect("next")
+		})
+	}
+}
