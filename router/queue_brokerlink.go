@@ -33,6 +33,8 @@ type brokerLink struct {
 	inBatch  int32 // deliveries that the current read or resendPass has routed here, which out.credit does not show yet
 	hadAmple bool  // out has had more than scarceCredit
 
+	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
+
 	// Guarded by out's connection.
 	mostOffered uint32          // the highest count in offer so far
 	unsent      []unsentMessage // from the end of out until the core takes them
@@ -103,7 +105,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		b.nameInAttach(x, a)
 	}
 	named, _ := queuelink.ParseBinding(a.Properties)
-	x.clientRouter, x.moved = named.Router, named.Moved
+	x.clientRouter, x.moved, x.carriesClaims = named.Router, named.Moved, named.Claims
 	link, err := r.attachToBroker(to, b.client.sess, a, x)
 	if err != nil {
 		b.linkFailed(err)

@@ -38,8 +38,13 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	return ratelimit.Ordinary
 }
 
-// ReceivesClaimAnswers implements ratelimit.ClaimReceiver.
-func (in *inLink) ReceivesClaimAnswers() bool { return in.fromQueue && in.keepsTags }
+// ClaimWindow implements ratelimit.ClaimReceiver.
+func (in *inLink) ClaimWindow() uint32 {
+	if x := in.brokerLink; x != nil && x.carriesClaims {
+		return in.capacity
+	}
+	return 0
+}
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {

@@ -223,9 +223,9 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 	switch m.stopWaiting(s); {
 	case s.coordinator:
 		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
-	case !s.hasSent && !more && answersClaim(l, t, payload): // a consumer has only seconds to resume (SEC 9.5)
+	case !s.hasSent && !more && claimWindow(l, t, payload) > 0: // a consumer has only seconds to resume (SEC 9.5)
 		m.WriteLater(l.Session)
-		s.allow(int32(min(l.CreditOut(), maxCredit)))
+		s.allow(int32(min(claimWindow(l, t, payload), l.CreditOut(), maxCredit)))
 	default:
 		m.charge(s, len(payload), more, rates)
 	}
@@ -236,13 +236,18 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 
 // A ClaimReceiver is the owner of a link that may begin with a broker's answers to claims (QUEUE 9.4), which reach no consumer.
 type ClaimReceiver interface {
-	ReceivesClaimAnswers() bool
+	// ClaimWindow returns how many of them may be in flight, or 0 if the link has made no claims. The peer could use that credit for
+	// messages instead.
+	ClaimWindow() uint32
 }
 
-func answersClaim(l *amqp.Link, t *amqp.Transfer, payload []byte) bool {
+// claimWindow returns the link's ClaimWindow if a delivery is the answer to a claim, and otherwise 0.
+func claimWindow(l *amqp.Link, t *amqp.Transfer, payload []byte) uint32 {
 	owner, ok := l.Owner.(ClaimReceiver)
-	mark, _ := queuelink.ParseTag(t.DeliveryTag)
-	return ok && owner.ReceivesClaimAnswers() && mark.Stamp&queuelink.Claimed != 0 && bytes.Equal(payload, queuelink.EmptyMessage)
+	if mark, _ := queuelink.ParseTag(t.DeliveryTag); !ok || mark.Stamp&queuelink.Claimed == 0 || !bytes.Equal(payload, queuelink.EmptyMessage) {
+		return 0
+	}
+	return owner.ClaimWindow()
 }
 
 func (m *Limiter) removeSenders() {
