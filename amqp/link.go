@@ -39,13 +39,16 @@ type Link struct {
 	echo         bool          // our next flow requests a flow from the peer
 	inProgress   bool          // a multi-frame delivery is being received
 	inSettled    bool
-	inAbandoned  bool // its detach or a part of a delivery has been ignored since Conn.Dismiss
 	inID         Serial
 	inFormat     uint32
 	inState      Raw // of that delivery, until it ends or is reported as discarded
 	// settlesSecond is set if either attach has the rcv-settle-mode second. A sender that has asked for it may repeat it in its transfers,
 	// whatever the answer was.
 	settlesSecond atomic.Bool
+
+	// After Conn.Dismiss.
+	ignoresCrossing bool // it leads to a coordinator, or the peer has detached it
+	inSkipped       bool // the rest of a delivery is being discarded
 
 	FlowProperties *Raw // a map for each of our flows, or nil; maintained by the owner. The pointer keeps Link comparable.
 
@@ -116,7 +119,7 @@ func (c *Conn) handleAttach(channel uint16, a *Attach) *Error {
 		return errorf(ErrCondInvalidField, "link name already attached: %s", a.Name)
 	}
 	l.remoteAttached = true
-	l.remoteHandle = a.Handle
+	l.remoteHandle, l.ignoresCrossing = a.Handle, a.Coordinator != nil
 	l.noteSettleMode(a)
 	if l.Role == RoleReceiver {
 		l.received.Store(a.InitialDeliveryCount.V)

@@ -37,8 +37,9 @@ type Session struct {
 	nextIncomingID atomic.Uint32
 	deliveryID     Serial // the next expected delivery ID, once deliveryInit is set
 	deliveryInit   bool
-	inAbandoned    bool   // the peer has ended it since Conn.Dismiss
-	detachedBelow  uint64 // the highest handle that the peer has detached, plus one
+
+	ignoresCrossing bool   // the peer has ended it since Conn.Dismiss
+	detachedBelow   uint64 // the highest handle that the peer has detached, plus one
 
 	// inLimit is the first transfer ID that the peer may not use. Until the peer's begin arrives, it is relative to the peer's
 	// first ID. Written under the lock.

@@ -116,7 +116,7 @@ func (s supervisedConn) Silence() time.Duration {
 }
 
 // Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all deliveries are
-// settled and no transaction is open. See keepsCredit for an exception.
+// settled and no transaction is open. See keepsCredit for exceptions.
 func (s supervisedConn) Quiesce() (idle bool) {
 	c := s.c
 	k := c.b.lock()
@@ -127,7 +127,7 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	c.quiesced, idle = true, len(c.txns) == 0
 	c.eachLink(func(l *inLink) {
 		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil
-		if !l.control && l.e.CreditOut() > 0 && !c.keepsCredit() {
+		if !l.control && l.e.CreditOut() > 0 && !l.keepsCredit() {
 			c.markDirty(k)
 			l.e.Allow(0, false)
 		}
@@ -135,6 +135,13 @@ func (s supervisedConn) Quiesce() (idle bool) {
 		idle = idle && l.unsettled == 0 && !l.sending
 	})
 	return idle
+}
+
+// keepsCredit reports whether a sender of a quiesced connection may use the credit that it has. It may need that to complete a transaction.
+// A rate-limited one has so little that go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
+func (l *inLink) keepsCredit() bool {
+	c := l.s.c
+	return (len(c.txns) > 0 && c.commitsOvertake) || c.limiter.HasCeiling(l.e)
 }
 
 // Close sends a close frame with e. If e is nil, it drops the connection without one.

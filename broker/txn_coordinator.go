@@ -45,9 +45,6 @@ func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bo
 	}
 }
 
-// keepsCredit reports whether the senders of a quiesced connection may use the credit that they have, to complete a transaction.
-func (c *conn) keepsCredit() bool { return len(c.txns) > 0 && c.commitsOvertake }
-
 // doubtCommit fails a transaction whose commit may have overtaken messages, because the connection is quiesced (SEC 8.5).
 func (c *conn) doubtCommit(k *core, t *txn) {
 	if !c.quiesced || !c.commitsOvertake {

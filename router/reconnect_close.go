@@ -14,6 +14,7 @@ const (
 	firstPollInterval = 20 * time.Millisecond  // first polling interval, which doubles each time
 	maxPollInterval   = 500 * time.Millisecond // longest polling interval
 	lingerWait        = 200 * time.Millisecond // after the close frame, until the socket is cut; some libraries wait for that
+	crossingWait      = time.Second            // the same if presettled messages may be in flight
 )
 
 // A gracefulClose closes a client's connection in three steps, because messages in flight are lost when a connection closes. First
@@ -144,8 +145,19 @@ func (x *gracefulClose) closeConn() {
 	} else {
 		e := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: x.reason}
 		s.eng.Dismiss(e)
-		s.linger(e, lingerWait)
+		s.linger(e, s.lingerAfterDismissal())
 	}
 	c.unlock()
 	x.r.scheduleFlush(c)
+}
+
+// lingerAfterDismissal returns for how long the connection is read after its close frame.
+func (c *lockedConn) lingerAfterDismissal() time.Duration {
+	wait := lingerWait
+	c.forEachLink(func(l *link) {
+		if in := l.in; in != nil && !in.closed && in.counts.Presettled > 0 && in.l.Announced() > 0 {
+			wait = crossingWait
+		}
+	})
+	return wait
 }

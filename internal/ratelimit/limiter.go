@@ -73,6 +73,9 @@ func (m *Limiter) rates() (r sendingRates, limited bool) {
 	return r, (r != sendingRates{} || (m.txns != nil && m.account.limitsAttaches())) && !m.lifted.Load()
 }
 
+// HasCeiling reports whether the limits apply to a link. m may be nil.
+func (m *Limiter) HasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l] != nil }
+
 // RemoteAttach implements amqp.Handler.
 func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Role == amqp.RoleReceiver {

@@ -123,7 +123,7 @@ func (m *Limiter) SlowedBy() string {
 
 // LinkSlowedBy is SlowedBy for one link.
 func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
-	if m == nil || m.senders[l] == nil {
+	if !m.HasCeiling(l) {
 		return ""
 	}
 	s := m.senders[l]

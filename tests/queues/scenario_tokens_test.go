@@ -94,7 +94,7 @@ func TestPresettledMessagesCrossTheExpiry(t *testing.T) {
 		"and a new link with the same handle": {func(s *session, l *sender) {
 			s.conn.do(func() { s.conn.write(s.channel, &amqp.Detach{Handle: l.handle, Closed: true}) })
 		}, []string{"first"}},
-		"and the work of a transaction": {func(_ *session, l *sender) { l.send(text("work"), (&txn{id: []byte("x")}).enlist) }, []string{"first"}},
+		"and a long unsettled one": {func(_ *session, l *sender) { l.send(text(largeBody(100 << 10))) }, []string{"first", "last"}},
 	} {
 		forBothRoles(t, name, func(t *simulation, role string) {
 			r := interior(t, "R", providerKey.Section(t, "corp"), queueSection("q"))
@@ -114,6 +114,48 @@ func TestPresettledMessagesCrossTheExpiry(t *testing.T) {
 			r.connect(t).receiver("q").expectOnly(c.want...)
 		})
 	}
+}
+
+// SEC 8.5: a slow path delays the frames that cross the close. They have the rest of a transaction, and a presettled commit.
+func TestNoCommitCrossesTheExpiry(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "presettled", func(t *simulation, role string) {
+		r, port := tokenRouter(t, role)
+		start(r)
+		s := loginWith(t, port, "", tokenFor("alice", 5*time.Second, "admins"), "app").session()
+		l, x := s.sender(named, "q"), s.controller().declare()
+		l.send(text("first"), presettled)
+		x.post(l, text("work"))
+		d := l.prepare(text(largeBody(2000)), x.enlist)
+		d.sendUpTo(1000)
+		time.Sleep(time.Second)
+		s.conn.batch(func() {
+			d.state = nil
+			d.finish()
+			x.controller.send(command(amqp.CodeDischarge, x.id, false), presettled)
+			l.send(text("last"), presettled)
+			s.conn.await("the close", func() bool { return s.conn.peerClose != nil })
+			time.Sleep(500 * time.Millisecond)
+		})
+		time.Sleep(time.Second)
+		r.connect(t).receiver("q").expectOnly("first", "last")
+	})
+}
+
+// SEC 9.2: go-amqp would take revoked credit for unlimited credit.
+func TestExpiryRevokesNoLimitedCredit(t *testing.T) {
+	t.Parallel()
+	forBothRoles(t, "idle sender", func(t *simulation, role string) {
+		r, port := tokenRouter(t, role)
+		start(r)
+		end := time.Now().Add(5 * time.Second).Truncate(time.Second)
+		s := loginWith(t, port, "", tokenFor("alice", 5*time.Second, "apps"), "app").session()
+		l := s.sender(named, "q")
+		l.awaitCredit()
+		if expectExpiry(s.conn, end); locked(l.conn, l.credit) == 0 {
+			t.Error("the credit is revoked")
+		}
+	})
 }
 
 // SEC 8.6, 8.8.
