@@ -78,6 +78,8 @@ type Conn struct {
 
 	// CeilingProperties, a map or nil, are sent in a flow whose credit is reduced by [Link.SetCeiling], unless the link has FlowProperties.
 	CeilingProperties Raw
+	// HoldsCredit, if not nil, reports whether a receiving link that we attach first gets a ceiling that allows no credit.
+	HoldsCredit func() bool
 
 	cfg                ConnConfig
 	unprepared         int // see Pending

@@ -124,6 +124,9 @@ func (c *Conn) handleAttach(channel uint16, a *Attach) *Error {
 	if l.Role == RoleReceiver {
 		l.received.Store(a.InitialDeliveryCount.V)
 		l.creditLimit.Store(a.InitialDeliveryCount.V + l.creditLimit.Load())
+		if l.ceiling.Load() != 0 {
+			l.ceiling.Store(hasCeiling | uint64(a.InitialDeliveryCount.V))
+		}
 	}
 	s.byRemote.put(a.Handle, l)
 	l.memory = attachOctets(a)
@@ -201,6 +204,8 @@ func (l *Link) Attach(a *Attach) {
 	a.Name, a.Handle, a.Role = l.Name, l.handle, l.Role
 	if l.Role == RoleSender {
 		a.InitialDeliveryCount = Some(uint32(l.deliveryCount))
+	} else if holds := s.Conn.HoldsCredit; !l.remoteAttached && holds != nil && holds() {
+		l.ceiling.Store(hasCeiling)
 	}
 	s.Conn.send(s.channel, a)
 	if l.flowDue {

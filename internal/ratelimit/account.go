@@ -77,6 +77,7 @@ type Account struct {
 	used, paid ticket    // totals; paid grows at the rate of the limits
 	at         time.Time // of paid
 	slowedAt   [Kinds]time.Time
+	loansDue   ticket // see lendFirstAnswer
 }
 
 // NewAccount returns the account of a user who has been idle.

@@ -62,6 +62,7 @@ func (m *Limiter) giveFirstCredit(l *amqp.Link) {
 		if s.coordinator || !m.txns.hasDeclared() || !m.advance(s) {
 			m.requestCredit(s)
 		}
+		m.lendFirstAnswer(s)
 	}
 }
 

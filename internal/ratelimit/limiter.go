@@ -1,7 +1,6 @@
 package ratelimit
 
 import (
-	"bytes"
 	"container/list"
 	"math"
 	"sync/atomic"
@@ -9,7 +8,6 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/intercept"
-	"qdrouter/internal/queuelink"
 )
 
 // A Limiter applies the limits of an account to one connection. It puts a ceiling on the credit that the connection's owner grants, so to
@@ -56,6 +54,10 @@ const (
 func NewLimiter(c *amqp.Conn, a *Account, host intercept.Host, classOf func(*amqp.Attach) Class) *Limiter {
 	m := &Limiter{account: a, host: host, classOf: classOf}
 	m.Handler = c.Intercept(m)
+	c.HoldsCredit = func() bool { // credit that precedes the peer's attach would escape the limits
+		_, limited := m.rates()
+		return limited
+	}
 	return m
 }
 
@@ -90,6 +92,11 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 				m.WriteLater(l.Session)
 				m.giveFirstCredit(l)
 			}
+		} else if l.Owner != nil { // the limits may have ended since our attach
+			if l.Announced() < l.CreditOut() {
+				m.WriteLater(l.Session)
+			}
+			l.SetCeiling(amqp.Opt[amqp.Serial]{})
 		}
 	}
 	return m.Next.RemoteAttach(l, a)
@@ -98,7 +105,7 @@ func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 func (m *Limiter) addSender(l *amqp.Link) *sender {
 	s := &sender{link: l, ceiling: l.Received(), grantedAt: time.Now(), ticket: m.account.chargeSent(0, 0), coordinator: m.classes[l] == Coordinator}
 	if !s.coordinator {
-		s.ceiling += amqp.Serial(min(l.CreditOut(), maxCredit))
+		s.ceiling += amqp.Serial(min(l.Announced(), maxCredit))
 		s.hasShare = true
 		m.account.senders.Add(1)
 		m.noteUse(s)
@@ -226,31 +233,15 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 	switch m.stopWaiting(s); {
 	case s.coordinator:
 		s.arriving, s.ticket, s.sentBefore = more, m.txns.ticket, m.txns.sent
-	case !s.hasSent && !more && claimWindow(l, t, payload) > 0: // a consumer has only seconds to resume (SEC 9.5)
+	case s.isClaimAnswer(t, payload):
 		m.WriteLater(l.Session)
-		s.allow(int32(min(claimWindow(l, t, payload), l.CreditOut(), maxCredit)))
+		s.allowAnswers()
 	default:
 		m.charge(s, len(payload), more, rates)
 	}
 	if m.requestCredit(s) {
 		m.WriteLater(l.Session)
 	}
-}
-
-// A ClaimReceiver is the owner of a link that may begin with a broker's answers to claims (QUEUE 9.4), which reach no consumer.
-type ClaimReceiver interface {
-	// ClaimWindow returns how many of them may be in flight, or 0 if the link has made no claims. The peer could use that credit for
-	// messages instead.
-	ClaimWindow() uint32
-}
-
-// claimWindow returns the link's ClaimWindow if a delivery is the answer to a claim, and otherwise 0.
-func claimWindow(l *amqp.Link, t *amqp.Transfer, payload []byte) uint32 {
-	owner, ok := l.Owner.(ClaimReceiver)
-	if mark, _ := queuelink.ParseTag(t.DeliveryTag); !ok || mark.Stamp&queuelink.Claimed == 0 || !bytes.Equal(payload, queuelink.EmptyMessage) {
-		return 0
-	}
-	return owner.ClaimWindow()
 }
 
 func (m *Limiter) removeSenders() {
@@ -267,6 +258,10 @@ func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 	}
 	s.follow(rates, 1)
 	s.ticket = m.account.chargeSent(s.countFrame(size, more))
+	if s.hasLoan {
+		s.hasLoan = more
+		m.account.suspendLoans(s.ticket)
+	}
 	if s.credit() > 2*s.affordable(burst) && (m.txns == nil || s.credit() > usualCredit+ceilingSpread) { // its messages have become larger
 		s.trim()
 	}

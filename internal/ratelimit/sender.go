@@ -44,6 +44,7 @@ type sender struct {
 	size     int  // its bytes so far
 
 	hasShare    bool // it counts in Account.senders
+	hasLoan     bool // see lendFirstAnswer
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest of them is a declare
 

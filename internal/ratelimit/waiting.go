@@ -42,6 +42,7 @@ func (m *Limiter) grant(s *sender) {
 	case s.coordinator:
 		s.allow(1)
 	case !m.host.Closing():
+		s.hasLoan = false
 		s.follow(m.account.sendingRates(), 0)
 		m.allow(s, s.nextWindow(m.account.savings()))
 	}

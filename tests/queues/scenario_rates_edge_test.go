@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/tests/internal/simnet"
 )
 
@@ -217,4 +218,54 @@ func TestConsumerResumesAtALimitedEdgeRouter(t *testing.T) {
 			holder.expect("next")
 		})
 	}
+}
+
+// SEC 9.5: nor do they wait for the edge router's debt.
+func TestConsumerResumesAtAnEdgeRouterInDebt(t *testing.T) {
+	t.Parallel()
+	simulated(t, "restart", func(t *simulation) {
+		r, site := newLimitedRouter(t, "edge", `"maxBytesPerSecond": 10000`), edge(t, "E", storeSection(t), queueSection("e"))
+		site.connectTo(r.port)
+		start(r.router, site)
+		awaitQueue(t, r.clients, "e")
+		site.connect(t).sender(named, "e").put(durable("small"), durable(largeBody(1_000_000)))
+		holder := r.connect(t).receiver("e")
+		holder.grant(2)
+		holder.receive(2)
+		site.process.Terminate(t)
+		start(site)
+		other := site.connect(t).receiver("e")
+		other.acceptAll()
+		if time.Sleep(time.Minute); len(other.unread()) > 0 {
+			t.Error("another consumer also gets the messages")
+		}
+	})
+}
+
+// SEC 9.2: the credit that a link-routed receiver gives with its attach is limited too.
+func TestShortLivedRoutedReceiversOfALimitedConnector(t *testing.T) {
+	t.Parallel()
+	simulated(t, "prefetch", func(t *simulation) {
+		far := standalone(t, queueSection("routed"))
+		r := interior(t, "R", section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", anyAddress),
+			section("vhost", attributes{"hostname": "far", "groups": `{"$connector": {"maxMessagesPerSecond": 10, ` + anyAddress + `}}`}),
+			section("connector", attributes{"name": "far", "port": far.listen(attributes{"role": "broker"}), "role": "route-container", "policyVhost": "far"}),
+			section("linkRoute", attributes{"prefix": "routed", "direction": "out", "connection": "far"}))
+		start(far)
+		start(r)
+		time.Sleep(10 * time.Second)
+		far.connect(t).sender(named, "routed").put(numbered(2000)...)
+		s, received := r.connect(t), 0
+		for range 60 {
+			var l *receiver
+			s.conn.do(func() {
+				l = &receiver{link: s.sendAttach("routed", &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("routed")}})}
+				l.writeFlow(200, false)
+			})
+			time.Sleep(time.Second)
+			received += len(l.unread())
+			l.detach()
+		}
+		expectNear(t, "messages in a minute", received, 600)
+	})
 }
