@@ -59,6 +59,7 @@ type conn struct {
 	instance           string             // of a direct client; see queuelink.Subscriber
 	delivered          int64              // core.elapsed+1 at the last delivery; 0 = none yet
 	quiesced           bool               // its senders get no credit and its receivers no messages
+	quiescedAt         int64              // core.elapsed
 	closedBySupervisor bool               // closed by its supervisor
 	displaced          bool               // because a live client has lost its id to another connection
 	timedOut           bool

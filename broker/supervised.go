@@ -124,10 +124,13 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	if c.ended {
 		return true
 	}
-	c.quiesced, idle = true, len(c.txns) == 0
+	if !c.quiesced {
+		c.quiesced, c.quiescedAt = true, k.elapsed
+	}
+	idle = len(c.txns) == 0
 	c.eachLink(func(l *inLink) {
-		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil
-		if !l.control && l.e.CreditOut() > 0 && !l.keepsCredit() {
+		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil && !(l.presettlesAtALimit() && l.e.Announced() > 0)
+		if !l.control && l.e.CreditOut() > 0 && !l.keepsCredit(k) {
 			c.markDirty(k)
 			l.e.Allow(0, false)
 		}
@@ -138,10 +141,17 @@ func (s supervisedConn) Quiesce() (idle bool) {
 }
 
 // keepsCredit reports whether a sender of a quiesced connection may use the credit that it has. It may need that to complete a transaction.
-// A rate-limited one has so little that go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
-func (l *inLink) keepsCredit() bool {
+func (l *inLink) keepsCredit(k *core) bool {
 	c := l.s.c
-	return (len(c.txns) > 0 && c.commitsOvertake) || c.limiter.HasCeiling(l.e)
+	return (len(c.txns) > 0 && c.commitsOvertake) || (l.presettlesAtALimit() && k.elapsed-c.quiescedAt < limitedCreditWait.Milliseconds())
+}
+
+// limitedCreditWait is for how long a rate-limited sender of presettled messages may use up its credit. That is so small that a busy
+// go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
+const limitedCreditWait = time.Second
+
+func (l *inLink) presettlesAtALimit() bool {
+	return l.counts.Presettled > 0 && l.s.c.limiter.HasCeiling(l.e)
 }
 
 // Close sends a close frame with e. If e is nil, it drops the connection without one.

@@ -2,6 +2,7 @@ package queues
 
 import (
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -242,20 +243,25 @@ func TestConsumerResumesAtAnEdgeRouterInDebt(t *testing.T) {
 	})
 }
 
-// SEC 9.2: the credit that a link-routed receiver gives with its attach is limited too.
-func TestShortLivedRoutedReceiversOfALimitedConnector(t *testing.T) {
+// startLimitedConnector returns a client of a router whose link route leads to a limited broker, and that broker's queue has some messages.
+func startLimitedConnector(t *simulation, messages int) *session {
+	far := standalone(t, queueSection("routed"))
+	r := interior(t, "R", section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", anyAddress),
+		section("vhost", attributes{"hostname": "far", "groups": `{"$connector": {"maxMessagesPerSecond": 10, ` + anyAddress + `}}`}),
+		section("connector", attributes{"name": "far", "port": far.listen(attributes{"role": "broker"}), "role": "route-container", "policyVhost": "far"}),
+		section("linkRoute", attributes{"prefix": "routed", "direction": "out", "connection": "far"}))
+	start(far)
+	start(r)
+	time.Sleep(10 * time.Second)
+	far.connect(t).sender(named, "routed").put(numbered(messages)...)
+	return r.connect(t)
+}
+
+// SEC 9.2.
+func TestRoutedReceiversOfALimitedConnector(t *testing.T) {
 	t.Parallel()
-	simulated(t, "prefetch", func(t *simulation) {
-		far := standalone(t, queueSection("routed"))
-		r := interior(t, "R", section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", anyAddress),
-			section("vhost", attributes{"hostname": "far", "groups": `{"$connector": {"maxMessagesPerSecond": 10, ` + anyAddress + `}}`}),
-			section("connector", attributes{"name": "far", "port": far.listen(attributes{"role": "broker"}), "role": "route-container", "policyVhost": "far"}),
-			section("linkRoute", attributes{"prefix": "routed", "direction": "out", "connection": "far"}))
-		start(far)
-		start(r)
-		time.Sleep(10 * time.Second)
-		far.connect(t).sender(named, "routed").put(numbered(2000)...)
-		s, received := r.connect(t), 0
+	simulated(t, "credit with each attach", func(t *simulation) {
+		s, received := startLimitedConnector(t, 2000), 0
 		for range 60 {
 			var l *receiver
 			s.conn.do(func() {
@@ -267,5 +273,10 @@ func TestShortLivedRoutedReceiversOfALimitedConnector(t *testing.T) {
 			l.detach()
 		}
 		expectNear(t, "messages in a minute", received, 600)
+	})
+	simulated(t, "a drain of the largest credit", func(t *simulation) {
+		if got := len(startLimitedConnector(t, 30).receiver("routed").drain(math.MaxInt32)); got != 30 {
+			t.Errorf("%d of 30 messages", got)
+		}
 	})
 }

@@ -388,3 +388,31 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 		}
 	})
 }
+
+// SEC 9.2: before a cut, a limited sender of presettled messages may use up its credit, which go-amqp would take for unlimited if it were
+// revoked. One that is too slow for that has it revoked in time.
+func TestLimitedSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		r := newLimitedRouter(t, "broker", `"maxMessagesPerSecond": 1000`)
+		start(r.router)
+		l, sent := r.login("alice").sender(named, "q"), 0
+		sendFor := func(d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+				m := l.prepare(text(""), presettled)
+				if locked(l.conn, func() bool { return l.conn.err == nil && m.tryWriteTransfer(&amqp.Transfer{}, m.payload) }) {
+					sent++
+				}
+			}
+		}
+		sendFor(time.Second)
+		r.agent(t).mustCreate("reconnect", "all", attributes{"user": "alice"})
+		if sendFor(500 * time.Millisecond); locked(l.conn, l.credit) == 0 {
+			t.Error("the credit is revoked at once")
+		}
+		if sendFor(2 * time.Second); locked(l.conn, func() error { return l.conn.err }) == nil {
+			t.Error("the connection is still open")
+		}
+		r.agent(t).await("queue", "q", attributes{"msgDepth": sent})
+	})
+}

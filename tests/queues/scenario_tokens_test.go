@@ -142,22 +142,6 @@ func TestNoCommitCrossesTheExpiry(t *testing.T) {
 	})
 }
 
-// SEC 9.2: go-amqp would take revoked credit for unlimited credit.
-func TestExpiryRevokesNoLimitedCredit(t *testing.T) {
-	t.Parallel()
-	forBothRoles(t, "idle sender", func(t *simulation, role string) {
-		r, port := tokenRouter(t, role)
-		start(r)
-		end := time.Now().Add(5 * time.Second).Truncate(time.Second)
-		s := loginWith(t, port, "", tokenFor("alice", 5*time.Second, "apps"), "app").session()
-		l := s.sender(named, "q")
-		l.awaitCredit()
-		if expectExpiry(s.conn, end); locked(l.conn, l.credit) == 0 {
-			t.Error("the credit is revoked")
-		}
-	})
-}
-
 // SEC 8.6, 8.8.
 func TestTokenRenewal(t *testing.T) {
 	t.Parallel()
