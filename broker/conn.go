@@ -60,6 +60,7 @@ type conn struct {
 	delivered          int64              // core.elapsed+1 at the last delivery; 0 = none yet
 	quiesced           bool               // its senders get no credit and its receivers no messages
 	quiescedAt         int64              // core.elapsed
+	inFlightUntil      int64              // the same; see noteRevocation
 	closedBySupervisor bool               // closed by its supervisor
 	displaced          bool               // because a live client has lost its id to another connection
 	timedOut           bool

@@ -87,6 +87,9 @@ func (l *inLink) sendCredit(k *core, echo bool) {
 		if credit = min(credit, l.e.CreditOut()); !l.keepsCredit(k) {
 			credit = 0
 		}
+		if credit == 0 {
+			l.noteRevocation(k)
+		}
 	}
 	l.s.c.markDirty(k)
 	l.e.Allow(credit, echo)

@@ -116,7 +116,7 @@ func (s supervisedConn) Silence() time.Duration {
 }
 
 // Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all deliveries are
-// settled and no transaction is open. See keepsCredit for exceptions.
+// settled, no transaction is open and no presettled message is expected. See keepsCredit for exceptions.
 func (s supervisedConn) Quiesce() (idle bool) {
 	c := s.c
 	k := c.b.lock()
@@ -129,29 +129,42 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	}
 	idle = len(c.txns) == 0
 	c.eachLink(func(l *inLink) {
-		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil && !(l.presettlesAtALimit() && l.e.Announced() > 0)
 		if !l.control && l.e.CreditOut() > 0 && !l.keepsCredit(k) {
 			c.markDirty(k)
+			l.noteRevocation(k)
 			l.e.Allow(0, false)
 		}
+		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil && !(l.presettles() && l.e.Announced() > 0)
 	}, func(l *outLink) {
 		idle = idle && l.unsettled == 0 && !l.sending
 	})
-	return idle
+	return idle && k.elapsed >= c.inFlightUntil
 }
+
+// The times of a quiesced connection's senders of presettled messages, in milliseconds.
+const (
+	presettledCreditTime = 1000 // for which they may keep their credit
+	presettledFlightTime = 190  // for which messages may arrive after that; just below the supervisor's polling interval
+)
+
+func (l *inLink) presettles() bool { return !l.control && l.counts.Presettled > 0 }
 
 // keepsCredit reports whether a sender of a quiesced connection may use the credit that it has. It may need that to complete a transaction.
+// A rate-limited one has so little that a busy go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
 func (l *inLink) keepsCredit(k *core) bool {
 	c := l.s.c
-	return (len(c.txns) > 0 && c.commitsOvertake) || (l.presettlesAtALimit() && k.elapsed-c.quiescedAt < limitedCreditWait.Milliseconds())
+	forTransaction := len(c.txns) > 0 && c.commitsOvertake
+	if !l.presettles() {
+		return forTransaction
+	}
+	return k.elapsed-c.quiescedAt < presettledCreditTime && (forTransaction || c.limiter.HasCeiling(l.e))
 }
 
-// limitedCreditWait is for how long a rate-limited sender of presettled messages may use up its credit. That is so small that a busy
-// go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
-const limitedCreditWait = time.Second
-
-func (l *inLink) presettlesAtALimit() bool {
-	return l.counts.Presettled > 0 && l.s.c.limiter.HasCeiling(l.e)
+// noteRevocation is called before the credit of a quiesced connection's sender is revoked.
+func (l *inLink) noteRevocation(k *core) {
+	if l.presettles() && l.e.Announced() > 0 {
+		l.s.c.inFlightUntil = k.elapsed + presettledFlightTime
+	}
 }
 
 // Close sends a close frame with e. If e is nil, it drops the connection without one.

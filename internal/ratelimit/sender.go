@@ -24,8 +24,6 @@ const (
 	usualCredit = 250
 	// maxCredit bounds a grant, and what a link keeps of the credit that it had without a limit.
 	maxCredit = 1 << 14
-	// maxDrained bounds instead the credit of a drain, which doubles whenever the peer returns it. Serial numbers must stay comparable.
-	maxDrained = 1 << 30
 )
 
 // A sender is a limited link on which the peer sends. Its credit is not revoked: libraries discard what they have buffered for it when the
@@ -112,11 +110,11 @@ func (s *sender) affordable(d time.Duration) int32 {
 
 // nextWindow returns the link's next credit. share is its part of the user's savings.
 func (s *sender) nextWindow(savings, share time.Duration) int32 {
-	now, previous := time.Now(), uint32(s.window)
+	now := time.Now()
 	recent := float64(s.messages) * min(growth, horizon.Seconds()/max(now.Sub(s.grantedAt), 1).Seconds())
 	s.window = max(1, s.affordable(share), min(int32(math.Ceil(min(recent, maxCredit))), s.affordable(max(savings, quantum))))
 	if s.drained && s.link.Draining { // the peer has nothing to send, and the owner waits for the rest of its credit
-		s.window = max(s.window, int32(min(s.link.CreditOut(), max(usualCredit, 2*previous), maxDrained)))
+		s.window = max(s.window, int32(min(s.link.CreditOut(), usualCredit)))
 	}
 	s.grantedAt, s.messages, s.drained, s.largest = now, 0, false, s.largest-s.largest/8
 	return s.window

@@ -65,7 +65,7 @@ func (s *session) handle(p amqp.Performative, payload []byte) error {
 				l.answer, s.remote[p.Handle] = p, l
 				if l.role == amqp.RoleReceiver {
 					l.deliveryCount, l.limit = p.InitialDeliveryCount.V, p.InitialDeliveryCount.V+l.limit // credit may precede the answer
-					if l.autoAccept { // see requestReceiver
+					if l.autoAccept {                                                                     // see requestReceiver
 						l.writeFlow(10000, false)
 					}
 				}

@@ -389,30 +389,42 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 	})
 }
 
-// SEC 9.2: before a cut, a limited sender of presettled messages may use up its credit, which go-amqp would take for unlimited if it were
-// revoked. One that is too slow for that has it revoked in time.
-func TestLimitedSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
+// SEC 9.2: before a cut, a sender of presettled messages may use up its credit if it is limited, because go-amqp would take revoked credit
+// for unlimited, or if a transaction is open. One that is too slow for that has it revoked in time.
+func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 	t.Parallel()
-	simulate(t, 20*time.Millisecond, func(t *simulation) {
-		r := newLimitedRouter(t, "broker", `"maxMessagesPerSecond": 1000`)
-		start(r.router)
-		l, sent := r.login("alice").sender(named, "q"), 0
-		sendFor := func(d time.Duration) {
-			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-				m := l.prepare(text(""), presettled)
-				if locked(l.conn, func() bool { return l.conn.err == nil && m.tryWriteTransfer(&amqp.Transfer{}, m.payload) }) {
-					sent++
+	for name, rate := range map[string]int{"limited": 1000, "commit": 0, "open transaction": 0} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 20*time.Millisecond, func(t *simulation) {
+				r := newLimitedRouter(t, "broker", fmt.Sprint(`"maxMessagesPerSecond": `, rate))
+				start(r.router)
+				s := r.login("alice")
+				l, sent := s.sender(named, "q"), 0
+				var x *txn
+				if rate == 0 {
+					x = s.controller().declare()
 				}
-			}
-		}
-		sendFor(time.Second)
-		r.agent(t).mustCreate("reconnect", "all", attributes{"user": "alice"})
-		if sendFor(500 * time.Millisecond); locked(l.conn, l.credit) == 0 {
-			t.Error("the credit is revoked at once")
-		}
-		if sendFor(2 * time.Second); locked(l.conn, func() error { return l.conn.err }) == nil {
-			t.Error("the connection is still open")
-		}
-		r.agent(t).await("queue", "q", attributes{"msgDepth": sent})
-	})
+				sendFor := func(d time.Duration) {
+					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(30 * time.Millisecond) {
+						m := l.prepare(text(""), presettled)
+						if locked(l.conn, func() bool { return l.conn.err == nil && m.tryWriteTransfer(&amqp.Transfer{}, m.payload) }) {
+							sent++
+						}
+					}
+				}
+				sendFor(300 * time.Millisecond)
+				r.agent(t).mustCreate("reconnect", "all", attributes{"user": "alice"})
+				if sendFor(500 * time.Millisecond); locked(l.conn, l.credit) == 0 {
+					t.Error("the credit is revoked at once")
+				}
+				if name == "commit" {
+					x.controller.send(command(amqp.CodeDischarge, x.id, false))
+				}
+				if sendFor(7 * time.Second); locked(l.conn, func() error { return l.conn.err }) == nil {
+					t.Error("the connection is still open")
+				}
+				r.agent(t).await("queue", "q", attributes{"msgDepth": sent})
+			})
+		})
+	}
 }
