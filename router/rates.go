@@ -46,6 +46,21 @@ func (in *inLink) ClaimWindow() uint32 {
 	return 0
 }
 
+// EndDrain implements ratelimit.DrainOwner. It leaves alone a drain that is the router's own.
+func (in *inLink) EndDrain() {
+	if in.closed || (in.pair == nil && (in.brokerLink == nil || in.direct == nil)) {
+		return
+	}
+	r, rest := in.conn.r, in.l.CreditOut()
+	b := r.newBatch()
+	if in.l.SetLimit(in.l.Received()); in.pair != nil {
+		b.addLinkEvent(in.pair.out.conn, routedLinkEvent{kind: linkEventDrained, out: in.pair.out, n: rest})
+	} else {
+		in.conn.out.senderDrained(in, rest, b)
+	}
+	r.postCall(func(*core) { b.finish() }) // it locks other connections
+}
+
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
 	if e.r.opts.Mode == Edge && ev.attach.Coordinator != nil && e.hasBufferingClient() && !e.commitsOvertake.Swap(true) {

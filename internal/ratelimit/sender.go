@@ -48,6 +48,8 @@ type sender struct {
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest of them is a declare
 
+	drain drainProgress
+
 	transactedSender
 
 	ticket  ticket

@@ -41,7 +41,7 @@ func (m *Limiter) grant(s *sender) {
 	switch {
 	case s.coordinator:
 		s.allow(1)
-	case !m.host.Closing():
+	case !m.host.Closing() && s.limitDrain():
 		s.hasLoan = false
 		s.follow(m.account.sendingRates(), 0)
 		m.allow(s, s.nextWindow(m.account.savings()))

@@ -2,7 +2,6 @@ package queues
 
 import (
 	"fmt"
-	"math"
 	"testing"
 	"time"
 
@@ -243,8 +242,8 @@ func TestConsumerResumesAtAnEdgeRouterInDebt(t *testing.T) {
 	})
 }
 
-// startLimitedConnector returns a client of a router whose link route leads to a limited broker, and that broker's queue has some messages.
-func startLimitedConnector(t *simulation, messages int) *session {
+// startLimitedConnector returns a client of a router whose link route leads to a limited broker, and a sender at that broker.
+func startLimitedConnector(t *simulation) (*session, *sender) {
 	far := standalone(t, queueSection("routed"))
 	r := interior(t, "R", section("policy", attributes{"enableVhostPolicy": "yes"}), routerVhost("$default", anyAddress),
 		section("vhost", attributes{"hostname": "far", "groups": `{"$connector": {"maxMessagesPerSecond": 10, ` + anyAddress + `}}`}),
@@ -253,15 +252,16 @@ func startLimitedConnector(t *simulation, messages int) *session {
 	start(far)
 	start(r)
 	time.Sleep(10 * time.Second)
-	far.connect(t).sender(named, "routed").put(numbered(messages)...)
-	return r.connect(t)
+	return r.connect(t), far.connect(t).sender(named, "routed")
 }
 
 // SEC 9.2.
 func TestRoutedReceiversOfALimitedConnector(t *testing.T) {
 	t.Parallel()
 	simulated(t, "credit with each attach", func(t *simulation) {
-		s, received := startLimitedConnector(t, 2000), 0
+		s, fill := startLimitedConnector(t)
+		fill.put(numbered(2000)...)
+		received := 0
 		for range 60 {
 			var l *receiver
 			s.conn.do(func() {
@@ -274,9 +274,41 @@ func TestRoutedReceiversOfALimitedConnector(t *testing.T) {
 		}
 		expectNear(t, "messages in a minute", received, 600)
 	})
-	simulated(t, "a drain of the largest credit", func(t *simulation) {
-		if got := len(startLimitedConnector(t, 30).receiver("routed").drain(math.MaxInt32)); got != 30 {
-			t.Errorf("%d of 30 messages", got)
+}
+
+// SEC 9.2: a drain ends within seconds, whatever its credit and the limited peer's backlog. Only the last finds nothing.
+func TestDrainOfALimitedPeerEnds(t *testing.T) {
+	t.Parallel()
+	check := func(t *simulation, l *receiver, fill *sender) {
+		fill.put(numbered(600)...)
+		var all []*delivery
+		start := time.Now()
+		for _, credit := range []int{1000, 1 << 29} {
+			for more := true; more; more = credit == 1000 && len(all) < 600 {
+				began := time.Now()
+				got := l.drain(credit)
+				if time.Since(began) > 7*time.Second || (len(got) == 0) != (len(all) == 600) {
+					t.Fatalf("after %d messages, a drain gets %d in %v", len(all), len(got), time.Since(began))
+				}
+				accept(got...)
+				all = append(all, got...)
+			}
+			if credit == 1000 {
+				expectNear(t, "seconds for 600 messages", int(time.Since(start).Seconds()), 60)
+			}
 		}
+		fill.put(text("next"))
+		l.fetch("next")
+	}
+	simulated(t, "link route", func(t *simulation) {
+		s, fill := startLimitedConnector(t)
+		check(t, s.receiver("routed"), fill)
+	})
+	simulated(t, "queue at an edge router", func(t *simulation) {
+		r, site := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), edge(t, "E", queueSection("e"))
+		site.connectTo(r.port)
+		start(r.router, site)
+		awaitQueue(t, r.clients, "e")
+		check(t, r.connect(t).receiver("e"), site.connect(t).sender(named, "e"))
 	})
 }
