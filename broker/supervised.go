@@ -160,10 +160,11 @@ func (l *inLink) keepsCredit(k *core) bool {
 	return k.elapsed-c.quiescedAt < presettledCreditTime && (forTransaction || c.limiter.HasCeiling(l.e))
 }
 
-// noteRevocation is called before the credit of a quiesced connection's sender is revoked.
+// noteRevocation is called before the credit of a quiesced connection's sender is revoked. The time for which it has kept that credit is
+// added to the wait, so that keeping it never harms a distant client.
 func (l *inLink) noteRevocation(k *core) {
-	if l.presettles() && l.e.Announced() > 0 {
-		l.s.c.inFlightUntil = k.elapsed + presettledFlightTime
+	if c := l.s.c; l.presettles() && l.e.Announced() > 0 {
+		c.inFlightUntil = k.elapsed + presettledFlightTime + (k.elapsed - c.quiescedAt)
 	}
 }
 

@@ -22,7 +22,7 @@ type DrainOwner interface {
 
 // A drainProgress is the start of a link's drain, as of its first grant.
 type drainProgress struct {
-	limit, count amqp.Serial // the limit tells one drain from the next
+	limit, count amqp.Serial // a higher limit is that of the next drain; other shards may lower it
 	since        time.Time
 }
 
@@ -31,6 +31,9 @@ type drainProgress struct {
 func (s *sender) limitDrain() bool {
 	l := s.link
 	owner, ok := l.Owner.(DrainOwner)
+	if l.Limit().Before(s.drain.limit) {
+		s.drain.limit = l.Limit()
+	}
 	switch d := &s.drain; {
 	case !ok || !l.Draining || l.CreditOut() == l.Announced():
 		*d = drainProgress{}

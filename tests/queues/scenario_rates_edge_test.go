@@ -311,4 +311,13 @@ func TestDrainOfALimitedPeerEnds(t *testing.T) {
 		awaitQueue(t, r.clients, "e")
 		check(t, r.connect(t).receiver("e"), site.connect(t).sender(named, "e"))
 	})
+	simulated(t, "shards at two edge routers", func(t *simulation) {
+		r := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`)
+		a, b := edge(t, "A", queueSection("e")), edge(t, "B", queueSection("e"))
+		a.connectTo(r.port)
+		b.connectTo(r.port)
+		start(r.router, a, b)
+		time.Sleep(10 * time.Second)
+		check(t, r.connect(t).receiver("e"), r.connect(t).sender(named, "e"))
+	})
 }

@@ -395,7 +395,7 @@ func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 	t.Parallel()
 	for name, rate := range map[string]int{"limited": 1000, "commit": 0, "open transaction": 0} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, 20*time.Millisecond, func(t *simulation) {
+			simulate(t, 90*time.Millisecond, func(t *simulation) {
 				r := newLimitedRouter(t, "broker", fmt.Sprint(`"maxMessagesPerSecond": `, rate))
 				start(r.router)
 				s := r.login("alice")
