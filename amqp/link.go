@@ -41,7 +41,7 @@ type Link struct {
 	inSettled    bool
 	inID         Serial
 	inFormat     uint32
-	inState      Raw // of that delivery, until it ends or is reported as discarded
+	inState      *Raw // of that delivery, until it ends or is reported as discarded; see FlowProperties for the pointer
 	// settlesSecond is set if either attach has the rcv-settle-mode second. A sender that has asked for it may repeat it in its transfers,
 	// whatever the answer was.
 	settlesSecond atomic.Bool

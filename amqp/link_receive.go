@@ -142,8 +142,8 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 	}
 	l.inProgress = t.More && !t.Aborted
 	if l.localDetached.Load() {
-		if t.State == nil {
-			t.State = l.inState
+		if t.State == nil && l.inState != nil {
+			t.State = *l.inState
 		}
 		l.inState = nil
 		c.reportDiscard(t)
@@ -153,7 +153,7 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 	if !l.inProgress {
 		l.inState = nil
 	} else if t.State != nil && l.inState == nil {
-		l.inState = t.State.Clone()
+		l.inState = new(t.State.Clone())
 	}
 	t.DeliveryID = Some(uint32(l.inID))
 	t.Settled = Some(l.inSettled)
