@@ -143,25 +143,25 @@ func (s supervisedConn) Quiesce() (idle bool) {
 
 // The times of a quiesced connection's senders of presettled messages, in milliseconds.
 const (
-	presettledCreditTime = 1000 // for which they may keep their credit
+	presettledCreditTime = 1000 // for which they keep their credit under a rate limit
 	presettledFlightTime = 190  // for which messages may arrive after that; just below the supervisor's polling interval
 )
 
 func (l *inLink) presettles() bool { return !l.control && l.counts.Presettled > 0 }
 
 // keepsCredit reports whether a sender of a quiesced connection may use the credit that it has. It may need that to complete a transaction.
-// A rate-limited one has so little that a busy go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
+// One of presettled messages must stop well before the close instead, unless it is rate-limited. It then has so little credit that a busy
+// go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
 func (l *inLink) keepsCredit(k *core) bool {
 	c := l.s.c
-	forTransaction := len(c.txns) > 0 && c.commitsOvertake
-	if !l.presettles() {
-		return forTransaction
+	if l.presettles() {
+		return c.limiter.HasCeiling(l.e) && k.elapsed-c.quiescedAt < presettledCreditTime
 	}
-	return k.elapsed-c.quiescedAt < presettledCreditTime && (forTransaction || c.limiter.HasCeiling(l.e))
+	return len(c.txns) > 0 && c.commitsOvertake
 }
 
 // noteRevocation is called before the credit of a quiesced connection's sender is revoked. The time for which it has kept that credit is
-// added to the wait, so that keeping it never harms a distant client.
+// added to the wait for its messages.
 func (l *inLink) noteRevocation(k *core) {
 	if c := l.s.c; l.presettles() && l.e.Announced() > 0 {
 		c.inFlightUntil = k.elapsed + presettledFlightTime + (k.elapsed - c.quiescedAt)

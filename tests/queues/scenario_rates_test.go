@@ -390,7 +390,7 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 }
 
 // SEC 9.2: before a cut, a sender of presettled messages may use up its credit if it is limited, because go-amqp would take revoked credit
-// for unlimited, or if a transaction is open. One that is too slow for that has it revoked in time.
+// for unlimited. Any other has it revoked in time, also beside a transaction.
 func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 	t.Parallel()
 	for name, rate := range map[string]int{"limited": 1000, "commit": 0, "open transaction": 0} {
@@ -414,8 +414,8 @@ func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 				}
 				sendFor(300 * time.Millisecond)
 				r.agent(t).mustCreate("reconnect", "all", attributes{"user": "alice"})
-				if sendFor(500 * time.Millisecond); locked(l.conn, l.credit) == 0 {
-					t.Error("the credit is revoked at once")
+				if sendFor(500 * time.Millisecond); (locked(l.conn, l.credit) > 0) != (rate > 0) {
+					t.Errorf("the sender has %d credit", locked(l.conn, l.credit))
 				}
 				if name == "commit" {
 					x.controller.send(command(amqp.CodeDischarge, x.id, false))
