@@ -141,10 +141,11 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	return idle && k.elapsed >= c.inFlightUntil
 }
 
-// The times of a quiesced connection's senders of presettled messages, in milliseconds.
+// The times of a quiesced connection's senders, in milliseconds.
 const (
-	presettledCreditTime = 1000 // for which they keep their credit under a rate limit
-	presettledFlightTime = 190  // for which messages may arrive after that; just below the supervisor's polling interval
+	presettledCreditTime  = 1000 // for which one of presettled messages keeps its credit under a rate limit
+	transactionCreditTime = 3000 // for which another keeps it for a transaction; it must stop well before the supervisor's deadline
+	flightTime            = 190  // for which messages may arrive after that; just below the supervisor's polling interval
 )
 
 func (l *inLink) presettles() bool { return !l.control && l.counts.Presettled > 0 }
@@ -157,14 +158,19 @@ func (l *inLink) keepsCredit(k *core) bool {
 	if l.presettles() {
 		return c.limiter.HasCeiling(l.e) && k.elapsed-c.quiescedAt < presettledCreditTime
 	}
-	return len(c.txns) > 0 && c.commitsOvertake
+	return len(c.txns) > 0 && c.commitsOvertake && k.elapsed-c.quiescedAt < transactionCreditTime
 }
 
-// noteRevocation is called before the credit of a quiesced connection's sender is revoked. The time for which it has kept that credit is
-// added to the wait for its messages.
+// noteRevocation is called before the credit of a quiesced connection's sender is revoked. The close then waits for the messages in flight,
+// of which any may be presettled. If some have been, it also waits for as long as the sender has kept its credit.
 func (l *inLink) noteRevocation(k *core) {
-	if c := l.s.c; l.presettles() && l.e.Announced() > 0 {
-		c.inFlightUntil = k.elapsed + presettledFlightTime + (k.elapsed - c.quiescedAt)
+	c := l.s.c
+	switch kept := k.elapsed - c.quiescedAt; {
+	case l.e.Announced() == 0:
+	case l.presettles():
+		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+flightTime+kept)
+	case kept > 0: // the supervisor waits after its first call anyway
+		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+flightTime)
 	}
 }
 

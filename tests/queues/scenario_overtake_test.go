@@ -441,3 +441,26 @@ func TestRoutedCommitPassesAClosingUplink(t *testing.T) {
 		x.commit()
 	})
 }
+
+// SEC 9.2: the credit that a sender keeps for a transaction ends before the cut, because its next message may be presettled.
+func TestFirstPresettledMessageJustBeforeTheCut(t *testing.T) {
+	t.Parallel()
+	simulate(t, 20*time.Millisecond, func(t *simulation) {
+		r := newLimitedRouter(t, "broker", `"maxMessagesPerSecond": 0`)
+		start(r.router)
+		s := r.login("alice")
+		l, sent := s.sender(named, "q"), 0
+		l.awaitCredit()
+		s.controller().declare()
+		r.agent(t).mustCreate("reconnect", "all", attributes{"user": "alice"})
+		time.Sleep(4900 * time.Millisecond)
+		for range 100 {
+			m := l.prepare(text(""), presettled)
+			if locked(l.conn, func() bool { return l.conn.err == nil && m.tryWriteTransfer(&amqp.Transfer{}, m.payload) }) {
+				sent++
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		r.agent(t).await("queue", "q", attributes{"msgDepth": sent})
+	})
+}
