@@ -30,7 +30,7 @@ func runDemo(t *testing.T, name string) string {
 // demoCommand returns the command that runs an example's demo with the configuration files in the directory conf.
 func demoCommand(name, conf string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(rig.Root(), "examples", name, "demo.sh"), conf)
-	cmd.Env = append(os.Environ(), "BROKER=rabbitmq", "QDROUTER_BIN="+filepath.Dir(rig.Program("qdrouterd")))
+	cmd.Env = append(os.Environ(), "BROKER=rabbitmq", "QDROUTER_BIN="+rig.ProgramDir())
 	return cmd
 }
 

@@ -70,7 +70,7 @@ done`)
 	r.shell.Dir, r.shell.Stdout, r.shell.Stderr = rig.Root(), out, out
 	r.shell.ExtraFiles = []*os.File{theirs, ended}
 	r.shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	bin := filepath.Dir(rig.Program("qdrouterd"))
+	bin := rig.ProgramDir()
 	r.shell.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { // from a make that may be running this test
 		return strings.HasPrefix(v, "MAKE") || strings.HasPrefix(v, "MFLAGS")
 	})

@@ -29,7 +29,7 @@ func TestJavaProgramOfClientExamples(t *testing.T) {
 		var stderr strings.Builder
 		cmd := exec.CommandContext(ctx, name, args...)
 		cmd.Dir, cmd.Stderr = dir, &stderr
-		cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(rig.Program("qdusers"))+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), "PATH="+rig.ProgramDir()+":"+os.Getenv("PATH"))
 		out, err := cmd.Output()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)

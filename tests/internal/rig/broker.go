@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"qdrouter/tests/freeport"
@@ -54,7 +53,7 @@ broker {
 // Start restarts a killed broker on the same port, and waits until it listens.
 func (b *Broker) Start(t testing.TB) {
 	t.Helper()
-	b.router = Run(t, exec.Command(ownRouter(t), "-c", b.conf))
+	b.router = Run(t, exec.Command(ownProgram("qdrouterd"), "-c", b.conf))
 	says := fmt.Sprint("Listening on 127.0.0.1:", b.port)
 	if !b.router.log.wait(startLimit, b.router.done, func(line string) bool { return strings.HasSuffix(line, says) }) {
 		t.Fatal("the broker does not listen")
@@ -99,35 +98,3 @@ func (b *Broker) Links(t testing.TB) (n int) {
 	}
 	return n
 }
-
-// ownRouter returns the path of this repository's qdrouterd, even if QDROUTER_BIN selects another router for the tests.
-func ownRouter(t testing.TB) string {
-	t.Helper()
-	if !Foreign() {
-		return Program("qdrouterd")
-	}
-	path, err := buildRouter()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
-// buildRouter builds the router once; Main removes it.
-var buildRouter = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "qdrouter-own-")
-	if err != nil {
-		return "", err
-	}
-	scratch = append(scratch, dir)
-	path := filepath.Join(dir, "qdrouterd")
-	build := exec.Command("go", "build", "-o", path, "./cmd/qdrouterd")
-	build.Dir = Root()
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the broker: %w\n%s", err, strings.TrimSpace(string(out)))
-	}
-	return path, nil
-})
-
-// scratch lists the directories that Main removes. Only buildRouter, which runs once, appends to it.
-var scratch []string

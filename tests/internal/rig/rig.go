@@ -1,9 +1,10 @@
 // Package rig starts the processes that system tests need: this module's programs, other brokers, and clients that use
 // common AMQP libraries.
 //
-// A test package calls [Main] from its TestMain, which builds the programs. A test then starts routers on ephemeral
+// A test package calls [Main] from its TestMain. A test then starts routers on ephemeral
 // ports with [Start], runs client programs against them with [Python] and [Node], and inspects them with
-// [Router.Query], [Router.Qdstat] and [Router.Qdmanage]. Every process stops when its test ends.
+// [Router.Query], [Router.Qdstat] and [Router.Qdmanage]. Every process stops when its test ends. A program is built when a test
+// first needs it.
 //
 // A client program must print its report, one line of JSON, and exit with status 0. Anything else fails the test.
 //
@@ -17,97 +18,25 @@
 package rig
 
 import (
-	"cmp"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"syscall"
 	"testing"
 )
 
-// Version is the version stamped into the programs of this tree.
-var Version = cmp.Or(os.Getenv("QDROUTER_BUILT"), "0.0.0-tests")
-
-// bin is the directory of the programs under test. Main sets it before any test runs.
-var bin string
-
-// Main builds the programs, runs the tests of m and returns the exit status
-// for os.Exit.
+// Main runs the tests of m, removes the programs that they used, and returns the exit status for os.Exit.
 func Main(m *testing.M) int {
-	bin = os.Getenv("QDROUTER_BIN")
-	if bin == "" {
-		dir, err := os.MkdirTemp("", "qdrouter-bin-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		provide := buildPrograms
-		if os.Getenv("QDROUTER_BUILT") != "" && !Raced() {
-			provide = copyPrograms
-		}
-		if err := provide(dir); err != nil {
-			fmt.Fprintln(os.Stderr, "building the programs under test:", err)
-			return 1
-		}
-		bin = dir
+	var err error
+	if scratch, err = os.MkdirTemp("", "qdrouter-bin-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
-	defer func() {
-		for _, dir := range scratch {
-			os.RemoveAll(dir)
-		}
-	}()
+	defer os.RemoveAll(scratch)
 	return RunWithOwnState(m)
 }
 
-// copyPrograms copies the programs of "make build" to dir. The README's test runs "make build", which may replace the originals.
-func copyPrograms(dir string) error {
-	paths, err := filepath.Glob(filepath.Join(Root(), "bin", "qd*"))
-	if err != nil {
-		return err
-	}
-	return exec.Command("cp", append(paths, dir)...).Run()
-}
-
-// buildPrograms builds the programs and copies them to dir.
-//
-// All test packages build into one directory under bin/, so that only the first has to link: "go build" leaves an
-// up-to-date program alone. Each package runs its own copy, which a later build of changed sources cannot replace.
-func buildPrograms(dir string) error {
-	shared := filepath.Join(Root(), "bin", "tests")
-	if err := os.MkdirAll(shared, 0o755); err != nil {
-		return err
-	}
-	lock, err := os.Open(shared)
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return fmt.Errorf("locking %s: %w", shared, err)
-	}
-	args := []string{"build", "-ldflags", "-X main.version=" + Version, "-o", shared + "/"}
-	if Raced() {
-		args = append(args, "-race")
-	}
-	if HasConsole() {
-		args = append(args, "-tags", "console")
-	}
-	build := exec.Command("go", append(args, "./cmd/...")...)
-	build.Dir = Root()
-	build.Stdout, build.Stderr = os.Stderr, os.Stderr
-	if err := build.Run(); err != nil {
-		return err
-	}
-	return os.CopyFS(dir, os.DirFS(shared))
-}
-
-// HasConsole reports whether the web console has been built, so that the programs can embed it.
-func HasConsole() bool {
-	_, err := os.Stat(filepath.Join(Root(), "web", "console", "dist", "index.html"))
-	return err == nil
-}
+// scratch is the directory of this test process's programs. Main sets it before any test runs.
+var scratch string
 
 // Root returns the root directory of the repository.
 func Root() string { return root }
@@ -125,15 +54,6 @@ var root = func() string {
 	}
 	panic("rig: the test does not run inside the repository")
 }()
-
-// Program returns the path of one of the programs under test.
-func Program(name string) string { return filepath.Join(bin, name) }
-
-// Foreign reports whether the programs under test were built elsewhere, so that their version is unknown.
-func Foreign() bool { return os.Getenv("QDROUTER_BIN") != "" }
-
-// Raced reports whether the programs under test were built with the race detector, which makes their memory use meaningless.
-func Raced() bool { return os.Getenv("QDROUTER_RACE") == "1" }
 
 // Scale returns full if QDROUTER_FULL=1 is set, and short otherwise.
 func Scale(short, full int) int {
