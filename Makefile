@@ -180,7 +180,7 @@ test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_
 	@[ -e "$(QPID_DISPATCH_CHECKOUT)/tools/qdstat" ] || \
 	  { echo "Set QPID_DISPATCH_CHECKOUT to a checkout of https://github.com/apache/qpid-dispatch at tag 1.19.0."; exit 1; }
 	QPID_DISPATCH_CHECKOUT="$$(cd "$(QPID_DISPATCH_CHECKOUT)" && pwd)" QDROUTER_REQUIRE_CLIENTS=1 \
-	  $(GO) test -count=1 -run '^TestToolsPrintWhatTheOldToolsPrint$$' ./tests
+	  $(GO) test -count=1 -run '^TestToolsPrintWhatTheOldToolsPrint$$' ./tests/system/tools
 
 DEBIAN     := tests/packages/debian.tar
 KUBERNETES := tests/packages/kubernetes
@@ -202,7 +202,7 @@ $(DEBIAN):
 # Checks time and CPU limits and the Grafana dashboard. Needs an idle machine and about five minutes.
 test-monitoring: chromium prometheus console ## check the cost of the console and metrics in large networks
 	$(GO) test -count=1 -run '^TestEveryPanelHasData$$' ./server
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests/system/console
 
 ##@ Long-running tests
 
@@ -238,7 +238,7 @@ endif
 soak: ## kill and pause routers among misbehaving clients, for SOAK
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterFailsOver|MinorityIsStalled|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
-	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|LargeNetwork|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
+	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|LargeNetwork|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -p 1 -v ./tests/system/soak ./tests/system/clusters
 
 # Each cluster member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
 chaos: ## inject random faults into a cluster, for CHAOS

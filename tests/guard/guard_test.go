@@ -103,6 +103,7 @@ var rules = []rule{
 	{folder: "cmd", imports: []string{"broker/cluster", "broker/store", "config", "logging", "server", "internal/tools"}, modules: []string{"github.com/spf13/cobra"}},
 	{folder: "examples", modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests/bench/appload", imports: []string{"amqp", "internal/queuelink", "internal/rawpeer"}},
+	{folder: "tests/internal/testnet", imports: []string{"broker", "config", "internal/rawpeer", "logging", "server", "tests"}, modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests", imports: []string{"internal/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 
