@@ -213,7 +213,7 @@ fuzz-short: FUZZTIME = 10s
 fuzz-short: fuzz ## fuzz every decoder for ten seconds
 
 # "make test" runs fixed seeds, fewer scripts and fewer routers. SEED=N runs one seed, and keeps the routers' logs.
-SIMULATE := $(GO) test -count=1 -timeout 0 ./tests/queues
+SIMULATE := $(GO) test -count=1 -timeout 0 ./tests/sim
 
 sim: ## simulate random networks, clients and faults, for SIM
 ifdef SEED

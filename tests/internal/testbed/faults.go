@@ -1,0 +1,65 @@
+package testbed
+
+import (
+	"bytes"
+	"sync"
+	"time"
+
+	"qdrouter/tests/internal/simnet"
+)
+
+// WatchFor returns a function that waits until the text has been written to a connection. It must precede the first start.
+func (t *Simulation) WatchFor(text string) (await func()) {
+	seen := make(chan struct{})
+	note := sync.OnceFunc(func() { close(seen) })
+	t.Network.Observe(func(written []byte) {
+		if bytes.Contains(written, []byte(text)) {
+			note()
+		}
+	})
+	return func() {
+		select {
+		case <-seen:
+		case <-time.After(time.Minute):
+			t.Fatalf("no router has sent %q", text)
+		}
+	}
+}
+
+// LoseTraffic holds back what one router sends to another. The returned function ends their connection, which loses those bytes.
+func (s *Simulation) LoseTraffic(from, to *Router) (reset func()) {
+	unblock := s.Network.Block(func(a, b string) bool { return a == from.ID && b == to.ID })
+	return func() {
+		s.Network.Reset(simnet.Between(from.ID, to.ID))
+		unblock()
+	}
+}
+
+// KillAndWait kills a router, and waits until its neighbours have noticed.
+func KillAndWait(r *Router) {
+	r.Process.Kill()
+	time.Sleep(time.Second)
+}
+
+// CutOff ends a router's connections to other routers, and prevents new ones until heal is called.
+func (t *Simulation) CutOff(r *Router) (heal func()) {
+	paths := func(from, to string) bool {
+		return simnet.Around(r.ID)(from, to) && !simnet.Around(ClientHost)(from, to)
+	}
+	heal = t.Network.Block(paths)
+	t.Network.Reset(paths)
+	return heal
+}
+
+// HostPatience is how long a temporary queue waits for a broker (QUEUE 8.1, 8.3).
+const HostPatience = 45 * time.Second
+
+// SlowDown delays the traffic between a router and the others.
+func (t *Simulation) SlowDown(r *Router, delay time.Duration) {
+	t.Network.Delay(func(from, to string) bool {
+		return simnet.Around(r.ID)(from, to) && !simnet.Around(ClientHost)(from, to)
+	}, delay)
+}
+
+// Nothing is the end of a fault that needs no repair.
+func Nothing() {}

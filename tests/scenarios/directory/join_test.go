@@ -1,0 +1,184 @@
+package directory
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/tests/freeport"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// publishAtOnce subscribes and publishes at a router that has only just started, and checks that a durable subscription, which has no
+// consumer, gets the message too.
+func publishAtOnce(t testing.TB, host, access *Router) {
+	t.Helper()
+	s := access.Connect(t)
+	online := s.Receiver("news") // nothing in this attach says that it is for a topic
+	online.ExpectAttached()
+	online.Grant(1)
+	s.Sender(Named, "news").Put(Durable("first"))
+	Accept(online.Expect("first")...)
+	DialAs(t, host.Clients, "archive").Session().Receiver("news", DurableSubscriber("all")).Fetch("first")
+}
+
+func leaveSubscription(t testing.TB, host *Router) {
+	t.Helper()
+	s := DialAs(t, host.Clients, "archive").Session()
+	s.Receiver("news", DurableSubscriber("all")).Suspend()
+	s.Conn.Close()
+}
+
+// QUEUE 2.11: the first clients of a router do not bypass a topic, whichever way the router learns of it.
+func TestFirstClientsOfARouterReachTheTopic(t *testing.T) {
+	t.Parallel()
+	networks := map[string]func(t *Simulation, host *Router) (running []*Router, starting []*Router){
+		"second router": func(t *Simulation, host *Router) ([]*Router, []*Router) {
+			return nil, []*Router{Interior(t, "B").Join(host)}
+		},
+		"two hops away": func(t *Simulation, host *Router) ([]*Router, []*Router) {
+			middle := Interior(t, "B").Join(host)
+			return []*Router{middle}, []*Router{Interior(t, "C").Join(middle)}
+		},
+		"router with its own queues": func(t *Simulation, host *Router) ([]*Router, []*Router) {
+			return nil, []*Router{Interior(t, "B", QueueSection("one"), QueueSection("two")).Join(host)}
+		},
+		"edge router": func(t *Simulation, host *Router) ([]*Router, []*Router) {
+			return nil, []*Router{Edge(t, "E").Join(host)}
+		},
+		"edge router with its own queues": func(t *Simulation, host *Router) ([]*Router, []*Router) {
+			return nil, []*Router{Edge(t, "E", QueueSection("one"), QueueSection("two")).Join(host)}
+		},
+	}
+	for name, build := range networks {
+		Simulated(t, name, func(t *Simulation) {
+			host := Interior(t, "A", StoreSection(t), TopicSection("news"))
+			running, starting := build(t, host)
+			Start(host)
+			Start(running...)
+			for _, r := range running {
+				AwaitTopic(t, r.Clients, "news")
+			}
+			leaveSubscription(t, host)
+			Start(starting...)
+			publishAtOnce(t, host, starting[0])
+		})
+	}
+}
+
+// QUEUE 2.11: with joinWaitSeconds, a router without connectors waits for the neighbours to connect. So does a router that connects to
+// it meanwhile.
+func TestHubWaitsForItsNeighbours(t *testing.T) {
+	t.Parallel()
+	for _, place := range []string{"hub", "spoke"} {
+		Simulated(t, place, func(t *Simulation) {
+			hub := Interior(t, "H")
+			hub.Settings = Attributes{"joinWaitSeconds": 60}
+			host := Interior(t, "A", StoreSection(t), TopicSection("news")).Join(hub)
+			spoke := Interior(t, "B").Join(hub)
+			Start(host)
+			leaveSubscription(t, host)
+			Start(hub, spoke) // A connects at its next attempt
+			publishAtOnce(t, host, map[string]*Router{"hub": hub, "spoke": spoke}[place])
+		})
+	}
+}
+
+// QUEUE 2.11: a router that stays alone admits clients in the end, and says what that means.
+func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]Attributes{"by default": nil, "after joinWaitSeconds": {"joinWaitSeconds": 1}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			alone := Interior(t, "B")
+			alone.Settings = settings
+			alone.ConnectTo(freeport.Get(t))
+			Start(alone)
+			s := alone.Connect(t)
+			consumer := s.Receiver("local")
+			consumer.Grant(1)
+			s.Sender(Named, "local").Send(Text("hello"))
+			consumer.Expect("hello")
+			if settings != nil {
+				alone.AwaitLog("Admitting clients after 1s, although no other router has reported a queue or topic")
+			} else if slices.ContainsFunc(alone.Process.Log(), func(line string) bool { return strings.Contains(line, "Admitting clients") }) {
+				t.Error("clients waited for the time limit, although nothing showed that the network has queues")
+			}
+		})
+	}
+}
+
+// QUEUE 2.11: a router reports that it has served a topic as an ordinary address.
+func TestBypassedTopicIsReported(t *testing.T) {
+	t.Parallel()
+	hub := Interior(t, "H")
+	host := Interior(t, "A", TopicSection("news")).Join(hub)
+	Start(hub)
+	s := hub.Connect(t)
+	consumer := s.Receiver("news")
+	consumer.Grant(1)
+	s.Sender(Named, "news").Send(Text("early"))
+	Accept(consumer.Expect("early")...)
+	Start(host)
+	const reason = "bypassed: this router delivered messages directly before it knew the topic (count: 1)"
+	hub.AwaitLog(`Topic "news" ` + reason)
+	qdstat := func(option string) string {
+		out, _ := exec.Command(rig.Program("qdstat"), "-b", fmt.Sprint("127.0.0.1:", hub.Clients), option).CombinedOutput()
+		return string(out)
+	}
+	for option, want := range map[string]string{"--doctor": "Topic news " + reason, "--failures": "Bypassed Topics"} {
+		var out string
+		rig.Eventually(t, Patience, func() bool { out = qdstat(option); return strings.Contains(out, want) },
+			func() string { return fmt.Sprintf("qdstat %s does not print %q:\n%s", option, want, out) })
+	}
+}
+
+// QUEUE 2.11: a subscriber that returns to a hub without a state file, before any router has, takes no publish from the topic.
+func TestSubscriberAtAHubWithoutAStateFile(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		home := Interior(t, "A", StoreSection(t), TopicSection("news")).Join(hub)
+		Start(home)
+		home.Archive("news")
+		Start(hub)
+		screen := hub.Connect(t).RequestReceiver("news", DurableSubscriber("screen"))
+		hub.Connect(t).RequestReceiver("news", DurableSubscriber("impatient")).SendDetach()
+		hub.ExpectOrdinary("plain")
+		if Locked(screen.Conn, screen.IsAnswered) {
+			t.Fatal("the subscriber was answered before the broker's router has connected")
+		}
+		screen.Await("the peer's attach", screen.IsAnswered)
+		screen.Grant(1)
+		hub.Publish("news", "first")
+		screen.Expect("first")
+		home.ExpectArchived("news", "first")
+	})
+}
+
+// QUEUE 2.11: without a broker, such a receiver waits only for the first neighbour, or until one could have connected.
+func TestDurableReceiverInANetworkWithoutABroker(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]time.Duration{"alone": 7 * time.Second, "with a neighbour": time.Second} {
+		Simulated(t, name, func(t *Simulation) {
+			hub := Interior(t, "H")
+			spoke := Interior(t, "B").Join(hub)
+			Start(hub)
+			l := hub.Connect(t).RequestReceiver("feed", DurableSubscriber("feed"))
+			if name != "alone" {
+				Start(spoke)
+			}
+			if !l.Within(limit, l.IsAnswered) || l.Answer.Source.Durable.V == 0 {
+				t.Fatalf("the answer after %v is %+v, want the echo of the source", limit, l.Answer)
+			}
+			l.Grant(1)
+			hub.Publish("feed", "direct")
+			l.Expect("direct")
+		})
+	}
+}

@@ -1,0 +1,474 @@
+package management
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// This file has the scenarios of sections whose settings can drop stored messages.
+
+// afterExpiry is long enough for an expiry of 60 seconds to delete a subscription.
+const afterExpiry = 2 * time.Minute
+
+func TestOnlyAnEditShortensTheExpiryOfSubscriptions(t *testing.T) {
+	t.Parallel()
+	expiring := func(seconds int) string {
+		return Section("topic", Attributes{"name": "news", "subscriptionExpirySeconds": seconds})
+	}
+	for _, extended := range []int64{0, 3600} {
+		Simulated(t, fmt.Sprint("extended to ", extended), func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), expiring(60))
+			Start(r)
+			r.Archive("news")
+			r.Agent(t).Change("topic", "news", "subscriptionExpirySeconds", extended)
+			r.Agent(t).Change("topic", "news", "maxCount", int64(7))
+			r.Process.Terminate(t)
+			Start(r)
+			r.Agent(t).Await("topic", "news", Attributes{"maxCount": 0, "subscriptionExpirySeconds": extended})
+			r.Publish("news", "kept")
+			time.Sleep(afterExpiry)
+			r.ExpectArchived("news", "kept")
+			r.AwaitLog("To use the file's value, run qdmanage update --type topic --identity broker/news subscriptionExpirySeconds=60")
+
+			r.Process.Terminate(t)
+			r.ReplaceSection(expiring(60), expiring(30))
+			Start(r)
+			time.Sleep(time.Minute)
+			r.Agent(t).Await("topic", "news", Attributes{"subscriptionCount": 0})
+		})
+	}
+}
+
+func TestRequestStillSupersedesAnEditThatFailsAgain(t *testing.T) {
+	t.Parallel()
+	run := func(t *Simulation, reload bool) {
+		topic := Section("topic", Attributes{"name": "news", "subscriptionExpirySeconds": 60})
+		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "maxTopics": 1}), topic)
+		Start(r)
+		r.Archive("events.other")
+		r.Archive("news")
+		r.ReplaceSection(topic, Section("topic", Attributes{"name": "news", "subscriptionExpirySeconds": 60, "deadLetterAddress": "events.dead"})+deadAuditSection)
+		r.ReloadWithFailure("could not be created")
+		r.Agent(t).Change("topic", "news", "subscriptionExpirySeconds", int64(0))
+		r.Publish("news", "kept")
+		r.Process.Terminate(t)
+		Start(r)
+		r.Agent(t).Must("DELETE", "topic", "events.other", nil)
+		if reload {
+			r.Reload()
+		}
+		r.Process.Terminate(t)
+		changeBrokerDefaults(r)
+		Start(r)
+		time.Sleep(afterExpiry)
+		r.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead"})
+		r.ExpectArchived("news", "kept")
+	}
+	Simulated(t, "restart", func(t *Simulation) { run(t, false) })
+	Simulated(t, "reload and restart", func(t *Simulation) { run(t, true) })
+}
+
+func TestUneditedSectionThatHasFailedDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), Section("topicTemplate", Attributes{"prefix": "events", "maxTopics": 1}), QueueSection("dead"), deadAuditSection,
+			Section("queue", Attributes{"name": "q", "limitPolicy": "ring", "maxCount": 2, "deadLetterAddress": "events.dead"}))
+		Start(r)
+		r.Agent(t).ChangeQueue("q", "deadLetterAddress", "dead")
+		r.Agent(t).ChangeQueue("q", "maxCount", 100)
+		r.Agent(t).Must("DELETE", "topic", "events.dead", nil)
+		r.Archive("events.other")
+		r.Process.Terminate(t)
+		Start(r)
+		r.AwaitLog("could not be created")
+		r.Publish("q", Numbers(0, 5)...)
+		r.Agent(t).Must("DELETE", "topic", "events.other", nil)
+		r.Process.Terminate(t)
+		Start(r)
+		r.ExpectQueued("q", Numbers(0, 5)...)
+	})
+}
+
+func changeBrokerDefaults(r *Router) {
+	for i, text := range r.Sections {
+		r.Sections[i] = strings.Replace(text, "broker {\n", "broker {\n    defaultQueueLimit: 5000000\n", 1)
+	}
+}
+
+func TestEditOfTheBrokersDefaultsDropsNoMessages(t *testing.T) {
+	t.Parallel()
+	sections := []string{Section("queue", Attributes{"name": "ring", "limitPolicy": "ring", "maxCount": 2}), QueueSection("plain"),
+		Section("topic", Attributes{"name": "news", "subscriptionExpirySeconds": 60}),
+		Section("topic", Attributes{"name": "both", "subscriptionExpirySeconds": 60, "limitPolicy": "ring", "maxCount": 2})}
+	run := func(t *Simulation, host, access *Router, editAndRestart func() *Router) {
+		for _, topic := range []string{"news", "both"} {
+			access.Archive(topic)
+			host.Agent(t).Change("topic", topic, "subscriptionExpirySeconds", int64(0))
+		}
+		host.Agent(t).Change("topic", "both", "maxCount", 100)
+		host.Agent(t).ChangeQueue("ring", "maxCount", 100)
+		for _, name := range []string{"ring", "news", "both"} {
+			access.Publish(name, Numbers(0, 5)...)
+		}
+		host = editAndRestart()
+		time.Sleep(afterExpiry)
+		host.Agent(t).Await("queue", "plain", Attributes{"maxSize": 5_000_000})
+		access.ExpectQueued("ring", Numbers(0, 5)...)
+		access.ExpectArchived("news", Numbers(0, 5)...)
+		access.ExpectArchived("both", Numbers(0, 5)...)
+	}
+	Simulated(t, "restarts", func(t *Simulation) {
+		r := Standalone(t, append([]string{StoreSection(t)}, sections...)...)
+		Start(r)
+		run(t, r, r, func() *Router {
+			changeBrokerDefaults(r)
+			for range 2 {
+				r.Process.Terminate(t)
+				Start(r)
+			}
+			return r
+		})
+	})
+	Simulated(t, "a failover", func(t *Simulation) {
+		c, access := StartClusterAndAccess(t, sections...)
+		leader := c.AwaitLeader()
+		run(t, leader, access, func() *Router {
+			c.ReloadLeaderLast(leader, changeBrokerDefaults)
+			return c.FailOver()
+		})
+	})
+}
+
+// A sectionRig is a broker whose template events is full, so that a section with the dead-letter address events.dead fails.
+type sectionRig struct {
+	host, access *Router
+	edit         func(before, after string) // replaces sections, and has the file applied
+	retry        func()                     // has the unchanged file applied
+}
+
+// forEachWayToApply runs a test for each event that applies a file.
+func forEachWayToApply(t *testing.T, sections string, test func(*Simulation, *sectionRig)) {
+	template := Section("topicTemplate", Attributes{"prefix": "events", "maxTopics": 1})
+	single := func(t *Simulation, broker string, apply func(*Router)) {
+		r := Standalone(t, broker, template, sections)
+		Start(r)
+		r.Archive("events.other")
+		test(t, &sectionRig{r, r, func(before, after string) { r.ReplaceSection(before, after); apply(r) }, func() { apply(r) }})
+	}
+	reload := func(r *Router) {
+		r.WriteConfig()
+		_ = r.Process.Reload() // It may fail.
+	}
+	Simulated(t, "reload", func(t *Simulation) { single(t, StoreSection(t), reload) })
+	Simulated(t, "reload in memory", func(t *Simulation) { single(t, Section("broker", nil), reload) })
+	Simulated(t, "restart", func(t *Simulation) {
+		single(t, StoreSection(t), func(r *Router) { r.Process.Terminate(t); Start(r) })
+	})
+	Simulated(t, "new leader", func(t *Simulation) {
+		c, access := StartClusterAndAccess(t, template, sections)
+		rig := &sectionRig{host: c.AwaitLeader(), access: access}
+		access.Archive("events.other")
+		rig.retry = func() {
+			c.TransferFrom(rig.host)
+			time.Sleep(5 * time.Second)
+			rig.host = c.AwaitLeader()
+		}
+		rig.edit = func(before, after string) {
+			for _, r := range c.Followers(rig.host) {
+				r.ReplaceSection(before, after)
+				reload(r)
+			}
+			former := rig.host
+			rig.retry()
+			former.ReplaceSection(before, after)
+			reload(former)
+		}
+		test(t, rig)
+	})
+}
+
+// lossySections returns a ring and a topic that expires its subscriptions. deadLetters may be "".
+func lossySections(maxCount, expiry int, deadLetters string) string {
+	ring, topic := Attributes{"name": "ring", "limitPolicy": "ring", "maxCount": maxCount}, Attributes{"name": "news", "subscriptionExpirySeconds": expiry}
+	target := ""
+	if deadLetters != "" {
+		ring["deadLetterAddress"], topic["deadLetterAddress"] = deadLetters, deadLetters
+		target = Section("subscription", Attributes{"name": deadLetters + "::audit"})
+	}
+	return Section("queue", ring) + Section("topic", topic) + target
+}
+
+func (r *sectionRig) fill() {
+	r.access.Archive("news")
+	r.access.Publish("news", Numbers(0, 5)...)
+	r.access.Publish("ring", Numbers(0, 5)...)
+}
+
+func (r *sectionRig) raiseLimits(t *Simulation) {
+	r.host.Agent(t).ChangeQueue("ring", "maxCount", 100)
+	r.host.Agent(t).Change("topic", "news", "subscriptionExpirySeconds", int64(0))
+}
+
+func (r *sectionRig) freeCapacity(t *Simulation) {
+	r.host.Agent(t).Must("DELETE", "topic", "events.other", nil)
+}
+
+func (r *sectionRig) expectNoLoss() {
+	time.Sleep(afterExpiry)
+	r.access.ExpectQueued("ring", Numbers(0, 5)...)
+	r.access.ExpectArchived("news", Numbers(0, 5)...)
+}
+
+func TestEditOfAnotherAttributeKeepsRaisedLimits(t *testing.T) {
+	t.Parallel()
+	before, after := lossySections(2, 60, ""), lossySections(2, 60, "events.dead")
+	for _, failsFirst := range []bool{false, true} {
+		t.Run(fmt.Sprint("fails first: ", failsFirst), func(t *testing.T) {
+			t.Parallel()
+			forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+				r.raiseLimits(t)
+				r.fill()
+				if !failsFirst {
+					r.freeCapacity(t)
+				}
+				r.edit(before, after)
+				if failsFirst {
+					r.host.AwaitLog("could not be created")
+					r.freeCapacity(t)
+					r.retry()
+				}
+				r.host.Agent(t).Await("queue", "ring", Attributes{"deadLetterAddress": "events.dead", "maxCount": 100})
+				r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
+				r.host.AwaitLog("run qdmanage update --type queue --identity broker/ring maxCount=2 limitPolicy=ring")
+				r.retry()
+				r.expectNoLoss()
+			})
+		})
+	}
+}
+
+func TestEditThatWouldDropMessagesGetsOneAttempt(t *testing.T) {
+	t.Parallel()
+	before, failing := lossySections(10, 0, ""), lossySections(2, 60, "events.dead")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, failing)
+		r.host.AwaitLog("could not be created")
+		r.freeCapacity(t)
+		r.retry()
+		r.host.Agent(t).Await("queue", "ring", Attributes{"deadLetterAddress": "events.dead", "maxCount": 10})
+		r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": "events.dead", "subscriptionExpirySeconds": 0})
+		r.host.AwaitLog("run qdmanage update --type queue --identity broker/ring maxCount=2 limitPolicy=ring")
+
+		r.edit(failing, lossySections(3, 60, "")) // Only maxCount has a new value.
+		r.host.Agent(t).Await("topic", "news", Attributes{"deadLetterAddress": nil, "subscriptionExpirySeconds": 0})
+		r.access.ExpectQueued("ring", Numbers(2, 5)...)
+	})
+}
+
+func TestNewSectionThatHasFailedIsStillNew(t *testing.T) {
+	t.Parallel()
+	failing := lossySections(50, 3600, "events.dead")
+	for name, before := range map[string]string{"another section": QueueSection("other"), "no section": "# no sections\n"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+				r.host.Agent(t).MustCreate("queue", "ring", nil)
+				r.host.Agent(t).MustCreate("topic", "news", nil)
+				r.fill()
+				r.edit(before, failing)
+				r.host.Agent(t).Await("queue", "ring", Attributes{"maxCount": 0}) // It has failed, or a new leader has kept the store.
+				r.edit(failing, lossySections(2, 60, ""))
+				r.host.AwaitLog("maxCount is 0 in the store and 2 in the file")
+				r.expectNoLoss()
+			})
+		})
+	}
+}
+
+func TestRetryKeepsLimitsThatWereRaisedAfterTheFailedEdit(t *testing.T) {
+	t.Parallel()
+	before := lossySections(10, 3600, "")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, lossySections(2, 60, "events.dead"))
+		r.host.AwaitLog("could not be created")
+		r.raiseLimits(t)
+		r.retry()
+		r.freeCapacity(t)
+		r.retry()
+		r.retry()
+		r.expectNoLoss()
+	})
+}
+
+func TestRollbackOfAFailedEditIsNoEdit(t *testing.T) {
+	t.Parallel()
+	before, after := lossySections(2, 60, ""), lossySections(100, 0, "events.dead")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.raiseLimits(t)
+		r.fill()
+		r.edit(before, after)
+		r.host.AwaitLog("could not be created")
+		r.edit(after, before)
+		r.expectNoLoss()
+	})
+}
+
+func TestRestoringARemovedSectionIsNoEdit(t *testing.T) {
+	t.Parallel()
+	sections, none := lossySections(2, 60, ""), QueueSection("other")
+	for _, restart := range []bool{false, true} {
+		Simulated(t, fmt.Sprint("restart: ", restart), func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), sections)
+			Start(r)
+			rig := &sectionRig{host: r, access: r}
+			rig.raiseLimits(t)
+			rig.fill()
+			r.ReplaceSection(sections, none)
+			r.ReloadWithFailure("the topic is kept")
+			if restart {
+				r.Process.Terminate(t)
+				Start(r)
+			}
+			r.ReplaceSection(none, sections)
+			r.Reload()
+			rig.expectNoLoss()
+		})
+	}
+}
+
+func TestReloadWarnsIfItDropsMessagesOrUndoesARequest(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), lossySections(10, 0, ""))
+		Start(r)
+		r.Publish("ring", Numbers(0, 5)...)
+		r.Agent(t).Change("topic", "news", "maxCount", int64(7))
+		r.ReplaceSection(lossySections(10, 0, ""), lossySections(2, 60, ""))
+		r.Reload()
+		r.AwaitLog("maxCount is 10 in the store and 2 in the file. The file is applied, which drops the oldest messages")
+		r.AwaitLog("maxCount is 7 in the store and 0 in the file")
+	})
+}
+
+func TestNewSectionDropsNoMessagesOfItsQueue(t *testing.T) {
+	t.Parallel()
+	other := QueueSection("other")
+	forEachWayToApply(t, other, func(t *Simulation, r *sectionRig) {
+		r.host.Agent(t).MustCreate("queue", "ring", nil)
+		r.host.Agent(t).MustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(other, lossySections(2, 60, ""))
+		r.host.AwaitLog("The stored value is kept")
+		r.retry()
+		r.expectNoLoss()
+	})
+}
+
+func TestSectionThatReturnsWithOtherLimitsIsNew(t *testing.T) {
+	t.Parallel()
+	before, other := lossySections(100, 3600, ""), QueueSection("other")
+	for _, recreated := range []bool{false, true} {
+		t.Run(fmt.Sprint("recreated: ", recreated), func(t *testing.T) {
+			t.Parallel()
+			forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+				if recreated {
+					r.host.Agent(t).Must("DELETE", "queue", "ring", nil)
+					r.host.Agent(t).Must("DELETE", "topic", "news", nil)
+					r.edit(before, other)
+					r.host.Agent(t).MustCreate("queue", "ring", nil)
+					r.host.Agent(t).MustCreate("topic", "news", nil)
+					r.fill()
+				} else {
+					r.fill()
+					r.edit(before, other)
+				}
+				r.edit(other, lossySections(2, 60, ""))
+				r.host.AwaitLog("The stored value is kept")
+				r.retry()
+				r.expectNoLoss()
+			})
+		})
+	}
+}
+
+func TestEditOfASectionThatHasReturnedIsApplied(t *testing.T) {
+	t.Parallel()
+	before, other := lossySections(100, 0, ""), QueueSection("other")
+	forEachWayToApply(t, before, func(t *Simulation, r *sectionRig) {
+		r.fill()
+		r.edit(before, other)
+		r.edit(other, before)
+		r.edit(before, lossySections(2, 60, ""))
+		r.access.ExpectQueued("ring", Numbers(3, 5)...)
+		time.Sleep(afterExpiry - Patience)
+		r.host.Agent(t).Await("topic", "news", Attributes{"subscriptionCount": 0})
+	})
+}
+
+func TestSectionOfAnotherTypeIsNew(t *testing.T) {
+	t.Parallel()
+	forEachWayToApply(t, QueueSection("news"), func(t *Simulation, r *sectionRig) {
+		r.host.Agent(t).Must("DELETE", "queue", "news", nil)
+		r.host.Agent(t).MustCreate("queue", "ring", nil)
+		r.host.Agent(t).MustCreate("topic", "news", nil)
+		r.fill()
+		r.edit(QueueSection("news"), lossySections(2, 60, ""))
+		r.expectNoLoss()
+	})
+}
+
+func TestSectionIsNewIfItsBrokerHasReturnedWithoutIt(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		store, none, before := StoreSection(t), "# no broker\n", lossySections(100, 3600, "")
+		r := Standalone(t, store+before)
+		Start(r)
+		rig := &sectionRig{host: r, access: r}
+		rig.fill()
+		r.Process.Terminate(t)
+		r.ReplaceSection(store+before, none)
+		Start(r)
+		r.ReplaceSection(none, store)
+		r.Reload()
+		r.Process.Terminate(t)
+		r.ReplaceSection(store, store+lossySections(2, 60, ""))
+		Start(r)
+		rig.expectNoLoss()
+	})
+}
+
+func TestEditIsAppliedAfterAReloadHasReopenedItsBroker(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		before := lossySections(100, 0, "")
+		r := Standalone(t, StoreSection(t), before)
+		Start(r)
+		r.Agent(t).Must("DELETE", "broker", "broker", nil)
+		r.Sections = append(r.Sections, QueueSection("other"))
+		r.Reload()
+		r.Publish("ring", Numbers(0, 5)...)
+		r.ReplaceSection(before, lossySections(2, 0, ""))
+		r.Reload()
+		r.ExpectQueued("ring", Numbers(3, 5)...)
+	})
+}
+
+func TestSectionOfAQueueWhoseKeyIsTheIdentityOfItsBroker(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t))
+		Start(r)
+		r.Agent(t).MustCreate("queue", "broker", nil)
+		r.Sections = append(r.Sections, Section("queue", Attributes{"name": "broker", "maxCount": 7}))
+		r.Reload()
+		r.AwaitLog("broker/broker created")
+		r.Agent(t).Await("queue", "broker", Attributes{"maxCount": 7})
+	})
+}

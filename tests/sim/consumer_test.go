@@ -1,0 +1,218 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/history"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// quietPeriod is how long a consumer that is ending waits for another message. It is longer than any delivery delay at the end of a run.
+const quietPeriod = 20 * time.Second
+
+// A consumption says how a consumer works.
+type consumption struct {
+	prefetch int
+	work     time.Duration // the longest processing time
+	stay     time.Duration // the longest time before it leaves in good order; 0 = it stays
+
+	// process handles and acknowledges one message; nil = it is accepted.
+	process    func(d *Delivery, r *history.Receipt)
+	transacted bool // process does so in a transaction
+}
+
+// chooseConsumption returns a consumer that keeps up, or one that builds a backlog.
+func (a *app) chooseConsumption() consumption {
+	return consumption{
+		prefetch: Pick(a.random, 1, 10, 1000),
+		work:     Pick(a.random, 20*time.Millisecond, 300*time.Millisecond, 2*time.Second),
+		stay:     Pick(a.random, 0, 0, 40*time.Second),
+	}
+}
+
+// recordReceipt records that the application starts to process a delivery.
+func (a *app) recordReceipt(from *history.Reader, d *Delivery) *history.Receipt {
+	id, rest, _ := strings.Cut(d.Body(), " ")
+	if rest != "" && rest != padding {
+		a.report(history.ForeignMessage, a.history.Now(), "the body of %s is damaged", id)
+	}
+	_, direct := d.Message.DeliveryAnnotations.Get(hopMarker)
+	r := &history.Receipt{
+		ID: id, From: from, Consumer: a.name, Router: a.node.ID, Direct: direct, Redelivered: d.Header().DeliveryCount > 0,
+		Arrived: a.history.Now() - time.Since(d.Arrived),
+	}
+	a.history.AddReceipt(r)
+	return r
+}
+
+// consume processes messages as a JMS listener does. It reports whether it has emptied the reader because the application is ending;
+// otherwise its stay is over.
+func (a *app) consume(l *Receiver, from *history.Reader, c consumption) (emptied bool) {
+	leave := time.Now().Add(UpTo(a.random, c.stay+1))
+	l.Grant(c.prefetch)
+	for lastMessage := time.Now(); c.stay == 0 || a.ending() || time.Now().Before(leave); {
+		if !a.ending() {
+			lastMessage = time.Now()
+		}
+		if !l.Within(time.Second, func() bool { return len(l.Inbox) > 0 }) {
+			if a.ending() && time.Since(lastMessage) > quietPeriod {
+				return true
+			}
+			continue
+		}
+		l.ExpectUsable()
+		d := l.Receive(1)[0]
+		r := a.recordReceipt(from, d)
+		if c.transacted {
+			r.Txn = &history.Transaction{Result: history.Aborted} // until one is declared
+		}
+		if !a.ending() {
+			a.think(c.work)
+		}
+		if c.process == nil && from.Of.Kind == history.Queue && !a.ending() && Chance(a.random, 200) {
+			a.crash(r)
+		}
+		l.ExpectUsable()
+		r.Finished = a.history.Now()
+		if c.process == nil {
+			Accept(d)
+		} else {
+			c.process(d, r)
+		}
+		lastMessage = time.Now()
+		l.Replenish(c.prefetch)
+	}
+	return false
+}
+
+// crash ends the attempt without a close frame while a message is being processed. The pause lets earlier acknowledgements arrive.
+func (a *app) crash(r *history.Receipt) {
+	time.Sleep(3 * time.Second)
+	r.Crashed = true
+	runtime.Goexit()
+}
+
+// addConsumers adds competing consumers of a queue. prepare, if not nil, attaches what else a consumer needs, and sets its
+// consumption's process function.
+func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare func(*app, *Session, *consumption)) {
+	// An acknowledgement that is rolled back returns its message behind the prefetch.
+	ordered := (count == 1 || queue.Exclusive) && prepare == nil
+	reader := r.history.AddReader(&history.Reader{Name: queue.Name, Of: queue, Ordered: ordered, Emptied: true})
+	if queue.Kind == history.Queue {
+		r.queues = append(r.queues, r.fullName(queue.Name))
+	}
+	for i := range count {
+		r.addApp(fmt.Sprintf("%s-consumer%d", queue.Name, i), s, func(a *app) {
+			c := a.chooseConsumption()
+			for emptied := false; !emptied; a.think(5 * time.Second) {
+				for !a.try(func(s *Session) {
+					if prepare != nil {
+						prepare(a, s, &c)
+					}
+					l := s.Receiver(queue.Name)
+					l.ExpectAttached()
+					emptied = a.consume(l, reader, c)
+				}) {
+				}
+			}
+		})
+	}
+}
+
+// A subscription is a durable subscription as its consumers know it.
+type subscription struct {
+	topic    *history.Destination
+	name     string
+	shared   bool
+	wildcard string // subscribed to in place of the topic
+
+	mu     sync.Mutex
+	reader *history.Reader // nil until an attach is confirmed
+}
+
+// attach attaches a consumer of the subscription, and records the confirmation.
+func (sub *subscription) attach(a *app, s *Session) *Receiver { return sub.confirm(a, sub.request(s)) }
+
+func (sub *subscription) request(s *Session) *Receiver {
+	option := DurableSubscriber(sub.name)
+	if sub.shared {
+		option = SharedSubscriber(sub.name, true)
+	}
+	return s.Receiver(cmp.Or(sub.wildcard, sub.topic.Name), option, AskForBroker)
+}
+
+func (sub *subscription) confirm(a *app, l *Receiver) *Receiver {
+	l.ExpectAttached()
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	if sub.reader == nil {
+		sub.reader = a.history.AddReader(&history.Reader{Name: sub.name, Of: sub.topic, Durable: true, Ordered: !sub.shared, Unbacked: !l.HasBroker()})
+	}
+	if sub.reader.Unbacked && l.HasBroker() {
+		sub.reader.Unbacked = false
+		sub.reader.Backed = a.history.Now()
+	}
+	return l
+}
+
+func (sub *subscription) markEmptied() {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	sub.reader.Emptied = true
+}
+
+// subscribeDurably consumes from a durable subscription, and is often absent. Now and then it unsubscribes, and starts another one.
+func subscribeDurably(a *app, sub *subscription) {
+	c := a.chooseConsumption()
+	c.stay = Pick(a.random, 0, 5*time.Second, 40*time.Second)
+	absence := Pick(a.random, 5*time.Second, time.Minute)
+	for generation, emptied := 1, false; !emptied; {
+		left := a.try(func(s *Session) {
+			l := sub.attach(a, s)
+			emptied = a.consume(l, sub.reader, c)
+			switch {
+			case emptied:
+				sub.markEmptied()
+			case sub.shared || !Chance(a.random, 4):
+				l.Suspend()
+			default:
+				old := sub.reader
+				generation++
+				sub = &subscription{topic: sub.topic, wildcard: sub.wildcard, name: fmt.Sprint(a.name, "-", generation)}
+				a.unsubscribe(l, old)
+			}
+		})
+		if left && !emptied {
+			a.think(absence)
+		}
+	}
+}
+
+// unsubscribe closes the link of a durable subscription, and records it if that is confirmed.
+func (a *app) unsubscribe(l *Receiver, subscription *history.Reader) {
+	l.ExpectUsable()
+	l.Detach()
+	if l.PeerDetach.Closed && l.PeerDetach.Error == nil {
+		a.unsubscribed.Store(subscription.Name, subscription.Confirmed)
+	}
+}
+
+// subscribeTransiently has a new non-durable subscription on each link.
+func subscribeTransiently(a *app, topic *history.Destination, address string) {
+	c := a.chooseConsumption()
+	for emptied := false; !emptied; {
+		a.try(func(s *Session) {
+			l := s.Receiver(address, Subscriber, AskForBroker)
+			l.ExpectAttached()
+			reader := a.history.AddReader(&history.Reader{Name: a.name, Router: a.node.ID, Of: topic, Ordered: true, Unbacked: !l.HasBroker()})
+			emptied = a.consume(l, reader, c)
+			reader.Emptied = emptied
+		})
+	}
+}

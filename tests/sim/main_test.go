@@ -1,0 +1,10 @@
+// Package sim runs random applications on random networks with random faults, in virtual time. See "Simulation" in CONTRIBUTING.md.
+package sim
+
+import (
+	"testing"
+
+	"qdrouter/tests/internal/testbed"
+)
+
+func TestMain(m *testing.M) { testbed.Main(m) }

@@ -1,0 +1,64 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/history"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// addPoison adds a queue with a consumer that releases its messages for a while, and then hangs. The queue has no delivery limit, so every
+// message must be processed in the end.
+func addPoison(r *run) {
+	const timeout = 40 * time.Second
+	queue := r.declare(r.place(true), history.Queue, "retried", Attributes{
+		"ackTimeout": timeout.Milliseconds(), "redeliveryDelay": 100, "redeliveryDelayMultiplier": 1.5, "maxRedeliveryDelay": 1000,
+	})
+	r.addProducers(production{to: queue})
+	r.addConsumers(queue, 2, &r.reading, nil)
+	r.addApp("faulty-consumer", &r.sending, func(a *app) {
+		for ; !a.ending(); a.think(timeout) {
+			a.try(func(s *Session) {
+				l := s.Receiver(queue.Name)
+				l.Grant(10)
+				for left := 40; !a.ending() && Locked(l.Conn, func() bool { return l.PeerDetach == nil && l.Conn.Err == nil }); {
+					time.Sleep(100 * time.Millisecond)
+					if left > 0 && Locked(l.Conn, func() bool { return len(l.Inbox) > 0 }) {
+						left--
+						Release(l.Receive(1)[0])
+						l.Replenish(10)
+					}
+				}
+			})
+		}
+	})
+}
+
+// addLastValues adds a queue that gets updates of a few values, and is read only at the end. A last update of each must replace all that
+// the faults have left.
+func addLastValues(r *run) {
+	queue := r.declare(r.place(false), history.Queue, "prices", LastValue).Name
+	final := []string{"a-final", "b-final", "c-final", "d-final"}
+	r.addApp("price-feed", &r.reading, func(a *app) {
+		for n := 0; !a.ending(); {
+			a.try(func(s *Session) {
+				for l := s.Sender(Named, queue); !a.ending(); n++ {
+					l.AwaitCredit()
+					l.Send(Quotes(fmt.Sprint(Pick(a.random, final...)[:2], n))[0]).Outcome()
+					a.think(2 * time.Second)
+				}
+			})
+		}
+		for !a.try(func(s *Session) {
+			s.Sender(Named, queue).Put(Quotes(final...)...)
+			got := s.Receiver(queue).Drain(100)
+			if Accept(got...); !slices.Equal(Bodies(got), final) {
+				r.Errorf("%s has %v, want %v", queue, Bodies(got), final)
+			}
+		}) {
+		}
+	})
+}
