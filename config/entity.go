@@ -14,7 +14,7 @@ type Entity struct {
 	File string // file that contains the section; "" for a default section or a request
 	Line int    // first line of the section, starting at 1
 
-	passwordFromEnvironment bool // the file has a variable in place of the password, or of a part of it
+	passwordOrigin passwordOrigin
 }
 
 // Str returns the value of a string attribute, or "".

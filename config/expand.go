@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ func expandSection(s *section, lookup func(string) (string, bool)) (errs []*synt
 		a.value, err = mapStrings(a.value, func(text string) (string, error) {
 			result, written, err := expand(text, s.name == "vhost", lookup)
 			if IsSecret(a.name) && written != wholeText {
-				a.fromEnvironment, result = true, literalPassword(result, result[:written])
+				result, a.origin = expandedPassword(result, result[:written])
 			}
 			return result, err
 		})
@@ -60,17 +61,32 @@ func mapStrings(value any, f func(string) (string, error)) (result any, err erro
 	return value, nil
 }
 
-// literalPassword returns the setting for a password that contains a variable's value. Only a prefix such as file: that is within
-// written, the part before that value, keeps its meaning.
-func literalPassword(password, written string) string {
+// A passwordOrigin says where the setting of a password comes from.
+type passwordOrigin uint8
+
+const (
+	asWritten               passwordOrigin = iota
+	fromVariable                           // in whole or in part
+	fromVariableWithoutFile                // the variable has the form file:PATH, but is text because there is no such file
+)
+
+// expandedPassword returns the setting for a password that contains a variable's value. A prefix keeps its meaning if it is within
+// written, the part before that value. In the value, only file: does, and only for a file that exists: a password may start with anything.
+func expandedPassword(password, written string) (string, passwordOrigin) {
+	if path, ok := strings.CutPrefix(password, "file:"); ok && written == "" {
+		if _, err := os.Stat(path); err == nil || errors.Is(err, os.ErrPermission) {
+			return password, fromVariable
+		}
+		return "pass:" + password, fromVariableWithoutFile
+	}
 	prefixes := []string{"env:", "file:", "pass:", "literal:"}
 	hasPrefix := func(text string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 	}
 	if password == Mask || (hasPrefix(password) && !hasPrefix(written)) {
-		return "pass:" + password
+		return "pass:" + password, fromVariable
 	}
-	return password
+	return password, fromVariable
 }
 
 // wholeText says that no part of a text comes from a variable.

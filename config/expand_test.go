@@ -39,8 +39,8 @@ func TestExpandEnvironment(t *testing.T) {
 	}
 }
 
-// Only a prefix that is written in the file says where a password is, and only a password in the file gets the warning.
-func TestExpandedPasswordIsText(t *testing.T) {
+// A variable in a password is text, unless it names a file that exists. A prefix that is written in the file keeps its meaning.
+func TestExpandedPassword(t *testing.T) {
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "secret")
 	if err := os.WriteFile(secret, []byte("from the file\n"), 0o600); err != nil {
@@ -56,7 +56,10 @@ func TestExpandedPasswordIsText(t *testing.T) {
 		{"${V}", "pass:word", "pass:word", false},
 		{"${V}", "literal:word", "literal:word", false},
 		{"${V}", "env:OTHER", "env:OTHER", false},
-		{"${V}", "file:" + secret, "file:" + secret, false},
+		{"${V}", "file:" + secret, "from the file", false},
+		{"${V}", "file:" + secret + ".missing", "file:" + secret + ".missing", true},
+		{"pass:${V}", "file:" + secret, "file:" + secret, false},
+		{"fi${V}", "le:" + secret, "file:" + secret, false},
 		{"${V}", Mask, Mask, false},
 		{"pa${V}", "ss:word", "pass:word", false},
 		{"${V}:OTHER", "env", "env:OTHER", false},
@@ -77,7 +80,7 @@ func TestExpandedPasswordIsText(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, e := range []*Entity{c.Of("sslProfile")[0], c.Of("connector")[0]} {
-			if got, warnings, err := e.Password(); got != tt.want || (len(warnings) > 0) != tt.warns || err != nil || e.PasswordFile() != "" && tt.written != "file:${V}" {
+			if got, warnings, err := e.Password(); got != tt.want || (len(warnings) > 0) != tt.warns || err != nil || e.PasswordFile() != "" && tt.want != "from the file" {
 				t.Errorf("%s with %s and V=%s: %q, %v, %v, want %q", e.Type.Name, tt.written, tt.value, got, warnings, err, tt.want)
 			}
 		}

@@ -208,7 +208,7 @@ func (l *loader) readEntities(file string, format Format, data []byte) (good []*
 			if known := t.Lookup(a.name); known != nil && e.IsGiven(known.Name) {
 				e.Given[known.Name] = a.line
 				if known.Hidden {
-					e.passwordFromEnvironment = a.fromEnvironment
+					e.passwordOrigin = a.origin
 				}
 			}
 		}

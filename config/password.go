@@ -91,7 +91,12 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	resolve := func(kind PasswordKind, value string) (string, []Warning, error) {
 		password, warnings, err := ResolvePassword(kind, value)
-		return password, slices.DeleteFunc(warnings, func(w Warning) bool { return e.passwordFromEnvironment && w == plainPasswordWarning }), err
+		if e.passwordOrigin == fromVariableWithoutFile {
+			warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(
+				"The variable in the %s of the %s starts with file:, but there is no such file, so its value is the password. Correct the path, or write pass:${NAME}",
+				e.passwordAttr(), e.Type.Name)})
+		}
+		return password, slices.DeleteFunc(warnings, func(w Warning) bool { return e.passwordOrigin != asWritten && w == plainPasswordWarning }), err
 	}
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):

@@ -24,7 +24,7 @@ type attr struct {
 	merged bool // from a YAML merge key, so it is meant to be overridden
 	empty  bool // nothing follows the colon in YAML, not even null
 
-	fromEnvironment bool // a password that contains the value of a variable
+	origin passwordOrigin // of a password
 }
 
 func (s *section) add(name string, value any, line int) {
