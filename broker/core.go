@@ -47,7 +47,8 @@ type core struct {
 	discardReads discardReads
 	scanReads    scanReads
 
-	heldDescriptions int // bytes in the causes of all heldMessages
+	heldDescriptions int   // bytes in the causes of all heldMessages
+	keptLoggedAt     int64 // elapsed when keepReleased last logged; 0 = never
 
 	startTime       time.Time
 	now             int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry

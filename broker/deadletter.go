@@ -35,6 +35,9 @@ var (
 	causeExpired       = &cause{queue.Expired, "expired", "the TTL has passed"}
 	causeDeliveryLimit = &cause{queue.DeadLettered, "delivery-limit", "maxDeliveryAttempts was reached"}
 	causeRejected      = &cause{queue.DeadLettered, "rejected", "the consumer gave no error"}
+
+	// causeReleaseLimit is causeDeliveryLimit for a message that leaves its queue only if the dead-letter address takes it.
+	causeReleaseLimit = new(*causeDeliveryLimit)
 )
 
 // maxDescription bounds the part of a consumer's error that a dead letter keeps, in bytes.

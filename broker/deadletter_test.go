@@ -142,7 +142,7 @@ func TestQueueFeaturesWaitForOldMembers(t *testing.T) {
 	b, addr := start(t, broker.Options{Store: s}, queue.Definition{Name: "q", Durable: true})
 	for attribute, d := range map[string]queue.Definition{"defaultTtl": {DefaultTTL: 1}, "maxTtl": {MaxTTL: 1}, "persistAll": {PersistAll: true},
 		"redeliveryDelay": {Backoff: queue.Backoff{Delay: 1}}, "singleActiveConsumer": {SingleActiveConsumer: true},
-		"ackTimeout": {AckTimeout: 1}, "lastValueKey": {LastValueKey: "k"},
+		"ackTimeout": {AckTimeout: 1}, "lastValueKey": {LastValueKey: "k"}, "countReleases": {CountReleases: queue.CountNever},
 		"redeliveryDelayMultiplier with a fraction": {Backoff: queue.Backoff{Delay: 1}, BackoffMillionths: 1}} {
 		d.Name, d.Durable = attribute, true
 		for _, err := range []error{b.CheckSettings(&d), b.Declare(d)} {

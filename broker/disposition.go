@@ -10,12 +10,13 @@ import (
 
 // A delivery is a message that was sent to a consumer and has no final outcome yet.
 type delivery struct {
-	l           *outLink // nil = none
-	seq         queue.Seq
-	durable     bool
-	rolledBack  bool // its outcome was part of a transaction that rolled back
-	interrupted bool // because of an outage
-	txn         *txn // the transaction that its outcome belongs to, and that has it in acks; nil = none
+	l                *outLink // nil = none
+	seq              queue.Seq
+	durable          bool
+	rolledBack       bool   // its outcome was part of a transaction that rolled back
+	interrupted      bool   // because of an outage
+	repeatedReleases uint16 // not 0 if its outcome is a repeated release; see noteRelease
+	txn              *txn   // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
 // Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of its request. It may yield the

@@ -144,7 +144,7 @@ func (n *node) startDiscardRead(k *core) {
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one. The move is deferred if the payload is only on disk, or the target is not live here yet; see hold.
-// The message is lost if the move is refused. A queue that is live at another site releases the message instead, and so does one that
+// failDiscard handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
 // may lack its target during its handover.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
@@ -153,6 +153,11 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	to := n.discardAddress(c)
+	if to == "" && c == causeReleaseLimit { // the address was removed while the message waited
+		n.q.Release(seq, nil, false)
+		n.schedule(k)
+		return
+	}
 	if to == "" {
 		n.removeMessage(k, seq, m.Durable, c.reason)
 		return
@@ -203,9 +208,18 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		err = n.moveMessage(k, target, seq, m, c.reason)
 	}
 	if err != nil {
-		n.countUndeliverable(k, to, err)
-		n.removeMessage(k, seq, m.Durable, c.reason)
+		n.failDiscard(k, seq, m.Durable, c, to, err)
 	}
+}
+
+// failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless it was only released.
+func (n *node) failDiscard(k *core, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
+	if c == causeReleaseLimit {
+		n.keepReleased(k, seq, durable, to, why)
+		return
+	}
+	n.countUndeliverable(k, to, why)
+	n.removeMessage(k, seq, durable, c.reason)
 }
 
 // discardAddress returns where the messages go that are discarded for a cause, or "".

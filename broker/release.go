@@ -3,23 +3,25 @@ package broker
 import (
 	"bytes"
 	"maps"
+	"math"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
 
-// A release is how some clients report a failure, but also how all of them return messages that the application has not seen. It counts as
-// a failed delivery only if the same link has released the message before, and has not stopped in between (QUEUE 3.11). Where the two
-// cannot be told apart, it does not count.
+// A release is how some clients report a failure, but also how all of them return messages that the application has not seen. It reports
+// a failure only if the same link has released the message before, and has not stopped in between (QUEUE 3.11). Where the two
+// cannot be told apart, it does not. The queue's CountReleases decides what follows from such a repeated release.
 
 // releases are the messages that a link's client has released since it last stopped.
 type releases struct {
-	seqs         map[queue.Seq]bool // true = a release has counted
-	capacity     int                // the most entries that seqs has had, for which the link is charged
-	untilPruning int                // first releases until dequeued messages are removed from seqs
-	latest       uint32             // outLink.outcomes at the latest release
-	flowed       bool               // a flow has arrived since then
+	seqs         map[queue.Seq]uint16 // how often the release was repeated
+	capacity     int                  // the most entries that seqs has had, for which the link is charged
+	untilPruning int                  // first releases until dequeued messages are removed from seqs
+	latest       uint32               // outLink.outcomes at the latest release
+	flowed       bool                 // a flow has arrived since then
 }
 
 // isClientRelease reports whether a release comes from an application that takes part in no transaction.
@@ -33,28 +35,67 @@ func (s *session) isClientRelease(state amqp.Raw) bool {
 // failsByRelease records the outcome released, and reports whether it counts as a failed delivery. The delivery must no longer count as
 // unsettled, and its outcome is applied next.
 func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
+	d.repeatedReleases = d.noteRelease(k, outcome)
+	return d.repeatedReleases > 0 && d.l.n.countsReleases(k)
+}
+
+// countsReleases reports whether a repeated release is a failed delivery.
+func (n *node) countsReleases(k *core) bool {
+	def := n.q.Definition
+	if def.CountReleases != queue.CountIfDeadLettered || def.DeadLetterAddress == "" {
+		return def.CountReleases == queue.CountAlways
+	}
+	if target := k.lookupConfigured(def.DeadLetterAddress); target != nil {
+		return target != n
+	}
+	_, onDemand := k.templates.Match(address.Plain(def.DeadLetterAddress))
+	return onDemand
+}
+
+// causeOfLimit returns the cause for a delivery that has used its message's last attempt.
+func (d *delivery) causeOfLimit() *cause {
+	if d.repeatedReleases > 0 && d.l.n.q.Definition.CountReleases != queue.CountAlways {
+		return causeReleaseLimit
+	}
+	return causeDeliveryLimit
+}
+
+// keepReleased returns a message to its queue because its dead-letter address has not taken it. The next repeated release tries again.
+func (n *node) keepReleased(k *core, seq queue.Seq, durable bool, to string, why *amqp.Error) {
+	if k.keptLoggedAt == 0 || k.elapsed-k.keptLoggedAt >= 60_000 {
+		k.keptLoggedAt = max(k.elapsed, 1)
+		k.opts.Logf("queue %q: a released message stays in the queue because it could not be moved to %q: %s", n.q.Definition.Name, to, why.Description)
+	}
+	b := k.batchFor(n, durable)
+	b.ops = n.q.Postpone(b.ops, seq, max(n.q.Definition.MaxDeliveryAttempts, 1), k.now)
+	n.returnWith(k, b, returnedMessage{n: n, seq: seq})
+	n.schedule(k)
+}
+
+// noteRelease records the outcome released, and returns how often the link has now repeated it for this message.
+func (d *delivery) noteRelease(k *core, outcome amqp.Raw) uint16 {
 	l := d.l
-	if def := l.n.q.Definition; def.MaxDeliveryAttempts == 0 && def.Backoff.Delay == 0 {
-		return false
+	if def := l.n.q.Definition; def.CountReleases == queue.CountNever || (def.MaxDeliveryAttempts == 0 && def.Backoff.Delay == 0) {
+		return 0
 	}
 	if l.detached || l.e.Drain || l.waypoint || l.consumer.Browse || d.rolledBack || !l.s.isClientRelease(outcome) {
-		return false
+		return 0
 	}
 	if l.releases == nil {
-		l.releases = &releases{seqs: map[queue.Seq]bool{}, flowed: true}
+		l.releases = &releases{seqs: map[queue.Seq]uint16{}, flowed: true}
 	}
 	r := l.releases
 	if inSeries := r.latest == l.outcomes && !r.flowed; inSeries && l.unsettled == 0 && l.e.Credit() == 0 {
 		l.forgetReleases(k) // it has returned a full prefetch, for which it needs no drain
-		return false
+		return 0
 	}
 	r.latest, r.flowed = l.outcomes+1, false
-	if _, repeated := r.seqs[d.seq]; repeated {
-		r.seqs[d.seq] = true
-		return true
+	if repeats, repeated := r.seqs[d.seq]; repeated {
+		r.seqs[d.seq] = min(repeats, math.MaxUint16-1) + 1
+		return r.seqs[d.seq]
 	}
 	l.recordRelease(k, d.seq)
-	return false
+	return 0
 }
 
 const (
@@ -62,8 +103,8 @@ const (
 	minReleases     = 64 // entries that a link may have although half of its user's memory is in use
 )
 
-// recordRelease adds a message to the link's releases. Without memory for more entries, the messages take turns: those whose release has
-// counted give up theirs at the next pruning.
+// recordRelease adds a message to the link's releases. Without memory for more entries, the messages take turns: those whose release was
+// repeated give up theirs at the next pruning.
 func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 	r, q := l.releases, &k.quotas
 	full := len(r.seqs) == r.capacity
@@ -73,7 +114,7 @@ func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 		full = false
 	}
 	if r.untilPruning--; r.untilPruning < 0 {
-		maps.DeleteFunc(r.seqs, func(old queue.Seq, counted bool) bool { return (full && counted) || l.n.q.Leaving(old) })
+		maps.DeleteFunc(r.seqs, func(old queue.Seq, repeats uint16) bool { return (full && repeats > 0) || l.n.q.Leaving(old) })
 		for old := range r.seqs { // other consumers may hold all the rest
 			if len(r.seqs) == r.capacity {
 				delete(r.seqs, old)
@@ -82,7 +123,7 @@ func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 		r.untilPruning = len(r.seqs) + minReleases
 	}
 	if len(r.seqs) < r.capacity {
-		r.seqs[seq] = false
+		r.seqs[seq] = 0
 	}
 }
 

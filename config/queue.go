@@ -99,6 +99,7 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		DeadLetterAddress:    e.Str("deadLetterAddress"),
 		ExpiryAddress:        e.Str("expiryAddress"),
 		MaxDeliveryAttempts:  uint32(e.Int("maxDeliveryAttempts")),
+		CountReleases:        queue.ReleaseRule(max(0, slices.Index(releaseRules, e.Str("countReleases")))),
 		DuplicateWindow:      int(e.Int("duplicateWindow")),
 		Lifetime:             queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
 		Waypoint:             e.Bool("waypoint"),
@@ -236,6 +237,9 @@ func LimitPolicy(d *queue.Definition) string {
 	return limitPolicies[d.Refusal]
 }
 
+// CountReleases returns the value of the countReleases attribute for d.
+func CountReleases(d *queue.Definition) string { return releaseRules[d.CountReleases] }
+
 // FlowMode returns the value of the flowMode attribute for d.
 func FlowMode(d *queue.Definition) string {
 	if d.ByOutcome {
@@ -261,7 +265,7 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 		"duplicateWindow": int64(d.DuplicateWindow), "generateQueueEvents": int64(d.Events),
 		"defaultTtl": d.DefaultTTL, "maxTtl": d.MaxTTL, "persistAll": d.PersistAll, "singleActiveConsumer": d.SingleActiveConsumer,
 		"redeliveryDelay": int64(d.Backoff.Delay), "redeliveryDelayMultiplier": RedeliveryDelayMultiplier(d), "maxRedeliveryDelay": int64(d.Backoff.Max),
-		"ackTimeout": int64(d.AckTimeout),
+		"ackTimeout": int64(d.AckTimeout), "countReleases": CountReleases(d),
 	}
 	for name, value := range map[string]string{
 		"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress, "lastValueKey": d.LastValueKey,

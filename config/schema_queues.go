@@ -150,6 +150,9 @@ var templateTypes = []EntityType{
 // limitPolicies lists the values of limitPolicy. The first three are in the order of queue.Refusal.
 var limitPolicies = []string{"reject", "release", "modify", "ring"}
 
+// releaseRules lists the values of countReleases, in the order of queue.ReleaseRule.
+var releaseRules = []string{"auto", "never", "always"}
+
 // lifetimePolicies lists manual and then the lifetime policies of AMQP 1.0 part 3 §3.5.10 to §3.5.13.
 var lifetimePolicies = []string{"manual", "delete-on-close", "delete-on-no-links", "delete-on-no-messages", "delete-on-no-links-or-messages"}
 
@@ -177,7 +180,9 @@ var queueSettings = []Attribute{
 	{Name: "priorities", Type: Integer, Wire: "int", Default: int64(1), Create: true,
 		Description: "number of priority levels, 1 to 10. With 1, the queue is first in, first out"},
 	{Name: "maxDeliveryAttempts", Type: Integer, Wire: "long", Default: int64(0), Create: true, Update: true,
-		Description: "number of failed deliveries after which a message is moved to deadLetterAddress. 0 means no limit. A delivery fails when it is modified with delivery-failed, rolled back, or unsettled when its link is lost or closed with an error; an orderly close does not count. A release counts if the same consumer has released the message before"},
+		Description: "number of failed deliveries after which a message is moved to deadLetterAddress. 0 means no limit. A delivery fails when it is modified with delivery-failed, rolled back, or unsettled when its link is lost or closed with an error; an orderly close does not count. For releases, see countReleases"},
+	{Name: "countReleases", Type: Enum, Enum: releaseRules, Wire: "string", Default: "auto", Create: true, Update: true,
+		Description: "whether it is a failed delivery when a consumer releases a message that it has released before. auto: only with a deadLetterAddress, so that a release never drops a message; never: no, and the message gets no redeliveryDelay; always: yes, even if the message is then dropped"},
 	{Name: "ackTimeout", Type: Integer, Unit: Milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "time within which a consumer must settle or commit its oldest message, in milliseconds. Waiting in the prefetch does not count. A consumer that exceeds it is detached, and its messages return to the queue. 0 means no limit"},
 	{Name: "redeliveryDelay", Type: Integer, Unit: Milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,

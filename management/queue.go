@@ -66,6 +66,7 @@ var queueColumns = columns[queueRow]{
 	"maxRedeliveryDelay":        func(q *queueRow) any { return int64(q.Definition.Backoff.Max) },
 	"persistAll":                func(q *queueRow) any { return q.Definition.PersistAll },
 	"singleActiveConsumer":      func(q *queueRow) any { return q.Definition.SingleActiveConsumer },
+	"countReleases":             func(q *queueRow) any { return config.CountReleases(&q.Definition) },
 	"ackTimeout":                func(q *queueRow) any { return int64(q.Definition.AckTimeout) },
 	"lastValueKey":              func(q *queueRow) any { return orNull(q.Definition.LastValueKey) },
 

@@ -31,6 +31,7 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 		value, last uint8
 	}{
 		{"Refusal", uint8(d.Refusal), uint8(Modify)},
+		{"CountReleases", uint8(d.CountReleases), uint8(CountAlways)},
 		{"Lifetime", uint8(d.Lifetime), uint8(WithoutLinksOrMessages)},
 		{"Role", uint8(d.Role), uint8(Counting)},
 		{"Events", uint8(d.Events), uint8(AllEvents)},

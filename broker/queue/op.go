@@ -106,6 +106,16 @@ const (
 	GroupField                      // group-id
 )
 
+// A ReleaseRule says whether it is a failed delivery when a consumer releases a message that it has released before.
+type ReleaseRule uint8
+
+// The rules.
+const (
+	CountIfDeadLettered ReleaseRule = iota // only with a dead-letter address, and a release never drops the message
+	CountNever                             // nor does the message get a redelivery delay
+	CountAlways                            // even if the message is then dropped
+)
+
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
 // Small fields are next to each other because an idle queue may take 2 KB in all. Their order is that of the JSON text, whose digest
 // tells whether a section was edited, so a field that a section can set must keep its place.
@@ -122,14 +132,15 @@ type Definition struct {
 	MaxSize              int64  // bytes; 0 = no limit
 	Ring                 bool   // at its limit, the queue drops the oldest message instead of refusing the new one
 	Refusal              Refusal
-	ByOutcome            bool  // flow control stops senders by delaying outcomes instead of revoking credit
-	PersistAll           bool  `json:",omitzero" since:"3"` // every message counts as durable
-	SingleActiveConsumer bool  `json:",omitzero" since:"3"` // one consumer at a time gets messages
-	FlowStopCount        int64 // senders are stopped above this many messages; 0 = off
-	FlowResumeCount      int64 // senders resume below this many messages
-	FlowStopSize         int64 // senders are stopped above this many bytes; 0 = off
-	FlowResumeSize       int64 // senders resume below this many bytes
-	Priorities           int   // number of priority levels, 1..10
+	ByOutcome            bool        // flow control stops senders by delaying outcomes instead of revoking credit
+	PersistAll           bool        `json:",omitzero" since:"3"` // every message counts as durable
+	SingleActiveConsumer bool        `json:",omitzero" since:"3"` // one consumer at a time gets messages
+	CountReleases        ReleaseRule `json:",omitzero" since:"5"`
+	FlowStopCount        int64       // senders are stopped above this many messages; 0 = off
+	FlowResumeCount      int64       // senders resume below this many messages
+	FlowStopSize         int64       // senders are stopped above this many bytes; 0 = off
+	FlowResumeSize       int64       // senders resume below this many bytes
+	Priorities           int         // number of priority levels, 1..10
 	DeadLetterAddress    string
 	ExpiryAddress        string
 	MaxDeliveryAttempts  uint32 // 0 = no limit

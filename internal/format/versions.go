@@ -2,7 +2,7 @@ package format
 
 // Queues is the highest version of definitions, operations, the store's file and its journals that this release reads and writes.
 // CONTRIBUTING.md describes how to add one.
-const Queues = 4
+const Queues = 5
 
 // Cluster is the newest version of the cluster protocol that this program speaks. It covers everything that members exchange:
 // the handshake, log entries and snapshots. Raise it when older members could not read something new, and guard the new thing with
@@ -12,4 +12,5 @@ const Queues = 4
 //	2  the handshake has a version and names the user who made a request
 //	3  entries and snapshots may have shared payloads, topics and the queue settings of format 3
 //	4  definitions may have the settings of format 4
-const Cluster = 4
+//	5  definitions may have the settings of format 5
+const Cluster = 5

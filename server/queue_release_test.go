@@ -1,0 +1,115 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/Azure/go-amqp"
+)
+
+// By default, a release moves a message to its dead-letter address or keeps it, and never deletes it (QUEUE 3.11).
+func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
+	t.Parallel()
+	const kept, moved, dropped = "kept", "moved", "dropped"
+	const toDead = "deadLetterAddress: dead"
+	queue, topic := section("queue", "name: dead"), section("topic", "name: dead")
+	subscription := section("subscription", "topic: dead", "name: s")
+	for _, tt := range []struct {
+		name, settings, sections, want string
+		count                          uint32 // of the last delivery
+	}{
+		{"no address", "", "", kept, 0},
+		{"no address, with a delay", "redeliveryDelay: 1", "", kept, 0},
+		{"queue", toDead, queue, moved, 2},
+		{"template", toDead, section("queueTemplate", "prefix: dead"), moved, 2},
+		{"missing queue", toDead, "", kept, 0},
+		{"full queue", toDead, section("queue", "name: dead", "maxSize: 10"), kept, 2},
+		{"topic", toDead, topic + subscription, moved, 2},
+		{"topic without subscriptions", toDead, topic, kept, 2},
+		{"full subscription", toDead, section("topic", "name: dead", "maxSize: 10") + subscription, kept, 2},
+		{"never", "countReleases: never\nredeliveryDelay: 1h\n" + toDead, queue, kept, 0},
+		{"always", "countReleases: always", "", dropped, 2},
+		{"always, with a queue", "countReleases: always\n" + toDead, queue, moved, 2},
+		{"always, without subscriptions", "countReleases: always\n" + toDead, topic, dropped, 2},
+	} {
+		for _, source := range []struct{ kind, key, sections, address string }{
+			{"queue", "name", "", "q"},
+			{"queueTemplate", "prefix", "", "q"},
+			{"topic", "name", section("subscription", "topic: q", "name: s"), "q::s"},
+		} {
+			t.Run(source.kind+"/"+tt.name, func(t *testing.T) {
+				t.Parallel()
+				r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+tt.sections+
+					section(source.kind, source.key+": q", "maxDeliveryAttempts: 3", tt.settings)+source.sections)
+				c := newTopicClient(t, r, "l", "c")
+				c.publish("q", 1)
+				consumer, releases := c.subscribe(source.address, &amqp.ReceiverOptions{Credit: 20}), 4
+				if tt.want == kept {
+					releases = 8
+				}
+				if count := c.releaseRepeatedly(consumer, releases); count != tt.count {
+					t.Errorf("the last delivery count is %d, want %d", count, tt.count)
+				}
+				if tt.want == kept {
+					c.expect(consumer, 1)
+				}
+				eventually(t, "the message is "+tt.want, func() bool {
+					return r.storedQueue(source.address).Count == 0 && (r.storedQueue("dead").Count+r.storedQueue("dead::s").Count == 1) == (tt.want == moved)
+				})
+			})
+		}
+	}
+}
+
+// releaseRepeatedly releases the next deliveries, and returns the delivery count of the last.
+func (c *topicClient) releaseRepeatedly(consumer *amqp.Receiver, times int) (count uint32) {
+	c.t.Helper()
+	for range times {
+		m := must(consumer.Receive(c.ctx, nil))(c.t)
+		count = m.Header.DeliveryCount
+		if err := consumer.ReleaseMessage(c.ctx, m); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	return count
+}
+
+func TestUncountedReleaseGetsAGrowingDelay(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("queue", "name: q", "maxDeliveryAttempts: 1", "redeliveryDelay: 1", "redeliveryDelayMultiplier: 3600000"))
+	c := newTopicClient(t, r, "l", "c")
+	c.publish("q", 1)
+	consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+	c.releaseRepeatedly(consumer, 3)
+	c.publish("q", 2)
+	c.expect(consumer, 2)
+	if got := r.manage("read --type queue --name q"); !strings.Contains(got, `"scheduledCount": 1`) {
+		t.Errorf("the released message is not delayed: %s", got)
+	}
+}
+
+func TestReleaseRuleIsUpdatedAndStored(t *testing.T) {
+	t.Parallel()
+	conf := listenerL + section("broker", "dataDir: "+t.TempDir())
+	r := start(t, conf)
+	for _, kind := range []string{"queue", "topic"} {
+		for _, tt := range [][3]string{
+			{"create", "", `"countReleases": "auto"`},
+			{"update", "countReleases=always", `"countReleases": "always"`},
+			{"update", "countReleases=sometimes", "BadRequest"},
+			{"update", "maxCount=5", `"countReleases": "always"`},
+		} {
+			if got := r.manage(fmt.Sprintf("%s --type %s --name %[2]s %s", tt[0], kind, tt[1])); !strings.Contains(got, tt[2]) {
+				t.Errorf("%s %s %s: %s, want %s", tt[0], kind, tt[1], got, tt[2])
+			}
+		}
+	}
+	r.shutDown()
+	r = start(t, conf)
+	for _, kind := range []string{"queue", "topic"} {
+		if got := r.manage("query --type " + kind + " countReleases"); !strings.Contains(got, "always") {
+			t.Errorf("the %s after a restart: %s, want always", kind, got)
+		}
+	}
+}
