@@ -39,7 +39,7 @@ func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error 
 	if !r.queues.inUse.Load() {
 		return nil
 	}
-	if r.namesSubscription(key.Text()) {
+	if queuelink.WantsDeclared(key.Text(), s) && r.namesSubscription(key.Text()) {
 		return queuelink.NotDeclared(key.Text())
 	}
 	wildcard := queuelink.SuggestsTopic(s) && queuelink.IsWildcard(key.Text())

@@ -549,3 +549,22 @@ func TestOfferedDelayIsRefusedWithoutBroker(t *testing.T) {
 		}
 	}
 }
+
+// TOPIC::NAME is an ordinary address, unless that subscription is declared or the receiver asks for a queue (QUEUE 7.13).
+func TestUndeclaredSubscriptionIsAnOrdinaryAddress(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("topic", "name: news"))
+	c := newTopicClient(t, r, "l", "c")
+	_, err := c.session.NewReceiver(c.ctx, "news::x", &goamqp.ReceiverOptions{SourceCapabilities: []string{"queue"}})
+	wantCondition(t, "a receiver that asks for a queue", err, goamqp.ErrCondNotFound)
+
+	receiver := c.subscribe("news::x", &goamqp.ReceiverOptions{Credit: 10})
+	c.publish("news", 1)
+	sender := must(c.session.NewSender(c.ctx, "news::x", nil))(t)
+	must(sender.SendWithReceipt(c.ctx, numberedMessage(2), nil))(t)
+	c.expect(receiver, 2)
+
+	r.manage("create --type subscription --name news::x")
+	c.publish("news", 3)
+	c.expect(receiver, 3)
+}
