@@ -54,7 +54,8 @@ type AutoLinks struct {
 	r *router.Router
 
 	// Owned by the core.
-	list router.Roster[*autoLink]
+	list     router.Roster[*autoLink]
+	ofQueues int // those with Waypoint, which the router counts itself
 }
 
 // NewAutoLinks returns an empty set of autolinks for a router.
@@ -108,9 +109,17 @@ func (s *AutoLinks) add(k *router.Core, cfg AutoLink) (AutoLink, error) {
 	al := &autoLink{AutoLink: cfg, core: k, hold: hold}
 	al.watch = &router.Watch{Connection: cfg.Connection, Container: cfg.ContainerID, Opened: al.opened, Closed: al.closed}
 	s.list.Add(al.ID, al.Name, al)
-	k.SetAutoLinkCount(s.list.Len())
+	s.count(k, al, 1)
 	k.Watch(al.watch)
 	return al.row(), nil
+}
+
+// count updates the router's statistics for an autolink that was added (1) or removed (-1).
+func (s *AutoLinks) count(k *router.Core, al *autoLink, change int) {
+	if al.Waypoint {
+		s.ofQueues += change
+	}
+	k.SetAutoLinkCount(s.list.Len() - s.ofQueues)
 }
 
 // Delete removes an autolink and detaches its links (RT A9).
@@ -121,7 +130,7 @@ func (s *AutoLinks) Delete(id uint64) error {
 		if !ok {
 			return
 		}
-		k.SetAutoLinkCount(s.list.Len())
+		s.count(k, al, -1)
 		k.Unwatch(al.watch)
 		al.perform(al.attempts.deleted())
 		for _, number := range slices.Sorted(maps.Keys(al.conns)) {

@@ -27,9 +27,7 @@ var addressColumns = columns[router.AddressInfo]{
 	"blockedReason":                   func(d *router.AddressInfo) any { return blockedReason(d.Blocked()) },
 }
 
-func addressRows(a *Agent, _ viewer) table {
-	return &snapshot[router.AddressInfo]{a.core.Addresses(), addressColumns}
-}
+func addressRows(a *Agent, from viewer) table { return a.shownAddresses(from) }
 
 // readAddress answers READ: name and identity are both the address key, and a
 // request with neither is not found (MG 4.1).

@@ -149,13 +149,17 @@ type viewer struct {
 	Asker
 	broker string // if set, the only broker whose queues, topics and subscriptions it sees
 	space  string // if set, it is a tenant, and a table may omit the entities outside this address space
+
+	omitDerived bool // it wants no rows for waypoints that do not exist
 }
 
 func (r *Request) viewer() viewer {
-	if r.envelope == nil {
-		return viewer{Asker: r.From, space: tenantSpace(r)}
+	omit, _ := r.Properties.Get("omitDerived")
+	v := viewer{Asker: r.From, space: tenantSpace(r), omitDerived: omit == true}
+	if r.envelope != nil {
+		v.broker = r.envelope.broker
 	}
-	return viewer{r.From, r.envelope.broker, tenantSpace(r)}
+	return v
 }
 
 // rejectedOutcome encodes the rejected outcome for a request that is malformed or refused (MG 2.2).

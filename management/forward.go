@@ -145,6 +145,7 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 	a.debugf("Forwarding %s for %s to router %s", describeRequest(req.text("operation"), req), describeRequester(req), e.router)
 	a.core.Send(agent, message)
 	changes := access.Changes(req.text("operation"))
+	destroys := slices.Contains([]string{opDelete, "PURGE"}, strings.ToUpper(req.text("operation")))
 	replyTo := &Request{ReplyTo: req.ReplyTo, CorrelationID: req.CorrelationID, send: req.send}
 	a.goroutines.Go(func() {
 		defer f.remove(id, user)
@@ -153,7 +154,9 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 		switch {
 		case reply != nil:
 			defer reply.Settle(amqp.StateAccepted)
-			resp = relayedResponse(reply.Message, e.router)
+			if resp = relayedResponse(reply.Message, e.router); destroys {
+				resp.nameRouter(e.router)
+			}
 		case changes:
 			resp = unavailable("Router %s %s. The request may have taken effect, or may still do so when that router can be reached again", e.router, why).response()
 		default:
@@ -206,6 +209,19 @@ func relayedResponse(message []byte, id string) Response {
 		return notSupported("The request is for router %s, whose release takes no forwarded requests: send it to that router", id).response()
 	}
 	return resp
+}
+
+// nameRouter adds the router that has acted to the body of a relayed response, if that reports a success.
+func (r *Response) nameRouter(id string) {
+	encoded, _ := r.Body.(amqp.Raw)
+	if r.Status >= 300 || len(encoded) > maxReplyHead {
+		return
+	}
+	value, _ := encoded.Value()
+	body, isMap := value.(amqp.Map)
+	if _, named := body.Get("router"); isMap && !named { // an edge router's interior router has named it already
+		r.Body = append(body, amqp.MapEntry{Key: "router", Value: id})
+	}
 }
 
 // add registers a request, and returns the channel for its answer. It returns nil at a limit.

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/broker/cluster"
 	"qdrouter/config"
+	"qdrouter/internal/directory"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -19,6 +20,8 @@ type entityKind struct {
 	byIdentity func(a *Agent, identities []string) table
 	// selected is like byIdentity for one name or identity, as selected by attribute. It takes precedence.
 	selected func(a *Agent, from viewer, attribute, text string) table
+	// derive, if set, appends to a table of the type the objects that the waypoints, which are sorted by name, lack.
+	derive func(rows table, waypoints []directory.Waypoint, existing *objectIndex)
 
 	// coreOps are the operations of a core type (MG 3); a standard operation that is missing answers 501. It is nil for stored
 	// types.
@@ -54,6 +57,17 @@ func (k *entityKind) isCore() bool { return k.coreOps != nil }
 // listedByDefault reports whether a query that names no type includes the entities of this type.
 func (k *entityKind) listedByDefault() bool { return k.rows != nil && !k.live }
 
+// queriedRows lists the entities for a core QUERY.
+func (k *entityKind) queriedRows(a *Agent, from viewer) table {
+	switch {
+	case k.coreRows != nil:
+		return k.coreRows(a, from)
+	case k.derive != nil:
+		return a.withDerived(k, from, k.rows(a, from))
+	}
+	return k.rows(a, from)
+}
+
 // byNumericIdentity builds entityKind.byIdentity for a type whose identities are numbers.
 func byNumericIdentity[T any](c columns[T], list func(a *Agent) func(only ...uint64) []T) func(*Agent, []string) table {
 	return func(a *Agent, identities []string) table {
@@ -88,7 +102,7 @@ func (a *Agent) candidateRows(k *entityKind, from viewer, attribute, text string
 		if identities := a.indexOf(k).lookup(attribute, text); len(identities) > 0 {
 			return k.byIdentity(a, identities)
 		}
-		return storedTable{}
+		return a.derivedCandidates(k, from, attribute, text)
 	case k.selected != nil:
 		return k.selected(a, from, attribute, text)
 	case k.byIdentity != nil && attribute == "identity":
@@ -148,13 +162,13 @@ func newKinds() []*entityKind {
 		},
 		"router.address": {
 			rows: addressRows, live: true,
-			selected: func(a *Agent, _ viewer, _, key string) table { // the key is both the name and the identity
-				return &snapshot[router.AddressInfo]{a.core.Addresses(key), addressColumns}
+			selected: func(a *Agent, from viewer, _, key string) table { // the key is both the name and the identity
+				return a.shownAddresses(from, key)
 			},
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readAddress},
 		},
 		"router.config.address": {
-			rows:       addressConfigRows,
+			rows: addressConfigRows, derive: deriveAddressConfigs,
 			byIdentity: byNumericIdentity(addressConfigColumns, func(a *Agent) func(...uint64) []router.AddressConfig { return a.core.AddressConfigs }),
 			coreOps:    objectOps(createAddressConfig, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteAddressConfig(id) }),
 		},
@@ -164,7 +178,7 @@ func newKinds() []*entityKind {
 			coreOps:    objectOps(createLinkRoute, func(a *Agent, _ *Request, id uint64) error { return a.linkRoutes.Delete(id) }),
 		},
 		"router.config.autoLink": {
-			rows:       autoLinkRows,
+			rows: autoLinkRows, derive: deriveAutoLinks,
 			byIdentity: byNumericIdentity(autoLinkColumns, func(a *Agent) func(...uint64) []linkroute.AutoLink { return a.autoLinks.List }),
 			coreOps:    objectOps(createAutoLink, func(a *Agent, _ *Request, id uint64) error { return a.autoLinks.Delete(id) }),
 		},

@@ -156,11 +156,7 @@ func coreQuery(a *Agent, k *entityKind, req *Request) (any, error) {
 	}
 	rows := a.cursors.resume(req, k, a.now())
 	if rows == nil {
-		list := k.rows
-		if k.coreRows != nil {
-			list = k.coreRows
-		}
-		rows = filterWithAny(list(a, req.viewer()), withAny)
+		rows = filterWithAny(k.queriedRows(a, req.viewer()), withAny)
 	}
 	cells := make([]func(int) any, len(names))
 	for i, name := range names {

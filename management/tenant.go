@@ -89,12 +89,8 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	own := func(rows table) table { return a.tenantRows(k, rule, &req.requester.Permissions, rows) }
 	switch op {
 	case opQuery:
-		list := k.rows
-		if k.coreRows != nil {
-			list = k.coreRows
-		}
 		view := *k
-		view.coreRows = func(a *Agent, from viewer) table { return own(list(a, from)) }
+		view.coreRows = func(a *Agent, from viewer) table { return own(k.queriedRows(a, from)) }
 		return a.handleCore(&view, op, req)
 	case opCreate:
 		rows := k.rows(a, viewer{Asker: req.From, space: tenantSpace(req)})

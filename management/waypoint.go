@@ -42,7 +42,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 	c, found := a.core.AddressConfigOf(name)
 	if !found || c.IngressPhase == c.EgressPhase {
 		c.IngressPhase, c.EgressPhase = 0, 1
-		made, err := a.createInternal("router.config.address", "queue/"+name, amqp.Map{{Key: "pattern", Value: address.Trim(name)}, {Key: "waypoint", Value: true}})
+		made, err := a.createInternal("router.config.address", waypointPrefix+name, amqp.Map{{Key: "pattern", Value: address.Trim(name)}, {Key: "waypoint", Value: true}})
 		if err != nil {
 			a.deleteAutoLinks(broker, name)
 			return err
@@ -63,7 +63,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		if links[link.direction] != "" || (link.direction == "out" && !takesMessages) || (link.direction == "in" && d.Topic.Enabled) {
 			continue
 		}
-		made, err := a.createInternal("router.config.autoLink", "queue/"+broker+"/"+name+"/"+link.direction, amqp.Map{
+		made, err := a.createInternal("router.config.autoLink", waypointLinkName(broker, name, link.direction), amqp.Map{
 			{Key: "address", Value: name}, {Key: "direction", Value: link.direction},
 			{Key: "phase", Value: int32(link.phase)}, {Key: "containerId", Value: broker},
 		})

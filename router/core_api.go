@@ -24,7 +24,7 @@ func (k *Core) Logf(level Level, format string, args ...any) {
 	k.r.logf("ROUTER_CORE", level, format, args...)
 }
 
-// SetAutoLinkCount sets the number of autolinks that the statistics report.
+// SetAutoLinkCount sets the number of autolinks that the statistics report besides those of embedded queues.
 func (k *Core) SetAutoLinkCount(n int) { k.r.autoLinks.Store(uint64(n)) }
 
 // A Watch reports connections as they open and close. One of its first three fields selects the connections. Opened is called

@@ -156,6 +156,9 @@ func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, n
 		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
 	}
 	run.n++
+	if code != amqp.CodeAccepted && c.servesClients() && st.isFromQueue() {
+		c.r.consumerOutcomes.count(code)
+	}
 	st.inFlight = nil
 	out.removeUnsettled(st)
 	out.counts.countDelay(now - st.d.arrivedAt)

@@ -138,6 +138,7 @@ func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*d
 				b.sorted.Delete(address.SortKey(key.Name))
 			}
 		}
+		d.r.queueAutoLinks.Add(countAutoLinks(key, e) - countAutoLinks(key, was))
 		if b.described {
 			d.replaceRecords(b.Host, key, was, e)
 		}
@@ -192,6 +193,7 @@ func (r *Router) RemoveBroker(broker string) {
 		maps.DeleteFunc(d.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, &e, nil)
+			r.queueAutoLinks.Add(-countAutoLinks(key, &e))
 		}
 		for key := range b.claims {
 			d.setOrigin(directory.ClaimRecord(b.Host, key), recordOrigin{}, false)

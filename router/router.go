@@ -23,18 +23,20 @@ type Router struct {
 	start     time.Time
 	resumedAt atomic.Int64 // when the process last resumed after a pause, in nanoseconds on the router's clock; timeouts count from then
 
-	identity        atomic.Uint64
-	connNumber      atomic.Uint64
-	endedLinks      atomic.Int64  // links that have ended since the last heap trim
-	redirected      atomic.Uint64 // deliveries that took a fallback
-	droppedLate     atomic.Uint64 // presettled deliveries dropped at an out-link
-	slowSettlements atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
-	autoLinks       atomic.Uint64 // number of autolinks
-	traceAll        atomic.Bool
-	limitedLinks    atomic.Int32            // open links with rateLimited
-	limitedUntil    atomic.Int64            // see uplinkWasLimited
-	stopping        atomic.Bool             // Close has been called
-	tracing         atomic.Pointer[Tracing] // nil = no spans
+	identity         atomic.Uint64
+	connNumber       atomic.Uint64
+	endedLinks       atomic.Int64  // links that have ended since the last heap trim
+	redirected       atomic.Uint64 // deliveries that took a fallback
+	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
+	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
+	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
+	queueAutoLinks   atomic.Int64  // number of the autolinks of queues, derived or not
+	consumerOutcomes consumerOutcomes
+	traceAll         atomic.Bool
+	limitedLinks     atomic.Int32            // open links with rateLimited
+	limitedUntil     atomic.Int64            // see uplinkWasLimited
+	stopping         atomic.Bool             // Close has been called
+	tracing          atomic.Pointer[Tracing] // nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes
 	table   map[address.Key]*addressEntry

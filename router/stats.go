@@ -42,7 +42,7 @@ func (s *RouterStats) addLink(l *link, k *linkCounts) {
 }
 
 // addIn adds the counters k of an incoming link. Deliveries from another router count neither as ingress nor as presettled. A
-// message on an internal link is counted, with its outcome, on its sender's link.
+// message on an internal link is counted, with its outcome, on its sender's link; see also consumerOutcomes.
 func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.DroppedPresettled += k.DroppedPresettled
 	s.Delayed1Sec += k.Delayed1Sec
@@ -124,7 +124,8 @@ func (r *Router) Stats() RouterStats {
 		l.conn.unlock()
 	}
 	s.LinkCount = uint64(len(links))
-	s.AutoLinkCount = r.autoLinks.Load()
+	s.AutoLinkCount = r.autoLinks.Load() + uint64(r.queueAutoLinks.Load())
+	r.consumerOutcomes.addTo(&s)
 	r.tableMu.RLock()
 	s.AddrCount = uint64(len(r.table))
 	r.tableMu.RUnlock()

@@ -102,8 +102,15 @@ func (a *Agent) Update(ctx context.Context, s Selector, attributes Map) (any, er
 
 // Delete deletes an entity. conditions are type-specific arguments, sent as application properties.
 func (a *Agent) Delete(ctx context.Context, s Selector, conditions ...Entry) error {
-	_, err := a.request(ctx, StatusNoContent, Request{Properties: append(s.properties("DELETE"), conditions...)})
+	_, err := a.DeleteAndLocate(ctx, s, conditions...)
 	return err
+}
+
+// DeleteAndLocate is like Delete, and returns the id of the router that has deleted the entity if the request was forwarded to it.
+func (a *Agent) DeleteAndLocate(ctx context.Context, s Selector, conditions ...Entry) (router string, err error) {
+	reply, err := a.request(ctx, StatusNoContent, Request{Properties: append(s.properties("DELETE"), conditions...)})
+	body, _ := reply.(Map)
+	return body.Text("router"), err
 }
 
 // Get runs an operation of the agent itself, such as GET-TYPES, that may be

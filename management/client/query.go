@@ -91,8 +91,14 @@ func (a *Agent) QueryWith(ctx context.Context, entityType string, attributes []s
 	return a.query(ctx, entityType, attributes, 0, strings.Join(any, ","))
 }
 
-// query implements Query and QueryWith. withAny is QueryWith's attribute list, separated by commas; "" keeps all rows.
-func (a *Agent) query(ctx context.Context, entityType string, attributes []string, limit int, withAny string) (*Table, error) {
+// QueryActual is like QueryWith, but also omits the autolinks and addresses that a router only derives for its view of queues (QUEUE 4.4).
+// Its cost does not grow with the idle queues. any may be empty.
+func (a *Agent) QueryActual(ctx context.Context, entityType string, attributes []string, any ...string) (*Table, error) {
+	return a.query(ctx, entityType, attributes, 0, strings.Join(any, ","), Entry{"omitDerived", true})
+}
+
+// query implements the queries. withAny is QueryWith's attribute list, separated by commas; "" keeps all rows.
+func (a *Agent) query(ctx context.Context, entityType string, attributes []string, limit int, withAny string, more ...Entry) (*Table, error) {
 	names := make([]any, len(attributes))
 	for i, name := range attributes {
 		names[i] = name
@@ -103,7 +109,7 @@ func (a *Agent) query(ctx context.Context, entityType string, attributes []strin
 		if limit > 0 {
 			count = min(count, limit-table.Len())
 		}
-		p := appendText(nodeProperties("QUERY"), "entityType", entityType)
+		p := append(appendText(nodeProperties("QUERY"), "entityType", entityType), more...)
 		if withAny != "" {
 			p = append(p, Entry{"withAny", withAny})
 		}

@@ -451,7 +451,7 @@ var usedColumns = map[string][]string{
 func queryInTime(ctx context.Context, agent *client.Agent, name string, columns []string, used ...string) (*client.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	return agent.QueryWith(ctx, config.LongName(name), columns, used...)
+	return agent.QueryActual(ctx, config.LongName(name), columns, used...)
 }
 
 // queryTables queries the tables of a router. lacks records the entity types that the router does not support, or supports without

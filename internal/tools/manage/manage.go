@@ -119,7 +119,7 @@ func (t *Task) hasSchemaArguments() bool {
 }
 
 // runWithSchemaArguments validates the arguments and --properties against the schema and runs the operation.
-func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent) ([]byte, error) {
+func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent, notes io.Writer) ([]byte, error) {
 	given := map[string]any{}
 	for _, arg := range t.args {
 		name, text, _ := strings.Cut(arg, "=")
@@ -142,7 +142,7 @@ func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent) 
 		properties = append(properties, client.Entry{Key: name, Value: args[name]})
 	}
 	if operation == "DELETE" {
-		return nil, agent.Delete(ctx, t.optionSelector(), properties...)
+		return nil, t.delete(ctx, agent, notes, properties...)
 	}
 	if operation == "BROWSE" {
 		return t.browse(ctx, agent, properties)
@@ -175,7 +175,7 @@ func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, 
 func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer) ([]byte, error) {
 	operation := strings.ToUpper(t.operation)
 	if t.hasSchemaArguments() {
-		return t.runWithSchemaArguments(ctx, agent)
+		return t.runWithSchemaArguments(ctx, agent, notes)
 	}
 	switch operation {
 	case "QUERY":
@@ -194,7 +194,7 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 	case "READ":
 		return t.formatJSON(agent.Read(ctx, t.optionSelector()))
 	case "DELETE":
-		return nil, agent.Delete(ctx, t.optionSelector())
+		return nil, t.delete(ctx, agent, notes)
 	case "GET-TYPES", "GET-ATTRIBUTES", "GET-OPERATIONS", "GET-ANNOTATIONS":
 		entityType := t.opts.Type
 		if entityType == "" && len(t.args) > 0 {
@@ -205,6 +205,15 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 		return t.formatJSON(agent.Get(ctx, operation, ""))
 	}
 	return t.runCustom(ctx, agent)
+}
+
+// delete runs DELETE. If the request was forwarded, it says on notes which router has acted.
+func (t *Task) delete(ctx context.Context, agent *client.Agent, notes io.Writer, conditions ...client.Entry) error {
+	router, err := agent.DeleteAndLocate(ctx, t.optionSelector(), conditions...)
+	if router != "" {
+		fmt.Fprintf(notes, "Router %s has applied the delete of %s\n", safetext.Escape(router), safetext.Escape(cmp.Or(t.opts.Identity, t.opts.Name)))
+	}
+	return err
 }
 
 // noteWarning repeats the warning in the reply to a CREATE, which is easy to miss among the attributes.

@@ -104,9 +104,12 @@ func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*r
 	if p.lacks[entityType] {
 		return none, nil
 	}
-	found, err := p.query(entityType, attributes, 0)
+	found, err := p.agent.QueryActual(p.ctx, "org.apache.qpid.dispatch."+entityType, attributes) // derived rows say nothing about a fault
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status != client.StatusInternalServerError {
 		return none, nil
 	}
-	return found, err
+	if err != nil {
+		return nil, err
+	}
+	return p.rowsOf(found, p.router, entityType), nil
 }

@@ -1,0 +1,30 @@
+package directory
+
+import "strings"
+
+// A Waypoint describes the waypoint of a queue or topic at one of this router's brokers, whether or not that exists (QUEUE 4.4).
+type Waypoint struct {
+	Broker, Name    string
+	Out, In         bool // see [Entry.AutoLinks]
+	Active          bool // the broker is connected to its router
+	Configured      bool // an address configuration gives the name its phases
+	Ingress, Egress int  // the phases
+}
+
+// AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker, and in comes from it. e may be nil.
+func (e *Entry) AutoLinks(key Key) (out, in bool) {
+	if e == nil || key.Template || e.OfTemplate || !e.serves() {
+		return false, false
+	}
+	return e.Role == Live, !e.Topic
+}
+
+// NamesWithPrefix returns the queues and topics of all lists whose names start with prefix, in no order.
+func (d *Directory) NamesWithPrefix(prefix string) (names []string) {
+	for key := range d.holders {
+		if !key.Template && !key.isReceipt() && strings.HasPrefix(key.Name, prefix) {
+			names = append(names, key.Name)
+		}
+	}
+	return names
+}
