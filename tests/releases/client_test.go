@@ -1,0 +1,92 @@
+//go:build releases
+
+package releases
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"qdrouter/tests/internal/rig"
+)
+
+// The release's own TestClients runs its programs for Proton, rhea and go-amqp, and has the reports that it expects. Only its files are
+// compiled, because the rest of their package imports the whole release.
+func TestClientScenarios(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, r release) {
+		const modules = "tests/clients/node/node_modules"
+		for link, target := range map[string]string{
+			modules:          filepath.Join(rig.Root(), modules),
+			"tests/qdrouter": r.dir, // 0.1.0 takes its root from a source position, which -trimpath makes relative
+		} {
+			if err := os.Symlink(target, filepath.Join(r.dir, link)); err != nil && !os.IsExist(err) {
+				t.Fatal(err)
+			}
+		}
+		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$", "tests/clients_test.go", "tests/goamqp_test.go"))
+		if !strings.Contains(out, "--- PASS: TestClients ") {
+			t.Errorf("TestClients has not run:\n%s", out)
+		}
+	})
+}
+
+// The release's Proton client for brokers works with a queue.
+func TestQueueScenarios(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, r release) {
+		for scenario, report := range map[string]string{
+			"selector":     `{"filters": {"selector": "colour = 'blue'"}, "received": [1, 3, 5]}`,
+			"drain":        `{"received": 3, "drained": 7, "credit": 0}`,
+			"transactions": `{"log": ["aborted", "committed", "a", "b", "aborted", "a", "b", "committed"]}`,
+		} {
+			t.Run(scenario, func(t *testing.T) {
+				url := rig.Start(t, rig.Config{Extra: "queue {\n name: q\n}\n"}).URL(t)
+				out := output(t, r.command(t, "/usr/bin/python3", "tests/clients/python/broker.py", url, scenario, "q"))
+				var got, want any
+				if json.Unmarshal([]byte(out), &got) != nil || json.Unmarshal([]byte(report), &want) != nil || !reflect.DeepEqual(got, want) {
+					t.Errorf("the report is %s, want %s", out, report)
+				}
+			})
+		}
+	})
+}
+
+// The release's example programs pass messages through an ordinary address, a queue and a topic.
+func TestExamplePrograms(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, r release) {
+		const messages = "message 1\nmessage 2\nmessage 3\n"
+		output(t, r.command(t, "go", "build", "-trimpath", "-buildvcs=false", "-o", "bin/", "./examples/go/..."))
+		url := rig.Start(t, rig.Config{Extra: "queue {\n name: orders\n}\ntopic {\n name: news\n}\n"}).URL(t)
+		for _, address := range []string{"plain", "orders", "news::control"} {
+			for _, pair := range [][2][]string{
+				{{"bin/sender", "-url", url, "-address", address, "-count", "3"}, {"examples/python/receiver.py", url + "/" + address, "3"}},
+				{{"examples/python/sender.py", url + "/" + address, "3"}, {"bin/receiver", "-url", url, "-address", address, "-count", "3"}},
+			} {
+				t.Run(filepath.Base(pair[0][0])+" to "+address, func(t *testing.T) {
+					var sent strings.Builder
+					sender := r.command(t, pair[0][0], pair[0][1:]...)
+					sender.Stdout, sender.Stderr = &sent, &sent
+					if err := sender.Start(); err != nil {
+						t.Fatal(err)
+					}
+					if got := output(t, r.command(t, pair[1][0], pair[1][1:]...)); got != messages {
+						t.Fatalf("the receiver has printed %q, want %q", got, messages)
+					}
+					if err := sender.Wait(); err != nil || strings.Count(sent.String(), "was accepted") != 3 {
+						t.Errorf("the sender has ended with %v, want three accepted messages:\n%s", err, &sent)
+					}
+				})
+			}
+		}
+		if r.version == "0.1.0" { // it has no topics
+			return
+		}
+		output(t, r.command(t, "bin/subscriber", "-url", url))
+		output(t, r.command(t, "bin/sender", "-url", url, "-address", "news", "-count", "3"))
+		if got := output(t, r.command(t, "bin/subscriber", "-url", url, "-count", "3", "-unsubscribe")); got != messages {
+			t.Errorf("the subscriber has printed %q, want %q", got, messages)
+		}
+	})
+}
