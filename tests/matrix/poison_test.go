@@ -11,7 +11,8 @@ var shortAckTimeout = Attributes{"ackTimeout": ShortDelay}
 var poisonFeatures = []feature{
 	{name: "repeated-release", run: repeatedReleaseIsDeadLettered, queue: Attributes{"maxDeliveryAttempts": maxAttempts}, sideSetting: "deadLetterAddress"},
 	{name: "repeated-release-delay", run: repeatedReleaseIsDelayed, queue: Attributes{"redeliveryDelay": ShortDelay, "redeliveryDelayMultiplier": 1.5}},
-	{name: "innocent-releases", run: returnedPrefetchNeverFails, queue: Attributes{"maxDeliveryAttempts": 1}},
+	{name: "innocent-releases", run: returnedPrefetchNeverFails, queue: Attributes{"maxDeliveryAttempts": 1, "countReleases": "always"}},
+	{name: "repeated-release-kept", run: releasedMessageIsKept, queue: Attributes{"maxDeliveryAttempts": 1}},
 	{name: "ack-timeout", run: hungConsumerIsDetached, queue: shortAckTimeout},
 	{name: "active-consumer", run: activeConsumerIsVisible, queue: Attributes{"singleActiveConsumer": true}},
 	{name: "group-close", run: closedGroupMoves},
@@ -29,6 +30,19 @@ func repeatedReleaseIsDeadLettered(c *cell) {
 		Release(d)
 	}
 	expectDeadLetter(c.browseDeadLetters("poison")[0], began, Attributes{"reason": "delivery-limit", "attempts": maxAttempts})
+}
+
+// releasedMessageIsKept releases a message whose queue has a delivery limit, but no dead-letter address.
+func releasedMessageIsKept(c *cell) {
+	producer, consumer := c.producer(), c.consumer()
+	c.ready()
+	producer.Put(Durable("later"))
+	for range 4 {
+		d := consumer.Fetch("later")
+		ExpectDeliveryCount(d, 0)
+		Release(d)
+	}
+	Accept(consumer.Fetch("later"))
 }
 
 func repeatedReleaseIsDelayed(c *cell) {

@@ -116,14 +116,25 @@ func (a *Agent) Await(entityType, name string, want Attributes) {
 }
 
 // Rows returns the given attributes of all entities of a type.
-func (a *Agent) Rows(entityType string, names ...string) (rows []Attributes) {
+func (a *Agent) Rows(entityType string, names ...string) []Attributes {
+	a.T.Helper()
+	return a.rows(entityType, names)
+}
+
+// ActualRows is Rows without the derived rows of waypoints that do not exist.
+func (a *Agent) ActualRows(entityType string, names ...string) []Attributes {
+	a.T.Helper()
+	return a.rows(entityType, names, amqp.MapEntry{Key: "omitDerived", Value: true})
+}
+
+func (a *Agent) rows(entityType string, names []string, properties ...amqp.MapEntry) (rows []Attributes) {
 	a.T.Helper()
 	var columns amqp.List
 	for _, name := range names {
 		columns = append(columns, name)
 	}
 	reply, err := a.Request(
-		amqp.Map{{Key: "operation", Value: "QUERY"}, {Key: "entityType", Value: "org.apache.qpid.dispatch." + entityType}},
+		append(amqp.Map{{Key: "operation", Value: "QUERY"}, {Key: "entityType", Value: "org.apache.qpid.dispatch." + entityType}}, properties...),
 		amqp.Map{{Key: "attributeNames", Value: columns}})
 	if err != nil {
 		a.T.Fatalf("query of %s: %v", entityType, err)

@@ -252,7 +252,7 @@ func TestPoisonMessageIsNoticedBehindOtherReleasesNearAMemoryQuota(t *testing.T)
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		s, m := startAsTenant(t, Attributes{"maxMemoryPerTenant": 400_000}, nil)
-		m.MustCreate("queue", "acme/work", Attributes{"maxDeliveryAttempts": 1})
+		m.MustCreate("queue", "acme/work", Attributes{"maxDeliveryAttempts": 1, "countReleases": "always"})
 		s.Sender(Named, "work").Put(distinctValues(200, 1000)...)
 		failing, other := s.Receiver("work"), s.Receiver("work")
 		for i := range 300 {

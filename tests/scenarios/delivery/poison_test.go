@@ -76,7 +76,7 @@ func TestRepeatedReleases(t *testing.T) {
 		}
 	})
 	Simulated(t, "a batch from two shards is returned", func(t *Simulation) {
-		shards, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 1})
+		shards, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 1, "countReleases": "always"})
 		access.Connect(t).Sender(Named, "q").Put(Numbered(8)...)
 		consumer := access.Connect(t).Receiver("q")
 		for range 30 {
@@ -95,7 +95,7 @@ func TestRepeatedReleases(t *testing.T) {
 		}
 	})
 	Simulated(t, "one at a time from two shards", func(t *Simulation) {
-		_, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 2})
+		_, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 2, "countReleases": "always"})
 		access.Connect(t).Sender(Named, "q").Put(Number(0))
 		consumer := access.Connect(t).Receiver("q")
 		for range 3 {
@@ -105,7 +105,7 @@ func TestRepeatedReleases(t *testing.T) {
 		consumer.ExpectOnly()
 	})
 	Simulated(t, "the surplus of a shard", func(t *Simulation) {
-		shards, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 1})
+		shards, access := shardsBehindRelay(t, Attributes{"maxDeliveryAttempts": 1, "countReleases": "always"})
 		access.Connect(t).Sender(Named, "q").Put(Numbered(20)...)
 		consumer := access.Connect(t).Receiver("q")
 		for range 20 {

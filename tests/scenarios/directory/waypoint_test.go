@@ -17,7 +17,7 @@ import (
 func expectWaypoints(r *Router, want ...string) {
 	r.T.Helper()
 	var names []string
-	for _, row := range r.Query(r.T, "router.config.address", "name") {
+	for _, row := range r.Agent(r.T).ActualRows("router.config.address", "name") {
 		if name, _ := row["name"].(string); strings.HasPrefix(name, "queue/") {
 			names = append(names, strings.TrimPrefix(name, "queue/"))
 		}

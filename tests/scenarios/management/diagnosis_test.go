@@ -194,7 +194,7 @@ func TestReportsListOnlyClients(t *testing.T) {
 	DialAs(t, access.Clients, "worker").Session().Receiver("bound").Grant(10)
 	access.Connect(t).Sender(Named, "orders").Put(Text("1"))
 	host.Agent(t).Await("queue", "bound", Attributes{"consumerCount": 1})
-	awaitTool(host, "qdstat --autolinks", "bound .* active")
+	awaitTool(host, "qdstat --autolinks", `bound .* \d{1,9} +active`) // a derived link has a longer identity
 	for _, command := range []string{"qdstat --clients", "qdstat --top"} {
 		if out := awaitTool(host, command, "(?i)client"); strings.Contains(out, "in-process") {
 			t.Errorf("%s lists the router's own links:\n%s", command, out)
