@@ -75,11 +75,11 @@ func New(t testing.TB, size int64) *Disk {
 		t.Fatal("smalldisk.New needs the private mount namespace of smalldisk.Enter")
 	}
 	d := &Disk{Dir: t.TempDir(), t: t}
-	if err := syscall.Mount("tmpfs", d.Dir, "tmpfs", 0, fmt.Sprintf("size=%d", size)); err != nil {
+	if err := mount(d.Dir, size); err != nil {
 		t.Fatalf("mount %s: %v", d.Dir, err)
 	}
 	t.Cleanup(func() {
-		if err := syscall.Unmount(d.Dir, syscall.MNT_DETACH); err != nil {
+		if err := unmount(d.Dir); err != nil {
 			t.Errorf("unmount %s: %v", d.Dir, err)
 		}
 	})

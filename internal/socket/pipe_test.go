@@ -77,7 +77,7 @@ func BenchmarkLocalTransports(b *testing.B) {
 }
 
 func socketPair(b *testing.B) (x, y net.Conn) {
-	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK, 0)
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		b.Fatal(err)
 	}

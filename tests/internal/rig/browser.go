@@ -32,7 +32,8 @@ func Browse(t testing.TB, url string) {
 	}
 	cmd := exec.Command(chromium, append(args, url)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = childAttributes(syscall.SIGKILL)
+	cmd.SysProcAttr.Setpgid = true
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -60,7 +60,7 @@ func newProcess(t testing.TB, name string) *Process {
 func (p *Process) start(t testing.TB, args ...string) {
 	t.Helper()
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = childAttributes(syscall.SIGKILL)
 	cmd.Stderr = p.stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

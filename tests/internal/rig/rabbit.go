@@ -168,7 +168,8 @@ func (r *Rabbit) Start(t testing.TB) {
 		cmd := exec.Command(name, args...)
 		cmd.Env, cmd.Dir = r.environ(), r.dir
 		cmd.Stdout, cmd.Stderr = r.log, r.log
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+		cmd.SysProcAttr = childAttributes(syscall.SIGKILL)
+		cmd.SysProcAttr.Setpgid = true
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
