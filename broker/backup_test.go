@@ -25,29 +25,31 @@ func TestABridgeNoticesARestoredSite(t *testing.T) {
 	t.Parallel()
 	for _, restored := range []string{"source", "replica"} {
 		t.Run(restored, func(t *testing.T) {
-			source, replica, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})
-			fillEach(t, addr, "queue-a", 1, 3)
-			caughtUp(t, source, replica)
-			sourceDir, replicaDir := takeBackup(t, source), takeBackup(t, replica)
-			fillEach(t, addr, "queue-a", 4, 6)
-			caughtUp(t, source, replica)
-			disconnectBridge(t, source, l)
+			inVirtualTime(t, func(t *testing.T) {
+				source, replica, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})
+				fillEach(t, addr, "queue-a", 1, 3)
+				caughtUp(t, source, replica)
+				sourceDir, replicaDir := takeBackup(t, source), takeBackup(t, replica)
+				fillEach(t, addr, "queue-a", 4, 6)
+				caughtUp(t, source, replica)
+				disconnectBridge(t, source, l)
 
-			want := int64(7)
-			if restored == "source" {
-				source, addr = start(t, broker.Options{Dir: sourceDir})
-				want = 4
-			} else {
-				replica, _ = start(t, broker.Options{Dir: replicaDir})
-			}
-			fillEach(t, addr, "queue-a", 7, 7)
-			bridgePathTo(t, replica, addr)
-			until(t, "the gap", func() bool { return bridgeState(replica).State == broker.BridgeGap })
-			mustSucceed(t, replica.ResumeBridge("bridge"))
-			equal(t, source, replica, "queue-a")
-			if got := depth(replica, "queue-a"); got != want {
-				t.Errorf("the replica has %d messages, want %d", got, want)
-			}
+				want := int64(7)
+				if restored == "source" {
+					source, addr = start(t, broker.Options{Dir: sourceDir})
+					want = 4
+				} else {
+					replica, _ = start(t, broker.Options{Dir: replicaDir})
+				}
+				fillEach(t, addr, "queue-a", 7, 7)
+				bridgePathTo(t, replica, addr)
+				until(t, "the gap", func() bool { return bridgeState(replica).State == broker.BridgeGap })
+				mustSucceed(t, replica.ResumeBridge("bridge"))
+				equal(t, source, replica, "queue-a")
+				if got := depth(replica, "queue-a"); got != want {
+					t.Errorf("the replica has %d messages, want %d", got, want)
+				}
+			})
 		})
 	}
 }

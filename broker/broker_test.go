@@ -3,7 +3,6 @@ package broker_test
 import (
 	"context"
 	"errors"
-	"net"
 	"testing"
 	"time"
 
@@ -27,7 +26,7 @@ func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.
 	if err := b.Declare(queues...); err != nil {
 		t.Fatal(err)
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := listen(t)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +72,11 @@ func dial(t *testing.T, addr string) (context.Context, *amqp.Session) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // longer than any wait in a test
 	t.Cleanup(cancel)
-	c, err := amqp.Dial(ctx, "amqp://"+addr, nil)
+	nc, err := connectTo(addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := amqp.NewConn(ctx, nc, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,6 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/smalldisk"
-	"qdrouter/tests/freeport"
 )
 
 // A testCluster is an in-process cluster on a network that can be partitioned. Clients reach the leader's broker at one address.
@@ -98,12 +97,12 @@ func newTestCluster(t *testing.T, n int) *testCluster {
 	f := &testCluster{t: t, queues: []queue.Definition{{Name: "q", Durable: true, DuplicateWindow: 100}}, all: map[string]*testMember{}, cut: map[[2]string]bool{}, conns: map[net.Conn][2]string{}, leading: map[string]*broker.Broker{}}
 	for i := range n {
 		id := fmt.Sprintf("n%d", i+1)
-		f.peers = append(f.peers, cluster.Peer{ID: id, Address: fmt.Sprintf("127.0.0.1:%d", freeport.Get(t))})
+		f.peers = append(f.peers, cluster.Peer{ID: id, Address: freeAddress(t)})
 		f.all[id] = &testMember{id: id, dir: t.TempDir()}
 	}
 	f.known = f.peers
 	var err error
-	if f.front, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	if f.front, err = listen(t); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -151,13 +150,13 @@ func (f *testCluster) start(ids ...string) {
 		var listener net.Listener
 		until(f.t, "the port of "+id, func() (ok bool) {
 			var err error
-			listener, err = net.Listen("tcp", f.address(id))
+			listener, err = listenOn(f.t, f.address(id))
 			return err == nil
 		})
 		var err error
 		m.Member, err = cluster.New(cluster.Options{
 			Name: "c1", Member: id, Members: f.known, Dir: m.dir, Listener: listener, Logf: f.logf,
-			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
+			Dial: func(_ context.Context, address string) (net.Conn, error) { return f.dial(id, address) },
 			Lead: func(ctx context.Context, s *cluster.Term) { f.runBroker(ctx, id, s) },
 			Store: store.Options{Fault: m.runFault, Free: func(string) (int64, error) {
 				if m.disk != nil {
@@ -225,14 +224,14 @@ func (f *testCluster) stop(id string) {
 	m.Member = nil
 }
 
-func (f *testCluster) dial(ctx context.Context, from, address string) (net.Conn, error) {
+func (f *testCluster) dial(from, address string) (net.Conn, error) {
 	to := ""
 	for _, p := range f.peers {
 		if p.Address == address {
 			to = p.ID
 		}
 	}
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	c, err := connectTo(address)
 	if err != nil {
 		return nil, err
 	}
@@ -309,7 +308,7 @@ func (f *testCluster) awaitHealthy() (leader string) {
 
 // attach attaches a link to the leader's broker, and returns nil if that fails.
 func (f *testCluster) attach(role amqp.Role) *peer {
-	nc, err := net.Dial("tcp", f.front.Addr().String())
+	nc, err := connectTo(f.front.Addr().String())
 	if err != nil {
 		return nil
 	}
@@ -508,29 +507,31 @@ func TestMinorityIsStalled(t *testing.T) {
 // expired. It closes its client connections.
 func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.election = time.Second // the client connections need a stable leader
-	f.start()
-	leader := f.awaitHealthy()
-	busy, late := f.attach(amqp.RoleSender), f.attach(amqp.RoleSender)
-	if busy == nil || late == nil {
-		t.Fatal("the leader takes no senders")
-	}
-	defer busy.nc.Close()
-	defer late.nc.Close()
-	before, after := newLedger(), newLedger()
-	var sending sync.WaitGroup
-	sending.Go(func() { produce(busy, before, 10) })
-	f.awaitProgress(before)
-	f.partition(nil, []string{leader})
-	sending.Go(func() { produce(late, after, 10) })
-	time.Sleep(f.election/2 + time.Second)
-	inTime := before.count()
-	f.awaitState(leader, cluster.Stalled)
-	sending.Wait()
-	if n := before.count() - inTime; n > 0 || after.count() > 0 {
-		t.Errorf("%d messages were accepted too late, and %d that were sent after the cut", n, after.count())
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.election = time.Second // the client connections need a stable leader
+		f.start()
+		leader := f.awaitHealthy()
+		busy, late := f.attach(amqp.RoleSender), f.attach(amqp.RoleSender)
+		if busy == nil || late == nil {
+			t.Fatal("the leader takes no senders")
+		}
+		defer busy.nc.Close()
+		defer late.nc.Close()
+		before, after := newLedger(), newLedger()
+		var sending sync.WaitGroup
+		sending.Go(func() { produce(busy, before, 10) })
+		f.awaitProgress(before)
+		f.partition(nil, []string{leader})
+		sending.Go(func() { produce(late, after, 10) })
+		time.Sleep(f.election/2 + time.Second)
+		inTime := before.count()
+		f.awaitState(leader, cluster.Stalled)
+		sending.Wait()
+		if n := before.count() - inTime; n > 0 || after.count() > 0 {
+			t.Errorf("%d messages were accepted too late, and %d that were sent after the cut", n, after.count())
+		}
+	})
 }
 
 // The short, in-process form of TestClusterUnderRandomFaults: the network is partitioned at random while a member is down, or its
@@ -580,87 +581,93 @@ func TestRandomSchedules(t *testing.T) {
 // After all members were shut down, the cluster restarts without an operator and has every accepted message.
 func TestClusterSurvivesAFullRestart(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	l := newLedger()
-	f.awaitHealthy()
-	for _, size := range []int{0, 100, 3 << 20, 10} { // one takes several entries of the log
-		f.sendOne(l, size)
-	}
-	for range 2 {
-		for id := range f.all {
-			f.stop(id)
-		}
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
 		f.start()
+		l := newLedger()
 		f.awaitHealthy()
-	}
-	if n := f.depth(); n != 4 {
-		t.Errorf("%d messages are left of 4", n)
-	}
+		for _, size := range []int{0, 100, 3 << 20, 10} { // one takes several entries of the log
+			f.sendOne(l, size)
+		}
+		for range 2 {
+			for id := range f.all {
+				f.stop(id)
+			}
+			f.start()
+			f.awaitHealthy()
+		}
+		if n := f.depth(); n != 4 {
+			t.Errorf("%d messages are left of 4", n)
+		}
+	})
 }
 
 // Stopping a cluster under load leaves identical stores, and the cluster resumes from them.
 func TestAllStopLeavesEqualStores(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.election = time.Second // the leader must stay
-	f.start()
-	f.awaitEqualDigests()
-	l := newLedger()
-	finish := f.startLightLoad(l)
-	f.awaitProgress(l)
-	if err := f.all[f.otherMember(f.awaitHealthy())].StopAll(); err != nil {
-		t.Fatal(err)
-	}
-	found := map[string]bool{}
-	for id, m := range f.all {
-		f.awaitState(id, cluster.Stopped)
-		alone := t.TempDir() // with empty journals and no log
-		data, err := os.ReadFile(filepath.Join(m.dir, "queues.db"))
-		if err := errors.Join(err, os.WriteFile(filepath.Join(alone, "queues.db"), data, 0o600)); err != nil {
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.election = time.Second // the leader must stay
+		f.start()
+		f.awaitEqualDigests()
+		l := newLedger()
+		finish := f.startLightLoad(l)
+		f.awaitProgress(l)
+		if err := f.all[f.otherMember(f.awaitHealthy())].StopAll(); err != nil {
 			t.Fatal(err)
 		}
-		for _, journal := range []string{"journal.0", "journal.1"} {
-			if err := os.WriteFile(filepath.Join(alone, journal), nil, 0o600); err != nil {
+		found := map[string]bool{}
+		for id, m := range f.all {
+			f.awaitState(id, cluster.Stopped)
+			alone := t.TempDir() // with empty journals and no log
+			data, err := os.ReadFile(filepath.Join(m.dir, "queues.db"))
+			if err := errors.Join(err, os.WriteFile(filepath.Join(alone, "queues.db"), data, 0o600)); err != nil {
 				t.Fatal(err)
 			}
+			for _, journal := range []string{"journal.0", "journal.1"} {
+				if err := os.WriteFile(filepath.Join(alone, journal), nil, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s, err := store.Open(alone, store.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			digest, err := s.Digest()
+			found[fmt.Sprintf("%x at %x", digest, s.Mark())] = true
+			if err := errors.Join(err, s.Close()); err != nil {
+				t.Fatal(err)
+			}
+			f.stop(id)
 		}
-		s, err := store.Open(alone, store.Options{})
-		if err != nil {
-			t.Fatal(err)
+		if len(found) != 1 {
+			t.Errorf("the stores differ: %v", found)
 		}
-		digest, err := s.Digest()
-		found[fmt.Sprintf("%x at %x", digest, s.Mark())] = true
-		if err := errors.Join(err, s.Close()); err != nil {
-			t.Fatal(err)
-		}
-		f.stop(id)
-	}
-	if len(found) != 1 {
-		t.Errorf("the stores differ: %v", found)
-	}
-	requireCleanEqualStores(t, f.all["n1"].dir, f.all["n2"].dir, f.all["n3"].dir)
-	f.election = 0
-	f.start()
-	f.awaitProgress(l)
-	finish()
+		requireCleanEqualStores(t, f.all["n1"].dir, f.all["n2"].dir, f.all["n3"].dir)
+		f.election = 0
+		f.start()
+		f.awaitProgress(l)
+		finish()
+	})
 }
 
 // A failed transfer reports the leader's error, not a follower's "is not the leader".
 func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.election = time.Second // the leader must stay
-	f.start()
-	m := f.all["n1"]
-	until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.awaitHealthy() == "n1" })
-	if err := m.Transfer("n1"); err != nil {
-		t.Errorf("transfer to the leader: %v", err)
-	}
-	f.stop("n2")
-	if err := m.Transfer("n2"); err == nil || strings.Contains(err.Error(), "is not the leader") {
-		t.Errorf("transfer to a stopped member: %v", err)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.election = time.Second // the leader must stay
+		f.start()
+		m := f.all["n1"]
+		until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.awaitHealthy() == "n1" })
+		if err := m.Transfer("n1"); err != nil {
+			t.Errorf("transfer to the leader: %v", err)
+		}
+		f.stop("n2")
+		if err := m.Transfer("n2"); err == nil || strings.Contains(err.Error(), "is not the leader") {
+			t.Errorf("transfer to a stopped member: %v", err)
+		}
+	})
 }
 
 // A member whose disk was replaced catches up from the leader, and only then votes.
@@ -693,78 +700,84 @@ func TestNewMemberCatchesUp(t *testing.T) {
 // The store of a standalone broker bootstraps a cluster with all its messages.
 func TestOneStoreBecomesACluster(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	b, addr := start(t, broker.Options{Dir: f.all["n2"].dir}, queue.Definition{Name: "q", Durable: true})
-	p := open(t, addr)
-	p.sender(0, "q")
-	for i := range uint32(5) {
-		p.put(0, i, nil, durableMessage("m"))
-	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
-	f.start()
-	f.stop(f.awaitHealthy())
-	until(t, "the messages at another member", func() bool { return f.depth() == 5 })
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		b, addr := start(t, broker.Options{Dir: f.all["n2"].dir}, queue.Definition{Name: "q", Durable: true})
+		p := open(t, addr)
+		p.sender(0, "q")
+		for i := range uint32(5) {
+			p.put(0, i, nil, durableMessage("m"))
+		}
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
+		}
+		f.start()
+		f.stop(f.awaitHealthy())
+		until(t, "the messages at another member", func() bool { return f.depth() == 5 })
+	})
 }
 
 // A member with the store of another cluster is refused, and reports why.
 func TestStoresOfTwoClustersDoNotMix(t *testing.T) {
 	t.Parallel()
-	f, other := newTestCluster(t, 3), newTestCluster(t, 3)
-	for _, x := range []*testCluster{f, other} {
-		x.start()
-		x.awaitHealthy()
-		for id := range x.all {
-			x.stop(id)
+	inVirtualTime(t, func(t *testing.T) {
+		f, other := newTestCluster(t, 3), newTestCluster(t, 3)
+		for _, x := range []*testCluster{f, other} {
+			x.start()
+			x.awaitHealthy()
+			for id := range x.all {
+				x.stop(id)
+			}
 		}
-	}
-	f.all["n3"].dir = other.all["n3"].dir
-	f.start()
-	f.awaitState("n1", cluster.Active, cluster.Ready)
-	until(t, "the reason", func() bool {
-		s := f.all["n3"].Status()
-		return s.State == cluster.Stalled && strings.Contains(s.Why, "another cluster")
+		f.all["n3"].dir = other.all["n3"].dir
+		f.start()
+		f.awaitState("n1", cluster.Active, cluster.Ready)
+		until(t, "the reason", func() bool {
+			s := f.all["n3"].Status()
+			return s.State == cluster.Stalled && strings.Contains(s.Why, "another cluster")
+		})
 	})
 }
 
 // After the majority is lost, Recover makes the survivor a cluster of one, which other members can join.
 func TestLostMajorityIsRecovered(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	l := newLedger()
-	f.awaitHealthy()
-	for range 5 {
-		f.sendOne(l, 1)
-	}
-	f.awaitEqualDigests()
-	f.stop("n1")
-	f.stop("n2")
-	f.awaitState("n3", cluster.Stalled)
-	until(t, "advice to recover", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
-	index, err := f.all["n3"].Recover()
-	if err != nil || index == 0 {
-		t.Fatal(index, err)
-	}
-	f.awaitState("n3", cluster.Active)
-	until(t, "the messages", func() bool { return f.depth() == 5 })
-	f.start("n1") // with its old data
-	until(t, "the reason", func() bool { return strings.Contains(f.all["n1"].Status().Why, "another cluster") })
-	if _, err := f.all["n1"].Recover(); err == nil {
-		t.Error("a second one is recovered")
-	}
-	if err := f.all["n3"].Add("n1", ""); err != nil {
-		t.Fatal(err)
-	}
-	f.all["n2"].dir = t.TempDir()
-	f.start("n2")
-	f.awaitHealthy()
-	f.stop("n3")
-	until(t, "the messages elsewhere", func() bool { return f.depth() == 5 })
-	if _, err := f.all["n1"].Recover(); err == nil {
-		t.Error("a cluster with a majority is recovered")
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		l := newLedger()
+		f.awaitHealthy()
+		for range 5 {
+			f.sendOne(l, 1)
+		}
+		f.awaitEqualDigests()
+		f.stop("n1")
+		f.stop("n2")
+		f.awaitState("n3", cluster.Stalled)
+		until(t, "advice to recover", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
+		index, err := f.all["n3"].Recover()
+		if err != nil || index == 0 {
+			t.Fatal(index, err)
+		}
+		f.awaitState("n3", cluster.Active)
+		until(t, "the messages", func() bool { return f.depth() == 5 })
+		f.start("n1") // with its old data
+		until(t, "the reason", func() bool { return strings.Contains(f.all["n1"].Status().Why, "another cluster") })
+		if _, err := f.all["n1"].Recover(); err == nil {
+			t.Error("a second one is recovered")
+		}
+		if err := f.all["n3"].Add("n1", ""); err != nil {
+			t.Fatal(err)
+		}
+		f.all["n2"].dir = t.TempDir()
+		f.start("n2")
+		f.awaitHealthy()
+		f.stop("n3")
+		until(t, "the messages elsewhere", func() bool { return f.depth() == 5 })
+		if _, err := f.all["n1"].Recover(); err == nil {
+			t.Error("a cluster with a majority is recovered")
+		}
+	})
 }
 
 // otherMember returns the id of a member other than id.
@@ -778,7 +791,7 @@ func (f *testCluster) otherMember(id string) string {
 // startLightLoad is startLoad at a low rate, which leaves CPU time for parallel tests.
 func (f *testCluster) startLightLoad(l *ledger) (finish func()) {
 	return startLoad(f.t, l, func(role amqp.Role) *peer {
-		nc, err := net.Dial("tcp", f.front.Addr().String())
+		nc, err := connectTo(f.front.Addr().String())
 		if err != nil {
 			return nil
 		}
@@ -820,24 +833,26 @@ func (f *testCluster) awaitEqualDigests() {
 // A leader whose disk hangs is replaced.
 func TestLeaderWithHangingDiskIsReplaced(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.watchdog = 500 * time.Millisecond
-	f.start()
-	l := newLedger()
-	finish := f.startLightLoad(l)
-	for _, step := range []store.Step{stepLog, store.StepWrite, store.StepCarry} {
-		leader := f.awaitHealthy()
-		hangs, heal := context.WithCancel(t.Context())
-		f.all[leader].injectAt(step, func() error { <-hangs.Done(); return nil })
-		until(t, fmt.Sprint("another leader while a disk hangs at ", step), func() bool {
-			next := f.all[f.otherMember(leader)].Status().Leader
-			return next != "" && next != leader
-		})
-		heal()
-		f.awaitProgress(l)
-	}
-	finish()
-	f.awaitEqualDigests()
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.watchdog = 500 * time.Millisecond
+		f.start()
+		l := newLedger()
+		finish := f.startLightLoad(l)
+		for _, step := range []store.Step{stepLog, store.StepWrite, store.StepCarry} {
+			leader := f.awaitHealthy()
+			hangs, heal := context.WithCancel(t.Context())
+			f.all[leader].injectAt(step, func() error { <-hangs.Done(); return nil })
+			until(t, fmt.Sprint("another leader while a disk hangs at ", step), func() bool {
+				next := f.all[f.otherMember(leader)].Status().Leader
+				return next != "" && next != leader
+			})
+			heal()
+			f.awaitProgress(l)
+		}
+		finish()
+		f.awaitEqualDigests()
+	})
 }
 
 // A member fails at its first disk error and reports it. The cluster continues without loss, and the member rejoins after a
@@ -881,245 +896,259 @@ func TestFailingDiskEndsItsMember(t *testing.T) {
 // A member that cannot store its term fails without crashing the process.
 func TestElectionOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 1)
-	f.all["n1"].injectAt(stepLog, func() error { return syscall.ENOSPC })
-	f.start()
-	f.awaitState("n1", cluster.Failed)
-	f.stop("n1")
-	f.all["n1"].fault.Store(nil)
-	f.start()
-	f.sendOne(newLedger(), 1)
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 1)
+		f.all["n1"].injectAt(stepLog, func() error { return syscall.ENOSPC })
+		f.start()
+		f.awaitState("n1", cluster.Failed)
+		f.stop("n1")
+		f.all["n1"].fault.Store(nil)
+		f.start()
+		f.sendOne(newLedger(), 1)
+	})
 }
 
 // A new leader has the queue's state: its flow stop between the thresholds, and the delivery counts and TTLs of its messages. The
 // work of an open transaction is rolled back.
 func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.election = time.Second // the client connection needs a stable leader
-	f.queues = []queue.Definition{{Name: "q", Durable: true, FlowStopCount: 3, FlowResumeCount: 2}, {Name: "brief", Durable: true}}
-	f.start()
-	leader := f.awaitHealthy()
-	p := open(t, f.front.Addr().String())
-	p.coordinator(0)
-	txn := p.declare(0, 0)
-	p.sender(1, "q")
-	p.put(1, 1, txnState(txn, nil), message("never committed"))
-	for i, body := range []string{"taken", "failed", "taken in the transaction", "waits"} {
-		p.put(1, 2+uint32(i), nil, message(body))
-	}
-	p.receiver(2, from("q"))
-	p.send(credit(2, 0, 3))
-	for range 3 {
-		want[*amqp.Transfer](p)
-	}
-	for i, outcome := range []amqp.Raw{amqp.StateAccepted, amqp.AppendModified(nil, true, false, nil), txnState(txn, amqp.StateAccepted)} {
-		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: true, State: outcome})
-	}
-	p.sender(3, "brief")
-	for i, ttl := range []uint32{3_600_000, 900} { // once these are accepted, the earlier work is committed too
-		p.put(3, 6+uint32(i), nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(ttl)}, Body: "m"}).Append(nil))
-	}
-	old := f.leader()
-	f.partition(nil, []string{leader})
-	var b *broker.Broker
-	until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
-	if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 {
-		t.Errorf("the queue has %+v, want it stopped for the first time", q.Stats)
-	}
-	list, err := b.Browse("q", 0, 10)
-	got := ""
-	for _, m := range list {
-		body, _ := text(t, m.Payload)
-		got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
-	}
-	if want := "failed 1; taken in the transaction 1; waits 0; "; got != want || err != nil {
-		t.Errorf("the queue has %q, %v, want %q", got, err, want)
-	}
-	until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
-	if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
-		t.Errorf("the message with a TTL of an hour is %+v, %v", list, err)
-	}
-}
-
-// Each failover counts a failed delivery for the messages that consumers had not settled (AMQP 1.0 part 3 §3.2.1). Messages that
-// were released, skipped by a selector, browsed or beyond the credit keep their count.
-func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
-	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.election = time.Second // the client connections need a stable leader
-	f.queues = []queue.Definition{{Name: "q", Durable: true, Priorities: 10}}
-	f.start()
-	f.awaitHealthy()
-	consumer := func(s *amqp.Source, n uint32) *peer {
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.election = time.Second // the client connection needs a stable leader
+		f.queues = []queue.Definition{{Name: "q", Durable: true, FlowStopCount: 3, FlowResumeCount: 2}, {Name: "brief", Durable: true}}
+		f.start()
+		leader := f.awaitHealthy()
 		p := open(t, f.front.Addr().String())
-		p.receiver(0, s)
-		p.send(credit(0, 0, n))
-		return p
-	}
-	failover := func(want string) {
-		t.Helper()
-		leader, old := f.awaitHealthy(), f.leader()
+		p.coordinator(0)
+		txn := p.declare(0, 0)
+		p.sender(1, "q")
+		p.put(1, 1, txnState(txn, nil), message("never committed"))
+		for i, body := range []string{"taken", "failed", "taken in the transaction", "waits"} {
+			p.put(1, 2+uint32(i), nil, message(body))
+		}
+		p.receiver(2, from("q"))
+		p.send(credit(2, 0, 3))
+		for range 3 {
+			want[*amqp.Transfer](p)
+		}
+		for i, outcome := range []amqp.Raw{amqp.StateAccepted, amqp.AppendModified(nil, true, false, nil), txnState(txn, amqp.StateAccepted)} {
+			p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: true, State: outcome})
+		}
+		p.sender(3, "brief")
+		for i, ttl := range []uint32{3_600_000, 900} { // once these are accepted, the earlier work is committed too
+			p.put(3, 6+uint32(i), nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(ttl)}, Body: "m"}).Append(nil))
+		}
+		old := f.leader()
 		f.partition(nil, []string{leader})
-		f.awaitState(leader, cluster.Stalled)
 		var b *broker.Broker
 		until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
+		if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 {
+			t.Errorf("the queue has %+v, want it stopped for the first time", q.Stats)
+		}
 		list, err := b.Browse("q", 0, 10)
 		got := ""
 		for _, m := range list {
 			body, _ := text(t, m.Payload)
 			got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
 		}
-		if got != want || err != nil {
-			t.Fatalf("the queue has %q, %v, want %q", got, err, want)
+		if want := "failed 1; taken in the transaction 1; waits 0; "; got != want || err != nil {
+			t.Errorf("the queue has %q, %v, want %q", got, err, want)
 		}
-		f.partition()
-	}
-	gets := func(p *peer, body string, count uint32) *amqp.Transfer {
-		t.Helper()
-		tr, payload := wantPayload[*amqp.Transfer](p)
-		if got, n := text(t, payload); got != body || n != count {
-			t.Fatalf("received %v with the count %d, want %s with %d", got, n, body, count)
+		until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
+		if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
+			t.Errorf("the message with a TTL of an hour is %+v, %v", list, err)
 		}
-		return tr
-	}
-	early := consumer(from("q"), 1)
-	for _, body := range []string{"awaited", "released", "passed", "selected", "last"} {
-		f.put(&amqp.Message{ApplicationProperties: amqp.Map{{Key: "name", Value: body}}, Body: body})
-	}
-	gets(early, "awaited", 0)
-	f.put(&amqp.Message{Header: &amqp.Header{Priority: amqp.Some[uint8](9)}, Body: "urgent"})
-	p := consumer(from("q"), 2)
-	gets(p, "urgent", 0)
-	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: gets(p, "released", 0).DeliveryID.V, State: amqp.StateReleased})
-	want[*amqp.Disposition](p)
-	selects, browses := from("q"), from("q")
-	selects.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("selector"),
-		Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "name = 'selected'"}}})
-	browses.DistributionMode = "copy"
-	gets(consumer(selects, 10), "selected", 0)
-	gets(consumer(browses, 10), "released", 0)
-	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 1; ")
+	})
+}
 
-	f.awaitHealthy()
-	p = consumer(from("q"), 0)
-	drain := credit(0, 0, 1)
-	drain.Drain = true
-	p.send(drain)
-	gets(p, "urgent", 1)
-	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 2; ")
+// Each failover counts a failed delivery for the messages that consumers had not settled (AMQP 1.0 part 3 §3.2.1). Messages that
+// were released, skipped by a selector, browsed or beyond the credit keep their count.
+func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.election = time.Second // the client connections need a stable leader
+		f.queues = []queue.Definition{{Name: "q", Durable: true, Priorities: 10}}
+		f.start()
+		f.awaitHealthy()
+		consumer := func(s *amqp.Source, n uint32) *peer {
+			p := open(t, f.front.Addr().String())
+			p.receiver(0, s)
+			p.send(credit(0, 0, n))
+			return p
+		}
+		failover := func(want string) {
+			t.Helper()
+			leader, old := f.awaitHealthy(), f.leader()
+			f.partition(nil, []string{leader})
+			f.awaitState(leader, cluster.Stalled)
+			var b *broker.Broker
+			until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
+			list, err := b.Browse("q", 0, 10)
+			got := ""
+			for _, m := range list {
+				body, _ := text(t, m.Payload)
+				got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
+			}
+			if got != want || err != nil {
+				t.Fatalf("the queue has %q, %v, want %q", got, err, want)
+			}
+			f.partition()
+		}
+		gets := func(p *peer, body string, count uint32) *amqp.Transfer {
+			t.Helper()
+			tr, payload := wantPayload[*amqp.Transfer](p)
+			if got, n := text(t, payload); got != body || n != count {
+				t.Fatalf("received %v with the count %d, want %s with %d", got, n, body, count)
+			}
+			return tr
+		}
+		early := consumer(from("q"), 1)
+		for _, body := range []string{"awaited", "released", "passed", "selected", "last"} {
+			f.put(&amqp.Message{ApplicationProperties: amqp.Map{{Key: "name", Value: body}}, Body: body})
+		}
+		gets(early, "awaited", 0)
+		f.put(&amqp.Message{Header: &amqp.Header{Priority: amqp.Some[uint8](9)}, Body: "urgent"})
+		p := consumer(from("q"), 2)
+		gets(p, "urgent", 0)
+		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: gets(p, "released", 0).DeliveryID.V, State: amqp.StateReleased})
+		want[*amqp.Disposition](p)
+		selects, browses := from("q"), from("q")
+		selects.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("selector"),
+			Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "name = 'selected'"}}})
+		browses.DistributionMode = "copy"
+		gets(consumer(selects, 10), "selected", 0)
+		gets(consumer(browses, 10), "released", 0)
+		failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 1; ")
+
+		f.awaitHealthy()
+		p = consumer(from("q"), 0)
+		drain := credit(0, 0, 1)
+		drain.Drain = true
+		p.send(drain)
+		gets(p, "urgent", 1)
+		failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 2; ")
+	})
 }
 
 // A message that is resent to the new leader after a failover is detected as a duplicate.
 func TestNextLeaderDetectsDuplicates(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	f.awaitHealthy()
-	m := &amqp.Message{Properties: &amqp.Properties{MessageID: "once"}, Body: []byte("12345678")}
-	f.put(m)
-	f.stop(f.awaitHealthy())
-	f.put(m)
-	if n := f.depth(); n != 1 {
-		t.Errorf("the queue has %d messages, want 1", n)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		f.awaitHealthy()
+		m := &amqp.Message{Properties: &amqp.Properties{MessageID: "once"}, Body: []byte("12345678")}
+		f.put(m)
+		f.stop(f.awaitHealthy())
+		f.put(m)
+		if n := f.depth(); n != 1 {
+			t.Errorf("the queue has %d messages, want 1", n)
+		}
+	})
 }
 
 // A leader whose disk is full transfers leadership to a member with free space.
 func TestLeaderWithFullDiskStepsDown(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	l := newLedger()
-	leader := f.awaitHealthy()
-	f.all[leader].full.Store(true)
-	until(t, "another leader", func() bool {
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		l := newLedger()
+		leader := f.awaitHealthy()
+		f.all[leader].full.Store(true)
+		until(t, "another leader", func() bool {
+			f.sendOne(l, 1)
+			s := f.all[leader].Status()
+			return s.State == cluster.Ready && strings.Contains(s.Why, "nearly full")
+		})
+		f.awaitHealthy()
 		f.sendOne(l, 1)
-		s := f.all[leader].Status()
-		return s.State == cluster.Ready && strings.Contains(s.Why, "nearly full")
+		f.startLoad(l, 0, 1)()
 	})
-	f.awaitHealthy()
-	f.sendOne(l, 1)
-	f.startLoad(l, 0, 1)()
 }
 
 // A message that is damaged on one member's disk is served from another replica, and that member resyncs.
 func TestFlippedBitCostsNothing(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	l := newLedger()
-	f.awaitHealthy()
-	for range 20 {
-		f.sendOne(l, 2000)
-	}
-	f.awaitEqualDigests()
-	const id = "n2"
-	f.stop(id)
-	path := filepath.Join(f.all[id].dir, "queues.db")
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	payload := bytes.Repeat([]byte{'x'}, 2000)
-	if !bytes.Contains(data, payload) {
-		t.Fatal("no message found")
-	}
-	if err := os.WriteFile(path, bytes.ReplaceAll(data, payload, append(payload[:1999:1999], 'y')), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for range 2 { // Inspect changes nothing
-		if r, err := cluster.Inspect(f.all[id].dir); err != nil || r.Damaged == 0 {
-			t.Errorf("the store is said to be\n%v%v", r, err)
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		l := newLedger()
+		f.awaitHealthy()
+		for range 20 {
+			f.sendOne(l, 2000)
 		}
-	}
-	f.start(id)
-	until(t, id+" leading", func() bool { return f.awaitHealthy() == id || f.all[id].Transfer(id) != nil })
-	f.startLoad(l, 0, 1)()
-	until(t, "the damaged data to be quarantined", func() bool {
-		_, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001"))
-		return err == nil
+		f.awaitEqualDigests()
+		const id = "n2"
+		f.stop(id)
+		path := filepath.Join(f.all[id].dir, "queues.db")
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		payload := bytes.Repeat([]byte{'x'}, 2000)
+		if !bytes.Contains(data, payload) {
+			t.Fatal("no message found")
+		}
+		if err := os.WriteFile(path, bytes.ReplaceAll(data, payload, append(payload[:1999:1999], 'y')), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // Inspect changes nothing
+			if r, err := cluster.Inspect(f.all[id].dir); err != nil || r.Damaged == 0 {
+				t.Errorf("the store is said to be\n%v%v", r, err)
+			}
+		}
+		f.start(id)
+		until(t, id+" leading", func() bool { return f.awaitHealthy() == id || f.all[id].Transfer(id) != nil })
+		f.startLoad(l, 0, 1)()
+		until(t, "the damaged data to be quarantined", func() bool {
+			_, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001"))
+			return err == nil
+		})
+		f.awaitHealthy()
 	})
-	f.awaitHealthy()
 }
 
 // A member whose store has diverged detects that from the digests, and resyncs.
 func TestDivergedMemberResyncs(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	l := newLedger()
-	f.awaitHealthy()
-	for range 3 {
-		f.sendOne(l, 10)
-	}
-	sent := f.all[f.awaitHealthy()].Status().Committed
-	until(t, "n2 having them", func() bool {
-		notes := f.all["n2"].Status().Notes // digests, of which one must follow the messages
-		return len(notes) > 0 && notes[len(notes)-1].Index > sent
-	})
-	f.stop("n2")
-	dir := f.all["n2"].dir
-	s, err := store.Open(dir, store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	lost := make(chan error, 1)
-	s.Apply([]queue.Op{{Kind: queue.Dequeue, Queue: 1, Seq: 2}}, func(err error) { lost <- err })
-	if err := errors.Join(<-lost, s.Close()); err != nil {
-		t.Fatal(err)
-	}
-	f.start("n2")
-	until(t, "its data to be quarantined", func() bool {
-		_, err := os.Stat(filepath.Join(dir, "_cluster.bak.0001"))
-		return err == nil
-	})
-	f.awaitHealthy()
-	for _, id := range []string{"n1", "n3"} {
-		if _, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001")); err == nil {
-			t.Errorf("%s has resynced too", id)
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		l := newLedger()
+		f.awaitHealthy()
+		for range 3 {
+			f.sendOne(l, 10)
 		}
-	}
-	until(t, "n2 leading", func() bool { return f.awaitHealthy() == "n2" || f.all["n2"].Transfer("n2") != nil })
-	until(t, "all messages there", func() bool { return f.depth() == 3 })
+		sent := f.all[f.awaitHealthy()].Status().Committed
+		until(t, "n2 having them", func() bool {
+			notes := f.all["n2"].Status().Notes // digests, of which one must follow the messages
+			return len(notes) > 0 && notes[len(notes)-1].Index > sent
+		})
+		f.stop("n2")
+		dir := f.all["n2"].dir
+		s, err := store.Open(dir, store.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		lost := make(chan error, 1)
+		s.Apply([]queue.Op{{Kind: queue.Dequeue, Queue: 1, Seq: 2}}, func(err error) { lost <- err })
+		if err := errors.Join(<-lost, s.Close()); err != nil {
+			t.Fatal(err)
+		}
+		f.start("n2")
+		until(t, "its data to be quarantined", func() bool {
+			_, err := os.Stat(filepath.Join(dir, "_cluster.bak.0001"))
+			return err == nil
+		})
+		f.awaitHealthy()
+		for _, id := range []string{"n1", "n3"} {
+			if _, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001")); err == nil {
+				t.Errorf("%s has resynced too", id)
+			}
+		}
+		until(t, "n2 leading", func() bool { return f.awaitHealthy() == "n2" || f.all["n2"].Transfer("n2") != nil })
+		until(t, "all messages there", func() bool { return f.depth() == 3 })
+	})
 }

@@ -108,125 +108,129 @@ func TestRequestThatFailsTheStoreIsTakenBack(t *testing.T) {
 // A disk error detaches the links of durable queues with the reason, and new ones are refused. Connections stay open, and transient
 // queues keep their messages.
 func TestFailedDiskEndsDurableQueues(t *testing.T) {
-	var fails atomic.Bool
-	b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {
-		if fails.Load() {
-			return syscall.EIO
-		}
-		return nil
-	}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "memory", DeadLetterAddress: "q"})
-	p := open(t, addr)
-	p.sender(0, "q")
-	p.put(0, 0, nil, durableMessage("kept"))
-	p.receiver(1, from("q"))
-	p.send(credit(1, 0, 1))
-	want[*amqp.Transfer](p)
-	p.sender(2, "memory")
-	p.put(2, 1, nil, durableMessage("one"))
-	p.put(2, 2, nil, durableMessage("two"))
-	p.receiver(3, from("memory"))
-	p.send(credit(3, 0, 1))
-	one := want[*amqp.Transfer](p)
-	p.send(&amqp.Attach{Name: "control", Handle: 4, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
-	want[*amqp.Attach](p)
-	txn := p.declare(4, 3)
-	p.put(0, 4, txnState(txn, nil), durableMessage("not committed"))
-	p.put(2, 5, txnState(txn, nil), durableMessage("not committed"))
-	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: one.DeliveryID.V, Settled: true, State: txnState(txn, amqp.StateAccepted)})
+	inVirtualTime(t, func(t *testing.T) {
+		var fails atomic.Bool
+		b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {
+			if fails.Load() {
+				return syscall.EIO
+			}
+			return nil
+		}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "memory", DeadLetterAddress: "q"})
+		p := open(t, addr)
+		p.sender(0, "q")
+		p.put(0, 0, nil, durableMessage("kept"))
+		p.receiver(1, from("q"))
+		p.send(credit(1, 0, 1))
+		want[*amqp.Transfer](p)
+		p.sender(2, "memory")
+		p.put(2, 1, nil, durableMessage("one"))
+		p.put(2, 2, nil, durableMessage("two"))
+		p.receiver(3, from("memory"))
+		p.send(credit(3, 0, 1))
+		one := want[*amqp.Transfer](p)
+		p.send(&amqp.Attach{Name: "control", Handle: 4, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
+		want[*amqp.Attach](p)
+		txn := p.declare(4, 3)
+		p.put(0, 4, txnState(txn, nil), durableMessage("not committed"))
+		p.put(2, 5, txnState(txn, nil), durableMessage("not committed"))
+		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: one.DeliveryID.V, Settled: true, State: txnState(txn, amqp.StateAccepted)})
 
-	fails.Store(true)
-	p.transfer(&amqp.Transfer{Handle: 4, DeliveryID: amqp.Some[uint32](6), DeliveryTag: []byte{6}}, discharge(txn, false))
-	ended := func() {
-		t.Helper()
-		d := want[*amqp.Detach](p)
-		if d.Error == nil || d.Error.Condition != amqp.ErrCondInternalError || !strings.Contains(d.Error.Description, syscall.EIO.Error()) {
-			t.Errorf("detached with %+v", d.Error)
+		fails.Store(true)
+		p.transfer(&amqp.Transfer{Handle: 4, DeliveryID: amqp.Some[uint32](6), DeliveryTag: []byte{6}}, discharge(txn, false))
+		ended := func() {
+			t.Helper()
+			d := want[*amqp.Detach](p)
+			if d.Error == nil || d.Error.Condition != amqp.ErrCondInternalError || !strings.Contains(d.Error.Description, syscall.EIO.Error()) {
+				t.Errorf("detached with %+v", d.Error)
+			}
 		}
-	}
-	ended()
-	ended()
-	refused := func(d *amqp.Disposition, want amqp.Symbol) {
-		t.Helper()
-		if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != want || !strings.Contains(e.Description, syscall.EIO.Error()) {
-			t.Errorf("outcome %v, %v, want %s", e, err, want)
+		ended()
+		ended()
+		refused := func(d *amqp.Disposition, want amqp.Symbol) {
+			t.Helper()
+			if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != want || !strings.Contains(e.Description, syscall.EIO.Error()) {
+				t.Errorf("outcome %v, %v, want %s", e, err, want)
+			}
 		}
-	}
-	refused(want[*amqp.Disposition](p), "qd:transaction-in-doubt") // a failed write may have reached the disk
-	p.send(&amqp.Attach{Name: "late", Handle: 5, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some[uint32](0)})
-	want[*amqp.Attach](p)
-	ended()
-	p.sender(6, "")
-	to := func(name string) []byte {
-		return (&amqp.Message{Header: &amqp.Header{Durable: true}, Properties: &amqp.Properties{To: amqp.Some(name)}, Body: "three"}).Append(nil)
-	}
-	refused(p.put(6, 7, nil, to("q")), amqp.ErrCondInternalError)
-	if d := p.put(6, 8, nil, to("memory")); string(d.State) != string(amqp.StateAccepted) {
-		t.Errorf("the queue in memory answers with %x", d.State)
-	}
-	p.send(credit(3, 1, 9))
-	for _, want := range []string{"one", "two", "three"} {
-		tr, payload := wantPayload[*amqp.Transfer](p)
-		if got, _ := text(t, payload); got != want {
-			t.Errorf("received %v, want %s", got, want)
+		refused(want[*amqp.Disposition](p), "qd:transaction-in-doubt") // a failed write may have reached the disk
+		p.send(&amqp.Attach{Name: "late", Handle: 5, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some[uint32](0)})
+		want[*amqp.Attach](p)
+		ended()
+		p.sender(6, "")
+		to := func(name string) []byte {
+			return (&amqp.Message{Header: &amqp.Header{Durable: true}, Properties: &amqp.Properties{To: amqp.Some(name)}, Body: "three"}).Append(nil)
 		}
-		if want == "two" { // there is no queue to keep it
-			p.settle(tr, amqp.AppendRejected(nil, nil))
-		} else {
-			p.settle(tr, amqp.StateAccepted)
+		refused(p.put(6, 7, nil, to("q")), amqp.ErrCondInternalError)
+		if d := p.put(6, 8, nil, to("memory")); string(d.State) != string(amqp.StateAccepted) {
+			t.Errorf("the queue in memory answers with %x", d.State)
 		}
-	}
-	until(t, "the queue in memory to be empty", func() bool { q, _ := b.Queue("memory"); return q.Count == 0 && q.Undeliverable == 1 })
-	for name, err := range map[string]error{
-		"purge": func() error { _, err := b.Purge("q", 0); return err }(), "declare": b.Declare(queue.Definition{Name: "new", Durable: true}),
-	} {
-		if err == nil || !strings.Contains(err.Error(), syscall.EIO.Error()) {
-			t.Errorf("%s: %v", name, err)
+		p.send(credit(3, 1, 9))
+		for _, want := range []string{"one", "two", "three"} {
+			tr, payload := wantPayload[*amqp.Transfer](p)
+			if got, _ := text(t, payload); got != want {
+				t.Errorf("received %v, want %s", got, want)
+			}
+			if want == "two" { // there is no queue to keep it
+				p.settle(tr, amqp.AppendRejected(nil, nil))
+			} else {
+				p.settle(tr, amqp.StateAccepted)
+			}
 		}
-	}
-	if err := b.Declare(queue.Definition{Name: "new"}); err != nil {
-		t.Error(err)
-	}
-	if err := b.Close(); err == nil {
-		t.Error("closing does not tell of the error")
-	}
+		until(t, "the queue in memory to be empty", func() bool { q, _ := b.Queue("memory"); return q.Count == 0 && q.Undeliverable == 1 })
+		for name, err := range map[string]error{
+			"purge": func() error { _, err := b.Purge("q", 0); return err }(), "declare": b.Declare(queue.Definition{Name: "new", Durable: true}),
+		} {
+			if err == nil || !strings.Contains(err.Error(), syscall.EIO.Error()) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		if err := b.Declare(queue.Definition{Name: "new"}); err != nil {
+			t.Error(err)
+		}
+		if err := b.Close(); err == nil {
+			t.Error("closing does not tell of the error")
+		}
+	})
 }
 
 // While the disk is stalled, the outcomes of durable messages are delayed and management requests report it. Other traffic
 // continues, and the durable messages are accepted once the disk recovers.
 func TestStalledDiskDelaysOnlyDurableMessages(t *testing.T) {
 	t.Parallel()
-	disk := make(chan struct{}) // closed while the disk works
-	close(disk)
-	var mu sync.Mutex
-	b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
+	inVirtualTime(t, func(t *testing.T) {
+		disk := make(chan struct{}) // closed while the disk works
+		close(disk)
+		var mu sync.Mutex
+		b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
+			mu.Lock()
+			works := disk
+			mu.Unlock()
+			if s == store.StepSync {
+				<-works
+			}
+			return nil
+		}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "memory"})
+		p := open(t, addr)
+		p.sender(0, "q")
+		p.sender(1, "memory")
 		mu.Lock()
-		works := disk
+		disk = make(chan struct{})
 		mu.Unlock()
-		if s == store.StepSync {
-			<-works
+		p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, durableMessage("m"))
+		if d := p.put(1, 1, nil, durableMessage("m")); d.First != 1 {
+			t.Errorf("delivery %d was accepted first", d.First)
 		}
-		return nil
-	}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "memory"})
-	p := open(t, addr)
-	p.sender(0, "q")
-	p.sender(1, "memory")
-	mu.Lock()
-	disk = make(chan struct{})
-	mu.Unlock()
-	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, durableMessage("m"))
-	if d := p.put(1, 1, nil, durableMessage("m")); d.First != 1 {
-		t.Errorf("delivery %d was accepted first", d.First)
-	}
-	if err := b.Declare(queue.Definition{Name: "new", Durable: true}); err == nil || !strings.Contains(err.Error(), "has not answered") {
-		t.Errorf("the management request returned %v", err)
-	}
-	if n, err := b.Purge("memory", 0); n != 1 || err != nil {
-		t.Errorf("purged %d, %v", n, err)
-	}
-	close(disk)
-	if d := want[*amqp.Disposition](p); d.First != 0 || string(d.State) != string(amqp.StateAccepted) {
-		t.Errorf("then %+v", d)
-	}
+		if err := b.Declare(queue.Definition{Name: "new", Durable: true}); err == nil || !strings.Contains(err.Error(), "has not answered") {
+			t.Errorf("the management request returned %v", err)
+		}
+		if n, err := b.Purge("memory", 0); n != 1 || err != nil {
+			t.Errorf("purged %d, %v", n, err)
+		}
+		close(disk)
+		if d := want[*amqp.Disposition](p); d.First != 0 || string(d.State) != string(amqp.StateAccepted) {
+			t.Errorf("then %+v", d)
+		}
+	})
 }
 
 // Transient messages do not overtake durable ones that wait for the disk.
@@ -259,25 +263,27 @@ func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 
 // Stopped senders stay stopped after a restart, until the queue is below its resume threshold.
 func TestFlowStateSurvivesRestart(t *testing.T) {
-	o := broker.Options{Dir: t.TempDir()}
-	b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, FlowStopCount: 4, FlowResumeCount: 2})
-	p := open(t, addr)
-	p.sender(0, "q")
-	for i := range uint32(5) {
-		p.put(0, i, nil, durableMessage("m"))
-	}
-	b.Purge("q", 2)
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
-	b, _ = start(t, o)
-	if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 || q.Count != 3 {
-		t.Errorf("after a restart %+v", q.Stats)
-	}
-	b.Purge("q", 2)
-	if q, _ := b.Queue("q"); q.FlowStopped {
-		t.Errorf("nearly empty %+v", q.Stats)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		o := broker.Options{Dir: t.TempDir()}
+		b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, FlowStopCount: 4, FlowResumeCount: 2})
+		p := open(t, addr)
+		p.sender(0, "q")
+		for i := range uint32(5) {
+			p.put(0, i, nil, durableMessage("m"))
+		}
+		b.Purge("q", 2)
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
+		}
+		b, _ = start(t, o)
+		if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 || q.Count != 3 {
+			t.Errorf("after a restart %+v", q.Stats)
+		}
+		b.Purge("q", 2)
+		if q, _ := b.Queue("q"); q.FlowStopped {
+			t.Errorf("nearly empty %+v", q.Stats)
+		}
+	})
 }
 
 // Durable messages of any length are kept only on disk when the cache is full, and are read back in order.

@@ -265,21 +265,23 @@ func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
 	const tenants = `the queues of "acme/"`
 	for name, creator := range map[string]string{"its own topic": "acme/", "a declared topic": ""} {
 		t.Run(name, func(t *testing.T) {
-			b, r := startWithTenants(t, "", broker.Limits{TenantQueues: 4})
-			d := queue.Definition{Name: "acme/news", Topic: queue.Topic{Enabled: true}, MaxTTL: 1}
-			mustSucceed(t, b.CreateFor(creator, d))
-			r.consume("service", "acme/news", "audit", "")
-			publisher := r.link("sender", "acme/news")
-			for i := range 10 {
-				d.ExpiryAddress = fmt.Sprint("acme/", i)
-				mustSucceed(t, b.UpdateFor("acme/", d))
-				wantNone(t, r.deliver(publisher, nil, message("m")))
-				until(t, "the expiry", func() bool { return b.Subscriptions()[0].Count == 0 })
-			}
-			wantChargedTo(t, b, "acme/0", tenants)
-			if n := b.Usage().Queues; n != 6 {
-				t.Errorf("there are %d on-demand queues, want the subscription and 5 of the tenant", n)
-			}
+			inVirtualTime(t, func(t *testing.T) {
+				b, r := startWithTenants(t, "", broker.Limits{TenantQueues: 4})
+				d := queue.Definition{Name: "acme/news", Topic: queue.Topic{Enabled: true}, MaxTTL: 1}
+				mustSucceed(t, b.CreateFor(creator, d))
+				r.consume("service", "acme/news", "audit", "")
+				publisher := r.link("sender", "acme/news")
+				for i := range 10 {
+					d.ExpiryAddress = fmt.Sprint("acme/", i)
+					mustSucceed(t, b.UpdateFor("acme/", d))
+					wantNone(t, r.deliver(publisher, nil, message("m")))
+					until(t, "the expiry", func() bool { return b.Subscriptions()[0].Count == 0 })
+				}
+				wantChargedTo(t, b, "acme/0", tenants)
+				if n := b.Usage().Queues; n != 6 {
+					t.Errorf("there are %d on-demand queues, want the subscription and 5 of the tenant", n)
+				}
+			})
 		})
 	}
 }

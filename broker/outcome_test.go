@@ -315,28 +315,30 @@ func TestSelector(t *testing.T) {
 // The message-format of a transfer is kept with the message (AMQP 1.0 part 2 §2.7.5), and a redelivered message has first-acquirer
 // cleared (part 3 §3.2.1).
 func TestFormatAndFirstAcquirer(t *testing.T) {
-	const format = 0x80013700
-	o := broker.Options{Dir: t.TempDir()}
-	b, addr := start(t, o, queue.Definition{Name: "q", Durable: true})
-	p := open(t, addr)
-	p.sender(0, "q")
-	first := (&amqp.Message{Header: &amqp.Header{Durable: true, FirstAcquirer: true}, Body: "m"}).Append(nil)
-	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}, MessageFormat: amqp.Some[uint32](format)}, first)
-	want[*amqp.Disposition](p)
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
-	_, addr = start(t, o)
-	p = open(t, addr)
-	p.receiver(0, from("q"))
-	p.send(credit(0, 0, 2))
-	for _, wanted := range []bool{true, false} {
-		tr, payload := wantPayload[*amqp.Transfer](p)
-		if m, err := amqp.DecodeMessage(payload); err != nil || m.Header.FirstAcquirer != wanted || tr.MessageFormat.V != format {
-			t.Errorf("format %x, header %+v, %v; want first-acquirer %v", tr.MessageFormat.V, m.Header, err, wanted)
+	inVirtualTime(t, func(t *testing.T) {
+		const format = 0x80013700
+		o := broker.Options{Dir: t.TempDir()}
+		b, addr := start(t, o, queue.Definition{Name: "q", Durable: true})
+		p := open(t, addr)
+		p.sender(0, "q")
+		first := (&amqp.Message{Header: &amqp.Header{Durable: true, FirstAcquirer: true}, Body: "m"}).Append(nil)
+		p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}, MessageFormat: amqp.Some[uint32](format)}, first)
+		want[*amqp.Disposition](p)
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
 		}
-		p.settle(tr, amqp.StateReleased)
-	}
+		_, addr = start(t, o)
+		p = open(t, addr)
+		p.receiver(0, from("q"))
+		p.send(credit(0, 0, 2))
+		for _, wanted := range []bool{true, false} {
+			tr, payload := wantPayload[*amqp.Transfer](p)
+			if m, err := amqp.DecodeMessage(payload); err != nil || m.Header.FirstAcquirer != wanted || tr.MessageFormat.V != format {
+				t.Errorf("format %x, header %+v, %v; want first-acquirer %v", tr.MessageFormat.V, m.Header, err, wanted)
+			}
+			p.settle(tr, amqp.StateReleased)
+		}
+	})
 }
 
 // Only one of several messages with the same id is kept. The application property x-opt-qd-duplicate-id overrides message-id.

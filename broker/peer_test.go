@@ -32,7 +32,7 @@ type peer struct {
 // connect connects and sends nothing.
 func connect(t testing.TB, addr string) *peer {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
+	nc, err := connectTo(addr)
 	if err != nil {
 		t.Fatal(err)
 	}

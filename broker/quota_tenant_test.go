@@ -159,104 +159,114 @@ func TestUpdatesTakeAServicesQueuesOnlyNearTheQuota(t *testing.T) {
 }
 
 func TestOwnersSurviveARestart(t *testing.T) {
-	dir, limits, user := t.TempDir(), broker.Limits{TenantQueues: 5}, member("acme", 0)
-	b, r := startWithTenants(t, dir, limits)
-	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/own", Durable: true, Waypoint: true}))
-	mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/news", Durable: true, Waypoint: true, Topic: queue.Topic{Enabled: true}}))
-	r.link(user, "acme/deleted")
-	mustSucceed(t, b.Delete("acme/deleted", false, false))
-	want[*amqp.Detach](r.peer)
-	r.link(user, "acme/taken")
-	mustSucceed(t, b.Update(queue.Definition{Name: "acme/taken", Durable: true, Waypoint: true}))
-	r.link(user, "acme/plain")
-	r.link(user, "acme/updated")
-	mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/updated", Durable: true, Waypoint: true}))
-	r.consume(user, "acme/news", "s", "")
-	for range 3 {
-		for name, owner := range map[string]string{
-			"acme/own": `the queues of "acme/"`, "acme/news": `the queues of "acme/"`, "acme/taken": "",
-			"acme/plain": user, "acme/updated": user, b.Subscriptions()[0].Definition.Name: user,
-		} {
-			wantChargedTo(t, b, name, owner)
+	inVirtualTime(t, func(t *testing.T) {
+		dir, limits, user := t.TempDir(), broker.Limits{TenantQueues: 5}, member("acme", 0)
+		b, r := startWithTenants(t, dir, limits)
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/own", Durable: true, Waypoint: true}))
+		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/news", Durable: true, Waypoint: true, Topic: queue.Topic{Enabled: true}}))
+		r.link(user, "acme/deleted")
+		mustSucceed(t, b.Delete("acme/deleted", false, false))
+		want[*amqp.Detach](r.peer)
+		r.link(user, "acme/taken")
+		mustSucceed(t, b.Update(queue.Definition{Name: "acme/taken", Durable: true, Waypoint: true}))
+		r.link(user, "acme/plain")
+		r.link(user, "acme/updated")
+		mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/updated", Durable: true, Waypoint: true}))
+		r.consume(user, "acme/news", "s", "")
+		for range 3 {
+			for name, owner := range map[string]string{
+				"acme/own": `the queues of "acme/"`, "acme/news": `the queues of "acme/"`, "acme/taken": "",
+				"acme/plain": user, "acme/updated": user, b.Subscriptions()[0].Definition.Name: user,
+			} {
+				wantChargedTo(t, b, name, owner)
+			}
+			wantLimit(t, r.tryLink(member("acme", 1), "acme/more"), "maxQueuesPerTenant")
+			e, _ := b.CreateFor("acme/", queue.Definition{Name: "acme/more"}).(*amqp.Error)
+			wantLimit(t, e, "maxQueuesPerTenant")
+			b, r = restart(t, b, dir, limits)
 		}
-		wantLimit(t, r.tryLink(member("acme", 1), "acme/more"), "maxQueuesPerTenant")
-		e, _ := b.CreateFor("acme/", queue.Definition{Name: "acme/more"}).(*amqp.Error)
-		wantLimit(t, e, "maxQueuesPerTenant")
-		b, r = restart(t, b, dir, limits)
-	}
+	})
 }
 
 // An earlier release keeps the record of owners, but does not update it.
 func TestObsoleteOwnerIsRemoved(t *testing.T) {
-	dir := t.TempDir()
-	b, r := startWithTenants(t, dir, broker.Limits{})
-	r.link(member("acme", 0), "acme/q")
-	mustSucceed(t, b.Close())
-	var id queue.ID
-	for _, op := range []queue.Op{{Kind: queue.Delete}, {Kind: queue.Declare, Seq: 1, Definition: &queue.Definition{Name: "declared", Durable: true}}} {
-		s, err := store.Open(dir, store.Options{})
-		mustSucceed(t, err)
-		var state queue.State
-		mustSucceed(t, s.Load(func(ops []queue.Op) error { state.Apply(ops); return nil }))
-		if q := state.Queue("acme/q"); q != nil {
-			id = q.ID
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b, r := startWithTenants(t, dir, broker.Limits{})
+		r.link(member("acme", 0), "acme/q")
+		mustSucceed(t, b.Close())
+		var id queue.ID
+		for _, op := range []queue.Op{{Kind: queue.Delete}, {Kind: queue.Declare, Seq: 1, Definition: &queue.Definition{Name: "declared", Durable: true}}} {
+			s, err := store.Open(dir, store.Options{})
+			mustSucceed(t, err)
+			var state queue.State
+			mustSucceed(t, s.Load(func(ops []queue.Op) error { state.Apply(ops); return nil }))
+			if q := state.Queue("acme/q"); q != nil {
+				id = q.ID
+			}
+			op.Queue = id // the second queue has the id of the first
+			done := make(chan error, 1)
+			s.Apply([]queue.Op{op}, func(err error) { done <- err })
+			mustSucceed(t, errors.Join(<-done, s.Close()))
 		}
-		op.Queue = id // the second queue has the id of the first
-		done := make(chan error, 1)
-		s.Apply([]queue.Op{op}, func(err error) { done <- err })
-		mustSucceed(t, errors.Join(<-done, s.Close()))
-	}
-	b, _ = startWithTenants(t, dir, broker.Limits{})
-	wantChargedTo(t, b, "declared", "")
-	mustSucceed(t, b.CheckInvariants())
+		b, _ = startWithTenants(t, dir, broker.Limits{})
+		wantChargedTo(t, b, "declared", "")
+		mustSucceed(t, b.CheckInvariants())
+	})
 }
 
 func TestOwnersSurviveAFailover(t *testing.T) {
 	t.Parallel()
-	f := newTestCluster(t, 3)
-	f.start()
-	leader := f.awaitHealthy()
-	until(t, "the leader to create the queue", func() bool {
-		b := f.leader()
-		return b != nil && b.CreateFor("acme/", queue.Definition{Name: "acme/own", Durable: true, Waypoint: true}) == nil
-	})
-	former := f.leader()
-	f.stop(leader)
-	until(t, "another leader to charge the tenant", func() bool {
-		b := f.leader()
-		return b != nil && b != former && usageOf(b, acme).Queues == 1
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		leader := f.awaitHealthy()
+		until(t, "the leader to create the queue", func() bool {
+			b := f.leader()
+			return b != nil && b.CreateFor("acme/", queue.Definition{Name: "acme/own", Durable: true, Waypoint: true}) == nil
+		})
+		former := f.leader()
+		f.stop(leader)
+		until(t, "another leader to charge the tenant", func() bool {
+			b := f.leader()
+			return b != nil && b != former && usageOf(b, acme).Queues == 1
+		})
 	})
 }
 
 func TestTenantAdoptsQueuesWithoutAnOwner(t *testing.T) {
-	dir := t.TempDir()
-	b, _ := start(t, broker.Options{Dir: dir}, queue.Definition{Name: "acme/used", Durable: true}, queue.Definition{Name: "acme/updated", Durable: true})
-	b, r := restart(t, b, dir, broker.Limits{})
-	r.link(member("beta", 0), "acme/used")
-	wantChargedTo(t, b, "acme/used", `the queues of template "acme"`)
-	r.link(member("acme", 0), "acme/used")
-	mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/updated", Durable: true, MaxCount: 1}))
-	b, _ = restart(t, b, dir, broker.Limits{})
-	wantChargedTo(t, b, "acme/used", `the queues of "acme/"`)
-	wantChargedTo(t, b, "acme/updated", `the queues of "acme/"`)
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b, _ := start(t, broker.Options{Dir: dir}, queue.Definition{Name: "acme/used", Durable: true}, queue.Definition{Name: "acme/updated", Durable: true})
+		b, r := restart(t, b, dir, broker.Limits{})
+		r.link(member("beta", 0), "acme/used")
+		wantChargedTo(t, b, "acme/used", `the queues of template "acme"`)
+		r.link(member("acme", 0), "acme/used")
+		mustSucceed(t, b.UpdateFor("acme/", queue.Definition{Name: "acme/updated", Durable: true, MaxCount: 1}))
+		b, _ = restart(t, b, dir, broker.Limits{})
+		wantChargedTo(t, b, "acme/used", `the queues of "acme/"`)
+		wantChargedTo(t, b, "acme/updated", `the queues of "acme/"`)
+	})
 }
 
 func TestOperatorsUpdateExemptsAQueueAfterARestartToo(t *testing.T) {
-	dir := t.TempDir()
-	b, r := startWithTenants(t, dir, broker.Limits{})
-	r.link(member("acme", 0), "acme/q")
-	for range 3 {
-		mustSucceed(t, b.Update(queue.Definition{Name: "acme/q", Durable: true, MaxCount: 5}))
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b, r := startWithTenants(t, dir, broker.Limits{})
+		r.link(member("acme", 0), "acme/q")
+		for range 3 {
+			mustSucceed(t, b.Update(queue.Definition{Name: "acme/q", Durable: true, MaxCount: 5}))
+			b, r = restart(t, b, dir, broker.Limits{})
+			r.link(member("acme", 0), "acme/q")
+			wantChargedTo(t, b, "acme/q", "")
+		}
+		mustSucceed(t, b.Delete("acme/q", false, false))
 		b, r = restart(t, b, dir, broker.Limits{})
 		r.link(member("acme", 0), "acme/q")
-		wantChargedTo(t, b, "acme/q", "")
-	}
-	mustSucceed(t, b.Delete("acme/q", false, false))
-	b, r = restart(t, b, dir, broker.Limits{})
-	r.link(member("acme", 0), "acme/q")
-	b, _ = restart(t, b, dir, broker.Limits{})
-	wantChargedTo(t, b, "acme/q", member("acme", 0))
-	mustSucceed(t, b.CheckInvariants())
+		b, _ = restart(t, b, dir, broker.Limits{})
+		wantChargedTo(t, b, "acme/q", member("acme", 0))
+		mustSucceed(t, b.CheckInvariants())
+	})
 }
 
 func TestDiskQuota(t *testing.T) {
@@ -269,31 +279,33 @@ func TestDiskQuota(t *testing.T) {
 		"maxDiskPerTenant: 105000": {broker.Limits{TenantDisk: 105_000}, member("acme", 1)},
 	} {
 		t.Run(setting, func(t *testing.T) {
-			dir := t.TempDir()
-			b, r := startWithTenants(t, dir, tt.limits)
-			r.enqueue(member("acme", 0), "acme/a", 6, stored)
-			r.enqueue(tt.second, "acme/b", 4, stored)
-			for range 2 {
-				l := r.link("any sender", "acme/b")
-				wantLimit(t, r.deliver(l, nil, stored), setting)
-				wantNone(t, r.deliver(l, nil, messageOfSize(10_000)))
-				r.enqueue(member("beta", 0), "beta/q", 2, stored)
-				if used := usageOf(b, acme).Disk; used/10_000 != 10 {
-					t.Errorf("the tenant has %d bytes on disk, want 10 messages", used)
+			inVirtualTime(t, func(t *testing.T) {
+				dir := t.TempDir()
+				b, r := startWithTenants(t, dir, tt.limits)
+				r.enqueue(member("acme", 0), "acme/a", 6, stored)
+				r.enqueue(tt.second, "acme/b", 4, stored)
+				for range 2 {
+					l := r.link("any sender", "acme/b")
+					wantLimit(t, r.deliver(l, nil, stored), setting)
+					wantNone(t, r.deliver(l, nil, messageOfSize(10_000)))
+					r.enqueue(member("beta", 0), "beta/q", 2, stored)
+					if used := usageOf(b, acme).Disk; used/10_000 != 10 {
+						t.Errorf("the tenant has %d bytes on disk, want 10 messages", used)
+					}
+					b, r = restart(t, b, dir, tt.limits)
 				}
-				b, r = restart(t, b, dir, tt.limits)
-			}
-			_, err := b.Purge("acme/a", 3)
-			mustSucceed(t, err)
-			a, other, x := r.link("publisher", "acme/a"), r.link("publisher", "acme/b"), r.newTxn()
-			for _, l := range []uint32{a, a, other, other} {
-				x.publish(l, stored)
-			}
-			x.commit(4)
-			if state := want[*amqp.Disposition](r.peer).State; !strings.Contains(string(state), setting) {
-				t.Errorf("a commit beyond the quota has the outcome %q", state)
-			}
-			r.enqueue("any sender", "acme/b", 3, stored)
+				_, err := b.Purge("acme/a", 3)
+				mustSucceed(t, err)
+				a, other, x := r.link("publisher", "acme/a"), r.link("publisher", "acme/b"), r.newTxn()
+				for _, l := range []uint32{a, a, other, other} {
+					x.publish(l, stored)
+				}
+				x.commit(4)
+				if state := want[*amqp.Disposition](r.peer).State; !strings.Contains(string(state), setting) {
+					t.Errorf("a commit beyond the quota has the outcome %q", state)
+				}
+				r.enqueue("any sender", "acme/b", 3, stored)
+			})
 		})
 	}
 }

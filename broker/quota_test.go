@@ -214,15 +214,17 @@ func TestQueueCountLimits(t *testing.T) {
 }
 
 func TestTemplateLimitCountsRecoveredQueues(t *testing.T) {
-	o := broker.Options{Dir: t.TempDir()}
-	b, r := startWithLimits(t, o, broker.Limits{}, queue.Definition{Name: "few/declared", Durable: true, Waypoint: true})
-	r.link("a", "few/1")
-	r.link("a", "few/2")
-	mustSucceed(t, b.Close())
-	b, r = startWithLimits(t, o, broker.Limits{})
-	wantLimit(t, r.tryLink("a", "few/3"), "maxQueues of the queueTemplate")
-	mustSucceed(t, b.Update(queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
-	r.link("a", "few/3")
+	inVirtualTime(t, func(t *testing.T) {
+		o := broker.Options{Dir: t.TempDir()}
+		b, r := startWithLimits(t, o, broker.Limits{}, queue.Definition{Name: "few/declared", Durable: true, Waypoint: true})
+		r.link("a", "few/1")
+		r.link("a", "few/2")
+		mustSucceed(t, b.Close())
+		b, r = startWithLimits(t, o, broker.Limits{})
+		wantLimit(t, r.tryLink("a", "few/3"), "maxQueues of the queueTemplate")
+		mustSucceed(t, b.Update(queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
+		r.link("a", "few/3")
+	})
 }
 
 // A link route passes on the properties and the terminus that its client has set.

@@ -110,63 +110,65 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 
 // The old broker only warned about these uses of a replica. This one refuses them, with the reason.
 func TestClientsOfAReplicaAreRefused(t *testing.T) {
-	_, backup, addr, backupAddr, _ := twoSites(t, broker.Options{}, broker.Options{})
-	fillEach(t, addr, "queue-a", 1, 1)
-	until(t, "the copy", func() bool { return depth(backup, "queue-a") == 1 })
-	refused := func(addr string, condition amqp.Symbol, a *amqp.Attach) {
-		t.Helper()
-		p := open(t, addr)
-		a.Name = "x"
-		p.send(a)
-		want[*amqp.Attach](p)
-		if d := want[*amqp.Detach](p); d.Error == nil || d.Error.Condition != condition {
-			t.Errorf("%v, want %s", d.Error, condition)
+	inVirtualTime(t, func(t *testing.T) {
+		_, backup, addr, backupAddr, _ := twoSites(t, broker.Options{}, broker.Options{})
+		fillEach(t, addr, "queue-a", 1, 1)
+		until(t, "the copy", func() bool { return depth(backup, "queue-a") == 1 })
+		refused := func(addr string, condition amqp.Symbol, a *amqp.Attach) {
+			t.Helper()
+			p := open(t, addr)
+			a.Name = "x"
+			p.send(a)
+			want[*amqp.Attach](p)
+			if d := want[*amqp.Detach](p); d.Error == nil || d.Error.Condition != condition {
+				t.Errorf("%v, want %s", d.Error, condition)
+			}
 		}
-	}
-	receiver := func(name string) *amqp.Attach {
-		return &amqp.Attach{Role: amqp.RoleReceiver, Source: from(name), Target: &amqp.Target{}}
-	}
-	sender := func(name string) *amqp.Attach {
-		return &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}, InitialDeliveryCount: amqp.Some[uint32](0)}
-	}
-	refused(addr, amqp.ErrCondResourceLocked, receiver("replication-queue"))
-	refused(backupAddr, amqp.ErrCondNotAllowed, sender("bridge"))
-	refused(backupAddr, amqp.ErrCondNotAllowed, receiver("bridge"))
-	refused(backupAddr, amqp.ErrCondNotAllowed, sender("queue-a"))
-	refused(backupAddr, amqp.ErrCondNotAllowed, receiver("queue-a"))
-	p := open(t, addr)
-	p.sender(0, "replication-queue")
-	if d := p.put(0, 0, nil, body(1)); string(d.State) == string(amqp.StateAccepted) {
-		t.Error("the log takes a message")
-	}
-	p = open(t, backupAddr)
-	p.sender(0, "") // anonymous
-	if d := p.put(0, 0, nil, (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil)); string(d.State) == string(amqp.StateAccepted) {
-		t.Error("the copy takes a message")
-	}
-	look := from("queue-a")
-	look.DistributionMode = "copy"
-	p.receiver(1, look)
-	p.send(credit(1, 0, 1))
-	want[*amqp.Transfer](p)
+		receiver := func(name string) *amqp.Attach {
+			return &amqp.Attach{Role: amqp.RoleReceiver, Source: from(name), Target: &amqp.Target{}}
+		}
+		sender := func(name string) *amqp.Attach {
+			return &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}, InitialDeliveryCount: amqp.Some[uint32](0)}
+		}
+		refused(addr, amqp.ErrCondResourceLocked, receiver("replication-queue"))
+		refused(backupAddr, amqp.ErrCondNotAllowed, sender("bridge"))
+		refused(backupAddr, amqp.ErrCondNotAllowed, receiver("bridge"))
+		refused(backupAddr, amqp.ErrCondNotAllowed, sender("queue-a"))
+		refused(backupAddr, amqp.ErrCondNotAllowed, receiver("queue-a"))
+		p := open(t, addr)
+		p.sender(0, "replication-queue")
+		if d := p.put(0, 0, nil, body(1)); string(d.State) == string(amqp.StateAccepted) {
+			t.Error("the log takes a message")
+		}
+		p = open(t, backupAddr)
+		p.sender(0, "") // anonymous
+		if d := p.put(0, 0, nil, (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil)); string(d.State) == string(amqp.StateAccepted) {
+			t.Error("the copy takes a message")
+		}
+		look := from("queue-a")
+		look.DistributionMode = "copy"
+		p.receiver(1, look)
+		p.send(credit(1, 0, 1))
+		want[*amqp.Transfer](p)
 
-	if _, err := backup.Promote("bridge", false); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the copy to be live", func() bool {
-		q, _ := backup.Queue("queue-a")
-		return q.Definition.Role == queue.Live
+		if _, err := backup.Promote("bridge", false); err != nil {
+			t.Fatal(err)
+		}
+		until(t, "the copy to be live", func() bool {
+			q, _ := backup.Queue("queue-a")
+			return q.Definition.Role == queue.Live
+		})
+		refused(addr, amqp.ErrCondNotAllowed, sender("queue-a"))
+		p = open(t, backupAddr)
+		p.receiver(0, from("queue-a"))
+		p.send(credit(0, 0, 1))
+		tr, payload := wantPayload[*amqp.Transfer](p)
+		p.settle(tr, amqp.StateAccepted)
+		if got, _ := text(t, payload); binary.BigEndian.Uint64(got.([]byte)) != 1 {
+			t.Errorf("the promoted queue gives %v", got)
+		}
+		fillEach(t, backupAddr, "queue-a", 2, 3)
 	})
-	refused(addr, amqp.ErrCondNotAllowed, sender("queue-a"))
-	p = open(t, backupAddr)
-	p.receiver(0, from("queue-a"))
-	p.send(credit(0, 0, 1))
-	tr, payload := wantPayload[*amqp.Transfer](p)
-	p.settle(tr, amqp.StateAccepted)
-	if got, _ := text(t, payload); binary.BigEndian.Uint64(got.([]byte)) != 1 {
-		t.Errorf("the promoted queue gives %v", got)
-	}
-	fillEach(t, backupAddr, "queue-a", 2, 3)
 }
 
 // When events are missing, the bridge follows its gap policy and reports the gap. Once it resumes, the replica is correct again.
@@ -335,7 +337,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 		}
 		return nil
 	}}, bridgeQueue(true))
-	to := func() (net.Conn, error) { return net.Dial("tcp", addr) }
+	to := func() (net.Conn, error) { return connectTo(addr) }
 	first := &bridgePath{t: t, from: joinDialer(backup, t), to: to}
 	first.run()
 	fillEach(t, addr, "queue-a", 1, 10)

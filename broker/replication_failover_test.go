@@ -25,7 +25,7 @@ func mustSucceed(t testing.TB, err error) {
 
 // bridgePathTo connects the bridge of a broker to the replicationSource at an address.
 func bridgePathTo(t *testing.T, b *broker.Broker, addr string) *bridgePath {
-	l := &bridgePath{t: t, from: joinDialer(b, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
+	l := &bridgePath{t: t, from: joinDialer(b, t), to: func() (net.Conn, error) { return connectTo(addr) }}
 	l.run()
 	return l
 }
@@ -80,24 +80,26 @@ func mutualSites(t *testing.T) (a, c *broker.Broker, addrA, addrC string, toA, t
 
 func TestReplicaFollowsARecreatedQueue(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	source, backup, addr, backupAddr, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
-	fillEach(t, addr, "queue-a", 1, 5)
-	caughtUp(t, source, backup)
-	p, look := open(t, backupAddr), from("queue-a")
-	look.DistributionMode = "copy"
-	p.receiver(0, look)
-	l.hold(true)
-	mustSucceed(t, source.Delete("queue-a", false, false))
-	mustSucceed(t, source.Declare(queueA))
-	fillEach(t, addr, "queue-a", 6, 8)
-	l.hold(false)
-	equal(t, source, backup, "queue-a")
-	want[*amqp.Detach](p)
-	l.hold(true)
-	backup.Close()
-	again, _ := start(t, broker.Options{Dir: dir})
-	equal(t, source, again, "queue-a")
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		source, backup, addr, backupAddr, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
+		fillEach(t, addr, "queue-a", 1, 5)
+		caughtUp(t, source, backup)
+		p, look := open(t, backupAddr), from("queue-a")
+		look.DistributionMode = "copy"
+		p.receiver(0, look)
+		l.hold(true)
+		mustSucceed(t, source.Delete("queue-a", false, false))
+		mustSucceed(t, source.Declare(queueA))
+		fillEach(t, addr, "queue-a", 6, 8)
+		l.hold(false)
+		equal(t, source, backup, "queue-a")
+		want[*amqp.Detach](p)
+		l.hold(true)
+		backup.Close()
+		again, _ := start(t, broker.Options{Dir: dir})
+		equal(t, source, again, "queue-a")
+	})
 }
 
 // Replacing a queue removes the entry of its owner, in the batch that has the event's own operations.
@@ -510,29 +512,31 @@ func TestSitesSwapQueues(t *testing.T) {
 // A promotion request survives a source that fails before it has handed its queue over.
 func TestPromotionOutlivesTheSource(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	var fails atomic.Bool
-	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: dir, Fault: func(s store.Step) error {
-		if s == store.StepWrite && fails.Load() {
-			return syscall.EIO
-		}
-		return nil
-	}}, broker.Options{})
-	fillEach(t, addr, "queue-a", 1, 1)
-	p := open(t, addr) // the handover waits for this client
-	p.receiver(0, from("queue-a"))
-	p.send(credit(0, 0, 1))
-	want[*amqp.Transfer](p)
-	caughtUp(t, source, backup)
-	promote(t, backup, "bridge", false)
-	fillEach(t, addr, "queue-b", 1, 3)
-	caughtUp(t, source, backup)
-	fails.Store(true)
-	l.hold(true)
-	source.Close()
-	_, addr = start(t, broker.Options{Dir: dir})
-	bridgePathTo(t, backup, addr)
-	awaitRole(t, backup, "queue-a", queue.Live)
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		var fails atomic.Bool
+		source, backup, addr, _, l := twoSites(t, broker.Options{Dir: dir, Fault: func(s store.Step) error {
+			if s == store.StepWrite && fails.Load() {
+				return syscall.EIO
+			}
+			return nil
+		}}, broker.Options{})
+		fillEach(t, addr, "queue-a", 1, 1)
+		p := open(t, addr) // the handover waits for this client
+		p.receiver(0, from("queue-a"))
+		p.send(credit(0, 0, 1))
+		want[*amqp.Transfer](p)
+		caughtUp(t, source, backup)
+		promote(t, backup, "bridge", false)
+		fillEach(t, addr, "queue-b", 1, 3)
+		caughtUp(t, source, backup)
+		fails.Store(true)
+		l.hold(true)
+		source.Close()
+		_, addr = start(t, broker.Options{Dir: dir})
+		bridgePathTo(t, backup, addr)
+		awaitRole(t, backup, "queue-a", queue.Live)
+	})
 }
 
 // Credit that senders hold when the backlog stops them cannot take the backlog more than one message over its limit.
@@ -635,27 +639,29 @@ func TestRecreatedLogCausesNoDuplicates(t *testing.T) {
 // A bridge that has not confirmed a gap yet counts as running.
 func TestPromotionWaitsForMessagesLostInAGap(t *testing.T) {
 	t.Parallel()
-	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
-	d := bridgeQueue(false)
-	d.Bridge.OnGap = queue.GapResynced
-	mustSucceed(t, backup.Update(d))
-	caughtUp(t, source, backup)
-	disconnectBridge(t, source, l)
-	until(t, "the bridge to notice the disconnection", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
-	fillEach(t, addr, "queue-a", 1, 5)
-	_, err := source.Purge("replication-queue", 0)
-	mustSucceed(t, err)
-	l.hold(false)
-	caughtUp(t, source, backup)
-	promote(t, backup, "bridge", false)
-	until(t, "the gap", func() bool {
-		backup.ExpireGapTimeout("bridge")
-		return bridgeState(backup).Gaps > 0
+	inVirtualTime(t, func(t *testing.T) {
+		source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+		d := bridgeQueue(false)
+		d.Bridge.OnGap = queue.GapResynced
+		mustSucceed(t, backup.Update(d))
+		caughtUp(t, source, backup)
+		disconnectBridge(t, source, l)
+		until(t, "the bridge to notice the disconnection", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
+		fillEach(t, addr, "queue-a", 1, 5)
+		_, err := source.Purge("replication-queue", 0)
+		mustSucceed(t, err)
+		l.hold(false)
+		caughtUp(t, source, backup)
+		promote(t, backup, "bridge", false)
+		until(t, "the gap", func() bool {
+			backup.ExpireGapTimeout("bridge")
+			return bridgeState(backup).Gaps > 0
+		})
+		awaitRole(t, backup, "queue-a", queue.Live)
+		if n := depth(backup, "queue-a"); n != 5 {
+			t.Errorf("%d messages, want 5", n)
+		}
 	})
-	awaitRole(t, backup, "queue-a", queue.Live)
-	if n := depth(backup, "queue-a"); n != 5 {
-		t.Errorf("%d messages, want 5", n)
-	}
 }
 
 func TestIncompleteReplicaDoesNotBlockOtherPromotions(t *testing.T) {

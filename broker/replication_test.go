@@ -34,12 +34,12 @@ type bridgePath struct {
 
 func joinDialer(b *broker.Broker, t *testing.T) func() (net.Conn, error) {
 	return func() (net.Conn, error) {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := listen(t)
 		if err != nil {
 			return nil, err
 		}
 		defer l.Close()
-		ours, err := net.Dial("tcp", l.Addr().String())
+		ours, err := connectTo(l.Addr().String())
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +141,7 @@ func twoSites(t *testing.T, here, there broker.Options) (source, backup *broker.
 		queue.Definition{Name: "queue-a", Durable: here.Dir != "", Events: queue.AllEvents},
 		queue.Definition{Name: "queue-b", Durable: here.Dir != "", Events: queue.Enqueues})
 	backup, backupAddr = start(t, there, bridgeQueue(there.Dir != ""))
-	l = &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", sourceAddr) }}
+	l = &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return connectTo(sourceAddr) }}
 	l.run()
 	return source, backup, sourceAddr, backupAddr, l
 }
@@ -379,7 +379,7 @@ func TestFirstSyncCopiesExistingMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup, _ := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, bridgeQueue(true))
-	l := &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
+	l := &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return connectTo(addr) }}
 	l.run()
 	for range 20 {
 		put(3, 100)

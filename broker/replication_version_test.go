@@ -13,24 +13,26 @@ import (
 // An ordinary queue stands in for a source of a newer release.
 func TestANewerEventStaysAtTheSource(t *testing.T) {
 	t.Parallel()
-	source, addr := start(t, broker.Options{}, queue.Definition{Name: "replication-queue"})
-	p := open(t, addr)
-	p.sender(0, "replication-queue")
-	event := (&replica.Event{Seq: 1, Origin: "x"}).Append(nil)
-	event[0] = 99
-	p.put(0, 0, nil, message(event))
-	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
-	bridgePathTo(t, backup, addr)
-	until(t, "the event to be fetched again", func() bool {
-		q, _ := source.Queue("replication-queue")
-		return q.Releases > 0 && q.Acquired > 0
+	inVirtualTime(t, func(t *testing.T) {
+		source, addr := start(t, broker.Options{}, queue.Definition{Name: "replication-queue"})
+		p := open(t, addr)
+		p.sender(0, "replication-queue")
+		event := (&replica.Event{Seq: 1, Origin: "x"}).Append(nil)
+		event[0] = 99
+		p.put(0, 0, nil, message(event))
+		backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+		bridgePathTo(t, backup, addr)
+		until(t, "the event to be fetched again", func() bool {
+			q, _ := source.Queue("replication-queue")
+			return q.Releases > 0 && q.Acquired > 0
+		})
+		if s := bridgeState(backup); s.State != broker.BridgeWaiting || !strings.Contains(s.Why, "format version 99") {
+			t.Errorf("the bridge is %s (%s), want it to wait and name the version", s.State, s.Why)
+		}
+		if q, _ := source.Queue("replication-queue"); q.Dequeued != [len(q.Dequeued)]uint64{} {
+			t.Errorf("messages have left the source: %v", q.Dequeued)
+		}
 	})
-	if s := bridgeState(backup); s.State != broker.BridgeWaiting || !strings.Contains(s.Why, "format version 99") {
-		t.Errorf("the bridge is %s (%s), want it to wait and name the version", s.State, s.Why)
-	}
-	if q, _ := source.Queue("replication-queue"); q.Dequeued != [len(q.Dequeued)]uint64{} {
-		t.Errorf("messages have left the source: %v", q.Dequeued)
-	}
 }
 
 func TestUnknownRequestsAreRefused(t *testing.T) {

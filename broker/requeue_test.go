@@ -130,34 +130,38 @@ func receiveOneOfTwoOffered(t *testing.T, f *testCluster) (p *peer, addr string)
 
 // A message that was offered to a consumer whose credit was then revoked does not count at the next leader of a planned change.
 func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
-	f := newTestCluster(t, 3)
-	f.start()
-	leader := f.awaitHealthy()
-	p, addr := receiveOneOfTwoOffered(t, f)
-	pause := credit(0, 1, 0)
-	pause.IncomingWindow, pause.Echo = 0, true
-	p.send(pause)
-	want[*amqp.Flow](p)
-	if err := f.leader().RetractOffers(); err != nil {
-		t.Fatal(err)
-	}
-	f.stop(leader)
-	f.depth()
-	expectMessages(t, addr, "q", "sent/1", "offered/0")
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		leader := f.awaitHealthy()
+		p, addr := receiveOneOfTwoOffered(t, f)
+		pause := credit(0, 1, 0)
+		pause.IncomingWindow, pause.Echo = 0, true
+		p.send(pause)
+		want[*amqp.Flow](p)
+		if err := f.leader().RetractOffers(); err != nil {
+			t.Fatal(err)
+		}
+		f.stop(leader)
+		f.depth()
+		expectMessages(t, addr, "q", "sent/1", "offered/0")
+	})
 }
 
 // Neither a message that was released at a close nor one that was offered and never sent counts at a new leader.
 func TestOffersAreRetractedAtOrderlyClose(t *testing.T) {
-	f := newTestCluster(t, 3)
-	f.start()
-	leader := f.awaitHealthy()
-	p, addr := receiveOneOfTwoOffered(t, f)
-	p.send(&amqp.Detach{Closed: true})
-	want[*amqp.Detach](p)
-	until(t, "both messages to be released", func() bool { q, _ := f.leader().Queue("q"); return q.Releases == 2 })
-	f.stop(leader)
-	f.depth()
-	expectMessages(t, addr, "q", "sent/0", "offered/0")
+	inVirtualTime(t, func(t *testing.T) {
+		f := newTestCluster(t, 3)
+		f.start()
+		leader := f.awaitHealthy()
+		p, addr := receiveOneOfTwoOffered(t, f)
+		p.send(&amqp.Detach{Closed: true})
+		want[*amqp.Detach](p)
+		until(t, "both messages to be released", func() bool { q, _ := f.leader().Queue("q"); return q.Releases == 2 })
+		f.stop(leader)
+		f.depth()
+		expectMessages(t, addr, "q", "sent/0", "offered/0")
+	})
 }
 
 func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {

@@ -1,7 +1,6 @@
 package broker_test
 
 import (
-	"net"
 	"testing"
 
 	"qdrouter/amqp"
@@ -13,7 +12,7 @@ import (
 // join returns an address at which one peer can connect as the broker's router.
 func join(t *testing.T, b *broker.Broker) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := listen(t)
 	mustSucceed(t, err)
 	t.Cleanup(func() { listener.Close() })
 	go func() {
