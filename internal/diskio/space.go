@@ -3,6 +3,8 @@ package diskio
 import (
 	"os"
 	"syscall"
+
+	"qdrouter/internal/tuning"
 )
 
 // FreeBytes returns the space that an unprivileged user can still use on the file system of path.
@@ -27,6 +29,9 @@ func AllocatedAt(path string) int64 {
 // Preallocate gives f disk space for the byte range from start to end, without changing its length. It fails only if space is
 // lacking. It does nothing on file systems that cannot preallocate.
 func Preallocate(f *os.File, start, end int64) error {
+	if !tuning.Preallocate {
+		return nil
+	}
 	missing := end - start
 	if info, err := f.Stat(); err == nil {
 		missing = end - max(start, Allocated(info))

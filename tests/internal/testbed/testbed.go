@@ -24,6 +24,7 @@ func Main(m *testing.M) {
 	// These apply to the routers of simulations. A broker then yields its lock wherever it may.
 	tuning.WorkQuantum = 2
 	tuning.ForceCollections = false
+	tuning.Preallocate = false
 	debug.SetGCPercent(400)
 	os.Exit(rig.Main(m))
 }
