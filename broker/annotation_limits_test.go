@@ -81,6 +81,7 @@ func droppedAnnotations(b *broker.Broker, name string) uint64 {
 }
 
 func TestAnnotationsOfAQueueAreBounded(t *testing.T) {
+	t.Parallel()
 	const count, maxSize = 50, 200_000
 	note := annotated("x-opt-note", 10_000)
 	for way, modify := range map[string]func(*routerPeer){
@@ -212,6 +213,7 @@ func TestMoveRespectsTheAnnotationAllowance(t *testing.T) {
 
 // Earlier releases have stored annotations of any size.
 func TestLargerStoredAnnotationsAreKept(t *testing.T) {
+	t.Parallel()
 	dir, done := t.TempDir(), make(chan error, 1)
 	large := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-note"), Value: strings.Repeat("a", 200_000)}})
 	payload := durableMessage("m")

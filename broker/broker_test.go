@@ -99,6 +99,7 @@ func until(t *testing.T, what string, ok func() bool) {
 
 // Short and long messages are queued, delivered in order, and removed once accepted, with and without a store.
 func TestSendAndReceive(t *testing.T) {
+	t.Parallel()
 	for name, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
 			b, addr := start(t, broker.Options{Dir: dir}, queue.Definition{Name: "q", Durable: true})

@@ -50,6 +50,7 @@ func startSenders(t *testing.T, ctx context.Context, addr string, capacities ...
 // Senders whose credit is revoked wait, and resume when the queue has drained. No message is refused, lost or duplicated. The depth
 // never exceeds the threshold by more than the messages in flight (the flow control example: 100, 50 and 15).
 func TestSendersWaitAndGoOn(t *testing.T) {
+	t.Parallel()
 	for i := range scale(5, 1000) {
 		cycles := 5
 		if i == 0 {
@@ -112,6 +113,7 @@ func stopAndGo(t *testing.T, cycles int) {
 
 // Credit enforces maxCount: with many senders and a slow consumer, no message is refused and the depth never exceeds the limit.
 func TestLimitByCountRefusesNothing(t *testing.T) {
+	t.Parallel()
 	const most = 100
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: most})
 	ctx, cancel := context.WithCancel(t.Context())

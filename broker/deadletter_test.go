@@ -97,6 +97,7 @@ func TestDeadLetterQueueAppliesItsOwnTTL(t *testing.T) {
 }
 
 func TestExpiryLoopEnds(t *testing.T) {
+	t.Parallel()
 	b, addr := start(t, broker.Options{})
 	b.SetTemplates([]broker.Template{
 		{Prefix: "a", Definition: queue.Definition{ExpiryAddress: "b", DefaultTTL: 1, Lifetime: queue.WithoutLinksOrMessages}},
@@ -110,6 +111,7 @@ func TestExpiryLoopEnds(t *testing.T) {
 }
 
 func TestDeadLettersDoNotEnterAReplicationLog(t *testing.T) {
+	t.Parallel()
 	log := logQueue(false)
 	b, addr := start(t, broker.Options{}, log, queue.Definition{Name: "q", ExpiryAddress: log.Name, DefaultTTL: 1})
 	before := depth(b, log.Name)

@@ -25,6 +25,7 @@ func durableMessage(body any) []byte {
 // While the disk is full, durable messages are refused and their senders get no credit. Other traffic continues, and those senders
 // resume when there is space.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	var free atomic.Int64
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) { return free.Load(), nil }},
 		queue.Definition{Name: "q", Durable: true})
@@ -57,6 +58,7 @@ func TestFullDisk(t *testing.T) {
 
 // A broker stores how far delivery may have got. What it cannot store while the disk is full must not stop the consumer later.
 func TestConsumerOutlastsAFullDisk(t *testing.T) {
+	t.Parallel()
 	var free atomic.Int64
 	free.Store(1 << 40)
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) { return free.Load(), nil }},
@@ -108,6 +110,7 @@ func TestRequestThatFailsTheStoreIsTakenBack(t *testing.T) {
 // A disk error detaches the links of durable queues with the reason, and new ones are refused. Connections stay open, and transient
 // queues keep their messages.
 func TestFailedDiskEndsDurableQueues(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		var fails atomic.Bool
 		b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {
@@ -235,6 +238,7 @@ func TestStalledDiskDelaysOnlyDurableMessages(t *testing.T) {
 
 // Transient messages do not overtake durable ones that wait for the disk.
 func TestOrderOfDurableAndOtherMessages(t *testing.T) {
+	t.Parallel()
 	_, addr := start(t, broker.Options{Dir: t.TempDir()}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "other", Durable: true})
 	p, c := open(t, addr), open(t, addr)
 	p.sender(0, "q")
@@ -263,6 +267,7 @@ func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 
 // Stopped senders stay stopped after a restart, until the queue is below its resume threshold.
 func TestFlowStateSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		o := broker.Options{Dir: t.TempDir()}
 		b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, FlowStopCount: 4, FlowResumeCount: 2})
@@ -288,6 +293,7 @@ func TestFlowStateSurvivesRestart(t *testing.T) {
 
 // Durable messages of any length are kept only on disk when the cache is full, and are read back in order.
 func TestLongMessagesWaitOnDisk(t *testing.T) {
+	t.Parallel()
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1 << 20}, queue.Definition{Name: "q", Durable: true})
 	ctx, s := dial(t, addr)
 	snd, err := s.NewSender(ctx, "q", nil)

@@ -13,6 +13,7 @@ import (
 // Above the stop threshold, the senders' credit is revoked. They get new credit below the resume threshold. A sender that attaches
 // in between gets none.
 func TestFlowStopRevokesCredit(t *testing.T) {
+	t.Parallel()
 	b, addr := start(t, broker.Options{LinkCapacity: 8}, queue.Definition{Name: "q", FlowStopCount: 4, FlowResumeCount: 2})
 	p := open(t, addr)
 	p.sender(0, "q")

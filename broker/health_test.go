@@ -62,6 +62,7 @@ func TestStalledDisk(t *testing.T) {
 }
 
 func TestStalledLock(t *testing.T) {
+	t.Parallel()
 	b, err := New(Options{Name: "b"})
 	if err != nil {
 		t.Fatal(err)

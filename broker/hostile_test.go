@@ -24,6 +24,7 @@ func heap() uint64 {
 
 // A consumer that issues credit and does not read blocks no other client, and its pending output is bounded.
 func TestPeerThatDoesNotRead(t *testing.T) {
+	t.Parallel()
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"}, queue.Definition{Name: "other"})
 	stuck := open(t, addr)
 	stuck.receiver(0, from("q"))

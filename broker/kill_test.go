@@ -162,6 +162,7 @@ func consume(p *peer, l *ledger, enough func() bool) {
 
 // A broker that is killed under load loses no accepted message, and redelivers none whose settlement it has confirmed.
 func TestKilledUnderLoad(t *testing.T) {
+	t.Parallel()
 	kills := scale(5, 200)
 	dir, l := t.TempDir(), newLedger()
 	for i := range kills {

@@ -14,6 +14,7 @@ import (
 
 // A scan takes several chunks, whose payloads are only in the store and stay there.
 func TestSelectionOfStoredMessages(t *testing.T) {
+	t.Parallel()
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "other", Durable: true})
 	ctx, session := dial(t, addr)
 	sender, err := session.NewSender(ctx, "q", nil)

@@ -36,6 +36,7 @@ func (s *watchedStore) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []by
 }
 
 func TestMassExpiryKeepsPaceWithTheStore(t *testing.T) {
+	t.Parallel()
 	const n = 30_000
 	for _, to := range []string{"", "expired"} {
 		dir := t.TempDir()
@@ -71,6 +72,7 @@ func TestMassExpiryKeepsPaceWithTheStore(t *testing.T) {
 }
 
 func TestRejectedMessagesOnDiskAreDeadLetteredInOrder(t *testing.T) {
+	t.Parallel()
 	const n = 5000
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1, LinkCapacity: n},
 		queue.Definition{Name: "q", Durable: true, DeadLetterAddress: "dead"}, queue.Definition{Name: "dead", Durable: true})

@@ -22,6 +22,7 @@ func (r *routerPeer) fillQueue(user, name string, payload []byte) (count int64) 
 
 // A tenant that takes all that it may makes another lose nothing, and any number of tenants stay near maxMemory.
 func TestStoredDeadLettersOfSeveralTenants(t *testing.T) {
+	t.Parallel()
 	const limit = 2 << 20
 	dir, counts := t.TempDir(), []int{200, 90, 90, 90, 90}
 	b, r := startWithTenants(t, dir, broker.Limits{})
@@ -49,6 +50,7 @@ func TestStoredDeadLettersOfSeveralTenants(t *testing.T) {
 }
 
 func TestQueuesForDeadLettersStayNearATenantsQuotas(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		space  string // of the source's creator
 		limits broker.Limits
@@ -100,6 +102,7 @@ func TestTenantFarBeyondMaxMemoryMakesNoOtherLoseDeadLetters(t *testing.T) {
 }
 
 func TestMovesStayWithinATenantsQuotas(t *testing.T) {
+	t.Parallel()
 	const count = 60
 	for name, tt := range map[string]struct {
 		from, to queue.Definition
@@ -147,6 +150,7 @@ func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
 
 // Short dead letters lose their annotations before they take a tenant far beyond its quota, and none is lost.
 func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
+	t.Parallel()
 	const quota = 100_000
 	for _, disk := range []bool{false, true} {
 		for _, length := range []int{1, 1000} {
@@ -202,6 +206,7 @@ func TestDeadLettersOfAllUsersLeaveMemoryForAnother(t *testing.T) {
 }
 
 func TestDeadLettersCannotGrowFromQueueToQueue(t *testing.T) {
+	t.Parallel()
 	const quota = 300_000
 	b, r := startWithTenants(t, "", broker.Limits{TenantMemory: quota})
 	var names []string
@@ -262,6 +267,7 @@ func TestDeadLetterQueueOfATemplateIsChargedToTheTenant(t *testing.T) {
 
 // A service outside the tenant may have a subscription or a template's queue in the tenant's space.
 func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
+	t.Parallel()
 	const tenants = `the queues of "acme/"`
 	for name, creator := range map[string]string{"its own topic": "acme/", "a declared topic": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -362,6 +368,7 @@ func TestTenantsReplayUsesAServicesQueue(t *testing.T) {
 }
 
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
+	t.Parallel()
 	t.Run("queues", func(t *testing.T) {
 		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})
 		mustSucceed(t, b.CreateFor("acme/", queue.Definition{Name: "acme/from"}))

@@ -315,6 +315,7 @@ func TestSelector(t *testing.T) {
 // The message-format of a transfer is kept with the message (AMQP 1.0 part 2 §2.7.5), and a redelivered message has first-acquirer
 // cleared (part 3 §3.2.1).
 func TestFormatAndFirstAcquirer(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		const format = 0x80013700
 		o := broker.Options{Dir: t.TempDir()}

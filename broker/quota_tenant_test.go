@@ -159,6 +159,7 @@ func TestUpdatesTakeAServicesQueuesOnlyNearTheQuota(t *testing.T) {
 }
 
 func TestOwnersSurviveARestart(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		dir, limits, user := t.TempDir(), broker.Limits{TenantQueues: 5}, member("acme", 0)
 		b, r := startWithTenants(t, dir, limits)
@@ -190,6 +191,7 @@ func TestOwnersSurviveARestart(t *testing.T) {
 
 // An earlier release keeps the record of owners, but does not update it.
 func TestObsoleteOwnerIsRemoved(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b, r := startWithTenants(t, dir, broker.Limits{})
@@ -235,6 +237,7 @@ func TestOwnersSurviveAFailover(t *testing.T) {
 }
 
 func TestTenantAdoptsQueuesWithoutAnOwner(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b, _ := start(t, broker.Options{Dir: dir}, queue.Definition{Name: "acme/used", Durable: true}, queue.Definition{Name: "acme/updated", Durable: true})
@@ -250,6 +253,7 @@ func TestTenantAdoptsQueuesWithoutAnOwner(t *testing.T) {
 }
 
 func TestOperatorsUpdateExemptsAQueueAfterARestartToo(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		b, r := startWithTenants(t, dir, broker.Limits{})
@@ -270,6 +274,7 @@ func TestOperatorsUpdateExemptsAQueueAfterARestartToo(t *testing.T) {
 }
 
 func TestDiskQuota(t *testing.T) {
+	t.Parallel()
 	stored := durableMessage(make([]byte, 10_000))
 	for setting, tt := range map[string]struct {
 		limits broker.Limits

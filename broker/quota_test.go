@@ -214,6 +214,7 @@ func TestQueueCountLimits(t *testing.T) {
 }
 
 func TestTemplateLimitCountsRecoveredQueues(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		o := broker.Options{Dir: t.TempDir()}
 		b, r := startWithLimits(t, o, broker.Limits{}, queue.Definition{Name: "few/declared", Durable: true, Waypoint: true})

@@ -110,6 +110,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 
 // The old broker only warned about these uses of a replica. This one refuses them, with the reason.
 func TestClientsOfAReplicaAreRefused(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		_, backup, addr, backupAddr, _ := twoSites(t, broker.Options{}, broker.Options{})
 		fillEach(t, addr, "queue-a", 1, 1)
@@ -173,6 +174,7 @@ func TestClientsOfAReplicaAreRefused(t *testing.T) {
 
 // When events are missing, the bridge follows its gap policy and reports the gap. Once it resumes, the replica is correct again.
 func TestGaps(t *testing.T) {
+	t.Parallel()
 	for _, on := range []queue.OnGap{queue.GapStops, queue.GapPassed, queue.GapResynced} {
 		t.Run([]string{"stop", "continue", "resync"}[on], func(t *testing.T) {
 			t.Parallel()
@@ -215,6 +217,7 @@ func TestGaps(t *testing.T) {
 // The backlog for an unreachable site is bounded: either senders are paused, or the oldest events are dropped and the replica is
 // resynced.
 func TestBacklogs(t *testing.T) {
+	t.Parallel()
 	for _, drop := range []bool{false, true} {
 		t.Run(map[bool]string{false: "block", true: "drop"}[drop], func(t *testing.T) {
 			t.Parallel()
@@ -368,6 +371,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 
 // While the replica's disk is full, events wait at the source, and the bridge reports why.
 func TestFullDiskPausesABridge(t *testing.T) {
+	t.Parallel()
 	var full atomic.Bool
 	full.Store(true)
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) {

@@ -336,6 +336,7 @@ func TestCutLines(t *testing.T) {
 
 // The first sync copies a queue's existing short and long messages, most of which are only on disk, while traffic continues.
 func TestFirstSyncCopiesExistingMessages(t *testing.T) {
+	t.Parallel()
 	source, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, queue.Definition{Name: "queue-a", Durable: true})
 	ctx, s := dial(t, addr)
 	snd, err := s.NewSender(ctx, "queue-a", nil)

@@ -130,6 +130,7 @@ func receiveOneOfTwoOffered(t *testing.T, f *testCluster) (p *peer, addr string)
 
 // A message that was offered to a consumer whose credit was then revoked does not count at the next leader of a planned change.
 func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 3)
 		f.start()
@@ -150,6 +151,7 @@ func TestOffersAreRetractedForAPausedConsumer(t *testing.T) {
 
 // Neither a message that was released at a close nor one that was offered and never sent counts at a new leader.
 func TestOffersAreRetractedAtOrderlyClose(t *testing.T) {
+	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 3)
 		f.start()
@@ -216,6 +218,7 @@ func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {
 }
 
 func TestReleasedMessageKeepsItsPlaceOnACluster(t *testing.T) {
+	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.queues[0].Priorities = 10
 	f.start()

@@ -12,6 +12,7 @@ import (
 )
 
 func TestDeadLettersThatWaitForTheirTurnStayOnDisk(t *testing.T) {
+	t.Parallel()
 	const count = 900 // of 40 KB
 	b, addr := start(t, broker.Options{Router: "R", Dir: t.TempDir(), Memory: 1000, Interval: 20 * time.Millisecond},
 		queue.Definition{Name: "dead", Durable: true, Waypoint: true, Topic: queue.Topic{Enabled: true}},

@@ -58,6 +58,7 @@ func (f *feed) pauseAndResume(t *testing.T, b *broker.Broker, total uint32, payl
 }
 
 func TestSubscriptionAtAMemoryLimitPausesItsTopic(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		limits    broker.Limits
 		publisher string
@@ -81,6 +82,7 @@ func TestSubscriptionAtAMemoryLimitPausesItsTopic(t *testing.T) {
 }
 
 func TestTopicResumesWhenItsSubscribersUsageFalls(t *testing.T) {
+	t.Parallel()
 	for _, backlog := range []bool{false, true} {
 		b, r := startWithTopic(t, "", broker.Limits{Memory: 8 << 20, UserMemory: 1 << 20}, queue.Topic{})
 		b.SetTemplates([]broker.Template{{Prefix: "t"}})
@@ -147,6 +149,7 @@ func TestOnlyTheSubscriptionAtItsQuotaMissesMessagesOfADropTopic(t *testing.T) {
 }
 
 func TestCostlyDropTopicServesOthersWhenThePublishersUserIsAtItsQuota(t *testing.T) {
+	t.Parallel()
 	b, r := startWithTopic(t, "", broker.Limits{Memory: 128 << 20}, queue.Topic{Drop: true})
 	r.consume("fast", "news", "s", "")
 	for i := range 500 {

@@ -109,6 +109,7 @@ func published(b *broker.Broker) uint64 { return b.Topics()[0].Published }
 var presettled = amqp.Some(true)
 
 func TestCostlyPublishWaitsForItsTurn(t *testing.T) {
+	t.Parallel()
 	for name, subscribe := range map[string]func(*routerPeer){
 		"a slow selector": func(r *routerPeer) { r.consume("u", "news", "slow", slowSelector) },
 		"many subscriptions": func(r *routerPeer) {
@@ -155,6 +156,7 @@ func TestCheapPublishNeedsNoTurn(t *testing.T) {
 }
 
 func TestWaitingMessagesLimitTheCredit(t *testing.T) {
+	t.Parallel()
 	b, r := startWithTopic(t, "", broker.Limits{Memory: 1 << 20}, queue.Topic{})
 	r.consume("u", "news", "s", slowSelector)
 	l, release := r.link("publisher", "news"), holdTurns(t, b)
@@ -402,6 +404,7 @@ func TestExhaustedCreditWithholdsNoOutcome(t *testing.T) {
 }
 
 func TestParkedMessagesCountAgainstTheirOwnUser(t *testing.T) {
+	t.Parallel()
 	b, r := startWithTopic(t, t.TempDir(), broker.Limits{Memory: 64 << 20, UserMemory: 1 << 20}, queue.Topic{})
 	r.consume("u", "news", "s", slowSelector)
 	hog, other, release := r.link("hog", "news"), r.link("other", "news"), holdTurns(t, b)

@@ -49,6 +49,7 @@ func takeAll(t *testing.T, addr string, n int) *peer {
 
 // A bulk operation of one client or operator yields the lock, so that other clients are served before it finishes.
 func TestBulkOperationsYieldTheLock(t *testing.T) {
+	t.Parallel()
 	const n = 20_000
 	part := func(i int64) bool { return i > 0 && i < n }
 	taken := func(q broker.QueueInfo) bool { return part(q.Acquired) }
@@ -161,6 +162,7 @@ func TestLongTransaction(t *testing.T) {
 
 // The messages of a lost consumer, however many, are requeued before other consumers get later ones.
 func TestManyMessagesAreRequeuedInOrder(t *testing.T) {
+	t.Parallel()
 	const n = 40_000
 	b, addr := start(t, broker.Options{LinkCapacity: 2 * n}, queue.Definition{Name: "q"})
 	p := open(t, addr)

@@ -27,6 +27,7 @@ func TestPartialMoveIsAudited(t *testing.T) {
 }
 
 func TestPartialPromotionIsAudited(t *testing.T) {
+	t.Parallel()
 	a := start(t, listenerL+section("replicationSource", "name: events")+replicatedOrders+strings.Replace(replicatedOrders, "orders", "dropped", 1))
 	b := start(t, bridgeOverConnector(a, "l"))
 	b.awaitReplica(broker.ReplicaFollowing, 0)
@@ -39,6 +40,7 @@ func TestPartialPromotionIsAudited(t *testing.T) {
 
 // A flood of attaches and failed requests is cut short in the log, and every change is still recorded.
 func TestFloodSuppressesNoAuditLine(t *testing.T) {
+	t.Parallel()
 	const n = 4000
 	path := filepath.Join(t.TempDir(), "log")
 	r := start(t, listenerL+section("log", "module: DEFAULT", "enable: info+", "outputFile: "+path)+section("queue", "name: q"))

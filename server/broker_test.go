@@ -110,6 +110,7 @@ func waypointUser(queue string) string {
 // A non-empty queue that is removed from the file, or deleted with draining, keeps delivering, accepts no more messages, and is
 // deleted when it is empty, even after a restart. If it returns to the file meanwhile, it works as before.
 func TestQueueDrains(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	conf := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS") + section("broker", "dataDir: "+t.TempDir()) +
@@ -188,6 +189,7 @@ func (r *testServer) sessionAs(ctx context.Context, t *testing.T, o *amqp.ConnOp
 // A broker that is removed from the file with its queue, under traffic, closes once the queue has drained, and every accepted
 // message is delivered. A broker that is deleted at once still has its messages when it is recreated.
 func TestBrokerIsRemovedUnderTraffic(t *testing.T) {
+	t.Parallel()
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS")
 	for name, end := range map[string]func(r *testServer, own string){
 		"with its queue": func(r *testServer, _ string) {
@@ -340,6 +342,7 @@ func TestQueuesOfTemplate(t *testing.T) {
 
 // The queues of a file are stored in one batch, and unchanged ones are not rewritten. Otherwise each would wait for the disk.
 func TestQueuesOfAFileAreStoredTogether(t *testing.T) {
+	t.Parallel()
 	var conf strings.Builder
 	conf.WriteString(section("listener", "name: l", "host: 127.0.0.1", "port: 0") + section("broker", "dataDir: "+t.TempDir()))
 	const queues = 200

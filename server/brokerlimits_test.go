@@ -64,6 +64,7 @@ func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
 
 // A user's quota is the same at the broker's router, at an edge router and at a listener of role broker.
 func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
+	t.Parallel()
 	users := "saslConfigDir: " + saslDirWithAlice(t)
 	clients := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	host := start(t, section("router", "mode: interior", "id: A", users)+clients+brokerListener()+

@@ -55,6 +55,7 @@ func TestBrokerListenerTakesLargeFramesByDefault(t *testing.T) {
 }
 
 func TestBrokerListenerAppliesItsSettings(t *testing.T) {
+	t.Parallel()
 	r := start(t, section("queue", "name: q")+brokerListener("idleTimeoutSeconds: 1", "maxFrameSize: 1024", "maxSessions: 2",
 		"maxSessionFrames: 7", "linkCapacity: 5", "failoverUrls: other:1234", "openProperties: {\n\"site\": \"x\"\n}"))
 	nc := r.dialTo("b")
@@ -84,6 +85,7 @@ func TestBrokerListenerAppliesItsSettings(t *testing.T) {
 }
 
 func TestBrokerListenerTakesLargeFramesAndSettlesSecond(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{512, 1 << 20} {
 		r := start(t, section("queue", "name: q")+brokerListener(fmt.Sprint("maxFrameSize: ", size), "maxSessionFrames: 2"))
 		ctx, _, s := r.brokerSession(t, &goamqp.ConnOptions{MaxFrameSize: 1 << 20})
@@ -140,6 +142,7 @@ func TestBrokerListenerSeparatesTenants(t *testing.T) {
 }
 
 func TestBrokerListenerClientsAreManaged(t *testing.T) {
+	t.Parallel()
 	r := start(t, section("queue", "name: q")+brokerListener())
 	for _, how := range []string{"adminStatus", "reconnect", "reconnect with a reason"} {
 		ctx, c, s := r.brokerSession(t, &goamqp.ConnOptions{ContainerID: how, HostName: "v"})

@@ -19,6 +19,7 @@ import (
 
 // Members trust only certificates from their CA, and router and cluster shut down cleanly.
 func TestClusterOverTLS(t *testing.T) {
+	t.Parallel()
 	_, _, profile := tlsFiles(t)
 	ids, ports, queues := []string{"A", "B", "C"}, map[string]int{}, map[string]int{}
 	var members []string
@@ -110,6 +111,7 @@ func TestReadinessOfMembers(t *testing.T) {
 
 // A member's store may lack messages that the cluster accepted, so it does not start standalone until an operator marks it clean.
 func TestMemberIsNotStartedAlone(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	alone := section("router", "id: A") + section("broker", "name: b1", "dataDir: "+dir)
 	r := start(t, alone+section("queue", "name: q")+

@@ -60,6 +60,7 @@ func (v *consoleUser) request(path, body string, header ...string) (status int, 
 
 // A console user has the same identity and rights as with an AMQP client.
 func TestConsoleUsers(t *testing.T) {
+	t.Parallel()
 	users := filepath.Join(t.TempDir(), "users")
 	for _, name := range []string{"boss", "viewer", "stranger"} {
 		if err := security.AddUser(users, name, "secret"); err != nil {

@@ -33,6 +33,7 @@ func TestANewDataDirIsAnnounced(t *testing.T) {
 }
 
 func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
+	t.Parallel()
 	if !smalldisk.Enter(t) {
 		return
 	}
@@ -57,6 +58,7 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 
 // A router whose store is damaged routes, and says how to get the messages back. It does not take the queue for an ordinary address.
 func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
+	t.Parallel()
 	dir, salvaged := t.TempDir(), t.TempDir()
 	conf := section("broker", "name: b1", "dataDir: "+dir) + listenerL
 	first := start(t, conf)

@@ -26,6 +26,7 @@ func (r *testServer) awaitEvent(what, about string) {
 
 // The server records its own events: an expiring certificate, a queue that pauses and resumes its senders, and a reload.
 func TestEventsOfTheServer(t *testing.T) {
+	t.Parallel()
 	_, _, profile := tlsFiles(t) // the certificates expire within hours
 	conf := profile + listenerL + section("queue", "name: orders", "maxCount: 10", "flowStopCount: 2", "flowResumeCount: 1")
 	r := start(t, conf)

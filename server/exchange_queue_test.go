@@ -12,6 +12,7 @@ import (
 
 // An exchange reports accepted only when all embedded queues among its next hops have stored the message (RT X5a).
 func TestExchangeWaitsForEmbeddedQueues(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	conf := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS") +

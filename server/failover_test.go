@@ -217,6 +217,7 @@ func TestConfiguredTargetsStay(t *testing.T) {
 
 // A client whose hostname selects its vhost or tenant must send the same hostname to the next server (CFG L16a).
 func TestFailoverListKeepsTheVhost(t *testing.T) {
+	t.Parallel()
 	policy := section("policy", "enableVhostPolicy: yes") +
 		section("vhost", "hostname: acme", "allowUnknownUser: yes", `groups: {"$default": {"remoteHosts": "*"}}`)
 	for _, tt := range []struct{ name, attribute, sections, want string }{

@@ -14,6 +14,7 @@ import (
 
 // Management shows why a link or connection was refused or failed.
 func TestReasonsAreKept(t *testing.T) {
+	t.Parallel()
 	taken, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

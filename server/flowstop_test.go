@@ -12,6 +12,7 @@ import (
 // that has not arrived, and do not block other links of the connection. The client is scripted, because go-amqp takes credit
 // that is revoked while it sends for unlimited.
 func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
+	t.Parallel()
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	for name, tt := range map[string]struct{ waypoint, near, far string }{
 		"messages": {"yes", "", section("address", "pattern: *", "waypoint: yes")},

@@ -181,6 +181,7 @@ func TestMetricsInDetail(t *testing.T) {
 
 // Every metric that the Grafana dashboard uses exists.
 func TestGrafanaBoard(t *testing.T) {
+	t.Parallel()
 	board, err := os.ReadFile("../packaging/grafana/qdrouter.json")
 	if err != nil {
 		t.Fatal(err)
@@ -349,6 +350,7 @@ func (r *testServer) websocketClient(listener string, o *goamqp.ConnOptions) (*g
 
 // CFG H7, WEB 3: messages of any size cross a WebSocket in both directions, and the router sends a close.
 func TestMessageOverWebsocket(t *testing.T) {
+	t.Parallel()
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+httpListener("web", "sslProfile: p", "saslMechanisms: ANONYMOUS"))
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -445,6 +447,7 @@ func TestHTTPShutdown(t *testing.T) {
 
 // /readyz fails while the router cannot serve clients; /healthz is not affected.
 func TestReady(t *testing.T) {
+	t.Parallel()
 	broker := start(t, listenerL)
 	interior := start(t, section("router", "mode: interior", "id: I")+section("listener", "host: 127.0.0.1", "port: 0", "name: edges", "role: edge"))
 	r := start(t, section("router", "mode: edge", "id: E")+httpListener("web")+
@@ -554,6 +557,7 @@ func (f *freezableConn) Read(p []byte) (int, error) {
 
 // A WebSocket client that does not read blocks no other client, and can be closed like any connection.
 func TestStalledWebsocketBlocksNoOtherClient(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+httpListener("web", "saslMechanisms: ANONYMOUS"))
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()

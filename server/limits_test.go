@@ -23,6 +23,7 @@ func TestOversizedSASLFrameIsRefused(t *testing.T) {
 }
 
 func TestBrowseIsLimited(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*testTimeout) // for more than a thousand round trips
 	defer cancel()
 	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0")+
@@ -58,6 +59,7 @@ func TestBrowseIsLimited(t *testing.T) {
 }
 
 func TestConsoleRequestsAreLimited(t *testing.T) {
+	t.Parallel()
 	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
 	if status, answer := v.request("login", `{"user": "`+strings.Repeat("x", 1<<20)+`"}`); status != 400 || !strings.Contains(answer, "too large") {
 		t.Errorf("a body of more than 1 MiB: %d %.200s", status, answer)
@@ -92,6 +94,7 @@ func TestManagementIsChargedToMessageMemory(t *testing.T) {
 }
 
 func TestConsoleTablesAreLimited(t *testing.T) {
+	t.Parallel()
 	var conf strings.Builder
 	for i := range 2001 {
 		conf.WriteString(section("address", fmt.Sprint("prefix: p", i)))
@@ -104,6 +107,7 @@ func TestConsoleTablesAreLimited(t *testing.T) {
 }
 
 func TestConsoleSessionsAreLimited(t *testing.T) {
+	t.Parallel()
 	r := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes"))
 	var visitors []*consoleUser
 	for range 101 {

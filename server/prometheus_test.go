@@ -20,6 +20,7 @@ import (
 
 // Debian's Prometheus scrapes a router with every kind of activity, and each panel of the Grafana dashboard has data.
 func TestEveryPanelHasData(t *testing.T) {
+	t.Parallel()
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
 		t.Skip("Debian's package prometheus is not installed")

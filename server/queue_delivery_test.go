@@ -9,6 +9,7 @@ import (
 )
 
 func TestTenantReplaysOnlyIntoItsOwnSpace(t *testing.T) {
+	t.Parallel()
 	conf := section("queue", "name: acme/dead") + section("listener", "name: operator", "host: 127.0.0.1", "port: 0")
 	for _, name := range []string{"acme", "beta"} {
 		conf += section("listener", "name: "+name, "host: 127.0.0.1", "port: 0", "multiTenant: yes", "policyVhost: "+name) +

@@ -72,6 +72,7 @@ func TestRefusedAttachKeepsDurableSubscription(t *testing.T) {
 }
 
 func TestSubscriptionAtAnotherBrokerEndsAfterItsReplacement(t *testing.T) {
+	t.Parallel()
 	old := start(t, section("router", "mode: interior", "id: A")+loopback("routers", "role: inter-router")+section("topic", "name: news"))
 	r := start(t, section("router", "mode: interior", "id: B")+listenerL+connectorTo(old, "routers", "role: inter-router")+section("topic", "name: other"))
 	connect := func(container string) *topicClient { return newTopicClient(t, r, "l", container) }

@@ -65,6 +65,7 @@ func (r *testServer) awaitMetrics(lines ...string) (page string) {
 }
 
 func TestMetricsOfQueuesTopicsAndSubscriptions(t *testing.T) {
+	t.Parallel()
 	conf := listenerL + httpListener("web") + section("topic", "name: news") +
 		section("queue", "name: webhooks", "maxCount: 10", "maxSize: 4096", "deadLetterAddress: missing")
 	for i := range 250 {
@@ -102,6 +103,7 @@ func TestMetricsOfQueuesTopicsAndSubscriptions(t *testing.T) {
 }
 
 func TestQueueMetricsAreLimited(t *testing.T) {
+	t.Parallel()
 	var queues []broker.QueueInfo
 	add := func(d queue.Definition, user string, depth int64, paused bool) {
 		queues = append(queues, broker.QueueInfo{Definition: d, ChargedTo: user, Stats: queue.Stats{Count: depth, FlowStopped: paused}})

@@ -29,6 +29,7 @@ type guardedRoute struct {
 // Each restricted identity is refused each resource over each route (MG 9). The identities that may use a route show
 // that the attempt would work.
 func TestRestrictedIdentitiesAreRefused(t *testing.T) {
+	t.Parallel()
 	t.Run("by listener", func(t *testing.T) { newGuardedNetwork(t).tryAllRoutes(t) })
 	t.Run("by token", func(t *testing.T) { newGuardedNetworkWith(t, corpKey.Section(t, "corp")).tryAllRoutes(t) })
 }
@@ -273,6 +274,7 @@ func (n guardedNetwork) controlRoutes() (routes []guardedRoute) {
 
 // A tenant without any policy manages its own space, and nothing else.
 func TestTenantManagesItsOwnSpace(t *testing.T) {
+	t.Parallel()
 	tenant := func(name string) string {
 		common := []string{"host: 127.0.0.1", "port: 0", "multiTenant: yes", "policyVhost: " + name}
 		return section("listener", append(common, "name: "+name)...) + section("listener", append(common, "name: "+name+"-web", "console: yes")...)
@@ -383,6 +385,7 @@ func TestReplyGoesOnlyToTheRequestersOwnReceiver(t *testing.T) {
 
 // The router that carries out a change logs the user, wherever the user is connected, and a client cannot choose the name.
 func TestChangesAreLoggedWithTheirUser(t *testing.T) {
+	t.Parallel()
 	n := newGuardedNetwork(t)
 	for _, from := range []string{"B", "A", "E"} {
 		for _, route := range []sendRoute{addressed, anonymous} {
@@ -428,6 +431,7 @@ func twoUserListener(t *testing.T) *testServer {
 }
 
 func TestDetailedMetricsNeedTheListenersLogin(t *testing.T) {
+	t.Parallel()
 	r := twoUserListener(t)
 	for _, tt := range []struct {
 		user, password, path string

@@ -47,6 +47,7 @@ func (r *testServer) browsed(queue, arguments string) (bodies, first string) {
 }
 
 func TestOperationsTakeOnlySelectedMessages(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+section("queue", "name: q")+section("queue", "name: other")+
 		section("queue", "name: brief", "maxTtl: 1", "expiryAddress: dead")+section("queue", "name: dead"))
 	r.sendNumbered("q", 1, 6, nil)
@@ -157,6 +158,7 @@ func TestBrowseSaysWhenThereAreMore(t *testing.T) {
 }
 
 func TestTenantSelectorIsLimited(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+section("listener", "name: acme", "host: 127.0.0.1", "port: 0", "multiTenant: yes", "policyVhost: acme")+section("queue", "name: acme/q"))
 	r.router.SetProtocolTrace(false)
 	tenant := guardedNetwork{"A": r}.connect(t, "A", "acme")

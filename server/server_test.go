@@ -513,6 +513,7 @@ func TestAuthenticatingListener(t *testing.T) {
 
 // CFG L13: a silent peer is disconnected without a close frame.
 func TestHandshakeTimeout(t *testing.T) {
+	t.Parallel()
 	r := start(t, section("listener", "host: 127.0.0.1", "port: 0", "name: l", "initialHandshakeTimeoutSeconds: 1"))
 	nc := r.dialTo("l")
 	wantEOF(t, nc)
@@ -617,6 +618,7 @@ func TestConnector(t *testing.T) {
 
 // CFG L14, L15: after losing a connection, a connector fails over to the target that the peer named.
 func TestConnectorFollowsFailoverList(t *testing.T) {
+	t.Parallel()
 	first, second := newPeer(t), newPeer(t)
 	r := start(t, listenerL)
 	a := numericAddr(first.ln.Addr())

@@ -53,6 +53,7 @@ func TestSpreadPlan(t *testing.T) {
 
 // QUEUE 9.7: from any start, the numbers of leaders come to differ by at most one, with fewer handovers than clusters.
 func TestSpreadingEnds(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		leaders, counts := make([]int, 2+random.IntN(12)), make([]int, 3+random.IntN(3))

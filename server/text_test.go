@@ -122,6 +122,7 @@ func TestPasswordsAreNotShown(t *testing.T) {
 
 // A client may read the tracing entity and send it back with the masked password.
 func TestMaskedCollectorPassword(t *testing.T) {
+	t.Parallel()
 	passwords := make(chan string, 10)
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
 		_, password, _ := q.BasicAuth()

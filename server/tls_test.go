@@ -229,6 +229,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 
 // A message crosses TLS on both sides of a network: client, router, connector, router, client.
 func TestMessageOverTLS(t *testing.T) {
+	t.Parallel()
 	ca, dir, profile := tlsFiles(t)
 	b := start(t, section("router", "id: B", "mode: interior")+profile+tlsListener("l", "requireSsl: yes")+
 		tlsListener("ir", "role: inter-router", "saslMechanisms: EXTERNAL", "authenticatePeer: yes", "requireSsl: yes"))

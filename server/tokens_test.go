@@ -52,6 +52,7 @@ func (r *testServer) expectOutcomes(what, token string, want uint8) {
 
 // SEC 8.1, 8.3, 8.8.
 func TestInvalidTokensAreRefused(t *testing.T) {
+	t.Parallel()
 	type claims = issuertest.Claims
 	r := start(t, corpKey.Section(t, "corp")+listenerForTokens+listenerL+section("log", "module: SERVER", "enable: debug+"))
 	valid := corpKey.Token("alice", time.Hour, claims{"padding": strings.Repeat("x", 11000)})
@@ -126,6 +127,7 @@ func TestTokenUserIsNoPasswordUser(t *testing.T) {
 
 // SEC 8.2: an outage of the provider stops neither the start nor the logins with known keys, also across a change of the section.
 func TestProviderOutage(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	provider := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	defer provider.Close()

@@ -21,6 +21,7 @@ func (r *testServer) qdmanage(out io.Writer, in string, args ...string) (status 
 }
 
 func TestQdmanageSendAndReceive(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+"queue { name: q }\nqueue { name: small; maxSize: 100B }\n")
 	for _, step := range []struct {
 		args, in  string
@@ -64,6 +65,7 @@ func TestQdmanageSendAndReceive(t *testing.T) {
 }
 
 func TestQdmanageReceiveLeavesWhatItCannotPrint(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+"broker { dataDir: "+t.TempDir()+" }\nqueue { name: q }\n")
 	r.qdmanage(io.Discard, "", "send", "q", "kept", "--durable", "--ttl", "1h")
 	reader, closed := io.Pipe()

@@ -21,6 +21,7 @@ func (r *testServer) tool(c *cli.Command, listener string, args ...string) strin
 // The tools work at every listener that clients may use, including one where the router treats them as a broker and attaches its
 // own links. At other listeners they report why they are refused.
 func TestToolsAtEveryListener(t *testing.T) {
+	t.Parallel()
 	listener := func(name string, attrs ...string) string {
 		return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "name: " + name}, attrs...)...)
 	}

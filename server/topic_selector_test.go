@@ -32,6 +32,7 @@ func (c *topicClient) wantMiss(r *goamqp.Receiver, reason string) {
 
 // Expensive selectors cost only their own user messages, and never unnoticed.
 func TestSelectorsOfAUserShareABudget(t *testing.T) {
+	t.Parallel()
 	for _, policy := range []string{"block", "drop"} {
 		t.Run(policy, func(t *testing.T) {
 			// The listeners' vhosts make their anonymous clients different users.

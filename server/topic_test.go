@@ -222,6 +222,7 @@ func unsubscribeByName(t *testing.T, r *testServer, listener, container, name st
 }
 
 func TestSubscriptionSurvivesRestartAndObeysPolicy(t *testing.T) {
+	t.Parallel()
 	for _, listener := range []string{"l", "b"} {
 		conf := listenerL + brokerListener() + section("broker", "dataDir: "+t.TempDir()) + newsTopics
 		r := start(t, conf)
@@ -332,6 +333,7 @@ func TestTemporaryNodesEndWithTheirCreator(t *testing.T) {
 }
 
 func TestTopicManagement(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+section("queue", "name: q"))
 	check := func(args, want string) {
 		t.Helper()
@@ -383,6 +385,7 @@ func TestReloadKeepsTopicWithMessages(t *testing.T) {
 }
 
 func TestReloadKeepsTopicWithDurableSubscription(t *testing.T) {
+	t.Parallel()
 	for name, rest := range map[string]string{
 		"stored":         section("broker", "dataDir: "+t.TempDir()),
 		"default broker": "",
@@ -446,6 +449,7 @@ func TestReloadRetriesKeptTopic(t *testing.T) {
 }
 
 func TestSharedSubscriptionInUseNamesTheCause(t *testing.T) {
+	t.Parallel()
 	r := start(t, listenerL+section("topic", "name: news"))
 	shared := func(selector string) *goamqp.ReceiverOptions {
 		o := durableSubscription("s", goamqp.NewSelectorFilter(selector))
@@ -478,6 +482,7 @@ func TestBrokerWithUnstoredDurableSubscriptionIsNotDeleted(t *testing.T) {
 }
 
 func TestPromotionDoesNotRestoreEndedSubscription(t *testing.T) {
+	t.Parallel()
 	a := start(t, section("router", "id: A")+listenerL+section("replicationSource", "name: events")+section("topic", "name: news", "generateQueueEvents: 2"))
 	b := start(t, bridgeOverConnector(a, "l"))
 	c := newTopicClient(t, a, "l", "app")

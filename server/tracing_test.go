@@ -57,6 +57,7 @@ func newCollector(t *testing.T) (url string, spans chan string) {
 
 // Each router on the path of a traced message exports its span. The tracing section can be added, changed and removed at run time.
 func TestTracesOfANetwork(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	url, spans := newCollector(t)

@@ -97,6 +97,7 @@ func (r *testServer) awaitAvailable(count int64) {
 }
 
 func TestLastOutcomeInATransactionCommits(t *testing.T) {
+	t.Parallel()
 	received := amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeReceived), Value: amqp.List{uint32(0), uint64(0)}})
 	for name, earlier := range map[string]func(id string) []amqp.Raw{
 		"no outcome":     func(id string) []amqp.Raw { return []amqp.Raw{queuelink.State(id, amqp.AppendValue(nil, nil))} },

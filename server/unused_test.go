@@ -180,6 +180,7 @@ var connectorCases = map[string]attributeCase{
 // Every attribute that a listener or connector can be given, for every role, either has its effect or is reported by
 // both --check and a management CREATE. A new attribute fails this test until it has a case.
 func TestEveryAttributeIsAppliedOrReported(t *testing.T) {
+	t.Parallel()
 	_, dir, profile := tlsFiles(t)
 	saslDir := saslDirWithAlice(t)
 	var trials sync.WaitGroup // not t.Parallel, which would limit how many can wait for a timeout at once

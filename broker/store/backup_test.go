@@ -88,6 +88,7 @@ func megabytes(first, last queue.Seq) (enqueues, dequeues []queue.Op) {
 
 // The file grows to many times its size, and then becomes worth compacting, while the client reads nothing.
 func TestSlowBackupIsConsistentAndBlocksNothing(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir(), Options{Memory: 1 << 30})
 	defer s.Close()
 	window := declare(2, "window", true)

@@ -132,6 +132,7 @@ func randomPublish(r *rand.Rand, ids []queue.ID, next map[queue.ID]queue.Seq, sh
 
 // After a crash at any step, the store has every batch that was reported done, and a prefix of the other batches, each complete.
 func TestCompletedBatchesSurviveACrash(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -228,6 +229,7 @@ func corruptByte(t *testing.T, path string, at int64, was, is byte) {
 
 // After the first disk error nothing is written or synced again, and every operation gets the error.
 func TestADiskErrorIsFinal(t *testing.T) {
+	t.Parallel()
 	for _, step := range []Step{StepWrite, StepSync, StepCarry} {
 		for _, broken := range []error{syscall.EIO, syscall.ENOSPC} {
 			if broken == syscall.ENOSPC && step != StepSync {
@@ -408,6 +410,7 @@ func TestTheReserveOfTheDiskIsKept(t *testing.T) {
 
 // A file that is mostly free pages is compacted while the store is in use.
 func TestALongFileIsCompacted(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	payload := strings.Repeat("x", 100_000)

@@ -26,6 +26,7 @@ func replicate(t *testing.T, s *Store, mark string, ops ...queue.Op) {
 
 // A replica that receives the encoding of any operations has the same state as the original, whenever each flushes its journals.
 func TestReplicasAreEqual(t *testing.T) {
+	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	dir := t.TempDir()
 	original, replica := open(t, t.TempDir(), Options{Memory: 1 << 20}), open(t, dir, Options{Memory: 1 << 20})

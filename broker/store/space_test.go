@@ -74,6 +74,7 @@ func onSmallDisk(t *testing.T, size int64, test func(*smalldisk.Disk, *Store)) {
 }
 
 func TestConsumingABacklogEndsFull(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 48*mib, func(_ *smalldisk.Disk, s *Store) {
 		last := queue.Seq(0)
 		for range 2 {
@@ -181,6 +182,7 @@ func TestACompactionYieldsToSendersForALimitedTime(t *testing.T) {
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		const n = 20_000
 		apply(t, s, enqueues(1, n, 500)...)
@@ -206,6 +208,7 @@ func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
 }
 
 func TestAnIdleStoreFollowsTheDisk(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 32*mib, func(disk *smalldisk.Disk, s *Store) {
 		flush(t, s)
 		disk.Fill(0)
@@ -221,6 +224,7 @@ func TestAnIdleStoreFollowsTheDisk(t *testing.T) {
 }
 
 func TestAStoreWhoseFileIsDeletedTakesNoMoreMessages(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{fileName, journalNames[1]} {
 		dir := t.TempDir()
 		s := open(t, dir, Options{})
@@ -235,6 +239,7 @@ func TestAStoreWhoseFileIsDeletedTakesNoMoreMessages(t *testing.T) {
 }
 
 func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		for i := range queue.Seq(20) {
 			apply(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
@@ -254,6 +259,7 @@ func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
 }
 
 func TestCloseEndsACommitThatWaitsForSpace(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 32*mib, func(disk *smalldisk.Disk, s *Store) {
 		apply(t, s, enqueues(1, 1, 100)...)
 		if !s.Fits(mib) || s.Fits(20*mib) {
@@ -273,6 +279,7 @@ func TestCloseEndsACommitThatWaitsForSpace(t *testing.T) {
 }
 
 func TestCompactionWaitsForSpace(t *testing.T) {
+	t.Parallel()
 	onSmallDisk(t, 96*mib, func(disk *smalldisk.Disk, s *Store) {
 		for i := range queue.Seq(40) {
 			apply(t, s, enqueues(10*i+1, 10*i+10, 100_000)...)

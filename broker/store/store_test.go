@@ -177,6 +177,7 @@ func TestPayloadsBeyondTheMemoryAreReadLater(t *testing.T) {
 }
 
 func TestTheDirectoryIsLocked(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	defer s.Close()
@@ -188,6 +189,7 @@ func TestTheDirectoryIsLocked(t *testing.T) {
 
 // A consumer that detaches with very many messages changes all their delivery counts. Flushing that must not take minutes.
 func TestManyChangesAtOnce(t *testing.T) {
+	t.Parallel()
 	const n = 200_000
 	s := open(t, t.TempDir(), Options{})
 	apply(t, s, declare(1, "q", true))
@@ -213,6 +215,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 }
 
 func TestAfterFlushWaitsWithoutDelayingCommits(t *testing.T) {
+	t.Parallel()
 	flushing, resume := make(chan struct{}, 1), make(chan struct{})
 	s := open(t, t.TempDir(), Options{Fault: func(step Step) error {
 		if step == StepCarry {

@@ -49,6 +49,7 @@ func wantSummariesTrue(t *testing.T, s *Store) (n int) {
 }
 
 func TestSummariesMatchTheRecords(t *testing.T) {
+	t.Parallel()
 	r := rand.New(rand.NewPCG(3, 4))
 	s := open(t, t.TempDir(), Options{})
 	defer s.Close()
@@ -85,6 +86,7 @@ func TestSummariesMatchTheRecords(t *testing.T) {
 }
 
 func TestSummariesThatCannotBeTrustedAreIgnored(t *testing.T) {
+	t.Parallel()
 	const seq = 6 * blockSpan
 	for name, spoil := range map[string]func(tx *bbolt.Tx) error{
 		"an older release removed a message": func(tx *bbolt.Tx) error {
