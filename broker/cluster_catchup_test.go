@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 )
 
 // A restarted follower that hears the leader's heartbeats but cannot store its entries is not READY.
 func TestMemberIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.election = time.Second // the leader must stay

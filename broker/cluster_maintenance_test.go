@@ -20,6 +20,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/damagetest"
+	"qdrouter/internal/testsize"
 )
 
 // n3 is replaced by n4 while it is down, and later runs with its old data. n2 gets an empty disk, and no entry from the leader. Together
@@ -125,6 +126,7 @@ func (c snapshotGate) Write(b []byte) (int, error) {
 
 // While a snapshot is in flight, clients send more than the log's budget. The leader keeps those entries, so one snapshot is enough.
 func TestOneSnapshotIsEnoughUnderTraffic(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 3), newLedger()
@@ -161,6 +163,7 @@ func TestOneSnapshotIsEnoughUnderTraffic(t *testing.T) {
 
 // The stores are equal, so compaction is due on all members at once. They take turns, and messages are accepted while one hangs.
 func TestMembersTakeTurnsToCompact(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 3), newLedger()

@@ -25,6 +25,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testsize"
 )
 
 // A testCluster is an in-process cluster on a network that can be partitioned. Clients reach the leader's broker at one address.
@@ -397,6 +398,7 @@ func startLoad(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers,
 
 // The queue fails over when the leader stops, and no message is lost or redelivered after its settlement.
 func TestClusterFailsOver(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.start()
@@ -470,6 +472,7 @@ func (f *testCluster) depth() (n int64) {
 
 // A partitioned leader becomes STALLED and the majority continues. Without any majority all members stall until the network heals.
 func TestMinorityIsStalled(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.start()
@@ -537,6 +540,7 @@ func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 // The short, in-process form of TestClusterUnderRandomFaults: the network is partitioned at random while a member is down, or its
 // disk hangs or is full. QDROUTER_SEED repeats a schedule.
 func TestRandomSchedules(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	seed := chosenSeed()
 	t.Logf("QDROUTER_SEED=%d", seed)
@@ -672,6 +676,7 @@ func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 
 // A member whose disk was replaced catches up from the leader, and only then votes.
 func TestNewMemberCatchesUp(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.start()
@@ -858,6 +863,7 @@ func TestLeaderWithHangingDiskIsReplaced(t *testing.T) {
 // A member fails at its first disk error and reports it. The cluster continues without loss, and the member rejoins after a
 // restart.
 func TestFailingDiskEndsItsMember(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.start()

@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // startSenders starts one client for each capacity. Each sends numbered messages to q as fast as it may until the context ends,
@@ -113,6 +114,7 @@ func stopAndGo(t *testing.T, cycles int) {
 
 // Credit enforces maxCount: with many senders and a slow consumer, no message is refused and the depth never exceeds the limit.
 func TestLimitByCountRefusesNothing(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const most = 100
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: most})

@@ -16,6 +16,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/testsize"
 )
 
 func durableMessage(body any) []byte {
@@ -293,6 +294,7 @@ func TestFlowStateSurvivesRestart(t *testing.T) {
 
 // Durable messages of any length are kept only on disk when the cache is full, and are read back in order.
 func TestLongMessagesWaitOnDisk(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1 << 20}, queue.Definition{Name: "q", Durable: true})
 	ctx, s := dial(t, addr)
@@ -371,6 +373,7 @@ func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
 
 // An idle queue takes at most 2 KB, in the broker and its store together.
 func TestMemoryOfIdleQueues(t *testing.T) {
+	testsize.Heavy(t)
 	const n = 10_000
 	heap := func() int64 {
 		runtime.GC()

@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 	"qdrouter/broker/store"
+	"qdrouter/internal/testsize"
 )
 
 // watchedStore records the most operations that were in flight at once, and the number of reads.
@@ -36,6 +37,7 @@ func (s *watchedStore) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []by
 }
 
 func TestMassExpiryKeepsPaceWithTheStore(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const n = 30_000
 	for _, to := range []string{"", "expired"} {

@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/testsize"
 )
 
 var modifiedFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
@@ -218,6 +219,7 @@ func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {
 }
 
 func TestReleasedMessageKeepsItsPlaceOnACluster(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	f := newTestCluster(t, 3)
 	f.queues[0].Priorities = 10

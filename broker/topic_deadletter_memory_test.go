@@ -9,9 +9,11 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 func TestDeadLettersThatWaitForTheirTurnStayOnDisk(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const count = 900 // of 40 KB
 	b, addr := start(t, broker.Options{Router: "R", Dir: t.TempDir(), Memory: 1000, Interval: 20 * time.Millisecond},

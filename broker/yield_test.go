@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 	"qdrouter/internal/tuning"
 )
 
@@ -49,6 +50,7 @@ func takeAll(t *testing.T, addr string, n int) *peer {
 
 // A bulk operation of one client or operator yields the lock, so that other clients are served before it finishes.
 func TestBulkOperationsYieldTheLock(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const n = 20_000
 	part := func(i int64) bool { return i > 0 && i < n }
@@ -251,6 +253,7 @@ func TestManyIdleConsumers(t *testing.T) {
 
 // The broker's rules hold when operations yield the lock at almost every opportunity.
 func TestSmallWorkQuantum(t *testing.T) {
+	testsize.Long(t)
 	usual := tuning.WorkQuantum
 	tuning.WorkQuantum = 2
 	t.Cleanup(func() { tuning.WorkQuantum = usual })

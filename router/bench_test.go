@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // readMessages is the number of messages in one read of the benchmarks.
@@ -210,9 +211,7 @@ func BenchmarkTraced(b *testing.B) {
 
 // Forwarding allocates nothing in the steady state (design: garbage).
 func TestNoAllocations(t *testing.T) {
-	if underRace {
-		t.Skip("the race detector makes sync.Pool drop items, so allocations cannot be counted")
-	}
+	testsize.Heavy(t) // the race detector also makes sync.Pool drop items, so allocations could not be counted
 	for _, tt := range mills {
 		t.Run(tt.name, func(t *testing.T) {
 			g := newRig(t, underPolicy(tt.policy), AddressConfig{Prefix: millAddress, Distribution: tt.dist, Priority: -1})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	"qdrouter/router/internal/annotation"
 )
 
@@ -41,7 +42,7 @@ func (p *peer) readInPieces(next func() int) {
 // reads are cut, and whether or not they wait for credit.
 func TestReusedBuffersNeverCorruptMessages(t *testing.T) {
 	seeds := uint64(150)
-	if underRace {
+	if testsize.Race || testing.Short() {
 		seeds = 20
 	}
 	for seed := range seeds {
@@ -187,7 +188,7 @@ func TestSeveralFramesWithoutAllocation(t *testing.T) {
 			for range 5 {
 				read()
 			}
-			if n := testing.AllocsPerRun(15, read); n != 0 && !underRace {
+			if n := testing.AllocsPerRun(15, read); n != 0 && !testsize.Race {
 				t.Errorf("%d bytes, stripped %t: %v allocations for each read", size, strip, n)
 			}
 			if delivered := r.info().Deliveries; writes > reads || delivered < uint64(reads) {

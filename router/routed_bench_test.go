@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // newRoutedMill is a mill whose messages go over a routed link to a container.
@@ -54,9 +55,7 @@ func BenchmarkRouted(b *testing.B) {
 
 // TestNoAllocationsRouted: forwarding over a routed link does not allocate.
 func TestNoAllocationsRouted(t *testing.T) {
-	if underRace {
-		t.Skip("the race detector makes sync.Pool drop items, so allocations cannot be counted")
-	}
+	testsize.Heavy(t) // the race detector also makes sync.Pool drop items, so allocations could not be counted
 	for _, settled := range []bool{false, true} {
 		m := newRoutedMill(t, settled, 100)
 		for range 50 {

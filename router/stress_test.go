@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // A world is a router and clients that act at random, each on its own goroutines.
@@ -549,7 +550,7 @@ func (p *client) calm() bool {
 func TestStress(t *testing.T) {
 	leaks := goleak.IgnoreCurrent()
 	seeds := 6
-	if underRace || testing.Short() {
+	if testsize.Race || testing.Short() {
 		seeds = 2
 	}
 	first := uint64(time.Now().UnixNano())

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
+	"qdrouter/internal/testsize"
 	"qdrouter/management"
 )
 
@@ -40,6 +41,7 @@ func TestPartialPromotionIsAudited(t *testing.T) {
 
 // A flood of attaches and failed requests is cut short in the log, and every change is still recorded.
 func TestFloodSuppressesNoAuditLine(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const n = 4000
 	path := filepath.Join(t.TempDir(), "log")

@@ -17,6 +17,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/testsize"
 	"qdrouter/management/client"
 	"qdrouter/management/client/cli"
 	"qdrouter/management/client/tool"
@@ -178,12 +179,14 @@ func backUpUnderLoad(t *testing.T, host, asked *testServer, restart func(dir str
 }
 
 func TestBackupUnderLoad(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	r := start(t, storedQueue(t.TempDir()))
 	backUpUnderLoad(t, r, r, func(dir string) *testServer { return start(t, storedQueue(dir)) })
 }
 
 func TestBackupOfAClusterAtAFollower(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	leader, followers := startMembers(t, t.TempDir(), t.TempDir(), t.TempDir())
 

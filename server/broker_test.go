@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/Azure/go-amqp"
+
+	"qdrouter/internal/testsize"
 )
 
 // A queue needs one line of configuration. It stores the messages sent to its address, survives a restart if its broker has a
@@ -189,6 +191,7 @@ func (r *testServer) sessionAs(ctx context.Context, t *testing.T, o *amqp.ConnOp
 // A broker that is removed from the file with its queue, under traffic, closes once the queue has drained, and every accepted
 // message is delivered. A broker that is deleted at once still has its messages when it is recreated.
 func TestBrokerIsRemovedUnderTraffic(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS")
 	for name, end := range map[string]func(r *testServer, own string){

@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )
@@ -108,6 +109,7 @@ func TestRouterPortAdmitsCertificatesWithoutASubject(t *testing.T) {
 
 // A member that the others do not list joins their network once it is admitted. A reload then gives them connectors to it.
 func TestRouterPortFollowsTheMembers(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	c := newRoutedCluster(t)
 	conf := c.conf(1, 1)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )
@@ -51,6 +52,7 @@ func (r *testServer) memberBecomes(state, reason string) {
 }
 
 func TestApplicationCertificateCannotActAsAMember(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	ca, address := testca.New(t, "CA"), fmt.Sprint("127.0.0.1:", freeport.Get(t))
 	r := startMember(t, "A", ca, certificateFor(t, ca, "127.0.0.1"), "A="+address)
@@ -91,6 +93,7 @@ func TestApplicationCertificateCannotActAsAMember(t *testing.T) {
 
 // A router that the members do not list joins by itself only if it has a member's certificate. Otherwise an operator admits it.
 func TestUnlistedRouterJoins(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	ca := testca.New(t, "CA")
 	shared := certificateFor(t, ca, "127.0.0.1", x509.ExtKeyUsageClientAuth) // members never needed the use serverAuth

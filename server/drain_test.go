@@ -14,6 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/freeport"
 )
 
@@ -150,6 +151,7 @@ func TestDrainNeedsFullRights(t *testing.T) {
 
 // The leader hands over although its preferred follower has just stopped, and is still reported as ready.
 func TestDrainSkipsAStoppedFollower(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	ids := []string{"A", "B", "C", "D", "E"} // a majority remains without the leader and one follower
 	var members []string
@@ -183,6 +185,7 @@ func TestDrainSkipsAStoppedFollower(t *testing.T) {
 // Producers whose path to a queue crosses a draining router move to another path, and all their messages are accepted. One is at an
 // interior router, and one at an edge router whose uplink drains.
 func TestDrainOfATransitRouter(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	ctx := testContext(t)
 	interior := func(id, more string) *testServer {

@@ -15,11 +15,13 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/freeport"
 )
 
 // Debian's Prometheus scrapes a router with every kind of activity, and each panel of the Grafana dashboard has data.
 func TestEveryPanelHasData(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	program, err := exec.LookPath("prometheus")
 	if err != nil {

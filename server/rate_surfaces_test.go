@@ -9,10 +9,12 @@ import (
 	"github.com/Azure/go-amqp"
 
 	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testsize"
 	"qdrouter/management/client/tool"
 )
 
 func TestSlowedUsersAreShown(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const rights = `"remoteHosts": "*", "sources": "*", "targets": "*", "allowDynamicSource": true, "allowAnonymousSender": true`
 	ctx, key := t.Context(), issuertest.NewKey("k")
@@ -76,6 +78,7 @@ func TestSlowedUsersAreShown(t *testing.T) {
 }
 
 func TestSlowedEdgeRouterIsNoOutage(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	ctx, port := t.Context(), unusedPort(t)
 	vhost := func(name, rate string) string {

@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 	"qdrouter/management/client/tool"
 	"qdrouter/tests/freeport"
 )
@@ -196,6 +197,7 @@ func TestSectionIsNewIfARequestHasOpenedItsBrokerWithoutIt(t *testing.T) {
 }
 
 func TestFailoverKeepsLiveChanges(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	members := fmt.Sprintf("members: A=127.0.0.1:%d, B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
 	routers, base := map[string]*testServer{}, map[string]string{}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testsize"
 	"qdrouter/management/client/tool"
 	"qdrouter/router"
 )
@@ -92,6 +93,7 @@ func TestToolsLogInWithAToken(t *testing.T) {
 
 // Running commands follow their token file, and say why they end when its last token expires.
 func TestToolsRenewTheirToken(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	key := issuertest.NewKey("k")
 	r, _ := startRouterPair(t, key.Section(t, "corp")+listenerForTokens)

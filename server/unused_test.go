@@ -15,6 +15,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/testsize"
 	"qdrouter/management/client"
 	"qdrouter/tests/freeport"
 )
@@ -180,6 +181,7 @@ var connectorCases = map[string]attributeCase{
 // Every attribute that a listener or connector can be given, for every role, either has its effect or is reported by
 // both --check and a management CREATE. A new attribute fails this test until it has a case.
 func TestEveryAttributeIsAppliedOrReported(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	_, dir, profile := tlsFiles(t)
 	saslDir := saslDirWithAlice(t)

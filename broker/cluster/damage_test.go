@@ -12,6 +12,7 @@ import (
 	"qdrouter/broker/store"
 	"qdrouter/internal/damagetest"
 	"qdrouter/internal/format"
+	"qdrouter/internal/testsize"
 )
 
 func copyOf(t *testing.T, dir string) string {
@@ -24,7 +25,7 @@ func copyOf(t *testing.T, dir string) string {
 // After any one wrong bit or truncation, a member has all its messages, or knows that it needs a resync.
 func TestDamageIsAlwaysNoticed(t *testing.T) {
 	t.Parallel()
-	trials, r := damagetest.Trials(t, 60)
+	trials, r := damagetest.Trials(t, testsize.Pick(10, 60))
 	small, dir := store.Options{Memory: 1 << 20, Reserve: 1 << 20}, t.TempDir()
 	s := startSolo(t, dir, small)
 	term := s.term(t)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"runtime"
 	"testing"
+
+	"qdrouter/internal/testsize"
 )
 
 // backlog returns a queue with n messages of 100 bytes, as a store loads them: without payloads.
@@ -32,6 +34,7 @@ func heap() int64 {
 }
 
 func TestMemoryOfQueues(t *testing.T) {
+	testsize.Long(t)
 	before := heap()
 	s, q := backlog(t, 1e6)
 	if n := heap() - before; n > 40<<20 {

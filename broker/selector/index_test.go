@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/alloctest"
+	"qdrouter/internal/testsize"
 )
 
 // A generator makes selectors and messages from few names and values, so that many of them match.
@@ -76,6 +77,7 @@ type indexed struct {
 
 // The index and the signatures may only leave out selectors that do not match.
 func TestIndexAgreesWithPlainEvaluation(t *testing.T) {
+	testsize.Long(t)
 	var matches, leftOut, excluded int
 	for seed := range uint64(40) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
@@ -172,6 +174,7 @@ func TestSignerKeepsIdentifiersForTheNextSelector(t *testing.T) {
 }
 
 func TestIndexReturnsTheMemoryOfRemovedSelectors(t *testing.T) {
+	testsize.Long(t)
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()

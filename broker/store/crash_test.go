@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // A model is a simple in-memory version of the state that a store should have.
@@ -410,6 +411,7 @@ func TestTheReserveOfTheDiskIsKept(t *testing.T) {
 
 // A file that is mostly free pages is compacted while the store is in use.
 func TestALongFileIsCompacted(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir, Options{})

@@ -18,6 +18,7 @@ import (
 	"qdrouter/internal/backupfile"
 	"qdrouter/internal/boltpage"
 	"qdrouter/internal/damagetest"
+	"qdrouter/internal/testsize"
 )
 
 // damageSpecimen returns the files of a store with every kind of record and with outdated pages, after a clean stop and after a kill.
@@ -106,6 +107,7 @@ func everything(dir string) (contents, said string, err error) {
 
 // After any one wrong bit or truncation, the store has all its contents, logs the damage, or refuses to open.
 func TestDamageIsAlwaysNoticed(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	trials, r := damagetest.Trials(t, 200)
 	stopped, killed := damageSpecimen(t)

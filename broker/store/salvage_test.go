@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // files are the contents of a directory by name.
@@ -221,6 +222,7 @@ func lastCommit(f files) (name string, last commit) {
 }
 
 func TestSalvage(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	sp := newSpecimen(t)
 	all := len(sp.waiting)

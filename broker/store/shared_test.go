@@ -15,6 +15,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
 	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testsize"
 )
 
 // publish returns the operations that add the copies of one message to queues 1 to n.
@@ -181,6 +182,7 @@ func TestABackupKeepsPayloadsShared(t *testing.T) {
 
 // Summaries list copies like other messages, and a compaction keeps payloads and counts.
 func TestCopiesInADeepBacklogSurviveACompaction(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	s := open(t, t.TempDir(), Options{})
 	defer s.Close()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // open opens a store in dir that is closed at the end of the test, unless that was done.
@@ -189,6 +190,7 @@ func TestTheDirectoryIsLocked(t *testing.T) {
 
 // A consumer that detaches with very many messages changes all their delivery counts. Flushing that must not take minutes.
 func TestManyChangesAtOnce(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	const n = 200_000
 	s := open(t, t.TempDir(), Options{})

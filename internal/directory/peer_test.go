@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+
+	"qdrouter/internal/testsize"
 )
 
 // QUEUE 2.2, 2.4, 2.5
@@ -133,6 +135,7 @@ func TestPartialTransferChangesNothing(t *testing.T) {
 
 // QUEUE 2.4: a peer that reconnects gets only what differs.
 func TestReconnectionTransfersLittle(t *testing.T) {
+	testsize.Long(t)
 	const names, limit = 50_000, 100_000
 	n := newNetwork(t)
 	a, hub, e := n.add("A").fill(names), n.add("H"), n.add("E")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/testsize"
 )
 
 // sponsor has the router write the list of a restricted edge router's broker at oldHost.
@@ -105,6 +106,7 @@ func TestStatedListOutranksASponsoredOne(t *testing.T) {
 
 // QUEUE 2.10
 func TestAllowanceOfASponsor(t *testing.T) {
+	testsize.Long(t)
 	const longName = 1 << 20
 	for name, c := range map[string]struct {
 		brokers, names, length int // for each router id

@@ -22,6 +22,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"qdrouter/internal/testsize"
 )
 
 // insideVariable is set in the process that runs in the private namespace.
@@ -29,12 +31,13 @@ const insideVariable = "QDROUTER_TEST_PRIVATE_MOUNTS"
 
 // Enter reports whether the test runs in a private mount namespace. If not, it runs the test again in a child process
 // that has one, and takes over the child's result; the caller then returns. The test is skipped where such namespaces
-// are unavailable.
+// are unavailable, and under -short.
 func Enter(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(insideVariable) != "" {
 		return true
 	}
+	testsize.Long(t)
 	if out, err := exec.Command("unshare", "-rm", "mount", "-t", "tmpfs", "tmpfs", t.TempDir()).CombinedOutput(); err != nil {
 		t.Skipf("cannot mount a tmpfs in a private namespace: %v: %s", err, out)
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"qdrouter/internal/testsize"
 )
 
 // A mix gives a router of a network its release, by its position.
@@ -79,6 +81,7 @@ func (r *simRouter) churn(d time.Duration) {
 
 // A pause that is too short to change the topology at most doubles the advertisements (IR 2.8). docs/performance.md has the figures.
 func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
+	testsize.Long(t)
 	const period = 30 * time.Second // includes one periodic RA of every router
 	check := func(t *testing.T, size int, release mix, paused []int) *network {
 		n := mesh(t, size, release)
@@ -110,9 +113,7 @@ func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
 		})
 	}
 	t.Run("some of 200", func(t *testing.T) {
-		if underRace {
-			t.Skip("takes long under the race detector; make test runs it without")
-		}
+		testsize.Heavy(t)
 		t.Parallel()
 		n := check(t, 200, thisRelease, []int{1, 50, 199})
 		n.cut(n.cables[200], 0)
@@ -125,6 +126,7 @@ func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
 // However slow the links are, a router puts an RA on a link once. Where copies with longer traces arrive first, it does so a few
 // times.
 func TestDelayDoesNotMultiplyAdvertisements(t *testing.T) {
+	testsize.Long(t)
 	tests := []struct {
 		least, step time.Duration // the links have seven different delays
 		most        int
@@ -163,6 +165,7 @@ func TestLongPauseDoesNotMultiplyAdvertisements(t *testing.T) {
 
 // Routers that share a CPU work off a burst of address changes that delays messages by more than HelloMaxAge.
 func TestOverloadDoesNotSustainItself(t *testing.T) {
+	testsize.Long(t)
 	for name, release := range mixes {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -182,6 +185,7 @@ func TestOverloadDoesNotSustainItself(t *testing.T) {
 
 // A paused router relays the last RAs of a process after the others have heard its successor. They detect one restart.
 func TestLateAdvertisementsOfAnExitedProcess(t *testing.T) {
+	testsize.Long(t)
 	steps := map[string]int64{"later instance": 1, "clock set back": -3600}
 	for name, release := range mixes {
 		for stepName, step := range steps {

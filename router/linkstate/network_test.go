@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"qdrouter/internal/testsize"
 )
 
 const ms = time.Millisecond
@@ -20,6 +22,7 @@ func TestNetworkAfterQuiet(t *testing.T) {
 // The network also converges when some routers forward control messages as 1.19 does. That takes longer, because their wrong radius
 // lasts until a link state is 60 s old.
 func TestNetworkAfterQuietAmongOld(t *testing.T) {
+	testsize.Long(t)
 	rapid.Check(t, func(t *rapid.T) { checkAfterQuiet(t, true, 105*time.Second) })
 }
 
@@ -132,8 +135,8 @@ func TestConvergence(t *testing.T) {
 	}{{"line", 20}, {"ring", 20}, {"random", 20}, {"star", 150}, {"random", 200}}
 	for _, tt := range tests {
 		t.Run(fmt.Sprint(tt.shape, " of ", tt.size), func(t *testing.T) {
-			if tt.size > 20 && underRace {
-				t.Skip("takes long under the race detector; make test runs it without")
+			if tt.size > 20 {
+				testsize.Heavy(t)
 			}
 			t.Parallel()
 			n := build(1, tt.size, tt.shape)

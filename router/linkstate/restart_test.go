@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/internal/testsize"
 )
 
 var restartSeeds = flag.Int("restart.seeds", 150, "the number of seeds for each case of TestRestartsAmongDelays")
@@ -14,6 +16,7 @@ var restartSeeds = flag.Int("restart.seeds", 150, "the number of seeds for each 
 // One router restarts and changes its addresses while others pause and connections stall, so that messages of its exited processes
 // arrive late. Routes and addresses converge soon after the last fault, with bounded traffic.
 func TestRestartsAmongDelays(t *testing.T) {
+	testsize.Long(t)
 	const (
 		within      = 40 * time.Second // a lost message is repaired by the next periodic RA
 		maxMessages = 20_000

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/internal/rig"
 )
 
 // Every alert rule has a test that passes. The rules and the KEDA recipe use only metrics that exist.
 func TestAlertRules(t *testing.T) {
+	testsize.Long(t)
 	rules, tests, reference := rig.ReadFile(t, "packaging/prometheus/alerts.yml"), rig.ReadFile(t, "packaging/prometheus/alerts_test.yml"), rig.ReadFile(t, "docs/reference/metrics.md")
 	for _, metric := range regexp.MustCompile(`qdr_\w+`).FindAllString(rules+rig.ReadFile(t, "packaging/prometheus/keda.yaml"), -1) {
 		if !strings.Contains(reference, "| `"+metric+"` |") {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
@@ -65,6 +66,7 @@ func TestEveryCommandHasATest(t *testing.T) {
 
 // The manual steps of each example deliver its messages. Embedded brokers stand in for RabbitMQ, which the demo tests use.
 func TestExamplesByHand(t *testing.T) {
+	testsize.Long(t)
 	rig.NeedProton(t)
 	t.Parallel()
 	for name, queue := range byHand {
@@ -126,6 +128,7 @@ func startRouters(t *testing.T, dir string, letters ...string) (routers []*rig.R
 
 // The commands of the cluster operations and recovery guides work on the cluster of the example.
 func TestClusterCommands(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	dir := rig.CopyExample(t, "cluster", nil)
 	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
@@ -173,6 +176,7 @@ func TestClusterCommands(t *testing.T) {
 
 // The commands of docs/site-failover.md work at the second site of the example.
 func TestReplicationCommands(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	second, me, page := startRouters(t, rig.CopyExample(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), rig.ReadFile(t, "docs/site-failover.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second

@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/internal/rig"
 )
 
 // The Go code of a guide is part of the example that TestGuides runs.
 func TestGoCodeOfGuides(t *testing.T) {
+	testsize.Long(t)
 	plain := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 	for page, example := range map[string]string{
 		"docs/topics.md":          "examples/go/subscriber/main.go",

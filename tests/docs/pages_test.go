@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/internal/rig"
 )
 
 // The tutorial runs to its end and prints the output that it shows.
 func TestTutorial(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the tutorial applies only to the programs of this tree")
 	}
@@ -23,7 +25,7 @@ func TestTutorial(t *testing.T) {
 	text := rig.ReadFile(t, "docs/tutorial.md")
 	r := newReader(t)
 	r.useFreePorts(text)
-	r.instead["make build"] = "make -n build" // TestMain has built the programs
+	r.instead["make build"] = "make -n build" // the rig has built the programs
 	r.instead[`PATH="$PWD/bin:$PATH"`] = `PATH="$PATH:$PWD/bin"`
 	r.instead["/tmp/tour"] = filepath.Join(t.TempDir(), "tour")
 	r.followPage(text)
@@ -39,6 +41,7 @@ var guides = []string{
 
 // Each guide works from top to bottom in an empty directory, and leaves no process running.
 func TestGuides(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the guides apply only to the programs of this tree")
 	}
@@ -71,13 +74,14 @@ func TestGuides(t *testing.T) {
 
 // The source build and the shell completion of the installation guide work. tests/packages runs its other commands.
 func TestInstallGuide(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the guide applies only to the programs of this tree")
 	}
 	t.Parallel()
 	home := t.TempDir()
 	r := newReader(t)
-	r.instead["make build"] = "make -n build" // TestMain has built the programs
+	r.instead["make build"] = "make -n build" // the rig has built the programs
 	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
 	r.followPage(rig.ReadFile(t, "docs/install.md"))
 	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
@@ -91,6 +95,7 @@ func TestInstallGuide(t *testing.T) {
 // The migration guides work beside a running router, which stands in for the old one, and the bridge of the
 // skupper-router guide receives that router's messages.
 func TestMigrationGuides(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the guides apply only to the programs of this tree")
 	}
@@ -137,6 +142,7 @@ func userPages(t *testing.T) (names []string) {
 
 // A conf block that names no file is a valid part of an interior router's configuration.
 func TestConfigurationFragments(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the pages apply only to the programs of this tree")
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
@@ -66,7 +67,7 @@ func TestREADMECommands(t *testing.T) {
 			me.instead["127.0.0.1:"+examplePort] = router.Addr(t)
 			running = true
 		case script == "make test":
-			// This test is part of it, so only check that the target exists.
+			// CI runs it by itself, so only check that the target exists.
 			me.exec("make -n test")
 		case strings.Contains(script, examplePort) && !running:
 			t.Fatalf("README.md uses the router before it starts it: %s", script)
@@ -191,6 +192,7 @@ func TestExampleSendersReportAMissingReceiver(t *testing.T) {
 
 // The programs report the version that they were built with (CFG A7, MG 11.1).
 func TestVersionIsStamped(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the version of programs from another build is unknown")
 	}

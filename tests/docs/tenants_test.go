@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/internal/rig"
 )
 
 // The multi-tenant example passes --check --strict and prints the output that its README shows.
 func TestTenantsExample(t *testing.T) {
+	testsize.Long(t)
 	if rig.Foreign() {
 		t.Skip("the example applies only to the programs of this tree")
 	}

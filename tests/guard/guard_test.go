@@ -13,8 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -47,6 +49,7 @@ var rules = []rule{
 	{folder: "internal/safetext", pure: true, shared: true},
 	{folder: "internal/safefile", shared: true},
 	{folder: "internal/textfile", pure: true, shared: true},
+	{folder: "internal/testsize", shared: true},
 	{folder: "internal/smalldisk"},
 	{folder: "internal/alloctest"},
 	{folder: "internal/damagetest"},
@@ -135,12 +138,16 @@ func (p goPackage) path() string {
 	return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 }
 
+var goList = sync.OnceValues(func() ([]byte, error) {
+	cmd := exec.Command("go", "list", "-json=Dir,ImportPath,Imports,Deps,GoFiles", "./...")
+	cmd.Dir = rig.Root()
+	return cmd.Output()
+})
+
 // packages lists the packages of the module.
 func packages(t *testing.T) []goPackage {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-json", "./...")
-	cmd.Dir = rig.Root()
-	out, err := cmd.Output()
+	out, err := goList()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -302,6 +309,7 @@ func undocumented(t *testing.T, p goPackage, name, comment string) {
 
 // "go mod tidy" would not change go.mod or go.sum.
 func TestModulesAreTidy(t *testing.T) {
+	testsize.Long(t)
 	cmd := exec.Command("go", "mod", "tidy", "-diff")
 	cmd.Dir = rig.Root()
 	if out, err := cmd.CombinedOutput(); err != nil {

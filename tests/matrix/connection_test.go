@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -74,6 +75,7 @@ func TestQueueWithoutClientsHasNoProducersOrConsumers(t *testing.T) {
 }
 
 func TestStalledConsumerBlocksNoOtherQueue(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for name, deploy := range map[string]func(*testing.T, []string) deployment{"same-router": sameRouter, "second-router": secondRouter} {
 		t.Run(name, func(t *testing.T) {

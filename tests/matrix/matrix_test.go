@@ -4,15 +4,20 @@ import (
 	"slices"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
 
-// TestQueueFeatures runs each queue feature over each way to connect, with a named and an anonymous sender.
+// TestQueueFeatures runs each queue feature over each way to connect, with a named and an anonymous sender. Under -short
+// there is only one way.
 func TestQueueFeatures(t *testing.T) {
 	t.Parallel()
 	for _, w := range ways {
 		t.Run(w.name, func(t *testing.T) {
+			if w.name != "second-router" {
+				testsize.Long(t)
+			}
 			t.Parallel()
 			runFeatures(t, w, features)
 		})

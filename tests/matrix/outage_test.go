@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
 
 // TestStateSurvivesOutages builds up state, loses the hosting router with SIGKILL in [cell.ready], and uses that state.
 func TestStateSurvivesOutages(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, w := range []way{
 		{name: "restart", deploy: restartingHost},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
@@ -14,6 +15,7 @@ import (
 
 // TestWorkInFlightAtFailover covers the state that clients have when the leader is killed.
 func TestWorkInFlightAtFailover(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	runFeatures(t, clusterFailover, []feature{
 		{name: "open-transaction", run: openTransactionFailsAtFailover, sideQueue: true},
@@ -82,6 +84,7 @@ func expectClientsSurvive(t testing.TB, access *Router, outage func() (host *Rou
 }
 
 func TestClientsKeepLinksWhenHostRestarts(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for name, newAccess := range map[string]func(testing.TB, string, ...string) *Router{"interior": Interior, "edge": Edge} {
 		Simulated(t, name, func(t *Simulation) {
@@ -98,6 +101,7 @@ func TestClientsKeepLinksWhenHostRestarts(t *testing.T) {
 }
 
 func TestClientsKeepLinksWhenEdgeRouterMoves(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, onEdge := range []string{"clients", "queue"} {
 		Simulated(t, onEdge+"-on-edge", func(t *Simulation) {
@@ -120,6 +124,7 @@ func TestClientsKeepLinksWhenEdgeRouterMoves(t *testing.T) {
 }
 
 func TestClientsKeepLinksWhenSiteIsPromoted(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, name := range []string{"planned", "first-site-lost"} {
 		Simulated(t, name, func(t *Simulation) {
@@ -149,6 +154,7 @@ func TestClientsKeepLinksWhenSiteIsPromoted(t *testing.T) {
 }
 
 func TestClientsKeepLinksWhenQueueMovesToExternalBroker(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, place := range []string{"same-router", "second-router"} {
 		t.Run(place, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/internal/safetext"
+	"qdrouter/internal/testsize"
 	"qdrouter/internal/tools/cli"
 )
 
@@ -98,6 +99,7 @@ func optionValue(option string, args []string) (value string) {
 }
 
 func TestSuggestedCommandsGiveBackTheName(t *testing.T) {
+	testsize.Long(t)
 	var all []pasted
 	for _, name := range hostileNames() {
 		all = append(all, suggestionsFor(t, name)...)

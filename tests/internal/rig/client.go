@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"qdrouter/internal/testsize"
 )
 
 // clientLimit is the time limit for one client program. The programs' own timeouts are shorter, so one that reaches this limit has
@@ -80,9 +82,10 @@ var protonMissing = sync.OnceValue(func() error {
 	return exec.Command("/usr/bin/python3", "-c", "import proton").Run()
 })
 
-// need skips or fails the test when a client library is missing.
+// need skips or fails the test when a client library is missing. It always skips it under -short.
 func need(t testing.TB, library string, missing error) {
 	t.Helper()
+	testsize.Long(t)
 	switch {
 	case missing == nil:
 	case os.Getenv("QDROUTER_REQUIRE_CLIENTS") == "1":

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+	"testing"
 )
 
 // Version is the version stamped into the programs of this tree.
@@ -66,7 +67,7 @@ func provide(name string) error {
 	if Raced() {
 		args = append(args, "-race")
 	}
-	if HasConsole() {
+	if HasConsole() && !testing.Short() { // the tag would compile the server a second time
 		args = append(args, "-tags", "console")
 	}
 	if err := runInRoot("go", append(args, "./cmd/"+name)...); err != nil {

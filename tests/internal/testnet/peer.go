@@ -13,8 +13,6 @@ import (
 	"qdrouter/internal/rawpeer"
 )
 
-// The routers of this file run in this process, and are connected over TCP.
-
 // GoClient returns a go-amqp client of one of the network's routers.
 func (n *Network) GoClient(t *testing.T, id string) *GoClient {
 	t.Helper()

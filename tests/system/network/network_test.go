@@ -18,6 +18,8 @@ import (
 	"qdrouter/tests/internal/testnet"
 )
 
+// The routers of this file run in this process, and are connected over TCP.
+
 // Every distribution works from every router of a line, a triangle and a ring, and messages and replies carry the right
 // annotations.
 func TestNetworkShapes(t *testing.T) {

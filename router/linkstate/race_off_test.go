@@ -1,5 +1,0 @@
-//go:build !race
-
-package linkstate
-
-const underRace = false
