@@ -13,6 +13,7 @@ VERSION  := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' internal/release
 
 # Used to install the tests' dependencies. Empty for root, and if sudo is not installed.
 SUDO := $(shell [ "$$(id -u)" = 0 ] || command -v sudo)
+INSTALL_PACKAGES := $(SUDO) .ci/install-packages.sh
 
 CYRUS        := tests/interop/target/cyrus
 NODE_CLIENTS := tests/clients/node
@@ -28,6 +29,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
+.PHONY: test-all simulation interop-tools
 .PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq prometheus chromium
 
 ##@ Build
@@ -128,17 +130,34 @@ help: ## list these targets
 
 ##@ Test
 
-# The system tests are idle half of the time, so everything that needs no real clock runs alongside them. The concurrent unit tests
-# follow: on two busy cores, Raft leaders under the race detector lose their lease.
-test: clients lint-tools ## run everything that a change must pass: lint, system and unit
-	@nice -n 19 $(MAKE) --no-print-directory lint unit-sequential compile-tests & background=$$!; \
-	  $(MAKE) --no-print-directory system; status=$$?; wait $$background && exit $$status
-	@$(MAKE) --no-print-directory unit-concurrent
-
-# These packages are pure and their tests share nothing between goroutines, so the race detector would only slow them down.
-SEQUENTIAL := ./broker/queue ./broker/replica ./broker/selector ./config ./router/linkstate
+# $(call packages,FIRST,PATTERN,EXCLUDED) lists the packages FIRST, and then the others of PATTERN that are not in EXCLUDED.
 # The slowest packages come first, so that none of them runs alone at the end.
-CONCURRENT  = ./broker ./server ./router $$($(GO) list ./... | grep -v '^qdrouter/tests' | grep -vxF $(SEQUENTIAL:./%=-e qdrouter/%))
+packages = $1 $(filter-out $1 $3,$(patsubst qdrouter/%,./%,$(shell $(GO) list -e $2)))
+
+# Many tests wait for a timer or a disk, so more run at once than a small machine has cores. "make lint" runs go vet.
+GO_TEST := $(GO) test -vet=off -timeout 30m -parallel 4
+
+# The first command compiles what the programs need, so that a test has only to link the one that it starts.
+test: ## test every package, real routers and some simulation seeds; needs only Go, git and make
+	$(GO) build ./...
+	@$(GO_TEST) -short -count=1 -p 4 $(call packages,./broker ./server ./router ./tests/sim ./tests/matrix ./tests/smoke,./...,./tests/system/% ./tests/scenarios/%)
+	@echo 'All quick tests have passed. "make test-all" adds lint, the race detector, the long tests, all scenarios and'
+	@echo 'simulation seeds, and real clients and brokers. It installs those as Debian packages, and enables no service.'
+
+# The tests on the real clock are idle much of the time, so everything else runs alongside them at a lower priority.
+test-all: clients lint-tools interop-tools ## run lint and all tests at full size, with the race detector, real clients and brokers
+	@nice -n 15 $(MAKE) --no-print-directory -k lint compile-tests simulation unit-sequential & background=$$!; \
+	  $(MAKE) --no-print-directory -k system interop unit-concurrent; status=$$?; wait $$background && exit $$status
+
+# These packages and their tests share nothing between goroutines, so the race detector would only slow them down.
+SEQUENTIAL := ./router/linkstate ./internal/directory ./amqp/sasl ./amqp/sasl/proof ./broker/queue ./broker/replica ./broker/selector ./config \
+  $(addprefix ./internal/,backupfile format ordered queuelink safetext textfile wildcard tools/docgen tools/report) ./management/jsontext \
+  $(addprefix ./router/internal/,bindstate control edgeproto frametext slowconsumer)
+CONCURRENT = $(call packages,./broker ./server ./router ./broker/store,./...,./tests/% $(SEQUENTIAL))
+
+# The tests of the concurrent packages that call testsize.Heavy, and so skip themselves under the race detector.
+HEAVY_FILES = $(shell grep -l 'testsize\.Heavy' $(wildcard $(CONCURRENT:%=%/*_test.go)))
+HEAVY_TESTS = $(shell awk -F '[^A-Za-z0-9_]' '/^func / { name = $$2 } /testsize\.Heavy/ { printf "%s%s", bar, name; bar = "|" }' $(HEAVY_FILES))
 
 compile-tests:
 	@$(GO) list -race -test -export $(CONCURRENT) >/dev/null
@@ -151,30 +170,35 @@ lint-go:
 	  [ -z "$$files" ] || { echo "These files need gofmt:"; echo "$$files"; exit 1; }
 	@! git grep -nE '^(<{7}|>{7}) ' || { echo "These lines are merge conflict markers."; exit 1; }
 	$(GO) vet -tags interop,packages ./...
+	GOOS=darwin $(GO) vet ./...
 	$(GO) tool staticcheck -tags interop,packages ./...
 
 lint-scripts: lint-tools
 	@$(LINT)/run.sh
 
-# Fuzz targets run their seed corpora here. "make lint" runs go vet.
+# Fuzz targets run their seed corpora here.
 unit: unit-sequential unit-concurrent ## test every package outside tests/, with the race detector where there are goroutines
 
 unit-sequential:
-	$(GO) test -vet=off -timeout 15m $(SEQUENTIAL)
+	$(GO_TEST) $(SEQUENTIAL)
+	$(GO_TEST) -run '^($(HEAVY_TESTS))$$' $(sort $(dir $(HEAVY_FILES)))
 
 # By default, the race detector makes each process sleep for a second before it exits.
 unit-concurrent:
-	GORACE=atexit_sleep_ms=0 $(GO) test -vet=off -race -timeout 15m $(CONCURRENT)
+	GORACE=atexit_sleep_ms=0 $(GO_TEST) -race $(CONCURRENT)
 
-# A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
-system: clients build ## test the programs as processes, with real clients
-	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -count=1 -parallel 4 -timeout 15m ./tests/...
+simulation: ## run the fixed seeds of the simulation
+	$(GO_TEST) ./tests/sim
+
+# A missing client library is an error here; plain "go test" skips its tests.
+system: clients build ## run the scenarios, and test the programs as processes with real clients
+	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO_TEST) -count=1 -p 3 $(call packages,./tests/docs,./tests/...,./tests/sim)
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
-interop: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python ## test Java clients and brokers through routers
+interop: interop-tools ## test Java clients and brokers through routers
 	mvn -q -B -f tests/interop/pom.xml compile
 	mvn -q -B -f tests/interop/joram/pom.xml compile
-	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop
+	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -tags interop -count=1 -timeout 15m ./tests/interop
 
 test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_DISPATCH_CHECKOUT
 	@[ -e "$(QPID_DISPATCH_CHECKOUT)/tools/qdstat" ] || \
@@ -186,7 +210,7 @@ DEBIAN     := tests/packages/debian.tar
 KUBERNETES := tests/packages/kubernetes
 
 test-packages: dist cross $(DEBIAN) ## test the packages, image, chart and upgrades; needs root
-	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah ca-certificates curl lintian linux-perf openssl procps systemd-container
+	$(INSTALL_PACKAGES) --no-upgrade buildah ca-certificates curl lintian linux-perf openssl procps systemd-container
 	@[ -d $(KUBERNETES) ] || which helm kubectl kube-apiserver etcd >/dev/null || \
 	  micromamba create -q -y -p $(CURDIR)/$(KUBERNETES) -c conda-forge kubernetes-helm kubernetes-client kubernetes-server etcd || \
 	  { echo "Install helm, kubectl, kube-apiserver and etcd, or micromamba, which can install them."; exit 1; }
@@ -194,7 +218,7 @@ test-packages: dist cross $(DEBIAN) ## test the packages, image, chart and upgra
 
 # A minimal root file system of this machine's Debian release.
 $(DEBIAN):
-	$(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends debootstrap
+	$(INSTALL_PACKAGES) debootstrap
 	. /etc/os-release && root=$$(mktemp -d) && chmod 755 $$root && \
 	  $(SUDO) debootstrap --variant=minbase --include=systemd-sysv,dbus,curl,dnf,rpm $$VERSION_CODENAME $$root && \
 	  $(SUDO) tar -c -C $$root --exclude='*.deb' . >$@.new && $(SUDO) rm -rf --one-file-system $$root && mv $@.new $@
@@ -225,7 +249,7 @@ else
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
 endif
 
-# Long versions of the fault tests in "make test":
+# Long versions of the fault tests in "make test-all":
 # - broker: 200 kills checked against a ledger, senders paused on 1,000 queues, and
 #   a million messages sent to a queue that is always full
 # - cluster: 50 leader kills and 30 partitions
@@ -280,52 +304,34 @@ bench-queues: build ## benchmark the queues against RabbitMQ, Artemis and NATS J
 clients: python-client cpp-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq prometheus chromium console ## install the clients and brokers of the system tests
 
 python-client:
-	@/usr/bin/python3 -c 'import proton' 2>/dev/null || { \
-	  $(SUDO) apt-get update -q && \
-	  $(SUDO) apt-get install -q -y --no-install-recommends python3-qpid-proton; }
+	@/usr/bin/python3 -c 'import proton' 2>/dev/null || $(INSTALL_PACKAGES) python3-qpid-proton
 
 cpp-client:
-	@[ -e /usr/include/proton/container.hpp ] || { \
-	  $(SUDO) apt-get update -q && \
-	  $(SUDO) apt-get install -q -y --no-install-recommends g++ libqpid-proton-cpp12-dev; }
-
-# The tests start their own servers. Installing the package would start the system service,
-# so a temporary policy-rc.d prevents that, unless the machine already has one.
-RABBITMQ := /usr/lib/rabbitmq/bin/rabbitmq-server
-POLICY   := /usr/sbin/policy-rc.d
-
-install-stopped = { \
-	  $(SUDO) apt-get update -q && \
-	  { [ -e $(POLICY) ] || { ours=yes; printf '\043!/bin/sh\nexit 101\n' | $(SUDO) tee $(POLICY) >/dev/null && $(SUDO) chmod 755 $(POLICY); }; } && \
-	  $(SUDO) apt-get install -q -y --no-install-recommends $1; status=$$?; \
-	  [ -z "$$ours" ] || $(SUDO) rm -f $(POLICY); \
-	  exit $$status; }
+	@[ -e /usr/include/proton/container.hpp ] || $(INSTALL_PACKAGES) g++ libqpid-proton-cpp12-dev
 
 rabbitmq:
-	@[ -e $(RABBITMQ) ] || $(call install-stopped,rabbitmq-server)
+	@[ -e /usr/lib/rabbitmq/bin/rabbitmq-server ] || $(INSTALL_PACKAGES) rabbitmq-server
 
 prometheus:
-	@command -v promtool >/dev/null && command -v prometheus >/dev/null || $(call install-stopped,prometheus)
+	@command -v promtool >/dev/null && command -v prometheus >/dev/null || $(INSTALL_PACKAGES) prometheus
 
 chromium:
-	@command -v chromium >/dev/null || { \
-	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends chromium; }
+	@command -v chromium >/dev/null || $(INSTALL_PACKAGES) chromium
+
+interop-tools: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python
 
 java:
-	@command -v javac >/dev/null && command -v mvn >/dev/null || { \
-	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends default-jdk-headless maven; }
+	@command -v javac >/dev/null && command -v mvn >/dev/null || $(INSTALL_PACKAGES) default-jdk-headless maven
 
 # Proton built with Cyrus SASL, which Debian's build lacks, and the tools that create Cyrus databases.
 $(CYRUS)/bin/python:
-	$(SUDO) apt-get update -q
-	$(SUDO) apt-get install -q -y --no-install-recommends gcc libsasl2-dev libsasl2-modules libssl-dev pkg-config python3-dev python3-venv sasl2-bin
+	$(INSTALL_PACKAGES) gcc libsasl2-dev libsasl2-modules libssl-dev pkg-config python3-dev python3-venv sasl2-bin
 	/usr/bin/python3 -m venv $(CYRUS).new
 	$(CYRUS).new/bin/pip install -q python-qpid-proton==0.40.0
 	rm -rf $(CYRUS) && mv $(CYRUS).new $(CYRUS)
 
 %/$(NPM_STAMP): %/package.json %/package-lock.json
-	@command -v npm >/dev/null || { \
-	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends nodejs npm; }
+	@command -v npm >/dev/null || $(INSTALL_PACKAGES) nodejs npm
 	npm ci --no-audit --no-fund --include=dev --prefix $*
 	@touch $@
 
@@ -333,8 +339,7 @@ $(CYRUS)/bin/python:
 lint-tools: $(LINT_VENV)/installed $(LINT)/$(NPM_STAMP) $(UI)/$(NPM_STAMP)
 
 $(LINT_VENV)/installed: $(LINT)/requirements.txt
-	@python3 -c 'import ensurepip' 2>/dev/null || { \
-	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends python3-venv; }
+	@python3 -c 'import ensurepip' 2>/dev/null || $(INSTALL_PACKAGES) python3-venv
 	python3 -m venv --clear $(LINT_VENV)
 	$(LINT_VENV)/bin/pip install -q --disable-pip-version-check -r $<
 	@touch $@
