@@ -107,7 +107,7 @@ var rules = []rule{
 	{folder: "examples", modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests/bench/appload", imports: []string{"amqp", "internal/queuelink", "internal/rawpeer"}},
 	{folder: "tests/internal/testnet", imports: []string{"broker", "config", "internal/rawpeer", "logging", "server", "tests"}, modules: []string{"github.com/Azure/go-amqp"}},
-	{folder: "tests/internal/client", imports: []string{"amqp", "internal/queuelink", "tests"}},
+	{folder: "tests/internal/client", imports: []string{"amqp", "config", "internal/queuelink", "tests"}},
 	{folder: "tests/internal/testbed", imports: []string{"amqp", "broker/cluster", "config", "internal/issuer", "internal/tuning", "logging", "server", "tests", "tests/internal/client"}},
 	{folder: "tests", imports: []string{"internal/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
