@@ -81,6 +81,7 @@ func TestU10SessionsTornDownUnderLoad(t *testing.T) {
 
 // FC U11 on one router: the tail of a large message.
 func TestU11TailOfALargeMessage(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"close", "drop"} {
 		t.Run("a settled message, then "+how, func(t *testing.T) {
 			_, report := runFieldCase(t, rig.Config{}, "u11_close", how)
@@ -149,6 +150,7 @@ func TestU12AbortedDeliveries(t *testing.T) {
 
 // FC U14: anonymous and named senders to addresses without a consumer.
 func TestU14NoConsumer(t *testing.T) {
+	t.Parallel()
 	c := rig.Config{Router: "defaultDistribution: unavailable", Extra: testnet.Distributions}
 	t.Run("anonymous", func(t *testing.T) {
 		_, report := runFieldCase(t, c, "u14_anonymous", "2000", "unsettled")
@@ -178,6 +180,7 @@ func TestU14NoConsumer(t *testing.T) {
 
 // FC U19: the outcomes of 20 messages when their receiver dies after prefetching 10 and accepting one (RT 2.9, F54).
 func TestU19PrefetchAndSuddenDeath(t *testing.T) {
+	t.Parallel()
 	_, report := runFieldCase(t, rig.Config{}, "u19")
 	outcomes, _ := report["outcomes"].(map[string]any)
 	n := func(name string) int64 { return rig.Number(outcomes[name]) }
@@ -194,6 +197,7 @@ func TestU19PrefetchAndSuddenDeath(t *testing.T) {
 // FC U22 on one router: unusual addresses. Each one carries a message from a named and from an anonymous sender, and is displayed
 // in full. The empty address is not silently dropped, and the log line for the long one is truncated.
 func TestU22OddAddresses(t *testing.T) {
+	t.Parallel()
 	r, report := runFieldCase(t, rig.Config{Extra: "log {\n    module: ROUTER_CORE\n    enable: info+\n}\n"}, "u22")
 	good, err := json.Marshal(map[string]any{
 		"named": []any{"accepted"}, "anonymous": "accepted", "received": []any{"anonymous", "named"}, "shown": true,

@@ -226,6 +226,7 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 
 // A client with 2,000 requests in flight gets every reply, even if it starts to receive only after the agent has taken them all (FC U26).
 func TestManagementRepliesWaitForCredit(t *testing.T) {
+	t.Parallel()
 	r := rig.Start(t, rig.Config{})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -119,6 +119,7 @@ func TestMultiPhaseChainOverTwoRouters(t *testing.T) {
 
 // Clients can act as waypoints, and their capabilities select the phases (RT E37, F17). This test has one on each of two routers.
 func TestWaypointClientsOverTwoRouters(t *testing.T) {
+	t.Parallel()
 	n := testnet.New(t, "A-B", testnet.Options{Conf: "address {\n    prefix: q\n    ingressPhase: 0\n    egressPhase: 2\n}\n"})
 	for _, w := range []struct{ id, capability, mark string }{{"A", "qd.waypoint", "1"}, {"B", "qd.waypoint.2", "2"}} {
 		g := n.GoClient(t, w.id)
@@ -153,6 +154,7 @@ func TestWaypointClientsOverTwoRouters(t *testing.T) {
 // A broker is killed and restarted with its queue. Every accepted message is received, and the autolinks become inactive and then
 // active again (RT A7, A13, A14, 2.9). The autolinks' router may be an edge router (EDGE 3.6).
 func TestAutoLinksFollowTheBroker(t *testing.T) {
+	t.Parallel()
 	for topology, id := range map[string]string{"A-B": "A", "E>A A-B": "E"} {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()

@@ -20,6 +20,7 @@ func webListener(attrs string) rig.Config {
 
 // rhea behaves the same over WebSocket as over TCP.
 func TestClientOverWebsocket(t *testing.T) {
+	t.Parallel()
 	r := rig.Start(t, webListener(""))
 	at := fmt.Sprintf("ws://127.0.0.1:%d/", r.Port(t, "web"))
 	for _, s := range scenarios {
@@ -42,6 +43,7 @@ connection.open_receiver('to-browser');
 
 // A page served by the router exchanges AMQP messages with it, in Debian's Chromium.
 func TestBrowser(t *testing.T) {
+	t.Parallel()
 	library := rig.Rhea(t)
 	root := t.TempDir()
 	for name, text := range map[string]string{"index.html": page, "rhea.js": library} {

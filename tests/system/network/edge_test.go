@@ -16,6 +16,7 @@ import (
 // broker in the network. When the edge router loses its interior router, the clients are notified and it fails over to the other
 // one.
 func TestLinkRoutesAcrossUplinks(t *testing.T) {
+	t.Parallel()
 	atE, confE := testnet.BrokerWithRoutes(t, "site", "site in broker", "site out broker")
 	atA, confA := testnet.BrokerWithRoutes(t, "core", "core in broker", "core out broker")
 	n := testnet.New(t, "A-B E>A E>B F>B", testnet.Options{PerRouter: map[string]string{"E": confE, "A": confA}})

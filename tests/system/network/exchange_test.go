@@ -34,6 +34,7 @@ func waitKey(n *testnet.Network, id, key string, remote int64) {
 // A message without any consumer goes to the fallback destination at another router, returns once a consumer attaches, and is
 // counted at the router that redirected it (RT F42 to F45, A16; 7 point 38).
 func TestFallbackOverTheNetwork(t *testing.T) {
+	t.Parallel()
 	n := testnet.New(t, "B-A", testnet.Options{Conf: "address {\n    prefix: dest\n    distribution: closest\n    enableFallback: yes\n}\n"})
 	a := n.GoClient(t, "A")
 	store := &testnet.Consumer{G: a, At: "A", R: a.Receiver(a.Session(), "dest.q", &goamqp.ReceiverOptions{Credit: 200, SourceCapabilities: []string{"qd.fallback"}})}
@@ -99,6 +100,7 @@ func TestFallbackOverTheNetwork(t *testing.T) {
 // Senders at any router reach an exchange, and its bindings reach consumers at any router (RT X1 to X7; 7 point 47). Management
 // requests can delete and change it.
 func TestExchangeOverTheNetwork(t *testing.T) {
+	t.Parallel()
 	n := testnet.New(t, "B-A", testnet.Options{
 		Conf: "address {\n    prefix: many\n    distribution: multicast\n}\n",
 		PerRouter: map[string]string{"A": `exchange {

@@ -488,6 +488,7 @@ func nextReceiver(t *testing.T, consumers ...*testnet.Consumer) *testnet.Consume
 
 // IR 3.3, with the example given there, and 2.18.
 func TestNetworkRingShowsItsPaths(t *testing.T) {
+	t.Parallel()
 	n := testnet.New(t, "A-B B-C C-D D-A", testnet.Options{})
 	want := map[string]string{
 		"A": "(self) <nil> []", "B": "<nil> 1 [D]", "C": "B 2 []", "D": "<nil> 1 [B]",
@@ -691,6 +692,7 @@ func TestNetworkConnectionToOneself(t *testing.T) {
 
 // Links and connections of the wrong role (IR 1.9).
 func TestNetworkWrongRoles(t *testing.T) {
+	t.Parallel()
 	n := testnet.New(t, "A-B", testnet.Options{})
 
 	t.Run("a router's link on a client's connection", func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 // A table of 10,000 addresses reaches every client intact. Proton decodes at most 65,535 values per message and silently drops the
 // rest, so Proton clients request fewer attributes or, like qdstat, pages of 500 rows.
 func TestLargeReplies(t *testing.T) {
+	t.Parallel()
 	const addresses = 10_000
 	r := rig.Start(t, rig.Config{})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -36,6 +37,8 @@ func TestLargeReplies(t *testing.T) {
 	})
 	t.Run("rhea", func(t *testing.T) { check("all", rig.Node(t, "client.js", r.URL(t), "query", table), 1) })
 	t.Run("go-amqp", func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // the other clients may have used up the first deadline
+		defer cancel()
 		a := testnet.NewManagementClient(t, ctx, r.URL(t), nil)
 		reply := a.Request("q", map[string]any{"operation": "QUERY", "type": "org.amqp.management", "name": "self", "entityType": table},
 			map[string]any{"attributeNames": []any{}}, 200)

@@ -12,6 +12,7 @@ import (
 
 // Both tools report why a client was refused.
 func TestToolsReportFailures(t *testing.T) {
+	t.Parallel()
 	r := rig.Start(t, rig.Config{Router: "    defaultDistribution: unavailable", Extra: `
 connector {
     name: broker

@@ -23,6 +23,7 @@ import (
 // In a network of three routers and a broker, the first line of --why says why messages to an address do not arrive, and names the
 // responsible party. --doctor has a line for each fault that is not specific to one address.
 func TestTwelveFaults(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	users := filepath.Join(dir, "users")
 	if err := os.WriteFile(users, []byte("alice:secret\n"), 0o600); err != nil {
