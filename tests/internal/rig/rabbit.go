@@ -27,8 +27,8 @@ import (
 // directories.
 const rabbitServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 
-// rabbitLimit is the time limit for RabbitMQ to start or stop. The Erlang VM takes seconds for either.
-const rabbitLimit = 2 * time.Minute
+// rabbitLimit is the time limit for RabbitMQ to start or stop. A start takes ten CPU seconds, and so minutes on a very busy machine.
+const rabbitLimit = 5 * time.Minute
 
 // rabbitCookie authenticates erl_call to the server, which listens on 127.0.0.1 only.
 const rabbitCookie = "QDROUTERTESTS"
