@@ -184,15 +184,21 @@ unit-sequential:
 	$(GO_TEST) -run '^($(HEAVY_TESTS))$$' $(sort $(dir $(HEAVY_FILES)))
 
 # By default, the race detector makes each process sleep for a second before it exits.
+# With more tests at once, Raft leaders on the real clock lose their lease.
 unit-concurrent:
-	GORACE=atexit_sleep_ms=0 $(GO_TEST) -race $(CONCURRENT)
+	GORACE=atexit_sleep_ms=0 $(GO_TEST) -race -parallel 2 $(CONCURRENT)
 
 simulation: ## run the fixed seeds of the simulation
 	$(GO_TEST) ./tests/sim
 
 # A missing client library is an error here; plain "go test" skips its tests.
+SYSTEM_TEST := QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO_TEST) -count=1
+# These packages have limits on latency, so they do not share the cores with the others.
+TIMED := ./tests/system/abuse ./tests/system/soak
+
 system: clients build ## run the scenarios, and test the programs as processes with real clients
-	QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO_TEST) -count=1 -p 3 $(call packages,./tests/docs,./tests/...,./tests/sim)
+	$(SYSTEM_TEST) $(TIMED)
+	$(SYSTEM_TEST) -p 3 $(call packages,./tests/docs ./tests/system/tools,./tests/...,./tests/sim $(TIMED))
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
 interop: interop-tools ## test Java clients and brokers through routers
