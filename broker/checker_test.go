@@ -1,5 +1,3 @@
-//go:build linux
-
 package broker_test
 
 import (
@@ -232,12 +230,7 @@ func rerunInNamespaces(t *testing.T, seed uint64, old bool) {
 	cmd.Env = append(os.Environ(), "QDROUTER_PROGRAM="+program, "QDROUTER_PREVIOUS="+previous, "QDROUTER_LOGS="+logs,
 		fmt.Sprint("QDROUTER_SEED=", seed), "TMPDIR="+t.TempDir())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
-		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
-		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
-		Pdeathsig:   syscall.SIGKILL,
-	}
+	cmd.SysProcAttr = newNamespaces(t)
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%v\nThe routers' logs are in %s. To repeat the schedule, set QDROUTER_SEED=%d and keep the other settings.", err, logs, seed)
 	}
