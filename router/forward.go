@@ -109,7 +109,7 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 // message of several frames that is streamed.
 func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
-	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous) {
+	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous || m.rationed) {
 		creditTo = m.in
 		if len(legs) > 1 && c.r.opts.Mode == Edge {
 			rateLimitedFirst(legs)

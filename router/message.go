@@ -22,6 +22,7 @@ type message struct {
 	redirected  bool // forwarded to another address than it was sent to; notes has that address
 	delayed     bool // asks for a delay that the router has offered, and so needs a broker
 	held        bool // it waits in kept
+	rationed    bool // see directEnd.rationed
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte

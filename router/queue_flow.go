@@ -41,6 +41,7 @@ type directEnd struct {
 	lastArrival int64       // of a message, on the router's clock
 	granted     amqp.Serial // the limit before the queue has revoked credit
 	keeps       bool        // it has more credit than is on offer
+	rationed    bool        // it has less, so no new offer may follow when it has used that
 }
 
 const (
@@ -143,11 +144,11 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.withheld {
 		return
 	}
-	var credit uint32
+	var offered uint32
 	for _, x := range in.direct.links {
-		credit = min(credit+x.availableCredit(), maxOffer)
+		offered = min(offered+x.availableCredit(), maxOffer)
 	}
-	credit = in.direct.limitByGroups(in.applyProducerPause(credit))
+	credit := in.direct.limitByGroups(in.applyProducerPause(offered))
 	kept := c.keptCredit(in)
 	in.direct.keeps = kept > credit
 	credit = c.limitByMemory(in, max(credit, kept), kept)
@@ -157,6 +158,7 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	if !in.up {
 		credit = 0
 	}
+	in.direct.rationed = credit < offered
 	used := amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries))
 	in.l.SetLimit(used + amqp.Serial(credit))
 	if !in.mayKeepCredit() {
@@ -248,7 +250,7 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 		t = c.transactionOf(m, d != nil)
 	}
 	if d != nil {
-		m.fwd = noForwarding
+		m.fwd, m.rationed = noForwarding, d.rationed
 		if m.refusal == nil {
 			m.via = d.linkFor(m, t)
 		}

@@ -440,3 +440,30 @@ func TestPausedShardKeepsNoLinkOfAClosedSenderAtAnother(t *testing.T) {
 		b.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
 	})
 }
+
+// QUEUE 3.3: the queue renews its offer only when half of it is used, and a presettled message has no outcome that would bring credit.
+func TestPresettledSenderGetsRationedCreditBack(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		listener Attributes
+		ballast  int // incomplete messages that take memory
+	}{
+		"linkCapacity 1":   {listener: Attributes{"linkCapacity": 1}},
+		"linkCapacity 100": {listener: Attributes{"linkCapacity": 100}},
+		"scarce memory":    {ballast: 12},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, QueueSection("q"), QueueSection("other"))
+			r.Settings = Attributes{"messageMemory": "16M"}
+			port := r.Listen(tt.listener)
+			Start(r)
+			for range tt.ballast {
+				r.Connect(t).Sender(Named, "other").Prepare(Text(LargeBody(500_000))).SendUpTo(400_000)
+			}
+			SendPresettled(Dial(t, port).Session().Sender(Named, "q"), 600)
+			in := r.Connect(t).Receiver("q")
+			in.AcceptAll()
+			in.Expect(Numbers(0, 600)...)
+		})
+	}
+}
