@@ -25,7 +25,8 @@ type consumerResumption struct {
 
 	// A router keeps each outcome until it is stored. The counts may wrap around.
 	outcomes, storedOutcomes uint32
-	confirming               bool // a store batch will raise storedOutcomes
+	claimedOutcomes          uint32 // the first ones, which the granted claims have announced
+	confirming               bool   // a store batch will raise storedOutcomes
 }
 
 // A pendingConfirmation says that a link's first outcomes are stored once a batch is applied.
@@ -229,6 +230,9 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 		l.trackUnsettled(id, delivery{l: l, seq: seq, durable: m.Durable})
 		l.reach.cover(k, seq)
 		l.closeGroupIfLast(seq, &m)
+		if consumed {
+			l.claimedOutcomes++
+		}
 	}
 	if len(l.claims) == 0 {
 		l.endClaims(k)

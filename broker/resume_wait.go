@@ -77,6 +77,16 @@ func (k *core) isReturning(r routerProcess) bool { return k.bursts[r].links >= l
 // meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
 func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.promoted[n] == nil }
 
+// expectsOutcomes reports whether a consumer of n has returned, and still has time to bring the outcomes that it gave in the outage.
+func (n *node) expectsOutcomes(k *core) bool {
+	for l := range n.receivers {
+		if l.binding != nil && k.ticks < l.binding.awaitUntil && (l.expectsClaims || l.outcomes < l.claimedOutcomes) {
+			return true
+		}
+	}
+	return false
+}
+
 // AbsentConsumers returns how many consumers of a queue have lost their links in an outage, and still have time to return.
 func (b *Broker) AbsentConsumers(name string) (count int) {
 	k := b.lock()

@@ -106,7 +106,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.yieldsTo(&s, who) {
-			if c.uplink && old.awaitsContest(k, who) { // only a router tries again
+			if c.uplink && (old.awaitsContest(k, who) || old.expectsOutcomes(k)) { // only a router tries again
 				return nil, queuelink.ConsumerExpected(s.Name)
 			}
 			old.evictConsumer(k, who)

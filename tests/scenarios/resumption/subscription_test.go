@@ -50,6 +50,26 @@ func TestSubscriptionIsInUseUntilItsConsumerReturns(t *testing.T) {
 	}
 }
 
+// QUEUE 9.2: the takeover must also wait for the acknowledgements that the returning consumer has made in the outage.
+func TestTakeoverWaitsForTheOutcomesOfAReturningConsumer(t *testing.T) {
+	t.Parallel()
+	for _, latency := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 200 * time.Millisecond} {
+		Simulated(t, latency.String(), func(t *Simulation) {
+			host, access := StartHostAndAccess(t, nil, TopicSection("news"))
+			first := DialAs(t, access.Clients, "app").Session().Receiver("news", DurableSubscriber("d"))
+			host.Publish("news", "processed", "next")
+			d := first.Fetch("processed")
+			host.Process.Terminate(t)
+			access.AwaitOffline(host)
+			Accept(d)
+			t.Network.Delay(simnet.Between(host.ID, access.ID), latency)
+			second := DialAs(t, access.Clients, "app").Session().RequestReceiver("news", DurableSubscriber("d"))
+			Start(host)
+			second.Expect("next")
+		})
+	}
+}
+
 // The wait for that consumer does not count towards the expiry.
 func TestSubscriptionIsFreeWhenItsConsumerDoesNotReturn(t *testing.T) {
 	t.Parallel()
