@@ -26,11 +26,7 @@ var CloseExisting = EnforcementPolicy(uint32(1))
 // ClaimID opens a connection that asks for a unique id. The router may refuse it.
 func ClaimID(t testing.TB, port int, id string, options ...func(*amqp.Open)) *Conn {
 	t.Helper()
-	socket, err := dialSocket(t, port)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return OpenConn(t, socket, id, append(options, UniqueID)...)
+	return DialAs(t, port, id, append(options, UniqueID)...)
 }
 
 // mapValue returns the value of a symbol in an encoded map, or nil.

@@ -73,17 +73,22 @@ func Dial(t testing.TB, port int) *Conn {
 }
 
 // DialAs is dial with a container id, which JMS calls the client id.
-func DialAs(t testing.TB, port int, container string) *Conn {
+func DialAs(t testing.TB, port int, container string, options ...func(*amqp.Open)) *Conn {
 	t.Helper()
 	socket, err := dialSocket(t, port)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return OpenConn(t, socket, container)
+	return OpenConn(t, socket, container, options...)
 }
 
 // QpidJMS is the container id of a client that also states it as its product.
 const QpidJMS = "QpidJMS"
+
+// AsQpidJMS states that library as the client's product.
+func AsQpidJMS(o *amqp.Open) {
+	o.Properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: QpidJMS}})
+}
 
 // OpenConn opens a connection on a socket. The options may change its open frame.
 func OpenConn(t testing.TB, socket net.Conn, container string, options ...func(*amqp.Open)) *Conn {
@@ -94,14 +99,12 @@ func OpenConn(t testing.TB, socket net.Conn, container string, options ...func(*
 		a.Adopt(c)
 	}
 	c.output = append(c.output, amqp.HeaderAMQP[:]...)
-	var properties amqp.Raw
-	if container == QpidJMS {
-		properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: QpidJMS}})
-	}
 	open := &amqp.Open{
-		Properties:  properties,
 		ContainerID: c.Container, MaxFrameSize: amqp.Some[uint32](MaxFrameSize),
 		DesiredCapabilities: Symbols("DELAYED_DELIVERY", "SHARED-SUBS"), // as Qpid JMS does
+	}
+	if container == QpidJMS {
+		AsQpidJMS(open)
 	}
 	for _, option := range options {
 		option(open)

@@ -27,6 +27,10 @@ type Link struct {
 	DeliveryCount uint32
 	Limit         uint32 // the delivery-count at which the credit is used up
 
+	// Senders only.
+	Starved  bool        // the peer has taken all credit back, and given none since
+	buffered []*Delivery // see Sender.Buffer
+
 	// Receivers only.
 	Revoked        bool        // credit was lowered, so transfers may cross the flow
 	AutoAccept     bool        // the reader accepts each delivery
@@ -47,6 +51,7 @@ type Delivery struct {
 	Offset     int // bytes of the payload that were sent
 	Presettled bool
 	State      amqp.Raw
+	AnsweredAt time.Time
 
 	// Incoming deliveries only.
 	Arrived time.Time
@@ -173,7 +178,10 @@ func (l *Link) Suspend() {
 
 func (l *Link) handleFlow(f *amqp.Flow) error {
 	if l.Role == amqp.RoleSender {
+		had := l.Credit() > 0
 		l.Limit = f.DeliveryCount.V + f.LinkCredit.V
+		l.Starved = l.Credit() == 0 && (had || l.Starved)
+		l.flush()
 		return nil
 	}
 	if f.DeliveryCount.Set && int32(f.DeliveryCount.V-l.DeliveryCount) > 0 { // The sender completed a drain.

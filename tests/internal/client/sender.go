@@ -61,6 +61,28 @@ func (s *Sender) Send(m *amqp.Message, options ...SendOption) *Delivery {
 	return d
 }
 
+// Buffer sends a message of one frame without waiting, as Proton does. If it lacks credit, it follows when credit arrives, and the frames of
+// other links overtake it.
+func (s *Sender) Buffer(m *amqp.Message, options ...SendOption) *Delivery {
+	d := s.Prepare(m, options...)
+	s.Conn.Do(func() {
+		s.buffered = append(s.buffered, d)
+		s.flush()
+	})
+	return d
+}
+
+// flush sends the buffered messages that have credit. The caller holds the lock.
+func (l *Link) flush() {
+	for len(l.buffered) > 0 {
+		d := l.buffered[0]
+		if !d.TryWriteTransfer(&amqp.Transfer{}, d.Payload) {
+			return
+		}
+		d.Offset, l.buffered = len(d.Payload), l.buffered[1:]
+	}
+}
+
 // Put sends messages and waits until all of them are accepted.
 func (s *Sender) Put(messages ...*amqp.Message) {
 	s.T.Helper()

@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -92,7 +93,7 @@ func (s *Session) handle(p amqp.Performative, payload []byte) error {
 		}
 		for id := p.First; int32(p.Last.Or(p.First)-id) >= 0; id++ {
 			if d := deliveries[id]; d != nil && !d.PeerSettled {
-				d.PeerSettled = p.Settled
+				d.PeerSettled, d.AnsweredAt = p.Settled, time.Now()
 				if !p.State.IsNull() {
 					d.PeerState = p.State
 				}

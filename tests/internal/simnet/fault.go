@@ -20,6 +20,9 @@ type condition struct {
 	paths  Paths
 	blocks bool
 	delay  time.Duration
+
+	rate      int                     // bytes a second; 0 = no limit
+	busyUntil map[[2]string]time.Time // by direction
 }
 
 // Block makes paths silent until end is called. Their connections stay open, and the bytes wait.
@@ -30,6 +33,11 @@ func (n *Network) Block(paths Paths) (end func()) {
 // Delay adds latency to paths until end is called.
 func (n *Network) Delay(paths Paths, delay time.Duration) (end func()) {
 	return n.impose(&condition{paths: paths, delay: delay})
+}
+
+// Limit gives each of the paths a bandwidth, in bytes a second, until end is called. The connections of a path share it.
+func (n *Network) Limit(paths Paths, rate int) (end func()) {
+	return n.impose(&condition{paths: paths, rate: rate, busyUntil: map[[2]string]time.Time{}})
 }
 
 func (n *Network) impose(c *condition) (end func()) {
@@ -62,6 +70,22 @@ func (n *Network) delay(from, to *Host) (sum time.Duration) {
 		}
 	}
 	return sum
+}
+
+// reserve takes a path's bandwidth for the next packet of up to size bytes. It returns the packet's size, and how long it takes.
+func (n *Network) reserve(from, to *Host, size int) (packet int, wait time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	direction := [2]string{from.name, to.name}
+	for c := range n.conditions {
+		if c.rate > 0 && c.paths(from.name, to.name) {
+			size = min(size, packetSize)
+			busy := max(0, time.Until(c.busyUntil[direction])) + time.Duration(size)*time.Second/time.Duration(c.rate)
+			c.busyUntil[direction] = time.Now().Add(busy)
+			wait = max(wait, busy)
+		}
+	}
+	return size, wait
 }
 
 // Reset ends the connections on paths at once, and loses their bytes in flight.

@@ -24,6 +24,8 @@ const (
 	backlog = 4096
 	// segmentSize is the most bytes that pass in one direction of a connection in one latency.
 	segmentSize = 64 << 10
+	// packetSize is the most bytes that arrive at once over a path with limited bandwidth.
+	packetSize = 4 << 10
 )
 
 // A Network connects hosts. Its addresses are numeric, and are not tied to hosts: an address belongs to the host that listens on it.
@@ -162,7 +164,14 @@ func (n *Network) relay(c *conn, from, to *Host, in io.Reader, out io.WriteClose
 			return
 		}
 		n.observe(segment[:size])
-		_, _ = out.Write(segment[:size]) // a host that has closed its end loses the bytes; the other relay reports its close
+		for rest := segment[:size]; len(rest) > 0; {
+			packet, wait := n.reserve(from, to, len(rest))
+			if wait > 0 && !n.arrive(c, from, to, wait) {
+				return
+			}
+			_, _ = out.Write(rest[:packet]) // a host that has closed its end loses the bytes; the other relay reports its close
+			rest = rest[packet:]
+		}
 		if size == len(segment) && size < segmentSize {
 			segment = make([]byte, segmentSize)
 		}
@@ -174,7 +183,12 @@ func (n *Network) travel(c *conn, from, to *Host) bool {
 	n.mu.Lock()
 	latency := n.latency + n.delay(from, to)
 	n.mu.Unlock()
-	time.Sleep(latency)
+	return n.arrive(c, from, to, latency)
+}
+
+// arrive is travel for a given time.
+func (n *Network) arrive(c *conn, from, to *Host, after time.Duration) bool {
+	time.Sleep(after)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for !c.reset && n.blocked(from, to) {

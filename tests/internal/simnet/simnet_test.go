@@ -25,6 +25,11 @@ func TestWhatArrivesAndWhen(t *testing.T) {
 	}{
 		{"no fault", func(*Network, *Host) {}, "bytes", 2 * latency},
 		{"delay", func(n *Network, _ *Host) { n.Delay(Around("b"), time.Second) }, "bytes", 2 * (time.Second + latency)},
+		{"limit", func(n *Network, _ *Host) { n.Limit(Around("b"), 1) }, "bytes", 5*time.Second + 2*latency},
+		{"limit that another connection uses", func(n *Network, a *Host) {
+			n.Limit(Around("b"), 1)
+			n.reserve(a, n.Host("b"), 10)
+		}, "bytes", 15*time.Second + latency},
 		{"block", func(n *Network, _ *Host) { time.AfterFunc(time.Hour, n.Block(Between("b", "a"))) }, "bytes", time.Hour + latency},
 		{"block of other hosts", func(n *Network, _ *Host) { n.Block(Between("a", "c")) }, "bytes", 2 * latency},
 		{"reset", func(n *Network, _ *Host) { time.AfterFunc(latency/2, func() { n.Reset(Around("a")) }) }, "", latency / 2},
