@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"runtime"
@@ -26,8 +27,12 @@ type app struct {
 	retry  time.Duration // the longest pause before it reconnects
 	main   func(*app)
 
-	hostile      bool // its attempts may fail
-	lateFailures int  // attempts that failed while the network was calm
+	library      []func(*amqp.Open)   // what it states in its open frame
+	only         *history.Destination // if set, it uses nothing else
+	ownPort      int                  // if set, it connects there
+	late         bool                 // it starts when the faults are over
+	hostile      bool                 // its attempts may fail
+	lateFailures int                  // attempts that failed while the network was calm
 
 	// The current attempt.
 	at       *node // its router; nil before the first
@@ -37,13 +42,21 @@ type app struct {
 }
 
 // addApp adds an application at a random router.
-func (r *run) addApp(name string, s *stage, main func(*app)) {
-	r.apps = append(r.apps, &app{
+func (r *run) addApp(name string, s *stage, main func(*app)) *app {
+	a := &app{
 		run: r, name: name, stage: s, main: main, node: Pick(r.random, r.busy, Pick(r.random, r.nodes...)),
 		random: rand.New(rand.NewPCG(r.random.Uint64(), 0)),
 		retry:  Pick(r.random, 200*time.Millisecond, 200*time.Millisecond, 10*time.Second),
-	})
+	}
+	if Chance(r.random, 2) {
+		a.library = append(a.library, AsQpidJMS)
+	}
+	r.apps = append(r.apps, a)
+	return a
 }
+
+// port returns where the application connects to its router.
+func (a *app) port() int { return cmp.Or(a.ownPort, a.node.appPort) }
 
 // ending reports whether the application should finish its work and leave.
 func (a *app) ending() bool { return a.stage.ending.Load() }
@@ -81,7 +94,7 @@ func (a *app) report(kind history.Kind, since history.Time, format string, args 
 }
 
 // try connects to the application's router, runs work and closes the connection. It reports whether work returned.
-func (a *app) try(work func(*Session)) bool { return a.tryAt(a.node, work) }
+func (a *app) try(work func(*Session)) bool { return a.tryAtPort(a.node, a.port(), work) }
 
 func (a *app) tryAt(n *node, work func(*Session)) bool { return a.tryAtPort(n, n.appPort, work) }
 
@@ -92,7 +105,7 @@ func (a *app) tryAtPort(n *node, port int, work func(*Session)) bool {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		s := DialAs(a, port, a.name).Session()
+		s := DialAs(a, port, a.name, a.library...).Session()
 		work(s)
 		completed = true
 		s.Conn.Close()
@@ -101,7 +114,7 @@ func (a *app) tryAtPort(n *node, port int, work func(*Session)) bool {
 	if a.hostile {
 		a.failure = ""
 	} else if a.failure != "" {
-		a.reportFailure(outages%2 == 1 || n.outages.Load() != outages)
+		a.reportFailure(n.hadOutageSince(outages))
 	}
 	for _, f := range slices.Backward(a.cleanups) {
 		f()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -29,6 +30,7 @@ func TestWildcardsAtRandomBrokers(t *testing.T) {
 }
 
 func simulateMeetings(t *testing.T, wildcards bool) {
+	testsize.Long(t)
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		Simulate(t, Pick(random, time.Millisecond, 20*time.Millisecond, 40*time.Millisecond), func(s *Simulation) {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -47,6 +48,9 @@ func (a *app) recordReceipt(from *history.Reader, d *Delivery) *history.Receipt 
 		ID: id, From: from, Consumer: a.name, Router: a.node.ID, Direct: direct, Redelivered: d.Header().DeliveryCount > 0,
 		Arrived: a.history.Now() - time.Since(d.Arrived),
 	}
+	if reason, ok := d.Message.MessageAnnotations.Get(amqp.Symbol("x-opt-dead-letter-reason")); ok {
+		r.Discard = fmt.Sprint(reason)
+	}
 	a.history.AddReceipt(r)
 	return r
 }
@@ -80,6 +84,7 @@ func (a *app) consume(l *Receiver, from *history.Reader, c consumption) (emptied
 		}
 		l.ExpectUsable()
 		r.Finished = a.history.Now()
+		a.signal(acknowledging, from.Of)
 		if c.process == nil {
 			Accept(d)
 		} else {
@@ -98,31 +103,51 @@ func (a *app) crash(r *history.Receipt) {
 	runtime.Goexit()
 }
 
-// addConsumers adds competing consumers of a queue. prepare, if not nil, attaches what else a consumer needs, and sets its
-// consumption's process function.
-func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare func(*app, *Session, *consumption)) {
+// A preparation attaches what else a consumer needs, and sets its consumption's process function.
+type preparation func(*app, *Session, *consumption)
+
+// addConsumers adds competing consumers of a queue. prepare may be nil.
+func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prepare preparation) []*app {
+	return r.addReader(&history.Reader{Name: queue.Name, Of: queue}, count, s, prepare)
+}
+
+// addReader is addConsumers for any reader that has an address as its name, and is emptied in the end.
+func (r *run) addReader(reader *history.Reader, count int, s *stage, prepare preparation) (apps []*app) {
 	// An acknowledgement that is rolled back returns its message behind the prefetch.
-	ordered := (count == 1 || queue.Exclusive) && prepare == nil
-	reader := r.history.AddReader(&history.Reader{Name: queue.Name, Of: queue, Ordered: ordered, Emptied: true})
-	if queue.Kind == history.Queue {
-		r.queues = append(r.queues, r.fullName(queue.Name))
-	}
+	reader.Ordered = (count == 1 || reader.Of.Exclusive) && prepare == nil && !reader.Discards
+	reader.Emptied = true
+	r.history.AddReader(reader)
+	r.queues = append(r.queues, r.fullName(reader.Name))
 	for i := range count {
-		r.addApp(fmt.Sprintf("%s-consumer%d", queue.Name, i), s, func(a *app) {
+		a := r.addApp(fmt.Sprintf("%s-consumer%d%s", reader.Name, i, reader.Colour), s, func(a *app) {
 			c := a.chooseConsumption()
 			for emptied := false; !emptied; a.think(5 * time.Second) {
 				for !a.try(func(s *Session) {
 					if prepare != nil {
 						prepare(a, s, &c)
 					}
-					l := s.Receiver(queue.Name)
+					a.signal(attaching, reader.Of)
+					l := s.Receiver(reader.Name, selecting(reader.Colour))
 					l.ExpectAttached()
 					emptied = a.consume(l, reader, c)
 				}) {
 				}
 			}
 		})
+		if prepare == nil {
+			a.only = reader.Of
+		}
+		apps = append(apps, a)
 	}
+	return apps
+}
+
+// selecting asks for the messages of one colour, or with "" for all.
+func selecting(colour string) LinkOption {
+	if colour == "" {
+		return func(*amqp.Attach) {}
+	}
+	return WithSelector("colour = '" + colour + "'")
 }
 
 // A subscription is a durable subscription as its consumers know it.
@@ -130,6 +155,7 @@ type subscription struct {
 	topic    *history.Destination
 	name     string
 	shared   bool
+	colour   string // that it selects
 	wildcard string // subscribed to in place of the topic
 
 	mu     sync.Mutex
@@ -144,7 +170,7 @@ func (sub *subscription) request(s *Session) *Receiver {
 	if sub.shared {
 		option = SharedSubscriber(sub.name, true)
 	}
-	return s.Receiver(cmp.Or(sub.wildcard, sub.topic.Name), option, AskForBroker)
+	return s.Receiver(cmp.Or(sub.wildcard, sub.topic.Name), option, selecting(sub.colour), AskForBroker)
 }
 
 func (sub *subscription) confirm(a *app, l *Receiver) *Receiver {
@@ -152,7 +178,7 @@ func (sub *subscription) confirm(a *app, l *Receiver) *Receiver {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	if sub.reader == nil {
-		sub.reader = a.history.AddReader(&history.Reader{Name: sub.name, Of: sub.topic, Durable: true, Ordered: !sub.shared, Unbacked: !l.HasBroker()})
+		sub.reader = a.history.AddReader(&history.Reader{Name: sub.name, Of: sub.topic, Colour: sub.colour, Durable: true, Ordered: !sub.shared, Unbacked: !l.HasBroker()})
 	}
 	if sub.reader.Unbacked && l.HasBroker() {
 		sub.reader.Unbacked = false
@@ -174,6 +200,7 @@ func subscribeDurably(a *app, sub *subscription) {
 	absence := Pick(a.random, 5*time.Second, time.Minute)
 	for generation, emptied := 1, false; !emptied; {
 		left := a.try(func(s *Session) {
+			a.signal(attaching, sub.topic)
 			l := sub.attach(a, s)
 			emptied = a.consume(l, sub.reader, c)
 			switch {
@@ -184,7 +211,7 @@ func subscribeDurably(a *app, sub *subscription) {
 			default:
 				old := sub.reader
 				generation++
-				sub = &subscription{topic: sub.topic, wildcard: sub.wildcard, name: fmt.Sprint(a.name, "-", generation)}
+				sub = &subscription{topic: sub.topic, wildcard: sub.wildcard, colour: sub.colour, name: fmt.Sprint(a.name, "-", generation)}
 				a.unsubscribe(l, old)
 			}
 		})
@@ -208,9 +235,11 @@ func subscribeTransiently(a *app, topic *history.Destination, address string) {
 	c := a.chooseConsumption()
 	for emptied := false; !emptied; {
 		a.try(func(s *Session) {
-			l := s.Receiver(address, Subscriber, AskForBroker)
+			colour := Pick(a.random, "", "", colours[0])
+			a.signal(attaching, topic)
+			l := s.Receiver(address, Subscriber, selecting(colour), AskForBroker)
 			l.ExpectAttached()
-			reader := a.history.AddReader(&history.Reader{Name: a.name, Router: a.node.ID, Of: topic, Ordered: true, Unbacked: !l.HasBroker()})
+			reader := a.history.AddReader(&history.Reader{Name: a.name, Router: a.node.ID, Of: topic, Colour: colour, Ordered: true, Unbacked: !l.HasBroker()})
 			emptied = a.consume(l, reader, c)
 			reader.Emptied = emptied
 		})

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/broker"
@@ -14,19 +13,12 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
-const (
-	// faultPeriod is how long a run injects faults, not counting a long outage.
-	faultPeriod = 2 * time.Minute
-	// longOutage is longer than every timer, except the day after which an in-memory broker is forgotten.
-	longOutage = 12 * time.Minute
-	// calmAfter is the time without faults after which every wait must end.
-	calmAfter = time.Minute
-)
-
 // A fault is one thing that can be done to a network.
 type fault struct {
 	name    string
 	orderly bool
+	weight  int     // how often it is chosen; 0 = 1
+	closes  bool    // it ends connections at once, so routers need no time-out to notice it
 	needs   hosting // "" = any
 	instant bool    // it is over once it has been injected
 	healthy bool    // it needs a network that has recovered from all other faults
@@ -38,135 +30,21 @@ type fault struct {
 
 // faults is the table of faults. A new fault is a new row.
 var faults = []fault{
-	{name: "kill", inject: kill},
+	{name: "kill", weight: 3, closes: true, inject: kill},
 	{name: "power failure", inject: failPower},
-	{name: "stop", orderly: true, inject: outage(func(p *SimProcess) { p.Terminate(nil) })},
-	{name: "drain", orderly: true, inject: outage((*SimProcess).Drain)},
+	{name: "stop", closes: true, orderly: true, inject: outage(func(p *SimProcess) { p.Terminate(nil) })},
+	{name: "drain", closes: true, orderly: true, inject: outage((*SimProcess).Drain)},
 	{name: "pause", inject: pause},
 	{name: "reload", orderly: true, instant: true, inject: reloadQueues},
-	{name: "cut", instant: true, inject: cutLink},
+	{name: "cut", closes: true, instant: true, inject: cutLink},
 	{name: "silent link", inject: silenceLink},
 	{name: "isolate", inject: isolate},
 	{name: "delay", inject: delayLinks},
-	{name: "leader transfer", orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
-	{name: "leader transfer", orderly: true, needs: threeClusters, instant: true, inject: transferLeadership},
-	{name: "switchover", orderly: true, needs: twoSite, instant: true, inject: switchSites},
-	{name: "site loss", needs: twoSite, healthy: true, inject: loseSite},
-}
-
-// faultState tells the applications about the faults.
-type faultState struct {
-	damages  []damage // belongs to the test's goroutine
-	active   atomic.Int64
-	calmFrom atomic.Int64 // a history.Time
-	slow     atomic.Bool  // set during a long outage, in which the applications work slowly to keep the run short
-}
-
-// calm reports whether all faults ended at least calmAfter ago.
-func (r *run) calm() bool {
-	return r.active.Load() == 0 && r.history.Now() >= history.Time(r.calmFrom.Load())
-}
-
-// hadFaultSince reports whether a fault may have had effects since a time.
-func (r *run) hadFaultSince(from history.Time) bool {
-	return r.active.Load() > 0 || from <= history.Time(r.calmFrom.Load())-calmAfter+history.Recovery
-}
-
-func (r *run) beginFault(f *history.Fault) *history.Fault {
-	r.active.Add(1)
-	return r.history.AddFault(f)
-}
-
-func (r *run) endFault(f *history.Fault) {
-	f.End = r.history.Now()
-	r.calmFrom.Store(int64(f.End + calmAfter))
-	r.active.Add(-1)
-}
-
-// injectFaults runs the faults of a seed. Each seed uses a few kinds only, so that one kind does not hide the effects of another.
-func (r *run) injectFaults() {
-	var kinds []fault
-	for _, f := range faults {
-		switch f.needs {
-		case "":
-			kinds = append(kinds, f)
-		case r.hosting:
-			kinds = append(kinds, f, f, f)
-		}
-	}
-	r.random.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
-	kinds = kinds[:Pick(r.random, 1, 1, 2, 3, 5, len(kinds))]
-	long := Chance(r.random, 8)
-	end := time.Now().Add(faultPeriod)
-	for r.wait(UpTo(r.random, 15*time.Second)); time.Now().Before(end); r.wait(UpTo(r.random, 30*time.Second)) {
-		kind, victim := Pick(r.random, kinds...), r.chooseVictim()
-		heal := r.inject(kind, victim)
-		r.wait(r.faultLength())
-		switch r.random.IntN(4) {
-		case 0: // two at once
-			healSecond := r.inject(Pick(r.random, kinds...), r.chooseVictim())
-			r.wait(r.faultLength())
-			healSecond()
-		case 1: // two in quick succession
-			heal()
-			r.wait(UpTo(r.random, 8*time.Second))
-			heal = r.inject(kind, victim)
-			r.wait(r.faultLength())
-		case 2:
-			if long && r.active.Load() > 0 {
-				long = false
-				end = end.Add(longOutage)
-				r.slow.Store(true)
-				r.wait(longOutage)
-				r.slow.Store(false)
-			}
-		}
-		heal()
-	}
-}
-
-// chooseVictim returns any router, but more often one with a broker or with many clients.
-func (r *run) chooseVictim() *node {
-	return Pick(r.random, Pick(r.random, r.brokers...), r.busy, Pick(r.random, r.nodes...))
-}
-
-// faultLength returns a duration on either side of the routers' short timers, and now and then of the wait of a temporary queue.
-func (r *run) faultLength() time.Duration {
-	if r.random.IntN(20) == 0 {
-		return HostPatience - 10*time.Second + UpTo(r.random, 20*time.Second)
-	}
-	return UpTo(r.random, Pick(r.random, time.Second, 4*time.Second, 10*time.Second, 25*time.Second))
-}
-
-// wait lets time pass, and checks the invariants at a moment that has no relation to the traffic.
-func (r *run) wait(d time.Duration) {
-	time.Sleep(d)
-	r.checkInvariants()
-}
-
-// inject starts a fault if that is possible, and returns the function that ends it.
-func (r *run) inject(kind fault, n *node) (heal func()) {
-	if n.outages.Load()%2 == 1 || (kind.healthy && r.active.Load() > 0) {
-		return Nothing
-	}
-	if kind.healthy {
-		time.Sleep(history.Recovery + time.Second)
-	}
-	f := r.beginFault(&history.Fault{Kind: kind.name, Where: n.ID, Orderly: kind.orderly})
-	end := kind.inject(r, n, f)
-	switch {
-	case end == nil:
-		r.history.RemoveFault(f)
-		r.active.Add(-1)
-		return Nothing
-	case kind.instant:
-		r.endFault(f)
-		return Nothing
-	}
-	return func() {
-		end()
-		r.endFault(f)
-	}
+	{name: "slow link", inject: slowLink},
+	{name: "leader transfer", weight: 3, orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
+	{name: "leader transfer", weight: 3, orderly: true, needs: threeClusters, instant: true, inject: transferLeadership},
+	{name: "switchover", weight: 3, orderly: true, needs: twoSite, instant: true, inject: switchSites},
+	{name: "site loss", weight: 3, needs: twoSite, healthy: true, inject: loseSite},
 }
 
 // outage returns the fault that ends a router in one way, and later restarts it.
@@ -187,7 +65,8 @@ func outage(stop func(*SimProcess)) func(*run, *node, *history.Fault) func() {
 func kill(r *run, n *node, f *history.Fault) func() {
 	if Chance(r.random, 2) {
 		n.running.Load().Stalled.Store(true)
-		time.Sleep(UpTo(r.random, time.Second))
+		r.addDamage(damage{fault: f, router: n, stopped: true}) // a leader may step down before it dies
+		time.Sleep(UpTo(r.random, 2*time.Second))
 	}
 	return outage((*SimProcess).Kill)(r, n, f)
 }
@@ -204,7 +83,7 @@ func failPower(r *run, n *node, f *history.Fault) func() {
 
 // pause is what a router's peers and clients see of SIGSTOP. Its own timers keep running.
 func pause(r *run, n *node, f *history.Fault) func() {
-	r.addDamage(damage{fault: f, router: n})
+	r.addDamage(damage{fault: f, router: n, paused: true})
 	n.outages.Add(1)
 	unblock := r.Network.Block(simnet.Around(n.ID))
 	return func() {
@@ -248,6 +127,19 @@ func silenceLink(r *run, n *node, f *history.Fault) func() {
 	return r.Network.Block(paths)
 }
 
+// slowLink leaves a link 128 to 1,000 kbit/s, which the bulk sender then tries to fill.
+func slowLink(r *run, n *node, f *history.Fault) func() {
+	kbits := Pick(r.random, 128, 256, 1000)
+	end := r.Network.Limit(r.peerOf(n, f), kbits*1000/8)
+	f.Where += fmt.Sprintf(" to %d kbit/s", kbits)
+	f.Congests = true
+	r.congested.Add(1)
+	return func() {
+		r.congested.Add(-1)
+		end()
+	}
+}
+
 // toOtherRouters selects a router's paths except those to its clients.
 func toOtherRouters(n *node) simnet.Paths {
 	return func(from, to string) bool {
@@ -277,6 +169,7 @@ func transferLeadership(r *run, _ *node, f *history.Fault) func() {
 		return nil
 	}
 	f.Where = broker + " from " + from.ID + " to " + to.ID
+	r.affectAll(f, history.Interrupted, broker)
 	if err := p.Cluster(broker).Transfer(to.ID); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
 	}
@@ -314,13 +207,20 @@ func (r *run) forcePromotion(standby *node, f *history.Fault) {
 	}
 }
 
+// changeSites records the effects of a promotion. Only durable subscriptions move to the other site.
+func (r *run) changeSites(f *history.Fault) {
+	r.sitesChanged = true
+	r.affectAll(f, history.Replaced|history.MemoryLost, liveSite)
+	r.assess()
+}
+
 func switchSites(r *run, _ *node, f *history.Fault) func() {
 	live, standby, ok := r.sites()
 	if !ok {
 		return nil
 	}
 	f.Where = live.ID + " to " + standby.ID
-	f.LosesMemory = true // only durable subscriptions move to the other site
+	r.changeSites(f)
 	// A management request would take time, in which the bridge could lose its source. That makes it a promotion without a handover.
 	if _, err := standby.running.Load().Broker("broker").Promote("bridge", false); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
@@ -336,6 +236,7 @@ func loseSite(r *run, _ *node, f *history.Fault) func() {
 	}
 	f.Where = live.ID + " to " + standby.ID
 	f.LosesTail = true
+	r.changeSites(f)
 	restart := outage((*SimProcess).Kill)(r, live, f)
 	time.Sleep(UpTo(r.random, 5*time.Second))
 	r.forcePromotion(standby, f)

@@ -3,13 +3,13 @@ package sim
 import (
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -24,17 +24,12 @@ const (
 // TestHostileTenant runs the usual workloads as one tenant, beside another that does all that the limits allow. The limits are small, so that
 // it reaches them. Half of the seeds have no faults, and the checker then allows no rejected send.
 func TestHostileTenant(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	forEachSeed(t, 6, func(t *testing.T, seed uint64) {
-		random := rand.New(rand.NewPCG(seed, 1))
-		Simulate(t, Pick(random, time.Millisecond, 20*time.Millisecond), func(s *Simulation) {
-			r := newRun(s, random, victimTenant)
-			r.faultless = seed%2 == 1
+		simulateSeed(t, seed, victimTenant, func(r *run) {
+			r.faultless = Chance(r.random, 2)
 			r.addHostileTenant()
-			r.execute()
-			if violations := r.history.Check(); len(violations) > 0 {
-				s.Errorf("seed %d: %s%s", seed, r.describe(), examples(violations))
-			}
 		})
 	})
 }
@@ -43,13 +38,10 @@ func (r *run) addHostileTenant() {
 	ports := map[*node]int{}
 	for _, n := range r.nodes {
 		ports[n] = n.Listen(Attributes{"multiTenant": true, "policyVhost": hostileTenant})
-		n.Settings = Attributes{"messageMemory": "16M"}
 	}
-	for _, n := range r.brokers {
-		for i, text := range n.Sections {
-			n.Sections[i] = strings.Replace(text, "broker {\n", "broker {\n    maxMemory: 16M\n    maxQueuesPerUser: 200\n", 1)
-		}
-	}
+	r.history.Flooded = true
+	r.limitMemory()
+	setting("maxQueuesPerUser: 200", "broker")(r)
 	at := r.place(false)
 	at.addSection("queueTemplate", Attributes{"prefix": hostileTenant + "/q"})
 	at.addSection("topicTemplate", Attributes{"prefix": hostileTenant + "/t"})

@@ -52,7 +52,7 @@ func (i inspection) leakIf(leaks bool, what string, row Attributes) {
 
 func (i inspection) inspectRouter() {
 	for _, l := range i.manager.Rows("router.link", "linkName", "owningAddr", "linkDir", "unsettledCount", "undeliveredCount") {
-		i.leakIf(strings.HasPrefix(fmt.Sprint(l["linkName"]), "qdqueue."), "a broker link", l)
+		i.leakIf(strings.HasPrefix(fmt.Sprint(l["linkName"]), brokerLinkPrefix), "a broker link", l)
 		i.leakIf(NonZero(l, "unsettledCount", "undeliveredCount"), "deliveries in flight", l)
 	}
 	for _, c := range i.manager.Rows("connection", "role", "container") {

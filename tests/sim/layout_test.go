@@ -29,6 +29,16 @@ func (n *node) start() {
 	n.running.Store(n.Process.(*SimProcess))
 }
 
+func (n *node) leads(broker string) bool {
+	p := n.running.Load()
+	return p != nil && p.Leads(broker)
+}
+
+// hadOutageSince reports whether the router's clients may have lost it since outages had a value.
+func (n *node) hadOutageSince(outages int64) bool {
+	return outages%2 == 1 || n.outages.Load() != outages
+}
+
 // A hosting says where the queues of a run are.
 type hosting string
 
@@ -42,6 +52,11 @@ const (
 	threeClusters hosting = "three clusters"
 )
 
+// hostings are taken in turn by consecutive seeds. Each cluster costs three times as much CPU time as the rest of a run.
+var hostings = []hosting{
+	twoShards, oneBroker, raftCluster, twoSite, brokerOnEdge, twoShards, oneBroker, threeClusters, twoSite, brokerOnEdge, raftCluster, oneBroker, twoSite,
+}
+
 func (h hosting) isClustered() bool { return h == raftCluster || h == threeClusters }
 
 // brokerNames returns the brokers of each router that has any.
@@ -52,7 +67,7 @@ func (h hosting) brokerNames() []string {
 	return []string{"broker"}
 }
 
-// A layout is the network of a run. All its settings are the defaults.
+// A layout is the network of a run.
 type layout struct {
 	shape     string
 	hosting   hosting
@@ -89,7 +104,7 @@ func (l *layout) connect(from, to *node) {
 
 func (r *run) chooseLayout() {
 	r.shape = Pick(r.random, "hub", "mesh", "chain")
-	r.hosting = Pick(r.random, oneBroker, brokerOnEdge, raftCluster, twoSite, twoShards, threeClusters)
+	r.hosting = hostings[r.seed%uint64(len(hostings))]
 	r.templates = Chance(r.random, 3)
 	for i := range 3 + r.random.IntN(3) {
 		r.add(Interior(r, string(rune('A'+i))))
@@ -199,7 +214,7 @@ func (r *run) declare(at placement, kind history.DestinationKind, name string, s
 	maps.Copy(all, settings)
 	at.addSection(sectionName, all)
 	r.destinations = append(r.destinations, name)
-	return &history.Destination{Name: name, Kind: kind, Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
+	return &history.Destination{Name: name, Kind: kind, Brokers: r.brokersOf(at), Sharded: at.sharded, Exclusive: settings["singleActiveConsumer"] == true}
 }
 
 // fullName returns the name in the network of an address of the applications.
@@ -215,10 +230,14 @@ func (r *run) startRouters() {
 	}
 	startAll()
 	time.Sleep(30 * time.Second)
+	for _, warmUp := range r.warmUps {
+		warmUp()
+	}
 	if !Chance(r.random, 4) || r.faultless {
 		return
 	}
 	f := r.beginFault(&history.Fault{Kind: "cold start"})
+	r.affectAll(f, history.Offline, r.allBrokers()...)
 	for _, n := range r.nodes {
 		n.running.Swap(nil).Kill()
 	}
@@ -229,7 +248,7 @@ func (r *run) startRouters() {
 // leader returns the router that answers requests about the queues of a clustered broker, or otherwise the first router with a broker.
 func (r *run) leader(broker string) *node {
 	for _, n := range r.brokers {
-		if p := n.running.Load(); p != nil && p.Leads(broker) {
+		if n.leads(broker) {
 			return n
 		}
 	}

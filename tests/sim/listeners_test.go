@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -24,7 +25,7 @@ var scriptCount = flag.Uint64("sim.scripts", 30, "the number of scripts of TestL
 // broker, where the broker is alone. After each step, the clients must have seen the same, and the queues must be the same.
 func TestListenersAgree(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(1); seed <= *scriptCount; seed++ {
+	for seed := uint64(1); seed <= testsize.Pick(4, *scriptCount); seed++ {
 		Simulated(t, fmt.Sprint(seed), func(s *Simulation) {
 			normal, direct := newScriptRun(s, "normal", seed), newScriptRun(s, "broker", seed)
 			var before []string

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	. "qdrouter/tests/internal/client"
@@ -35,6 +36,39 @@ func addPoison(r *run) {
 			})
 		}
 	})
+}
+
+// addDeadLetters adds a queue whose consumers reject some messages and fail others, once or always, and whose messages may expire.
+func addDeadLetters(r *run) {
+	at := r.place(true)
+	var limit Attributes
+	if Chance(r.random, 6) {
+		limit = Attributes{"maxCount": 5}
+	}
+	dead, expired := r.declare(at, history.Queue, "dead", limit).Name, r.declare(at, history.Queue, "expired", nil).Name
+	attempts, delay := Pick(r.random, 1, 3), Pick(r.random, 0, 2*time.Second)
+	queue := r.declare(at, history.Queue, "jobs", Attributes{
+		"maxDeliveryAttempts": attempts, "redeliveryDelay": delay.Milliseconds(),
+		"deadLetterAddress": r.fullName(dead), "expiryAddress": r.fullName(expired),
+	})
+	queue.MaxAttempts, queue.RedeliveryDelay = attempts, delay
+	r.addProducers(production{to: queue, ttl: 8 * time.Second})
+	r.addConsumers(queue, 1+r.random.IntN(2), &r.forwarding, func(a *app, _ *Session, how *consumption) {
+		how.process = func(d *Delivery, receipt *history.Receipt) {
+			switch {
+			case strings.HasSuffix(receipt.ID, "1"):
+				receipt.Refusal = history.Rejected
+				d.Settle(StateRejected)
+			case strings.HasSuffix(receipt.ID, "2") || Chance(a.random, 10):
+				receipt.Refusal = history.Modified
+				FailDelivery(d)
+			default:
+				Accept(d)
+			}
+		}
+	})
+	r.addReader(&history.Reader{Name: dead, Of: queue, Discards: true, Overflows: limit != nil}, 1, &r.reading, nil)[0].late = limit != nil
+	r.addReader(&history.Reader{Name: expired, Of: queue, Discards: true}, 1, &r.reading, nil)
 }
 
 // addLastValues adds a queue that gets updates of a few values, and is read only at the end. A last update of each must replace all that

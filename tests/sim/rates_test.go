@@ -2,10 +2,10 @@ package sim
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -27,41 +27,37 @@ func addLimitedSender(r *run) *[]time.Time {
 	var sent []time.Time
 	r.addApp("limited-sender", &r.sending, func(a *app) {
 		for !a.tryAtPort(n, port, func(s *Session) {
-			l := s.Sender(kind, queue.Name)
+			out := a.outbox(s.Sender(kind, queue.Name))
 			for len(sent) < 70*limitedRate {
-				l.AwaitCredit()
+				out.AwaitCredit()
 				sent = append(sent, time.Now())
-				a.sendOne(l, &history.Send{To: queue})
+				out.post(&history.Send{To: queue})
 			}
+			out.awaitOutcomes()
 		}) {
 		}
-	})
-	r.apps[len(r.apps)-1].node, r.workloads = n, append(r.workloads, "limited sender")
+	}).node = n
+	r.workloads = append(r.workloads, "limited sender")
 	return &sent
 }
 
 // SEC 9.1: on a random network a limited sender loses nothing and stays below its limit. Without faults, it reaches that limit.
 func TestLimitedSender(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
-		Simulate(t, time.Millisecond, func(s *Simulation) {
-			r := newRun(s, rand.New(rand.NewPCG(seed, 1)), "")
-			r.faultless = seed%2 == 0
-			sent := addLimitedSender(r)
-			r.execute()
-			if violations := r.history.Check(); len(violations) > 0 {
-				s.Errorf("seed %d: %s%s", seed, r.describe(), examples(violations))
+		var sent *[]time.Time
+		faultless := seed%2 == 0
+		simulateSeed(t, seed, "", func(r *run) { r.faultless, sent = faultless, addLimitedSender(r) })
+		busiest, first := 0, 0
+		for last, at := range *sent {
+			for at.Sub((*sent)[first]) >= time.Minute {
+				first++
 			}
-			busiest, first := 0, 0
-			for last, at := range *sent {
-				for at.Sub((*sent)[first]) >= time.Minute {
-					first++
-				}
-				busiest = max(busiest, last-first+1)
-			}
-			if r.faultless || busiest > 60*limitedRate {
-				ExpectNear(s, "messages in the busiest minute", busiest, 60*limitedRate)
-			}
-		})
+			busiest = max(busiest, last-first+1)
+		}
+		if faultless || busiest > 60*limitedRate {
+			ExpectNear(t, "messages in the busiest minute", busiest, 60*limitedRate)
+		}
 	})
 }

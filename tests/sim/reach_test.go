@@ -2,52 +2,170 @@ package sim
 
 import (
 	"slices"
-	"strings"
 
 	"qdrouter/tests/internal/history"
 )
 
-// This file works out which promises a fault suspends, from the layout alone. No router can keep a consumer's messages for it while it is
-// cut off from their broker, or restore what a broker has had only in memory when that crashes.
+// This file works out what a fault may do to the path from each router to each broker. It uses the layout, and asks the routers only
+// which of them is a leader.
 
 // A damage is the part of the network that a fault takes out.
 type damage struct {
 	fault   *history.Fault
 	router  *node    // it is stopped, or reaches no other router
 	stopped bool     // its process has ended
+	paused  bool     // it does not reach its clients either
 	link    [2]*node // it carries nothing
 }
 
-// addDamage records what a fault has taken out, and updates the consequences of all faults whose damage may still last.
-func (r *run) addDamage(d damage) {
-	now := r.history.Now()
-	r.damages = append(slices.DeleteFunc(r.damages, func(d damage) bool { return d.fault.End+history.ReconnectLag < now }), d)
-	var cutOff []string
+// liveSite stands for whichever of two sites has the replicated queues.
+const liveSite = "the live site"
+
+// allBrokers returns the names that the history has for the brokers. A cluster has its own, and a single broker that of its router.
+func (r *run) allBrokers() []string {
+	switch {
+	case r.hosting.isClustered():
+		return r.hosting.brokerNames()
+	case r.hosting == twoSite:
+		return append(ids(r.brokers), liveSite)
+	}
+	return ids(r.brokers)
+}
+
+// brokersOf returns those of allBrokers that a placement uses.
+func (r *run) brokersOf(at placement) []string {
+	switch {
+	case r.hosting.isClustered():
+		return at.brokers
+	case r.hosting == twoSite:
+		return []string{liveSite}
+	}
+	return ids(at.nodes)
+}
+
+func ids(nodes []*node) (list []string) {
+	for _, n := range nodes {
+		list = append(list, n.ID)
+	}
+	return list
+}
+
+// hostsOf returns the routers that may serve one of allBrokers now or soon.
+func (r *run) hostsOf(broker string) []*node {
+	switch {
+	case r.hosting.isClustered():
+		if n := r.leader(broker); !r.isOut(n) && n.leads(broker) && !r.mayLackMajority() {
+			return []*node{n}
+		}
+		return r.brokers
+	case broker != liveSite:
+		return []*node{r.brokers[slices.Index(ids(r.brokers), broker)]}
+	case r.sitesChanged:
+		return r.brokers
+	}
+	return r.brokers[:1]
+}
+
+// affectAll records an effect on the paths from all routers to some brokers.
+func (r *run) affectAll(f *history.Fault, e history.Effect, brokers ...string) {
 	for _, n := range r.nodes {
-		if r.isCutOff(n) {
-			cutOff = append(cutOff, n.ID)
+		for _, broker := range brokers {
+			f.Add(history.Path{Router: n.ID, Broker: broker}, e)
 		}
 	}
-	for _, d := range r.damages {
-		d.fault.CutOff = append(d.fault.CutOff, cutOff...)
-	}
+}
+
+// addDamage records what a fault has taken out.
+func (r *run) addDamage(d damage) {
+	r.damages = append(r.damages, d)
 	for _, link := range r.links {
 		if link[0].isEdge() && link[1] == d.router && !d.stopped {
 			d.fault.Behind = append(d.fault.Behind, link[0].ID)
 		}
 	}
-	d.fault.LosesMemory = d.fault.LosesMemory || r.losesMemory(d)
+	r.assess()
 }
 
-// isCutOff reports whether a router is stopped, or lacks a path to a broker. A stopped broker counts only for the paths to its router.
-func (r *run) isCutOff(n *node) bool {
+// assess adds to the effects of all faults whose damage may still last. They grow with a second fault, or when a leader moves.
+func (r *run) assess() {
+	now := r.history.Now()
+	r.damages = slices.DeleteFunc(r.damages, func(d damage) bool { return d.fault.End+history.ReconnectLag < now })
+	for _, d := range r.damages {
+		for _, broker := range r.allBrokers() {
+			for _, host := range r.hostsOf(broker) {
+				for _, n := range r.nodes {
+					if e := r.effect(d, n, host); e != 0 {
+						d.fault.Add(history.Path{Router: n.ID, Broker: broker}, e)
+					}
+				}
+			}
+		}
+	}
+}
+
+// effect returns what a damage, with the others, may do between the clients of n and a broker at host.
+func (r *run) effect(d damage, n, host *node) (e history.Effect) {
+	clustered := r.hosting.isClustered()
+	switch {
+	case clustered && r.hitsMember(d) && r.mayLackMajority():
+		e = history.Offline | history.MemoryLost
+	case !r.isOnPath(d, []*node{n}, host):
+		return 0
+	case n == host && !clustered && !d.stopped && !d.paused:
+		return 0
+	}
+	if d.router == n && (d.stopped || d.paused) {
+		e |= history.RouterLost
+	}
+	if d.router == host && !clustered {
+		e |= history.Offline
+	}
+	if d.router == host && !d.fault.Orderly && (clustered || d.stopped) {
+		e |= history.MemoryLost
+	}
+	if r.isCutOff(n, host) {
+		e |= history.CutOff | history.Offline
+	}
+	return e | history.Interrupted
+}
+
+// isOnPath reports whether a path to host that starts with the given routers passes a damage. Any path without a loop counts, because a
+// link keeps its path when a shorter one returns.
+func (r *run) isOnPath(d damage, path []*node, host *node) bool {
+	last := path[len(path)-1]
+	if last == host {
+		i, j := slices.Index(path, d.link[0]), slices.Index(path, d.link[1])
+		return slices.Contains(path, d.router) || (min(i, j) >= 0 && max(i-j, j-i) == 1)
+	}
+	return (len(path) == 1 || !last.isEdge()) && slices.ContainsFunc(r.links, func(link [2]*node) bool {
+		i := slices.Index(link[:], last)
+		return i >= 0 && !slices.Contains(path, link[1-i]) && r.isOnPath(d, append(path, link[1-i]), host)
+	})
+}
+
+// hitsMember reports whether a damage takes out a router with a broker, or a link between two.
+func (r *run) hitsMember(d damage) bool {
+	return slices.Contains(r.brokers, d.router) || (slices.Contains(r.brokers, d.link[0]) && slices.Contains(r.brokers, d.link[1]))
+}
+
+// mayLackMajority reports whether a cluster is damaged in two places.
+func (r *run) mayLackMajority() bool {
+	places := map[damage]bool{}
+	for _, d := range r.damages {
+		if r.hitsMember(d) {
+			places[damage{router: d.router, link: d.link}] = true
+		}
+	}
+	return len(places) > 1
+}
+
+// isCutOff reports whether a router is out, or lacks a path to a broker. A stopped broker counts only for the paths to its router.
+func (r *run) isCutOff(n, host *node) bool {
 	if slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == n || (n.isEdge() && d.link[0] == n) }) {
 		return true // an edge router's lost uplink looks like its own loss
 	}
-	return slices.ContainsFunc(r.brokers, func(b *node) bool {
-		silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == b && !d.stopped })
-		return (silent && !r.hosting.isClustered()) || (b != n && !r.reaches(n, b))
-	})
+	silent := slices.ContainsFunc(r.damages, func(d damage) bool { return d.router == host && !d.stopped })
+	return (silent && !r.hosting.isClustered()) || (host != n && !r.reaches(n, host))
 }
 
 // reaches reports whether a router has a path to a broker's. An edge router uses one uplink at a time, so each that it may use must have one.
@@ -98,20 +216,4 @@ func (r *run) isDown(link [2]*node) bool {
 	return slices.ContainsFunc(r.damages, func(d damage) bool { return d.link == link })
 }
 
-func (n *node) isEdge() bool { return strings.HasPrefix(n.ID, "edge") }
-
-// losesMemory reports whether a fault may end a broker, or its leadership, without a handover.
-func (r *run) losesMemory(d damage) bool {
-	atBroker := func(d damage) bool {
-		return slices.Contains(r.brokers, d.router) || (slices.Contains(r.brokers, d.link[0]) && slices.Contains(r.brokers, d.link[1]))
-	}
-	switch {
-	case !atBroker(d):
-		return false
-	case !r.hosting.isClustered():
-		return d.stopped && !d.fault.Orderly
-	}
-	return !d.fault.Orderly || slices.ContainsFunc(r.damages, func(other damage) bool {
-		return other.fault != d.fault && other.fault.End > d.fault.Start && atBroker(other)
-	})
-}
+func (n *node) isEdge() bool { return n.Mode == "edge" }

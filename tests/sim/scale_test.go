@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
@@ -19,6 +20,7 @@ var routerCount = flag.Int("sim.routers", 60, "the number of routers of TestLarg
 // TestLargeNetwork starts interior routers in a ring with chords, all at once. A short pause of any one must not start a storm of
 // advertisements. The tests of package linkstate do the same with more cases, on the routing protocol alone.
 func TestLargeNetwork(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	Simulate(t, 5*time.Millisecond, func(s *Simulation) {
 		var advertisements atomic.Int64

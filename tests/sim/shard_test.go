@@ -80,11 +80,13 @@ func (r *run) recordSpreading() (stop func()) {
 				if p := claimed[broker]; p != nil && !p.Leads(broker) {
 					f := r.history.AddFault(&history.Fault{Kind: "spreading", Where: broker + " from " + p.Router.ID, Orderly: true})
 					f.Start, f.End = f.Start-handover, f.Start
+					r.affectAll(f, history.Interrupted, broker)
 				}
 				delete(claimed, broker)
 				if p := r.leader(broker).running.Load(); p != nil && p.Leads(broker) {
 					if s := p.Cluster(broker).Status().Spread; s != nil && s.Claims {
 						claimed[broker] = p
+						r.calmFrom.Store(int64(r.history.Now() + calmAfter))
 					}
 				}
 			}

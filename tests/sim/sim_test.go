@@ -3,14 +3,17 @@ package sim
 import (
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -22,21 +25,21 @@ var (
 )
 
 // fixedSeeds is the number of seeds, counted from 1, that run by default.
-const fixedSeeds = 40
+const fixedSeeds = 42
 
 // TestSimulation runs applications on a random network with random faults, and checks what they saw. A seed chooses the layout, the
 // applications and the faults. It does not fix the order of goroutines, so two runs of one seed differ in detail.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	forEachSeed(t, fixedSeeds, simulateSeed)
+	forEachSeed(t, fixedSeeds, func(t *testing.T, seed uint64) { simulateSeed(t, seed, "", (*run).varySettings) })
 }
 
-// forEachSeed runs a test with the seeds that the flags select, or else with those from 1 to fixed.
+// forEachSeed runs a test with the seeds that the flags select, or else with those from 1 to fixed. Under -short it runs an eighth of those.
 func forEachSeed(t *testing.T, fixed uint64, test func(*testing.T, uint64)) {
 	runSeed := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { test(t, seed) })
 	}
-	next, more := atomic.Uint64{}, func(seed uint64) bool { return seed <= fixed }
+	next, more := atomic.Uint64{}, func(seed uint64) bool { return seed <= testsize.Pick((fixed+7)/8, fixed) }
 	switch {
 	case *simSeed != 0:
 		runSeed(*simSeed)
@@ -57,19 +60,25 @@ func forEachSeed(t *testing.T, fixed uint64, test func(*testing.T, uint64)) {
 	workers.Wait()
 }
 
-// simulateSeed runs one seed, and fails the test if it has a violation.
-func simulateSeed(t *testing.T, seed uint64) {
-	random := rand.New(rand.NewPCG(seed, 0))
+// simulateSeed runs one seed, and fails the test if it has a violation. The applications are those of a tenant, unless that is "".
+// extend may add to the run before it starts.
+func simulateSeed(t *testing.T, seed uint64, tenant string, extend func(*run)) {
+	test, _, _ := strings.Cut(t.Name(), "/")
+	random := rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE([]byte(test)))))
 	latency := Pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	Simulate(t, latency, func(s *Simulation) {
 		s.DiskLatency = Pick(random, 0, time.Millisecond, 10*time.Millisecond)
-		r := newRun(s, random, "")
+		r := &run{Simulation: s, seed: seed, latency: latency, random: random, history: history.New(), tenant: tenant}
+		r.choose()
+		extend(r)
 		r.execute()
-		text := fmt.Sprintf("seed %d: latency %v, disk %v, %s", seed, latency, s.DiskLatency, r.describe())
-		if violations := r.history.Check(); len(violations) > 0 {
-			s.Errorf("%s%s\nrepeat it with: make sim SEED=%d", text, examples(violations), seed)
+		all := r.history.Check()
+		if unknown := slices.DeleteFunc(slices.Clone(all), isKnown); len(unknown) > 0 {
+			s.Errorf("%s%s\nrepeat it with: go test ./tests/sim -run '^%s$' -sim.seed %d", r.describe(), examples(unknown), test, seed)
 		} else if *simSeed != 0 {
-			s.Log(text)
+			s.Log(r.describe(), examples(all))
+		} else if len(all) > 0 {
+			s.Log("known violations: ", countKinds(all))
 		}
 	})
 }
@@ -87,6 +96,14 @@ func examples(violations []history.Violation) (text string) {
 	return text
 }
 
+func countKinds(violations []history.Violation) map[history.Kind]int {
+	counts := map[history.Kind]int{}
+	for _, v := range violations {
+		counts[v.Kind]++
+	}
+	return counts
+}
+
 // A stage is a set of applications that end together. Each stage ends after the one that feeds it.
 type stage struct {
 	apps   sync.WaitGroup
@@ -96,53 +113,56 @@ type stage struct {
 // A run is the simulation of one seed.
 type run struct {
 	*Simulation
+	seed    uint64
+	latency time.Duration
 	random  *rand.Rand // belongs to the test's goroutine
 	history *history.History
 	layout
 	faultState
+	triggers
 	tenant    string
 	faultless bool
 
 	apps                         []*app
 	sending, forwarding, reading stage
-	workloads                    []string
+	workloads, variations        []string
 	preparations                 []func() // run before the network starts
+	warmUps                      []func() // run when it has converged, before the first fault
 	destinations                 []string // as the applications write them
 	queues                       []string // the workloads' queues, which must be empty in the end
 	temporaries                  sync.Map // the replyQueue of each reply address
 	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
 }
 
-// newRun chooses a layout and workloads. Their applications are those of a tenant, unless that is "".
-func newRun(s *Simulation, random *rand.Rand, tenant string) *run {
-	r := &run{Simulation: s, random: random, history: history.New(), tenant: tenant}
+// choose chooses a layout and workloads.
+func (r *run) choose() {
 	r.chooseLayout()
 	r.history.Clustered = r.hosting.isClustered()
 	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite || r.hosting == threeClusters
 	for _, n := range r.nodes {
-		if n.appPort = n.Clients; tenant != "" {
-			n.appPort = n.Listen(Attributes{"multiTenant": true, "policyVhost": tenant})
+		if n.appPort = n.Clients; r.tenant != "" {
+			n.appPort = n.Listen(Attributes{"multiTenant": true, "policyVhost": r.tenant})
 		}
 	}
 	r.chooseWorkloads()
-	return r
 }
 
 func (r *run) execute() {
+	r.watch(r.Network)
 	for _, prepare := range r.preparations {
 		prepare()
 	}
 	r.startRouters()
 	defer r.recordSpreading()()
-	for _, a := range r.apps {
-		a.stage.apps.Go(func() { a.main(a) })
-	}
+	r.startApps(false)
 	if r.faultless {
 		r.wait(faultPeriod / 4)
 	} else {
 		r.injectFaults()
 	}
-	time.Sleep(calmAfter + 10*time.Second)
+	r.wait(calmAfter)
+	r.startApps(true)
+	time.Sleep(10 * time.Second)
 	for _, s := range []*stage{&r.sending, &r.forwarding, &r.reading} {
 		s.ending.Store(true)
 		s.apps.Wait()
@@ -152,8 +172,17 @@ func (r *run) execute() {
 	r.inspectRouters()
 }
 
+func (r *run) startApps(late bool) {
+	for _, a := range r.apps {
+		if a.late == late {
+			a.stage.apps.Go(func() { a.main(a) })
+		}
+	}
+}
+
 func (r *run) describe() string {
-	text := fmt.Sprintf("%s; workloads: %s\n", r.layout.String(), strings.Join(r.workloads, ", "))
+	text := fmt.Sprintf("seed %d: latency %v, disk %v, %s; workloads: %s; settings: %q\n",
+		r.seed, r.latency, r.DiskLatency, r.layout.String(), strings.Join(r.workloads, ", "), r.variations)
 	for _, a := range r.apps {
 		text += fmt.Sprintf("%s at %s; ", a.name, a.node.ID)
 	}

@@ -31,22 +31,8 @@ func addDeclaredSubscription(r *run) {
 	at := r.place(!Chance(r.random, 3))
 	topic := r.declare(at, history.Topic, "invoices", nil)
 	at.addSection("subscription", Attributes{"topic": r.fullName(topic.Name), "name": "billing"})
-	address, count := topic.Name+"::billing", 1+r.random.IntN(2)
-	r.queues = append(r.queues, r.fullName(address))
-	reader := r.history.AddReader(&history.Reader{Name: address, Of: topic, Durable: true, Ordered: count == 1, Emptied: true})
 	r.addProducers(production{to: topic})
-	for i := range count {
-		r.addApp(fmt.Sprint("billing", i), &r.reading, func(a *app) {
-			c := a.chooseConsumption()
-			for emptied := false; !emptied; a.think(5 * time.Second) {
-				a.try(func(s *Session) {
-					l := s.Receiver(address)
-					l.ExpectAttached()
-					emptied = a.consume(l, reader, c)
-				})
-			}
-		})
-	}
+	r.addReader(&history.Reader{Name: topic.Name + "::billing", Of: topic, Durable: true}, 1+r.random.IntN(2), &r.reading, nil)
 }
 
 // addAbandoningSubscriber adds a durable subscriber that never closes a link. It just stops using it, and attaches on a new connection.

@@ -16,18 +16,18 @@ type script struct {
 }
 
 func (s *script) send(result Result, change ...func(*Send)) *Send {
-	m := &Send{To: s.to, Producer: "producer", Result: result}
+	m := &Send{To: s.to, Producer: "producer", Router: "here", Result: result}
 	for _, f := range change {
 		f(m)
 	}
 	s.AddSend(m)
-	m.Answered = s.Now() + time.Millisecond
+	m.Answered += s.Now() + time.Millisecond
 	time.Sleep(time.Second)
 	return m
 }
 
 func (s *script) receive(m *Send, change ...func(*Receipt)) {
-	r := &Receipt{ID: m.ID, From: s.reader, Consumer: "consumer", Arrived: s.Now(), Finished: s.Now() + time.Millisecond}
+	r := &Receipt{ID: m.ID, From: s.reader, Consumer: "consumer", Router: "here", Arrived: s.Now(), Finished: s.Now() + time.Millisecond}
 	for _, f := range change {
 		f(r)
 	}
@@ -36,7 +36,7 @@ func (s *script) receive(m *Send, change ...func(*Receipt)) {
 }
 
 func (s *script) transaction(result Result) *Transaction {
-	x := s.AddTransaction("app")
+	x := s.AddTransaction(&Transaction{App: "app", Router: "here", With: s.to})
 	x.Result = result
 	x.Ended = s.Now()
 	return x
@@ -49,13 +49,26 @@ func (s *script) fault(f Fault) {
 	time.Sleep(duration)
 }
 
+// on returns an effect on the path from a router to the broker B.
+func on(router string, e Effect) map[Path]Effect {
+	return map[Path]Effect{{router, "B"}: e | Interrupted}
+}
+
+// timeOut sends a message that gets its result after the longest wait, in an outage.
+func (s *script) timeOut(result Result) *Send {
+	m := s.send(result, taking(sendPatience))
+	s.fault(Fault{Effects: on("here", Offline), End: sendPatience})
+	return m
+}
+
+func taking(d Time) func(*Send)                { return func(m *Send) { m.Answered = d } }
 func in(x *Transaction) func(*Send)            { return func(m *Send) { m.Txn = x } }
 func committing(x *Transaction) func(*Receipt) { return func(r *Receipt) { r.Txn = x } }
 func grouped(m *Send)                          { m.Group = "g" }
 func marked(r *Receipt)                        { r.Redelivered = true }
 func direct(r *Receipt)                        { r.Direct = true }
 func slowly(r *Receipt)                        { r.Finished += time.Minute }
-func elsewhere(r *Receipt)                     { r.Consumer = "other" }
+func elsewhere(r *Receipt)                     { r.Consumer, r.Router = "other", "elsewhere" }
 
 func TestCheck(t *testing.T) {
 	queue, topic := Destination{Kind: Queue}, Destination{Kind: Topic}
@@ -90,7 +103,7 @@ func TestCheck(t *testing.T) {
 	modifiedAt := func(router string, sent Time) func(*script) {
 		return func(s *script) {
 			time.Sleep(2 * time.Second)
-			s.AddFault(&Fault{CutOff: []string{"here"}}).End = 4 * time.Second
+			s.AddFault(&Fault{Effects: on("here", CutOff|Offline)}).End = 4 * time.Second
 			time.Sleep(sent - s.Now())
 			s.send(Modified, func(m *Send) { m.Router = router })
 		}
@@ -109,8 +122,8 @@ func TestCheck(t *testing.T) {
 		{"modified and lost", queue, emptied, func(s *script) { s.send(Modified) }, UnacceptedLost},
 		{"no error and lost", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(NoError) }, UnacceptedLost},
 		{"released at a router that was cut off, for a configured queue", queue, emptied, func(s *script) {
-			s.fault(Fault{CutOff: []string{"here"}})
-			s.send(Released, func(m *Send) { m.Router = "here" })
+			s.fault(Fault{Effects: on("here", CutOff|Offline)})
+			s.send(Released)
 		}, UnacceptedLost},
 		{"modified at a router that is cut off since the creation", missed, emptied, modifiedAt("here", 3*time.Second), ""},
 		{"modified at another router", missed, emptied, modifiedAt("there", 3*time.Second), UnacceptedLost},
@@ -120,14 +133,15 @@ func TestCheck(t *testing.T) {
 		{"released without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Released) }, ""},
 		{"accepted and lost without a broker", Destination{Kind: Routed}, emptied, func(s *script) { s.send(Accepted) }, AcceptedLost},
 		{"rejected", queue, emptied, func(s *script) { s.send(Rejected) }, NeedlessRejection},
-		{"rejected in an outage", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(Rejected) }, ""},
-		{"rejected in an outage and delivered", queue, emptied, func(s *script) { s.fault(Fault{}); s.receive(s.send(Rejected)) }, RefusedDelivered},
+		{"rejected in an outage", queue, emptied, func(s *script) { s.timeOut(Rejected) }, ""},
+		{"rejected in an outage and delivered", queue, emptied, func(s *script) { s.receive(s.timeOut(Rejected)) }, RefusedDelivered},
 		{"in doubt", queue, emptied, func(s *script) { s.send(InDoubt) }, NeedlessRejection},
 		{"in doubt at a temporary queue", Destination{Kind: Temporary}, emptied, func(s *script) { s.send(InDoubt) }, NeedlessRejection},
-		{"in doubt in an outage and lost", queue, emptied, func(s *script) { s.fault(Fault{}); s.send(InDoubt) }, ""},
-		{"in doubt in an outage and delivered", queue, emptied, func(s *script) { s.fault(Fault{}); s.receive(s.send(InDoubt)) }, ""},
+		{"in doubt in an outage and lost", queue, emptied, func(s *script) { s.timeOut(InDoubt) }, ""},
+		{"in doubt in an outage and delivered", queue, emptied, func(s *script) { s.receive(s.timeOut(InDoubt)) }, ""},
 		{"released and delivered", queue, emptied, func(s *script) { s.receive(s.send(Released)) }, RefusedDelivered},
 		{"aborted and delivered", queue, emptied, func(s *script) { s.receive(s.send(Unknown, in(s.transaction(Aborted)))) }, RefusedDelivered},
+		{"late beside a flood", queue, emptied, func(s *script) { s.Flooded = true; s.send(Unknown, taking(time.Minute)) }, Starved},
 		{"never sent", queue, emptied, func(s *script) { s.receive(&Send{ID: "other"}) }, ForeignMessage},
 		{"early", queue, emptied, func(s *script) { s.receive(s.send(Accepted, func(m *Send) { m.Delay = time.Minute })) }, Early},
 		{"late", queue, Reader{Ordered: true}, func(s *script) { swapped(s, func(m *Send) { m.Delay = time.Second }) }, Late},
@@ -157,12 +171,12 @@ func TestCheck(t *testing.T) {
 		}, TopicBypassed},
 
 		{"twice without a mark", queue, emptied, func(s *script) { twice(s, &Fault{}) }, UnmarkedDuplicate},
-		{"twice after a broker's crash", queue, emptied, func(s *script) { twice(s, &Fault{LosesMemory: true}, marked) }, ""},
+		{"twice after a broker's crash", queue, emptied, func(s *script) { twice(s, &Fault{Effects: on("here", MemoryLost)}, marked) }, ""},
 		{"twice after a leader's crash", queue, emptied, func(s *script) {
 			s.Clustered = true
-			twice(s, &Fault{LosesMemory: true}, marked)
+			twice(s, &Fault{Effects: on("here", MemoryLost)}, marked)
 		}, NeedlessDuplicate},
-		{"twice after a failure on the path", queue, emptied, func(s *script) { twice(s, &Fault{}, marked) }, NeedlessDuplicate},
+		{"twice after a failure on the path", queue, emptied, func(s *script) { twice(s, &Fault{Effects: on("here", 0)}, marked) }, NeedlessDuplicate},
 		{"twice after an orderly event", queue, emptied, func(s *script) { twice(s, &Fault{Orderly: true}, marked) }, NeedlessDuplicate},
 		{"twice after the consumer's crash", queue, emptied, func(s *script) {
 			m := s.send(Accepted)
@@ -196,7 +210,7 @@ func TestCheck(t *testing.T) {
 			s.send(Unknown, in(x))
 		}, PartialTransaction},
 		{"failed commit", queue, emptied, func(s *script) { s.transaction(RolledBack) }, NeedlessRollback},
-		{"failed commit in an outage", queue, emptied, func(s *script) { s.fault(Fault{}); s.transaction(RolledBack) }, ""},
+		{"failed commit in an outage", queue, emptied, func(s *script) { s.fault(Fault{Effects: on("here", 0)}); s.transaction(RolledBack) }, ""},
 
 		{"swapped among consumers", queue, emptied, func(s *script) { swapped(s) }, ""},
 		{"swapped at one consumer", queue, Reader{Ordered: true}, func(s *script) { swapped(s) }, OutOfOrder},
@@ -212,8 +226,7 @@ func TestCheck(t *testing.T) {
 // Each history is checked with two faults that differ in one respect. Only the first excuses the violation.
 func TestExemptions(t *testing.T) {
 	queue, topic, temporary := Destination{Kind: Queue}, Destination{Kind: Topic}, Destination{Kind: Temporary}
-	here, there := Fault{Orderly: true, CutOff: []string{"here"}}, Fault{Orderly: true, CutOff: []string{"there"}}
-	local := func(r *Receipt) { r.Router = "here" }
+	here, there := Fault{Orderly: true, Effects: on("here", CutOff|Offline)}, Fault{Orderly: true, Effects: on("there", CutOff|Offline)}
 	gap := func(s *script, f Fault) {
 		s.send(Accepted)
 		s.fault(f)
@@ -225,7 +238,7 @@ func TestExemptions(t *testing.T) {
 	releasedSoon := func(s *script, f Fault) {
 		s.fault(f)
 		time.Sleep(2 * time.Second)
-		s.send(Released, func(m *Send) { m.Router = "here" })
+		s.send(Released)
 	}
 	for _, tt := range []struct {
 		name             string
@@ -236,7 +249,7 @@ func TestExemptions(t *testing.T) {
 	}{
 		{"cut off, twice", queue, here, there, func(s *script, f Fault) {
 			m := s.send(Accepted)
-			s.receive(m, local)
+			s.receive(m)
 			s.fault(f)
 			s.receive(m, elsewhere, marked)
 		}, NeedlessDuplicate},
@@ -244,10 +257,10 @@ func TestExemptions(t *testing.T) {
 			m := s.send(Accepted)
 			s.fault(f)
 			s.receive(m, elsewhere, marked)
-			s.receive(m, local)
+			s.receive(m)
 		}, UnmarkedDuplicate},
 		{"cut off, two consumers", queue, here, there, func(s *script, f Fault) {
-			s.receive(s.send(Accepted, grouped), local, slowly)
+			s.receive(s.send(Accepted, grouped), slowly)
 			s.fault(f)
 			s.receive(s.send(Accepted, grouped), elsewhere)
 		}, TwoConsumers},
@@ -255,31 +268,31 @@ func TestExemptions(t *testing.T) {
 			first, second, prefetched := s.send(Accepted, grouped), s.send(Accepted, grouped), s.Now()
 			s.fault(f)
 			s.receive(second, elsewhere)
-			s.receive(first, local, func(r *Receipt) { r.Arrived = prefetched })
+			s.receive(first, func(r *Receipt) { r.Arrived = prefetched })
 		}, OutOfOrder},
 		{"cut off, later rollback", queue, here, there, func(s *script, f Fault) {
 			m, prefetched := s.send(Accepted), s.Now()
 			s.fault(f)
 			time.Sleep(2 * Recovery)
-			s.receive(m, local, committing(s.transaction(RolledBack)), func(r *Receipt) { r.Arrived = prefetched })
+			s.receive(m, committing(s.transaction(RolledBack)), func(r *Receipt) { r.Arrived = prefetched })
 			s.receive(m, marked)
 		}, NeedlessRollback},
 		{"creation missed", Destination{Created: time.Millisecond}, here, there, func(s *script, f Fault) {
 			s.fault(f)
-			s.send(Released, func(m *Send) { m.Router = "here" })
+			s.send(Released)
 		}, UnacceptedLost},
 		{"created between two stops", Destination{Created: time.Second}, stop, Fault{}, func(s *script, f Fault) {
 			s.fault(stop)
 			time.Sleep(2 * time.Second)
 			s.fault(f)
-			s.send(Released)
+			s.send(Released, func(m *Send) { m.Router = stop.Where })
 		}, UnacceptedLost},
 		{"not reconnected yet", Destination{Created: time.Second}, stop, Fault{StopsBroker: true, Where: "here"}, releasedSoon, UnacceptedLost},
 		{"another broker still away", Destination{Created: time.Second}, lasting(time.Second, stop), lasting(time.Minute, stop), func(s *script, f Fault) {
 			end := f.End
 			s.AddFault(&f).End = end
 			time.Sleep(3 * time.Second)
-			s.send(Released, func(m *Send) { m.Router = "here" })
+			s.send(Released)
 		}, UnacceptedLost},
 		{"uplink silent", Destination{Created: time.Second, Unconfirmed: true}, Fault{Behind: []string{"here"}}, Fault{Behind: []string{"there"}}, releasedSoon, UnacceptedLost},
 		{"one outage of two faults", topic, lasting(nodeGrace, here), lasting(Recovery, here), func(s *script, f Fault) {
@@ -296,7 +309,7 @@ func TestExemptions(t *testing.T) {
 			s.AddFault(new(here)).End = nodeGrace
 			gap(s, lasting(f.End-time.Second, f))
 		}, SubscriberGap},
-		{"memory lost", topic, Fault{LosesMemory: true}, Fault{}, gap, SubscriberGap},
+		{"memory lost", topic, Fault{Effects: on("here", MemoryLost)}, Fault{}, gap, SubscriberGap},
 		{"subscriber apart for long", topic, lasting(nodeGrace+1, here), lasting(nodeGrace, here), gap, SubscriberGap},
 		{"another router apart", topic, lasting(time.Hour, here), lasting(time.Hour, there), gap, SubscriberGap},
 		{"only a queue moves", topic, lasting(time.Hour, here), lasting(time.Hour, stop), gapAmongBrokers, SubscriberGap},

@@ -6,7 +6,6 @@ package history
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 )
@@ -19,6 +18,7 @@ type History struct {
 	start time.Time
 
 	SeveralBrokers bool // a temporary queue can move to another broker
+	Flooded        bool // other clients fill the links between the routers
 	Clustered      bool // the crash of a broker repeats no message of a durable queue or subscription
 
 	mu         sync.Mutex
@@ -41,11 +41,20 @@ func (h *History) Now() Time { return time.Since(h.start) }
 type Destination struct {
 	Name      string
 	Kind      DestinationKind
-	Created   Time // if an application has created it
-	Sharded   bool // several brokers have it, so it keeps order only within a group
-	Exclusive bool // it has a single active consumer
+	Brokers   []string // those that host it; nil = any may
+	Created   Time     // if an application has created it
+	Pauses    bool     // it is often full, so its senders may wait for any time
+	Sharded   bool     // several brokers have it, so it keeps order only within a group
+	Exclusive bool     // it has a single active consumer
 
 	Unconfirmed bool // the reply to its creation has warned that not every router knows it
+
+	MaxAttempts     int // failed deliveries after which a message is dead-lettered; 0 = no limit
+	RedeliveryDelay time.Duration
+
+	// A temporary queue ends when its creator leaves.
+	CreatorRouter string
+	CreatorLeft   Time
 }
 
 // A DestinationKind says what a destination promises.
@@ -64,12 +73,13 @@ type Result string
 
 // The results. Common libraries report Released and Modified as success.
 const (
-	Unknown    Result = "" // the link ended first, or the commit is in doubt
+	Unknown    Result = "" // the link ended first
 	Accepted   Result = "accepted"
 	Released   Result = "released"
 	Modified   Result = "modified"
 	Rejected   Result = "rejected"
-	InDoubt    Result = "rejected as in doubt"      // it may be stored
+	InDoubt    Result = "rejected as in doubt" // it may be stored, or committed
+	Presettled Result = "sent presettled"
 	NoError    Result = "returned without an error" // by a library that does not show the outcome
 	Committed  Result = "committed"
 	RolledBack Result = "rolled back although the application asked for a commit"
@@ -83,12 +93,16 @@ type Send struct {
 	Producer string
 	Router   string // the producer's
 	Group    string
+	Colour   string // a property that readers select
 	Delay    time.Duration
+	TTL      time.Duration
 	Txn      *Transaction // nil outside a transaction
 	Result   Result       // outside a transaction
 	Reason   string       // of a rejection
 
 	Sent, Answered Time
+	Blocked        time.Duration // how long it waited for credit before it was sent
+	Overtaken      bool          // it still waited for credit in its library when the commit was sent
 
 	order int // the position in History.sends
 }
@@ -106,17 +120,22 @@ func (h *History) AddSend(s *Send) {
 // A Transaction is a transaction with at least one send.
 type Transaction struct {
 	App    string
+	Router string       // the application's
+	With   *Destination // one that it uses; all are at one broker
 	Result Result
 	Reason string // of a failed commit
+
+	MayBuffer     bool // the application has not stated a library that waits for credit
+	CreditRevoked bool // at the commit, the router had taken back all credit of its sender
 
 	Began, Ended Time
 }
 
-// AddTransaction records a transaction that has just been declared.
-func (h *History) AddTransaction(app string) *Transaction {
+// AddTransaction records a transaction that is about to be declared.
+func (h *History) AddTransaction(x *Transaction) *Transaction {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	x := &Transaction{App: app, Began: h.Now()}
+	x.Began = h.Now()
 	h.txns = append(h.txns, x)
 	return x
 }
@@ -129,6 +148,10 @@ type Reader struct {
 	Durable bool   // a durable subscription
 	Ordered bool   // one consumer at a time reads it
 	Emptied bool   // it was read to its end. Otherwise it was abandoned, perhaps with messages
+	Colour  string // it selects the messages of this colour; "" = all
+
+	Discards  bool // it reads the dead letters and the expired messages of a queue
+	Overflows bool // the queue of those is too small for them
 
 	// Confirmed is when the application learned that the reader exists. A router can confirm a subscription without a broker;
 	// Unbacked is then set until Backed, when a broker first showed that it has the subscription.
@@ -152,6 +175,8 @@ type Receipt struct {
 	Consumer    string
 	Router      string       // the consumer's
 	Redelivered bool         // the message was marked as redelivered
+	Refusal     Result       // Rejected, or Modified for a failed delivery; Unknown if the consumer accepts the message
+	Discard     string       // the reason that a dead letter states
 	Crashed     bool         // the consumer crashed during the processing
 	Direct      bool         // the message had not passed through a broker
 	Txn         *Transaction // acknowledges it; nil outside a transaction
@@ -178,57 +203,12 @@ func (h *History) AddPlacement(id, shard string) {
 	h.placements = append(h.placements, placement{id, shard})
 }
 
-// A Fault is something that was done to the network.
-type Fault struct {
-	Kind    string
-	Where   string
-	Orderly bool // an operator's planned action
-
-	// LosesTail marks a fault that takes a site away before its last changes were replicated.
-	LosesTail bool
-	// LosesMemory marks a fault that ends a broker without a handover of its temporary queues and non-durable subscriptions.
-	LosesMemory bool
-	StopsBroker bool
-	// CutOff has the routers that are stopped, or lack a path to a broker, at some time during the fault.
-	CutOff []string
-	// Behind has the edge routers with an uplink to a router that is silent. They hear nothing until they have changed to another.
-	Behind []string
-
-	Start, End Time // End is never while the fault lasts
-}
-
-const never = 1000 * time.Hour
-
-func (f *Fault) String() string {
-	return fmt.Sprintf("%s to %s: %s %s", clock(f.Start), clock(f.End), f.Kind, f.Where)
-}
-
-// AddFault records the start of a fault.
-func (h *History) AddFault(f *Fault) *Fault {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	f.Start = h.Now()
-	f.End = never
-	h.faults = append(h.faults, f)
-	return f
-}
-
-// RemoveFault withdraws a fault that turned out to be impossible.
-func (h *History) RemoveFault(f *Fault) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.faults = slices.DeleteFunc(h.faults, func(other *Fault) bool { return other == f })
-}
-
 // Report records a violation that an application noticed itself. Its cause lies between since and now.
 func (h *History) Report(kind Kind, since Time, format string, args ...any) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.violations = append(h.violations, Violation{Kind: kind, Text: fmt.Sprintf(format, args...), from: since, to: h.Now()})
 }
-
-// Faults returns all faults, in the order of their start.
-func (h *History) Faults() []*Fault { return h.faults }
 
 // Summary counts the records.
 func (h *History) Summary() string {

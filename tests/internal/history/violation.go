@@ -3,7 +3,6 @@ package history
 import (
 	"fmt"
 	"strings"
-	"time"
 )
 
 // A Kind is one way to break a promise.
@@ -11,29 +10,42 @@ type Kind string
 
 // The kinds that [History.Check] finds.
 const (
-	AcceptedLost        Kind = "an accepted message is lost"
-	UnacceptedLost      Kind = "a send returned without an error and is lost"
-	RefusedDelivered    Kind = "a refused message is delivered"
-	ForeignMessage      Kind = "a message arrives that was not sent there"
-	QueueBypassed       Kind = "a message bypasses its queue"
-	TopicBypassed       Kind = "a publish bypasses a subscription"
-	SubscriptionNotMade Kind = "a confirmed subscription does not exist"
-	ShardMissed         Kind = "a subscription misses a shard's messages"
-	FormerSiteServed    Kind = "a site that returns after a promotion serves clients"
-	SubscriberGap       Kind = "an attached subscriber misses messages"
-	TemporaryEmptied    Kind = "a temporary queue loses messages"
-	AcknowledgementLost Kind = "a message that was acknowledged in a healthy network returns"
-	UnmarkedDuplicate   Kind = "a message is processed again without a mark"
-	NeedlessDuplicate   Kind = "a message is processed again although its broker has not failed"
-	CommittedTwice      Kind = "a message is consumed by two commits"
-	PartialTransaction  Kind = "a transaction takes effect in part"
-	NeedlessRollback    Kind = "a commit fails although nothing failed meanwhile"
-	NeedlessRejection   Kind = "a send is rejected although nothing failed"
-	OutOfOrder          Kind = "messages are processed out of order"
-	TwoConsumers        Kind = "two consumers are active at once"
-	SplitGroup          Kind = "a message group is stored in two shards"
-	Early               Kind = "a delayed message arrives early"
-	Late                Kind = "a delayed message arrives late"
+	AcceptedLost          Kind = "an accepted message is lost"
+	UnacceptedLost        Kind = "a send returned without an error and is lost"
+	RefusedDelivered      Kind = "a refused message is delivered"
+	ForeignMessage        Kind = "a message arrives that was not sent there"
+	QueueBypassed         Kind = "a message bypasses its queue"
+	TopicBypassed         Kind = "a publish bypasses a subscription"
+	SubscriptionNotMade   Kind = "a confirmed subscription does not exist"
+	ShardMissed           Kind = "a subscription misses a shard's messages"
+	FormerSiteServed      Kind = "a site that returns after a promotion serves clients"
+	SubscriberGap         Kind = "an attached subscriber misses messages"
+	TemporaryEmptied      Kind = "a temporary queue loses messages"
+	AcknowledgementLost   Kind = "a message that was acknowledged in a healthy network returns"
+	UnmarkedDuplicate     Kind = "a message is processed again without a mark"
+	NeedlessDuplicate     Kind = "a message is processed again although its broker has not failed"
+	CommittedTwice        Kind = "a message is consumed by two commits"
+	PartialTransaction    Kind = "a transaction takes effect in part"
+	NeedlessRollback      Kind = "a commit fails without a cause on its path"
+	NeedlessDoubt         Kind = "a commit is in doubt without a cause on its path"
+	NeedlessRejection     Kind = "a send is rejected without a cause on its path"
+	Stalled               Kind = "a send or a commit waits without a cause on its path"
+	OutOfOrder            Kind = "messages are processed out of order"
+	TwoConsumers          Kind = "two consumers are active at once"
+	SplitGroup            Kind = "a message group is stored in two shards"
+	Early                 Kind = "a delayed message arrives early"
+	Late                  Kind = "a delayed message arrives late"
+	PresettledLost        Kind = "a presettled message is lost that was not in flight at a fault"
+	NotSelected           Kind = "a message arrives that the selector excludes"
+	NeedlessDiscard       Kind = "a message is dead-lettered or expires without a reason"
+	ExpiredDelivered      Kind = "an expired message is delivered"
+	TooManyAttempts       Kind = "a message is delivered beyond its delivery limit"
+	PlannedPresettledLoss Kind = "a planned change loses a presettled message"
+	StopRepeats           Kind = "the orderly stop of a consumer's router repeats a message"
+	CommitOvertakes       Kind = "a commit succeeds without the messages that lacked credit"
+	DeadLetterOverflow    Kind = "a full dead-letter queue loses a message"
+	Starved               Kind = "a send or a commit waits behind the bulk of other clients"
+	SlowLinkFails         Kind = "a busy link with little bandwidth acts like a silent one"
 )
 
 // The kinds that applications and the simulation report.
@@ -79,24 +91,16 @@ func (v Violation) String() string {
 	return b.String()
 }
 
-// Recovery is how long after its end a fault may still have effects. It covers a connector's retry, an election and the routing
-// protocol.
-const Recovery = 20 * time.Second
-
-// faultsBetween returns the faults that may have had effects between two times.
-func (h *History) faultsBetween(from, to Time) (faults []*Fault) {
-	for _, f := range h.faults {
-		if f.Start <= to && from <= f.End+Recovery {
-			faults = append(faults, f)
-		}
-	}
-	return faults
-}
-
 func (s *Send) String() string {
 	text := fmt.Sprintf("%s: %s sent %s to %s", clock(s.Sent), s.Producer, s.ID, s.To.Name)
 	if s.Group != "" {
 		text += " in group " + s.Group
+	}
+	if s.TTL > 0 {
+		text += fmt.Sprint(" with a TTL of ", s.TTL)
+	}
+	if s.Overtaken {
+		text += ", behind the commit,"
 	}
 	if s.Txn != nil {
 		return fmt.Sprintf("%s in %v", text, s.Txn)
@@ -109,6 +113,9 @@ func (x *Transaction) String() string {
 }
 
 func describe(result Result, reason string, at Time) string {
+	if result == Presettled {
+		return string(result)
+	}
 	if result == Unknown {
 		return strings.TrimSpace("result unknown " + reason)
 	}
@@ -119,6 +126,12 @@ func (r *Receipt) String() string {
 	text := fmt.Sprintf("%s: %s processed %s of %s, which arrived at %s", clock(r.Started), r.Consumer, r.ID, r.From.Name, clock(r.Arrived))
 	if r.Redelivered {
 		text += ", marked as redelivered"
+	}
+	if r.Refusal != Unknown {
+		text += ", and " + string(r.Refusal) + " it"
+	}
+	if r.Discard != "" {
+		text += ", discarded as " + r.Discard
 	}
 	if r.Direct {
 		text += ", without passing a broker"
