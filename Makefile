@@ -134,12 +134,15 @@ help: ## list these targets
 # The slowest packages come first, so that none of them runs alone at the end.
 packages = $1 $(filter-out $1 $3,$(patsubst qdrouter/%,./%,$(shell $(GO) list -e $2)))
 
+# With fewer garbage collections, the compiler needs about a third less time. The tests themselves run with the default.
+QUICK_GO := GOGC=400 $(GO)
+
 # Many tests wait for a timer or a disk, so more run at once than a small machine has cores. "make lint" runs go vet.
-GO_TEST := $(GO) test -vet=off -timeout 30m -parallel 4
+GO_TEST := $(QUICK_GO) test -exec 'env -u GOGC' -vet=off -timeout 30m -parallel 4
 
 # The first command compiles what the programs need, so that a test has only to link the one that it starts.
 test: ## test every package, real routers and some simulation seeds; needs only Go, git and make
-	$(GO) build ./...
+	$(QUICK_GO) build ./...
 	@$(GO_TEST) -short -count=1 -p 4 $(call packages,./broker ./server ./router ./tests/sim ./tests/matrix ./tests/smoke,./...,./tests/system/% ./tests/scenarios/%)
 	@echo 'All quick tests have passed. "make test-all" adds lint, the race detector, the long tests, all scenarios and'
 	@echo 'simulation seeds, and real clients and brokers. It installs those as Debian packages, and enables no service.'
@@ -160,7 +163,7 @@ HEAVY_FILES = $(shell grep -l 'testsize\.Heavy' $(wildcard $(CONCURRENT:%=%/*_te
 HEAVY_TESTS = $(shell awk -F '[^A-Za-z0-9_]' '/^func / { name = $$2 } /testsize\.Heavy/ { printf "%s%s", bar, name; bar = "|" }' $(HEAVY_FILES))
 
 compile-tests:
-	@$(GO) list -race -test -export $(CONCURRENT) >/dev/null
+	@$(QUICK_GO) list -race -test -export $(CONCURRENT) >/dev/null
 
 lint: lint-go lint-scripts ## lint Go, and the newer Python, JavaScript and shell files
 
@@ -169,8 +172,8 @@ lint-go:
 	@files=$$(git ls-files --cached --others --exclude-standard '*.go' | xargs ls -d 2>/dev/null | xargs gofmt -l); \
 	  [ -z "$$files" ] || { echo "These files need gofmt:"; echo "$$files"; exit 1; }
 	@! git grep -nE '^(<{7}|>{7}) ' || { echo "These lines are merge conflict markers."; exit 1; }
-	$(GO) vet -tags interop,packages ./...
-	GOOS=darwin $(GO) vet ./...
+	$(QUICK_GO) vet -tags interop,packages ./...
+	GOOS=darwin $(QUICK_GO) vet ./...
 	$(GO) tool staticcheck -tags interop,packages ./...
 
 lint-scripts: lint-tools
