@@ -96,7 +96,11 @@ func TestQdmanageTakesUnitsAndEncodings(t *testing.T) {
 }
 
 func TestUsersFileThatTheRoutersAccountCannotRead(t *testing.T) {
-	if _, err := user.Lookup("nobody"); err != nil {
+	other := "nobody"
+	if u, err := user.Lookup(other); err == nil && u.Uid == fmt.Sprint(os.Getuid()) {
+		other = "daemon"
+	}
+	if _, err := user.Lookup(other); err != nil {
 		t.Skip(err)
 	}
 	path := filepath.Join(t.TempDir(), "users")
@@ -104,8 +108,8 @@ func TestUsersFileThatTheRoutersAccountCannotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := parse(t, section("router", "usersFile: "+path))
-	if got := fmt.Sprint(UnreadableFiles(cfg, "nobody")); !strings.Contains(got, "router usersFile: user nobody cannot read") {
-		t.Errorf("for nobody: %s", got)
+	if got := fmt.Sprint(UnreadableFiles(cfg, other)); !strings.Contains(got, "router usersFile: user "+other+" cannot read") {
+		t.Errorf("for %s: %s", other, got)
 	}
 	if got := UnreadableFiles(cfg, fmt.Sprint(os.Getuid())); len(got) > 0 {
 		t.Errorf("for the owner: %v", got)
