@@ -8,6 +8,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/testsize"
 )
 
 // takeBackup backs a broker up, and returns a dataDir restored from that.
@@ -22,6 +23,7 @@ func takeBackup(t *testing.T, b *broker.Broker) (dir string) {
 
 // Whichever site is restored, the bridge stops at the next event instead of continuing with replicas that differ.
 func TestABridgeNoticesARestoredSite(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, restored := range []string{"source", "replica"} {
 		t.Run(restored, func(t *testing.T) {

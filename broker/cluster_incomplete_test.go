@@ -14,6 +14,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/testsize"
 )
 
 // corruptText changes one bit of a text in the store of a stopped member.
@@ -69,6 +70,7 @@ func (f *testCluster) wantMessageBack() {
 }
 
 func TestMembersRememberThatTheyLackAMessage(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newIncompleteCluster(t, "n1", "n2")
@@ -97,6 +99,7 @@ func TestMembersRememberThatTheyLackAMessage(t *testing.T) {
 
 // The intact member cannot take over yet, so the empty one gets its snapshot from an incomplete store.
 func TestASnapshotOfAnIncompleteStoreIsIncomplete(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newIncompleteCluster(t, "n1", "n2")
@@ -119,6 +122,7 @@ func TestASnapshotOfAnIncompleteStoreIsIncomplete(t *testing.T) {
 }
 
 func TestAnIncompleteLeaderWithAFullDiskHandsOver(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newIncompleteCluster(t, "n1", "n2")
@@ -133,6 +137,7 @@ func TestAnIncompleteLeaderWithAFullDiskHandsOver(t *testing.T) {
 }
 
 func TestAClusterWhoseMembersAllLackAMessage(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newIncompleteCluster(t, "n1", "n2")
@@ -146,6 +151,7 @@ func TestAClusterWhoseMembersAllLackAMessage(t *testing.T) {
 }
 
 func TestADetachedStoreIsTheReference(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		dir := newIncompleteCluster(t, "n1", "n2").all["n1"].dir

@@ -223,6 +223,7 @@ func TestAMemberOutlastsALackOfDescriptors(t *testing.T) {
 
 // Whatever is damaged in a stopped member, it serves all messages when it is made the leader, or has resynced by then.
 func TestADamagedMemberLosesNothing(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		trials, r := damagetest.Trials(t, 4)
@@ -269,6 +270,7 @@ func hideMessages(t *testing.T, dir, text string) {
 
 // A page of the running leader loses messages. It finds that when it reads them, or copies its store for a member that has no vote.
 func TestALeaderThatFindsDamageHandsOver(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, joins := range []bool{false, true} {
 		t.Run(fmt.Sprint("joins=", joins), func(t *testing.T) {

@@ -837,6 +837,7 @@ func (f *testCluster) awaitEqualDigests() {
 
 // A leader whose disk hangs is replaced.
 func TestLeaderWithHangingDiskIsReplaced(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 3)

@@ -19,6 +19,7 @@ import (
 
 	"qdrouter/broker/cluster"
 	"qdrouter/internal/raftlog"
+	"qdrouter/internal/testsize"
 )
 
 // A member that is removed under load keeps running but stays out until it is added. A removal that would break the quorum is
@@ -129,6 +130,7 @@ func TestMemberWithAMissingFileResyncs(t *testing.T) {
 // A damaged log entry is never replicated. A follower that lacks the entry gets a snapshot, and a follower whose own log is damaged
 // resyncs.
 func TestFlippedBitInTheLog(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 3)
@@ -198,6 +200,7 @@ func requireCleanEqualStores(t *testing.T, dirs ...string) (first cluster.Report
 
 // A follower that refuses entries while more are in flight receives them later, and the leader can still be stopped.
 func TestRefusedEntriesComeAgain(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f := newTestCluster(t, 3)
@@ -324,6 +327,7 @@ func TestRefusalsBackToTheSnapshot(t *testing.T) {
 // A leader whose only follower answers but stores nothing reports that, still answers operators, and can be closed or stopped. No
 // accepted message is lost.
 func TestMajorityThatStoresNothing(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for name, end := range map[string]func(f *testCluster, leader string){
 		"closed": func(f *testCluster, leader string) {

@@ -12,6 +12,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/testsize"
 )
 
 // A crowd is a peer with one sender, on handle 0, and many receivers.
@@ -228,6 +229,7 @@ func TestManyConsumersShareTheGroupsOfABacklog(t *testing.T) {
 
 // Whatever consumers do, none stays asleep while there is a message for it.
 func TestNoConsumerOversleeps(t *testing.T) {
+	testsize.Long(t)
 	for seed := range uint64(scale(6, 200)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r, o := rand.New(rand.NewPCG(seed, 0)), broker.Options{}

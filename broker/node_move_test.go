@@ -10,6 +10,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/testsize"
 )
 
 // fillQueue sends a message until it is refused, and returns how often it was accepted.
@@ -150,6 +151,7 @@ func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
 
 // Short dead letters lose their annotations before they take a tenant far beyond its quota, and none is lost.
 func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const quota = 100_000
 	for _, disk := range []bool{false, true} {
@@ -368,6 +370,7 @@ func TestTenantsReplayUsesAServicesQueue(t *testing.T) {
 }
 
 func TestFirstTenantsDeadLettersLetAnotherStart(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	t.Run("queues", func(t *testing.T) {
 		b, r := startWithTenants(t, "", broker.Limits{Queues: 100, UserQueues: 25})

@@ -18,6 +18,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // A bridgePath connects a broker that has a bridge to another broker, as a link route does, by copying bytes in both directions. It
@@ -250,6 +251,7 @@ func (c pausingConn) Write(b []byte) (int, error) {
 // The connection between the sites is cut repeatedly under load. In the end, the replica equals its queue, and the enqueue-only
 // queue has each message once, in order.
 func TestCutLines(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	cuts, events := scale(8, 200), uint64(scale(40_000, 1_000_000))
 	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/testsize"
 )
 
 func (f *testCluster) awaitResync(id string) {
@@ -57,6 +58,7 @@ func TestStoreThatContradictsTheClusterIsReplaced(t *testing.T) {
 }
 
 func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	for _, victim := range []string{"stopped member", "follower", "leader"} {
 		t.Run(victim, func(t *testing.T) {

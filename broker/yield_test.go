@@ -230,6 +230,7 @@ func TestSelectorOverLongQueue(t *testing.T) {
 
 // Thousands of idle consumers leave the broker at rest, and each gets a message when they arrive.
 func TestManyIdleConsumers(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	const n = 6000
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})

@@ -9,12 +9,14 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // TestRoutedChaos: clients and containers randomly attach, answer late or differently, refuse, send, settle, drain, detach, end
 // sessions and die, and their frames are delayed. In the end every attach is answered, both ends agree on each routed link, and
 // nothing is left after the clients have disconnected.
 func TestRoutedChaos(t *testing.T) {
+	testsize.Long(t)
 	for i := range 150 {
 		seed := rand.Uint64()
 		if !t.Run(fmt.Sprint(i), func(t *testing.T) { chaos(t, seed) }) {

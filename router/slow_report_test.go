@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // slowConsumerEvents returns the addresses of the SlowConsumer events, with the number of events for each.
@@ -100,6 +101,7 @@ func TestPresettledMessagesDuringAPause(t *testing.T) {
 
 // The limit of a short pause also applies to messages that are streamed during it, and a drop beyond it is reported (RT F93).
 func TestPresettledStreamsDuringAPause(t *testing.T) {
+	testsize.Long(t)
 	for sent, fits := range map[int]bool{38: true, 48: false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, func(o *Options) { o.MessageMemory = 512 << 20 })

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	"qdrouter/router/internal/slowconsumer"
 )
 
@@ -269,6 +270,7 @@ func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
 // TestGrowingMulticastIsAbortedForStalledConsumer: a multicast message that keeps growing is aborted for a stalled consumer, and
 // arrives complete at the others.
 func TestGrowingMulticastIsAbortedForStalledConsumer(t *testing.T) {
+	testsize.Long(t)
 	for _, way := range stallCauses {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way.name, " settled ", settled), func(t *testing.T) {

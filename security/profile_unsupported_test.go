@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/security/certs"
 )
 
 // Each kind of certificate that OpenSSL accepts either works, or is reported with its cause and remedy.
 func TestCertificatesOfOpenSSL(t *testing.T) {
+	testsize.Long(t)
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip("openssl is not installed")
 	}

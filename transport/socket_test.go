@@ -17,6 +17,7 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/internal/socket"
 	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/testsize"
 	"qdrouter/router"
 )
 
@@ -112,6 +113,7 @@ func TestUntaken(t *testing.T) {
 
 // An idle connection holds no buffers, whatever it has carried before.
 func TestIdleMemory(t *testing.T) {
+	testsize.Long(t)
 	const n, most = 20, 64 << 10 // bytes per connection, for both ends and the router
 	for _, kind := range listenerSocketKinds {
 		t.Run(kind.name, func(t *testing.T) {

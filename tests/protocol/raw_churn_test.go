@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testsize"
 	"qdrouter/router"
 	"qdrouter/tests/internal/rig"
 )
@@ -172,6 +173,7 @@ func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) 
 // RT F56, F66: whatever the senders do, a connected receiver sees only complete or aborted messages. Afterwards its link has no
 // unsettled deliveries, and no stale load that would divert deliveries from it.
 func TestF56SendersThatLeave(t *testing.T) {
+	testsize.Long(t)
 	for _, d := range []router.Distribution{router.Balanced, router.Closest, router.Multicast} {
 		t.Run(d.String(), func(t *testing.T) {
 			address := d.String() + "/churn"

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testsize"
 	"qdrouter/router"
 )
 
@@ -305,6 +306,7 @@ func TestU07OneUnsettledAmongMany(t *testing.T) {
 
 // FC U07, part 3: the router's own window never closes permanently. The sender obeys it exactly.
 func TestU07OwnWindow(t *testing.T) {
+	testsize.Long(t)
 	const count = 70_000
 	for _, frames := range []uint32{0, 10} {
 		t.Run(fmt.Sprint("maxSessionFrames ", frames), func(t *testing.T) {
