@@ -74,7 +74,6 @@ func onSmallDisk(t *testing.T, size int64, test func(*smalldisk.Disk, *Store)) {
 }
 
 func TestConsumingABacklogEndsFull(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 48*mib, func(_ *smalldisk.Disk, s *Store) {
 		last := queue.Seq(0)
 		for range 2 {
@@ -182,7 +181,6 @@ func TestACompactionYieldsToSendersForALimitedTime(t *testing.T) {
 }
 
 func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		const n = 20_000
 		apply(t, s, enqueues(1, n, 500)...)
@@ -208,7 +206,6 @@ func TestConsumersDrainOnADiskWithoutAFreeByte(t *testing.T) {
 }
 
 func TestAnIdleStoreFollowsTheDisk(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 32*mib, func(disk *smalldisk.Disk, s *Store) {
 		flush(t, s)
 		disk.Fill(0)
@@ -239,7 +236,6 @@ func TestAStoreWhoseFileIsDeletedTakesNoMoreMessages(t *testing.T) {
 }
 
 func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		for i := range queue.Seq(20) {
 			apply(t, s, enqueues(100*i+1, 100*i+100, 10_000)...)
@@ -259,7 +255,6 @@ func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
 }
 
 func TestCloseEndsACommitThatWaitsForSpace(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 32*mib, func(disk *smalldisk.Disk, s *Store) {
 		apply(t, s, enqueues(1, 1, 100)...)
 		if !s.Fits(mib) || s.Fits(20*mib) {
@@ -279,7 +274,6 @@ func TestCloseEndsACommitThatWaitsForSpace(t *testing.T) {
 }
 
 func TestCompactionWaitsForSpace(t *testing.T) {
-	t.Parallel()
 	onSmallDisk(t, 96*mib, func(disk *smalldisk.Disk, s *Store) {
 		for i := range queue.Seq(40) {
 			apply(t, s, enqueues(10*i+1, 10*i+10, 100_000)...)
