@@ -28,7 +28,7 @@ NPM_STAMP := node_modules/.package-lock.json
 
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
-.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-old-tools test-packages test-monitoring
+.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases test-old-tools test-packages test-monitoring
 .PHONY: test-all simulation interop-tools
 .PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq prometheus chromium
 
@@ -172,9 +172,9 @@ lint-go:
 	@files=$$(git ls-files --cached --others --exclude-standard '*.go' | xargs ls -d 2>/dev/null | xargs gofmt -l); \
 	  [ -z "$$files" ] || { echo "These files need gofmt:"; echo "$$files"; exit 1; }
 	@! git grep -nE '^(<{7}|>{7}) ' || { echo "These lines are merge conflict markers."; exit 1; }
-	$(QUICK_GO) vet -tags interop,packages ./...
+	$(QUICK_GO) vet -tags interop,packages,releases ./...
 	GOOS=darwin $(QUICK_GO) vet ./...
-	$(GO) tool staticcheck -tags interop,packages ./...
+	$(GO) tool staticcheck -tags interop,packages,releases ./...
 
 lint-scripts: lint-tools
 	@$(LINT)/run.sh
@@ -208,6 +208,10 @@ interop: interop-tools ## test Java clients and brokers through routers
 	mvn -q -B -f tests/interop/pom.xml compile
 	mvn -q -B -f tests/interop/joram/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -tags interop -count=1 -timeout 15m ./tests/interop
+
+# The demos mostly wait, so several run at a time.
+test-releases: python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq ## run each release's demos and clients against today's programs
+	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags releases -vet=off -count=1 -parallel 6 -timeout 20m ./tests/releases
 
 test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_DISPATCH_CHECKOUT
 	@[ -e "$(QPID_DISPATCH_CHECKOUT)/tools/qdstat" ] || \

@@ -26,7 +26,12 @@ func TestClientScenarios(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$", "tests/clients_test.go", "tests/goamqp_test.go"))
+		const stub = "package tests\n\nfunc readPage(any, string) string { panic(0) }\n" // for another test in the file of 0.1.0
+		if err := os.WriteFile(filepath.Join(r.dir, "tests/stub_test.go"), []byte(stub), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$",
+			"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go"))
 		if !strings.Contains(out, "--- PASS: TestClients ") {
 			t.Errorf("TestClients has not run:\n%s", out)
 		}

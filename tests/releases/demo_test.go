@@ -5,6 +5,7 @@ package releases
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,6 +24,9 @@ func TestDemos(t *testing.T) {
 		for _, demo := range append(demos, withQueues...) {
 			dir := filepath.Dir(demo)
 			t.Run(strings.ReplaceAll(strings.TrimPrefix(dir, examples+"/"), "/", "-"), func(t *testing.T) {
+				if slices.Contains(withQueues, filepath.Join(dir, "queue", "demo.sh")) && rig.Scale(0, 1) == 0 {
+					t.Skip("only QDROUTER_FULL=1 repeats this demo with RabbitMQ, which is slow to start")
+				}
 				t.Parallel()
 				script, err := os.ReadFile(demo)
 				if err != nil {

@@ -77,7 +77,11 @@ func forEachRelease(t *testing.T, test func(*testing.T, release)) {
 
 // command returns a command that runs in the release's directory, and finds today's programs.
 func (r release) command(t *testing.T, program string, args ...string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	limit := 10 * time.Minute
+	if end, ok := t.Deadline(); ok { // the test's own timeout would leave the command running
+		limit = min(limit, time.Until(end)-15*time.Second)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir, cmd.WaitDelay = r.dir, 10*time.Second
