@@ -5,8 +5,10 @@ package releases
 import (
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,12 +32,31 @@ func TestClientScenarios(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(r.dir, "tests/stub_test.go"), []byte(stub), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$",
+		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$/"+r.distinctClients(), "-skip", liftedRefusals[r.version],
 			"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go"))
-		if !strings.Contains(out, "--- PASS: TestClients ") {
+		if !strings.Contains(out, "--- PASS: TestClients/") {
 			t.Errorf("TestClients has not run:\n%s", out)
 		}
 	})
+}
+
+// liftedRefusals are, by release, the scenarios that expect the refusal of something that works today.
+var liftedRefusals = map[string]string{"0.1.0": "^TestClients$/^go-amqp$/^settled-for-receiver$"}
+
+// distinctClients returns a pattern for the clients of TestClients, without those whose programs the next release has unchanged.
+func (r release) distinctClients() string {
+	pattern, i := "(go-amqp", slices.Index(releases, r)
+	for client, files := range map[string][]string{
+		"proton": {"python/reactor.py", "python/blocking.py", "python/report.py"},
+		"rhea":   {"node/client.js"},
+	} {
+		if i == 0 || slices.ContainsFunc(files, func(file string) bool {
+			return exec.Command("git", "-C", rig.Root(), "diff", "--quiet", r.commit, releases[i-1].commit, "--", "tests/clients/"+file).Run() != nil
+		}) {
+			pattern += "|" + client
+		}
+	}
+	return pattern + ")"
 }
 
 // The release's Proton client for brokers works with a queue.

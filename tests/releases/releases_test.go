@@ -21,7 +21,7 @@ import (
 // A release is a row of the table in CHANGELOG.md, with its source.
 type release struct{ version, commit, dir string }
 
-var releases []release
+var releases []release // newest first
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "qdrouter-releases-")
