@@ -212,7 +212,7 @@ func checkReply(n *testnet.Network, t *testing.T, from, to string) {
 		address := replies.Address()
 		m.Properties = &goamqp.MessageProperties{To: &address}
 		receipt := p.Send(m)
-		c := &testnet.Consumer{g, to, replies}
+		c := &testnet.Consumer{G: g, At: to, R: replies}
 		if got := c.Take().Value; got != name {
 			t.Errorf("got %v, want %s", got, name)
 		}
@@ -293,7 +293,7 @@ listener {
 			return g
 		}
 		a, b, to := tenant("A"), tenant("C"), "out"
-		outside, inside := n.Consumer(t, "C", "acme/out"), &testnet.Consumer{b, "C", b.Receiver(b.Session(), "in", nil)}
+		outside, inside := n.Consumer(t, "C", "acme/out"), &testnet.Consumer{G: b, At: "C", R: b.Receiver(b.Session(), "in", nil)}
 		n.WaitAddress("A", "acme/out", 0, 1)
 		n.WaitAddress("A", "acme/in", 0, 1)
 		session := a.Session()
