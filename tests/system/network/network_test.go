@@ -297,11 +297,11 @@ listener {
 		n.WaitAddress("A", "acme/out", 0, 1)
 		n.WaitAddress("A", "acme/in", 0, 1)
 		session := a.Session()
-		for _, p := range []*testnet.Producer{{a, a.Sender(session, to)}, {a, a.Sender(session, "")}} {
+		for _, p := range []*testnet.Producer{{G: a, S: a.Sender(session, to)}, {G: a, S: a.Sender(session, "")}} {
 			p.Send(&goamqp.Message{Properties: &goamqp.MessageProperties{To: &to}, Value: "x"})
 			outside.Take()
 		}
-		for _, p := range []*testnet.Producer{{a, a.Sender(session, "in")}, n.Producer(t, "A", "acme/in")} {
+		for _, p := range []*testnet.Producer{{G: a, S: a.Sender(session, "in")}, n.Producer(t, "A", "acme/in")} {
 			p.Send(testnet.TextMessage("x"))
 			inside.Take()
 		}
