@@ -28,8 +28,8 @@ type binding struct {
 	account account    // charged while it is absent
 
 	// These apply while it is in core.waiting. The times are in ticks, and 0 until the router has connected.
-	awaited    bool // counted in n.awaited
-	awaitUntil int64
+	awaited    bool  // counted in n.awaited
+	awaitUntil int64 // with a link, it also bounds the time for the claims; see expectsOutcomes
 	keepUntil  int64
 }
 
@@ -159,9 +159,8 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 	if r.Generation > 0 {
 		k.noteReturn(b.router)
 	}
-	if b.awaited && r.Claims {
-		b.awaitUntil = k.ticks + ticksIn(claimPatience)
-	} else {
+	b.awaitUntil = k.ticks + ticksIn(claimPatience)
+	if !b.awaited || !r.Claims {
 		b.stopAwaiting(k)
 	}
 	if r.resumes && k.hasLedger() && (b.keepsNode() || (b.consumes && n.outlastsLeader())) {

@@ -53,18 +53,22 @@ func TestSubscriptionIsInUseUntilItsConsumerReturns(t *testing.T) {
 // QUEUE 9.2: the takeover must also wait for the acknowledgements that the returning consumer has made in the outage.
 func TestTakeoverWaitsForTheOutcomesOfAReturningConsumer(t *testing.T) {
 	t.Parallel()
-	for _, latency := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 200 * time.Millisecond} {
-		Simulated(t, latency.String(), func(t *Simulation) {
+	for name, begin := range map[string]func(t *Simulation, host *Router) (end func()){
+		"stop":    func(t *Simulation, host *Router) func() { host.Process.Terminate(t); return func() { Start(host) } },
+		"kill":    func(_ *Simulation, host *Router) func() { host.Process.Kill(); return func() { Start(host) } },
+		"cut off": (*Simulation).CutOff,
+	} {
+		Simulated(t, name, func(t *Simulation) {
 			host, access := StartHostAndAccess(t, nil, TopicSection("news"))
 			first := DialAs(t, access.Clients, "app").Session().Receiver("news", DurableSubscriber("d"))
 			host.Publish("news", "processed", "next")
 			d := first.Fetch("processed")
-			host.Process.Terminate(t)
+			end := begin(t, host)
 			access.AwaitOffline(host)
 			Accept(d)
-			t.Network.Delay(simnet.Between(host.ID, access.ID), latency)
+			t.Network.Delay(simnet.Between(host.ID, access.ID), 20*time.Millisecond)
 			second := DialAs(t, access.Clients, "app").Session().RequestReceiver("news", DurableSubscriber("d"))
-			Start(host)
+			end()
 			second.Expect("next")
 		})
 	}
