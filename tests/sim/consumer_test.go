@@ -85,10 +85,14 @@ func (a *app) consume(l *Receiver, from *history.Reader, c consumption) (emptied
 		l.ExpectUsable()
 		r.Finished = a.history.Now()
 		a.signal(acknowledging, from.Of)
-		if c.process == nil {
-			Accept(d)
-		} else {
+		switch {
+		case c.process != nil:
 			c.process(d, r)
+		case c.prefetch == 1 && from.Of.Kind == history.Queue && !from.Of.Sharded && from.Discards == nil && Chance(a.random, 20):
+			r.Refusal = history.Modified // without a prefetch, the message must keep its place
+			FailDelivery(d)
+		default:
+			Accept(d)
 		}
 		lastMessage = time.Now()
 		l.Replenish(c.prefetch)
@@ -114,7 +118,7 @@ func (r *run) addConsumers(queue *history.Destination, count int, s *stage, prep
 // addReader is addConsumers for any reader that has an address as its name, and is emptied in the end.
 func (r *run) addReader(reader *history.Reader, count int, s *stage, prepare preparation) (apps []*app) {
 	// An acknowledgement that is rolled back returns its message behind the prefetch.
-	reader.Ordered = (count == 1 || reader.Of.Exclusive) && prepare == nil && !reader.Discards
+	reader.Ordered = (count == 1 || reader.Of.Exclusive) && prepare == nil && reader.Discards == nil
 	reader.Emptied = true
 	r.history.AddReader(reader)
 	r.queues = append(r.queues, r.fullName(reader.Name))

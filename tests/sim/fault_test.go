@@ -155,7 +155,7 @@ func isolate(r *run, n *node, f *history.Fault) func() {
 func delayLinks(r *run, n *node, f *history.Fault) func() {
 	delay := UpTo(r.random, time.Second).Round(time.Millisecond)
 	f.Where += fmt.Sprint(" by ", delay)
-	if delay > 100*time.Millisecond { // it can outlast an election timeout, or the grace of a consumer
+	if delay > 100*time.Millisecond || (r.hosting.isClustered() && slices.Contains(r.brokers, n)) { // it can outlast a consumer's grace or a leader's lease
 		r.addDamage(damage{fault: f, router: n})
 	}
 	return r.Network.Delay(toOtherRouters(n), delay)
@@ -172,6 +172,9 @@ func transferLeadership(r *run, _ *node, f *history.Fault) func() {
 	r.affectAll(f, history.Interrupted, broker)
 	if err := p.Cluster(broker).Transfer(to.ID); err != nil {
 		f.Where += fmt.Sprintf(" (%v)", err)
+		r.affectAll(f, history.MemoryLost, broker) // its target may still start an election
+	} else {
+		f.Struck = r.history.Now()
 	}
 	return Nothing
 }

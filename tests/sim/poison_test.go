@@ -67,8 +67,9 @@ func addDeadLetters(r *run) {
 			}
 		}
 	})
-	r.addReader(&history.Reader{Name: dead, Of: queue, Discards: true, Overflows: limit != nil}, 1, &r.reading, nil)[0].late = limit != nil
-	r.addReader(&history.Reader{Name: expired, Of: queue, Discards: true}, 1, &r.reading, nil)
+	letters := &history.Reader{Name: dead, Of: queue, Discards: []string{"rejected", "delivery-limit"}, Overflows: limit != nil}
+	r.addReader(letters, 1, &r.reading, nil)[0].late = letters.Overflows
+	r.addReader(&history.Reader{Name: expired, Of: queue, Discards: []string{"expired"}}, 1, &r.reading, nil)
 }
 
 // addLastValues adds a queue that gets updates of a few values, and is read only at the end. A last update of each must replace all that

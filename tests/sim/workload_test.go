@@ -29,6 +29,8 @@ var workloads = []struct {
 		r.addProducer(p, presettling, Pick(r.random, SenderKinds...))
 		r.addConsumers(p.to, 1, &r.reading, nil)
 	}},
+	{"transacted forwarding", 2, addForwarding},
+	{"topic", 3, addTopic},
 	{"selectors", 1, func(r *run) {
 		queue := r.declare(r.place(true), history.Queue, "selected", nil)
 		r.addProducers(production{to: queue})
@@ -62,8 +64,6 @@ var workloads = []struct {
 		r.addProducers(production{to: service})
 		r.addConsumers(service, 2, &r.reading, nil)
 	}},
-	{"transacted forwarding", 2, addForwarding},
-	{"topic", 3, addTopic},
 	{"wildcards", 2, addWildcards},
 	{"declared subscription", 1, addDeclaredSubscription},
 	{"subscriber with dead connections", 1, addAbandoningSubscriber},

@@ -13,7 +13,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 	}
 	failing, rejecting := refusing(Modified), refusing(Rejected)
 	discarded := func(reason string) func(*Receipt) {
-		return func(r *Receipt) { r.Discard, r.From = reason, &Reader{Of: r.From.Of, Discards: true} }
+		return func(r *Receipt) { r.Discard, r.From = reason, &Reader{Of: r.From.Of, Discards: []string{reason}} }
 	}
 	after := func(d Time) func(*Receipt) { return func(r *Receipt) { r.Arrived += d; r.Redelivered = true } }
 	type receipts = []func(*Receipt)
@@ -37,7 +37,8 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 		{name: "an attempt too many", receipts: receipts{failing, failing, marked}, want: TooManyAttempts},
 		{name: "expired", message: Send{TTL: time.Second}, receipts: receipts{discarded("expired")}},
 		{name: "expired early", message: Send{TTL: time.Minute}, receipts: receipts{discarded("expired")}, want: NeedlessDiscard},
-		{name: "expired and lost", message: Send{TTL: time.Second}, want: AcceptedLost},
+		{name: "expired and lost", message: Send{TTL: time.Second}, overflows: true, want: AcceptedLost},
+		{name: "in both queues", message: Send{TTL: time.Second}, receipts: receipts{rejecting, discarded("rejected"), discarded("expired")}, want: NeedlessDiscard},
 		{name: "expired and delivered", message: Send{TTL: time.Second}, receipts: receipts{after(time.Minute)}, want: ExpiredDelivered},
 		{name: "accepted and expired", message: Send{TTL: time.Second}, receipts: receipts{marked, discarded("expired")}, want: NeedlessDiscard},
 		{name: "not selected", message: Send{Colour: "blue"}},
@@ -45,7 +46,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			expectViolation(t, Destination{MaxAttempts: 2, RedeliveryDelay: time.Second / 2}, Reader{Emptied: true, Colour: "red"}, func(s *script) {
-				s.AddReader(&Reader{Of: s.to, Discards: true, Overflows: tt.overflows})
+				s.AddReader(&Reader{Of: s.to, Discards: []string{"rejected"}, Overflows: tt.overflows})
 				m := s.send(Accepted, func(m *Send) { m.TTL, m.Colour = tt.message.TTL, cmp.Or(tt.message.Colour, "red") })
 				for _, change := range tt.receipts {
 					s.receive(m, change)

@@ -24,7 +24,7 @@ func (h *History) Check() []Violation {
 	found := h.check(h.faults)
 	if outages := slices.DeleteFunc(slices.Clone(h.faults), func(f *Fault) bool { return f.Congests }); len(outages) < len(h.faults) {
 		for _, v := range h.check(outages) {
-			if !slices.ContainsFunc(found, func(known Violation) bool { return known.Text == v.Text }) {
+			if !slices.ContainsFunc(found, func(known Violation) bool { return known.Kind == v.Kind && known.Text == v.Text }) {
 				v.Kind, v.Text = SlowLinkFails, fmt.Sprintf("%s: %s", v.Kind, v.Text)
 				found = append(found, v)
 			}
@@ -65,7 +65,7 @@ func (h *History) check(faults []*Fault) []Violation {
 	c.checkPlacements()
 	for _, r := range h.readers {
 		receipts := receiptsFrom[r]
-		if !r.Discards {
+		if r.Discards == nil {
 			c.checkLosses(r, receipts)
 		}
 		if r.Of.Kind == Routed {

@@ -16,7 +16,7 @@ type script struct {
 }
 
 func (s *script) send(result Result, change ...func(*Send)) *Send {
-	m := &Send{To: s.to, Producer: "producer", Router: "here", Result: result}
+	m := &Send{To: s.to, Producer: "producer", Router: "here", Result: result, Reason: "qd:queue-unavailable"}
 	for _, f := range change {
 		f(m)
 	}
@@ -135,6 +135,8 @@ func TestCheck(t *testing.T) {
 		{"rejected", queue, emptied, func(s *script) { s.send(Rejected) }, NeedlessRejection},
 		{"rejected in an outage", queue, emptied, func(s *script) { s.timeOut(Rejected) }, ""},
 		{"rejected in an outage and delivered", queue, emptied, func(s *script) { s.receive(s.timeOut(Rejected)) }, RefusedDelivered},
+		{"rejected in an outage for another reason", queue, emptied, func(s *script) { s.timeOut(Rejected).Reason = "full" }, NeedlessRejection},
+		{"failed commit at a small queue", Destination{Pauses: true}, emptied, func(s *script) { s.transaction(RolledBack) }, NeedlessRollback},
 		{"in doubt", queue, emptied, func(s *script) { s.send(InDoubt) }, NeedlessRejection},
 		{"in doubt at a temporary queue", Destination{Kind: Temporary}, emptied, func(s *script) { s.send(InDoubt) }, NeedlessRejection},
 		{"in doubt in an outage and lost", queue, emptied, func(s *script) { s.timeOut(InDoubt) }, ""},

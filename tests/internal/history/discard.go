@@ -9,7 +9,7 @@ import (
 
 // discarded reports whether a message has arrived as a dead letter or as an expired one.
 func (c *checker) discarded(s *Send) bool {
-	return slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return r.From.Discards })
+	return slices.ContainsFunc(c.receiptOf[s], func(r *Receipt) bool { return r.From.Discards != nil })
 }
 
 // refusals counts the deliveries of a message that its consumers have given an outcome.
@@ -48,20 +48,24 @@ func (c *checker) lostConnections(s *Send, until Time) (n int) {
 
 // mayOverflow reports whether a message may have been discarded into a queue that was full.
 func (c *checker) mayOverflow(s *Send) bool {
-	return slices.ContainsFunc(c.readers, func(r *Reader) bool { return r.Of == s.To && r.Overflows }) && len(c.discardReasons(s, never)) > 0
+	return slices.ContainsFunc(c.readers, func(r *Reader) bool {
+		return r.Of == s.To && r.Overflows && slices.ContainsFunc(c.discardReasons(s, never), func(why string) bool { return slices.Contains(r.Discards, why) })
+	})
 }
 
 // checkDiscards checks that a message has left its queue for a true reason, and neither too early nor too late.
 func (c *checker) checkDiscards(s *Send) {
+	var movedTo *Reader
 	var failed []*Receipt // those that must have counted
 	for _, r := range c.receiptOf[s] {
-		undisturbed := func(from, to Time) bool { return !c.affected(Interrupted, r.route(), from, to) }
+		undisturbed := func(from, to Time) bool { return c.keptLinks(r.route(), from, to) }
 		switch expiry := c.storedBy(s) + s.TTL; {
-		case r.From.Discards:
-			if !slices.Contains(c.discardReasons(s, r.Arrived), r.Discard) {
+		case r.From.Discards != nil:
+			if !slices.Contains(r.From.Discards, r.Discard) || (movedTo != nil && movedTo != r.From) || !slices.Contains(c.discardReasons(s, r.Arrived), r.Discard) {
 				c.add(NeedlessDiscard, s.Sent, r.Arrived, s.ID, s)
 			}
-		case s.TTL > 0 && s.confirmed() && r.Arrived > expiry+storeLag && undisturbed(expiry, r.Arrived):
+			movedTo = r.From
+		case s.TTL > 0 && s.confirmed() && r.Arrived > expiry+storeLag && undisturbed(r.Arrived-storeLag, r.Arrived):
 			c.add(ExpiredDelivered, s.Sent, r.Arrived, s.ID, s)
 		case s.To.MaxAttempts > 0 && len(failed) == s.To.MaxAttempts:
 			c.add(TooManyAttempts, s.Sent, r.Arrived, s.ID, s)

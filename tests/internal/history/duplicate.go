@@ -63,7 +63,7 @@ func (c *checker) fromFormerSite(before, again *Receipt) bool {
 
 // storedAcknowledgement reports whether nothing could keep a receipt's acknowledgement from being stored.
 func (c *checker) storedAcknowledgement(r *Receipt) bool {
-	return r.Txn == nil && r.Finished > 0 && r.Refusal != Modified && !c.affected(Interrupted, r.route(), r.Arrived, r.Finished+storeLag)
+	return r.Txn == nil && r.Finished > 0 && r.Refusal != Modified && c.keptLinks(r.route(), r.Arrived, r.Finished+storeLag)
 }
 
 // onlyStopped reports whether nothing but the orderly stop of its own router has cut a consumer off between two times.

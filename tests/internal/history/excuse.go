@@ -49,6 +49,11 @@ func (c *checker) linkLosses(on route, from, to Time) []*Fault {
 	})
 }
 
+// keptLinks reports whether a link that worked at one time must have lasted until another.
+func (c *checker) keptLinks(on route, from, to Time) bool {
+	return len(c.linkLosses(on, from, to)) == 0
+}
+
 // worksFrom returns when a route must work again, for something that was sent at a time. That is the same time if no fault is in its way.
 func (c *checker) worksFrom(on route, at Time) Time {
 	for _, f := range c.faults {

@@ -36,13 +36,13 @@ func (c *checker) mayReject(s *Send) bool {
 	}
 	switch {
 	case c.waitedInVain(on, from, s.Answered, sendPatience):
-		return true
+		return s.Result == InDoubt || s.To.Kind == Temporary || strings.Contains(s.Reason, "qd:queue-unavailable")
 	case s.To.Kind == Temporary:
 		gone := s.To.CreatorLeft <= s.Answered || c.affected(Offline|MemoryLost, route{s.To.CreatorRouter, s.To}, s.Sent, s.Answered)
 		if s.Result == Rejected {
 			return gone
 		}
-		return c.affected(Offline|MemoryLost, on, s.Sent, s.Answered) || (gone && len(c.linkLosses(on, s.Sent, s.Answered)) > 0)
+		return c.affected(Offline|MemoryLost, on, s.Sent, s.Answered) || (gone && !c.keptLinks(on, s.Sent, s.Answered))
 	case s.Result == InDoubt: // another broker has replaced the one that could tell
 		return c.affected(Replaced, on, s.Sent, s.Answered) || (s.To.Sharded && c.affected(Offline, on, s.Sent, s.Answered))
 	}
@@ -71,9 +71,9 @@ func (c *checker) checkCommits() {
 func (c *checker) mayRollBack(x *Transaction, r *Receipt) bool {
 	on := x.route()
 	switch {
-	case x.With.Pauses, slices.ContainsFunc(c.sendsIn[x], func(s *Send) bool { return s.Overtaken }):
+	case x.With.Pauses && strings.Contains(x.Reason, "is full"), slices.ContainsFunc(c.sendsIn[x], func(s *Send) bool { return s.Overtaken }):
 		return true
-	case len(c.linkLosses(on, x.Began, x.Ended)) > 0, c.waitedInVain(on, x.Began, x.Ended, commitPatience):
+	case !c.keptLinks(on, x.Began, x.Ended), c.waitedInVain(on, x.Began, x.Ended, commitPatience):
 		return true
 	case x.MayBuffer && c.worksFrom(on, x.Began) > x.Began && strings.Contains(x.Reason, "may have overtaken"):
 		return true

@@ -150,8 +150,8 @@ type Reader struct {
 	Emptied bool   // it was read to its end. Otherwise it was abandoned, perhaps with messages
 	Colour  string // it selects the messages of this colour; "" = all
 
-	Discards  bool // it reads the dead letters and the expired messages of a queue
-	Overflows bool // the queue of those is too small for them
+	Discards  []string // the reasons for which the queue moves messages to it; nil unless it is a dead-letter or expiry queue
+	Overflows bool     // it is too small for them
 
 	// Confirmed is when the application learned that the reader exists. A router can confirm a subscription without a broker;
 	// Unbacked is then set until Backed, when a broker first showed that it has the subscription.

@@ -118,6 +118,11 @@ func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed boo
 func (c *checker) presettledLoss(s *Send) (kind Kind, owed, explained bool) {
 	on := s.route()
 	leaves := c.worksFrom(on, s.Sent)
+	for _, r := range c.receipts { // it had left when a later message of its sender arrived
+		if later := c.byID[r.ID]; later != nil && !s.To.Sharded && later.Producer == s.Producer && later.order > s.order {
+			leaves = min(leaves, r.Arrived)
+		}
+	}
 	waited := leaves - s.Sent
 	causes := c.linkLosses(on, s.Sent, leaves+storeLag)
 	if s.To.Pauses { // it may still be at its router during any later fault

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// checkOrder checks that the stored messages of one producer are first processed in the order of their sending: all of them if the
+// checkOrder checks that the stored messages of one producer are first accepted in the order of their sending: all of them if the
 // reader is ordered and has no shards, and otherwise those of one group.
 func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 	type stream struct{ producer, group string }
@@ -13,7 +13,7 @@ func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 	seen := map[*Send]bool{}
 	for _, r := range receipts {
 		s := c.byID[r.ID]
-		if seen[s] || !c.keepsOrder(s) || s.Delay > 0 || (s.Group == "" && (!reader.Ordered || reader.Of.Sharded)) {
+		if seen[s] || r.Refusal != Unknown || !c.keepsOrder(s) || s.Delay > 0 || (s.Group == "" && (!reader.Ordered || reader.Of.Sharded)) {
 			continue
 		}
 		seen[s] = true
@@ -32,7 +32,7 @@ func (c *checker) checkOrder(reader *Reader, receipts []*Receipt) {
 // that was given up.
 func (c *checker) keepsOrder(s *Send) bool {
 	if s.result() == Presettled {
-		return len(c.linkLosses(s.route(), s.Sent, c.storedBy(s))) == 0
+		return c.keptLinks(s.route(), s.Sent, c.storedBy(s))
 	}
 	return s.confirmed()
 }
