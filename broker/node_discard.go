@@ -51,13 +51,19 @@ func (b *Broker) MarkConfigured() {
 	k.hasConfiguration = true
 }
 
+// isStarting reports whether it is too early to move the queue's expired messages. Their destination may not be configured yet. Until
+// the router has connected, another site may also turn out to have the live queue (QUEUE 2.7).
+func (n *node) isStarting(k *core) bool {
+	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replicates(n.q)))
+}
+
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
 // nothing: its source site does. While the queue waits for a consumer, suspect messages do not expire.
 func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
-	if n.q.Definition.ExpiryAddress != "" && (n.handoverDeadline != 0 || (k.opts.AwaitsConfiguration && !k.hasConfiguration)) { // it may be out of reach
+	if n.q.Definition.ExpiryAddress != "" && (n.handoverDeadline != 0 || n.isStarting(k)) { // in a handover, it may be out of reach
 		return
 	}
 	expired := n.q.Expired

@@ -73,7 +73,7 @@ type Options struct {
 	Reconnecting func(router string, process uint64, waited time.Duration) bool
 
 	// AwaitsConfiguration keeps expired messages from moving until [Broker.MarkConfigured], because a template or a queue in memory may be their
-	// destination.
+	// destination. Those of a replicated queue also wait until the router has connected.
 	AwaitsConfiguration bool
 }
 

@@ -305,3 +305,25 @@ func TestClusterWaitsForItsReplica(t *testing.T) {
 		publishWithin(follower(c, leader), 10*time.Second, "orders")
 	})
 }
+
+// QUEUE 2.7: the promoted site has already delivered or expired the messages whose TTL has passed in the outage.
+func TestReturnedSiteExpiresNothing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const ttl = 30 * time.Second
+		p := StartSitePair(t, []string{
+			Section("queue", Attributes{"name": "offers", "generateQueueEvents": 2, "defaultTtl": ttl.Milliseconds(), "expiryAddress": "expired"}),
+			ReplicatedSection("queue", "expired"),
+		}, nil)
+		p.Hub.Publish("offers", "taken", "left")
+		p.Second.AwaitReplica("offers", 2)
+		awaitSavedReplica("offers", p.First)
+		p.FailOver()
+		Accept(p.Hub.Connect(t).Receiver("offers").Fetch("taken"))
+		time.Sleep(ttl)
+		time.AfterFunc(5*time.Second, t.CutOff(p.First))
+		Start(p.First)
+		p.First.Agent(t).Await("queue", "expired", Attributes{"replicaState": "following"})
+		p.Hub.Connect(t).Receiver("expired").ExpectOnly("left")
+	})
+}
