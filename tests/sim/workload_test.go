@@ -74,10 +74,11 @@ var workloads = []struct {
 	{"client ids", 1, addClientIDs},
 }
 
-// chooseWorkloads adds two cheap workloads, and three from the table. Consecutive seeds take one of those in turn, so that the fixed
+// chooseWorkloads adds the three backlog workloads, and three from the table. Consecutive seeds take one of those in turn, so that the fixed
 // seeds have each.
 func (r *run) chooseWorkloads() {
 	addBulk(r)
+	addExpiringBacklog(r)
 	addPresettledBacklog(r)
 	if r.hosting == threeClusters {
 		r.workloads = append(r.workloads, "groups")
@@ -90,43 +91,6 @@ func (r *run) chooseWorkloads() {
 			w.add(r)
 		}
 	}
-}
-
-// addPresettledBacklog adds a queue that is paused until the faults are over, so that presettled messages wait in their sender's router.
-func addPresettledBacklog(r *run) {
-	const limit = 2
-	queue := r.declare(r.place(false), history.Queue, "paused", Attributes{"flowStopCount": limit, "flowResumeCount": limit - 1})
-	queue.Pauses = true
-	a := r.addProducer(production{to: queue}, presettling, Anonymous)
-	r.warmUps = append(r.warmUps, func() { // a message that crossed the start of the pause would wait on the way
-		a.try(func(s *Session) {
-			out := a.outbox(s.Sender(Named, queue.Name))
-			for range limit + 1 {
-				out.post(&history.Send{To: queue})
-			}
-			out.awaitOutcomes()
-		})
-	})
-	r.addConsumers(queue, 1, &r.reading, nil)[0].late = true
-}
-
-// addBulk adds a sender at each router that sends large messages while a link is slow.
-func addBulk(r *run) {
-	queue := r.declare(r.place(false), history.Queue, "bulk", nil)
-	queue.Pauses = true
-	for _, n := range r.nodes {
-		r.addApp("bulk-sender-"+n.ID, &r.sending, func(a *app) {
-			a.repeat(5*time.Second, func() {
-				if a.congested.Load() > 0 {
-					a.try(func(s *Session) {
-						record := &history.Send{To: queue}
-						a.recordOutcome(record, s.Sender(Named, queue.Name).Send(padded(a.compose(record))))
-					})
-				}
-			})
-		}).node = n
-	}
-	r.addConsumers(queue, 1, &r.reading, nil)[0].late = true
 }
 
 // addForwarding adds consumers that acknowledge a message and send another in one transaction.
