@@ -210,7 +210,7 @@ interop: interop-tools ## test Java clients and brokers through routers
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -tags interop -count=1 -timeout 15m ./tests/interop
 
 # The demos mostly wait, so several run at a time.
-test-releases: python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq ## run each release's demos and clients against today's programs
+test-releases: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq ## run each release's demos and clients against today's programs
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags releases -vet=off -count=1 -parallel 6 -timeout 20m ./tests/releases
 
 test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_DISPATCH_CHECKOUT

@@ -20,22 +20,15 @@ import (
 func TestClientScenarios(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, r release) {
 		const modules = "tests/clients/node/node_modules"
-		for link, target := range map[string]string{
-			modules:          filepath.Join(rig.Root(), modules),
-			"tests/qdrouter": r.dir, // 0.1.0 takes its root from a source position, which -trimpath makes relative
-		} {
-			if err := os.Symlink(target, filepath.Join(r.dir, link)); err != nil && !os.IsExist(err) {
-				t.Fatal(err)
-			}
-		}
+		r.link(t, modules, filepath.Join(rig.Root(), modules))
 		const stub = "package tests\n\nfunc readPage(any, string) string { panic(0) }\n" // for another test in the file of 0.1.0
 		if err := os.WriteFile(filepath.Join(r.dir, "tests/stub_test.go"), []byte(stub), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		out := output(t, r.command(t, "go", "test", "-trimpath", "-vet=off", "-count=1", "-v", "-run", "^TestClients$/"+r.distinctClients(), "-skip", liftedRefusals[r.version],
-			"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go"))
+		out := r.goTest(t, "tests", "-run", "^TestClients$/"+r.distinctClients(), "-skip", liftedRefusals[r.version],
+			"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go")
 		if !strings.Contains(out, "--- PASS: TestClients/") {
-			t.Errorf("TestClients has not run:\n%s", out)
+			t.Errorf("no client of TestClients has run:\n%s", out)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -98,4 +99,23 @@ func output(t *testing.T, cmd *exec.Cmd) string {
 		t.Fatalf("%s: %v\n%s", cmd, err, out)
 	}
 	return string(out)
+}
+
+// link creates a symbolic link in the release's source.
+func (r release) link(t *testing.T, name, target string) {
+	t.Helper()
+	if err := os.Symlink(target, filepath.Join(r.dir, name)); err != nil && !os.IsExist(err) {
+		t.Fatal(err)
+	}
+}
+
+// goTest runs tests of the release that are in dir, and returns their output. At least one must run.
+func (r release) goTest(t *testing.T, dir string, args ...string) string {
+	t.Helper()
+	r.link(t, dir+"/qdrouter", r.dir) // 0.1.0 takes its root from a source position, which -trimpath makes relative
+	out := output(t, r.command(t, "go", append([]string{"test", "-trimpath", "-vet=off", "-count=1", "-v"}, args...)...))
+	if !strings.Contains(out, "--- PASS") {
+		t.Errorf("no test has run:\n%s", out)
+	}
+	return out
 }
