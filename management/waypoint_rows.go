@@ -2,6 +2,7 @@ package management
 
 import (
 	"hash/fnv"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -85,6 +86,7 @@ func errDerived(k *entityKind, name any) *Error {
 // deriveAutoLinks is entityKind.derive for autolinks.
 func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
 	t := rows.(*snapshot[linkroute.AutoLink])
+	t.rows = slices.Grow(t.rows, 2*len(waypoints))
 	created := map[string]bool{} // their own names have the queue's spelling of the address
 	for _, al := range t.rows {
 		if al.Waypoint {
@@ -115,6 +117,7 @@ func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objec
 // deriveAddressConfigs is entityKind.derive for address configurations. The shards of a queue share one.
 func deriveAddressConfigs(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
 	t := rows.(*snapshot[router.AddressConfig])
+	t.rows = slices.Grow(t.rows, len(waypoints))
 	for i, w := range waypoints {
 		name := waypointPrefix + w.Name
 		if w.Configured || existing.byName[name] != nil || (i > 0 && waypoints[i-1].Name == w.Name) {

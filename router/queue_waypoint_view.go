@@ -20,6 +20,7 @@ func (r *Router) HostedWaypoints(space string, names ...string) (all []directory
 	if len(names) == 0 {
 		r.callCore(func(r *core) { names = r.queues.hostedNames(space) })
 	}
+	all = make([]directory.Waypoint, 0, len(names))
 	r.forEachName(names, func(d *queueDirectory, name string) { all = append(all, d.hostedWaypoints(name)...) })
 	return all
 }
@@ -39,13 +40,16 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 	if len(names) == 0 {
 		return list
 	}
-	var derived []AddressInfo
+	slices.Sort(names)
+	names = slices.Compact(names)
+	derived := make([]AddressInfo, 0, 2*len(names))
 	none := new(AddressCounts)
 	r.forEachName(names, func(d *queueDirectory, name string) { derived = d.appendWaypointAddresses(derived, name, none) })
 	index := make(map[string]int, len(list))
 	for i := range list {
 		index[list[i].Key] = i
 	}
+	list = slices.Grow(list, len(derived))
 	for _, a := range derived {
 		if i, exists := index[a.Key]; exists {
 			list[i].Subscribers = max(list[i].Subscribers, a.Subscribers) // the waypoint may exist
