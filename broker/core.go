@@ -48,7 +48,7 @@ type core struct {
 	scanReads    scanReads
 
 	heldDescriptions int   // bytes in the causes of all heldMessages
-	keptLoggedAt     int64 // elapsed when keepReleased last logged; 0 = never
+	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
 
 	startTime       time.Time
 	now             int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry

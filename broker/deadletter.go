@@ -29,15 +29,15 @@ type cause struct {
 	reason      queue.Reason
 	name        string // see DeadLetterReason
 	description string
+
+	released        bool   // the message leaves its queue only if the dead-letter address takes it
+	countedReleases uint16 // the attempts that it gets back otherwise
 }
 
 var (
-	causeExpired       = &cause{queue.Expired, "expired", "the TTL has passed"}
-	causeDeliveryLimit = &cause{queue.DeadLettered, "delivery-limit", "maxDeliveryAttempts was reached"}
-	causeRejected      = &cause{queue.DeadLettered, "rejected", "the consumer gave no error"}
-
-	// causeReleaseLimit is causeDeliveryLimit for a message that leaves its queue only if the dead-letter address takes it.
-	causeReleaseLimit = new(*causeDeliveryLimit)
+	causeExpired       = &cause{reason: queue.Expired, name: "expired", description: "the TTL has passed"}
+	causeDeliveryLimit = &cause{reason: queue.DeadLettered, name: "delivery-limit", description: "maxDeliveryAttempts was reached"}
+	causeRejected      = &cause{reason: queue.DeadLettered, name: "rejected", description: "the consumer gave no error"}
 )
 
 // maxDescription bounds the part of a consumer's error that a dead letter keeps, in bytes.

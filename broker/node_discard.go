@@ -159,9 +159,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	to := n.discardAddress(c)
-	if to == "" && c == causeReleaseLimit { // the address was removed while the message waited
-		n.q.Release(seq, nil, false)
-		n.schedule(k)
+	if to == "" && c.released { // the address was removed while the message waited
+		n.keepReleased(k, seq, m.Durable, c, errNoDeadLetterAddress)
 		return
 	}
 	if to == "" {
@@ -210,6 +209,9 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		k.work += int(m.Size >> 14) // for copying the payload
 		err = n.admitDeadLetter(k, target, m, original)
 	}
+	if err == nil && c.released {
+		err = target.errNoFreeSpace(m)
+	}
 	if err == nil {
 		err = n.moveMessage(k, target, seq, m, c.reason)
 	}
@@ -220,8 +222,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 
 // failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless it was only released.
 func (n *node) failDiscard(k *core, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
-	if c == causeReleaseLimit {
-		n.keepReleased(k, seq, durable, to, why)
+	if c.released {
+		n.keepReleased(k, seq, durable, c, why)
 		return
 	}
 	n.countUndeliverable(k, to, why)

@@ -29,7 +29,7 @@ type heldMessages struct {
 const maxHeldDescriptions = 4 << 20
 
 var (
-	causeRejectedUntold = &cause{queue.DeadLettered, causeRejected.name, "the consumer's error was not kept"}
+	causeRejectedUntold = &cause{reason: queue.DeadLettered, name: causeRejected.name, description: "the consumer's error was not kept"}
 	errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for the promotion of its destination"}
 )
 

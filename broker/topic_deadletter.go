@@ -16,10 +16,15 @@ var (
 	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
 )
 
+// wouldRepublish reports whether errRepublished applies to a message of n.
+func (n *node) wouldRepublish(m *queue.Message) bool {
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
+	return n.subscription != nil && queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil
+}
+
 // discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
 func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
-	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); n.subscription != nil &&
-		queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
+	if n.wouldRepublish(m) {
 		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
 		return
 	}
@@ -85,6 +90,9 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
 		}
+		if e == nil && c.released {
+			e = s.errNoFreeSpace(&m)
+		}
 		if e != nil {
 			s.q.CountRefusal()
 			failure = cmp.Or(failure, e)
@@ -97,8 +105,8 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		s.proposeCopy(k, b, m)
 		taken = true
 	}
-	if !taken && c == causeReleaseLimit {
-		n.keepReleased(k, seq, source.Durable, topic.q.Definition.Name, failure)
+	if !taken && c.released {
+		n.keepReleased(k, seq, source.Durable, c, failure)
 		return
 	}
 	if failure != nil {

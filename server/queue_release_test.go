@@ -24,10 +24,15 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 		{"queue", toDead, queue, moved, 2},
 		{"template", toDead, section("queueTemplate", "prefix: dead"), moved, 2},
 		{"missing queue", toDead, "", kept, 0},
-		{"full queue", toDead, section("queue", "name: dead", "maxSize: 10"), kept, 2},
+		{"full queue", toDead, section("queue", "name: dead", "maxSize: 10"), kept, 0},
 		{"topic", toDead, topic + subscription, moved, 2},
-		{"topic without subscriptions", toDead, topic, kept, 2},
-		{"full subscription", toDead, section("topic", "name: dead", "maxSize: 10") + subscription, kept, 2},
+		{"topic without subscriptions", toDead, topic, kept, 0},
+		{"full subscription", toDead, section("topic", "name: dead", "maxSize: 10") + subscription, kept, 0},
+		{"no space for the annotations", toDead, section("queue", "name: dead", "maxSize: 100"), kept, 0},
+		{"small template", toDead, section("queueTemplate", "prefix: dead", "maxSize: 10"), kept, 0},
+		{"topic template", toDead, section("topicTemplate", "prefix: dead"), kept, 0},
+		{"other selector", toDead, topic + section("subscription", "topic: dead", "name: s", "selector: absent = 1"), kept, 0},
+		{"ring with space", toDead, section("queue", "name: dead", "maxCount: 1", "limitPolicy: ring"), moved, 2},
 		{"never", "countReleases: never\nredeliveryDelay: 1h\n" + toDead, queue, kept, 0},
 		{"always", "countReleases: always", "", dropped, 2},
 		{"always, with a queue", "countReleases: always\n" + toDead, queue, moved, 2},
@@ -54,11 +59,57 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 				if tt.want == kept {
 					c.expect(consumer, 1)
 				}
+				if tt.want == kept && tt.name != "never" {
+					const advice = "Set a deadLetterAddress that can take it, or countReleases: always"
+					if r.awaitLog(advice); strings.Count(r.logText(), advice) != 1 {
+						t.Errorf("the advice is repeated:\n%s", r.logText())
+					}
+				}
 				eventually(t, "the message is "+tt.want, func() bool {
 					return r.storedQueue(source.address).Count == 0 && (r.storedQueue("dead").Count+r.storedQueue("dead::s").Count == 1) == (tt.want == moved)
 				})
 			})
 		}
+	}
+}
+
+// A message that its dead-letter address does not take gets back the attempts that releases have used, but not those of failures.
+func TestKeptMessageGetsItsAttemptsBack(t *testing.T) {
+	t.Parallel()
+	const ring = "limitPolicy: ring"
+	subscription := section("subscription", "topic: dead", "name: s")
+	for name, sections := range map[string]string{
+		"queue":             section("queue", "name: dead", "maxCount: 1"),
+		"ring queue":        section("queue", "name: dead", "maxCount: 1", ring),
+		"subscription":      section("topic", "name: dead", "maxCount: 1") + subscription,
+		"ring subscription": section("topic", "name: dead", "maxCount: 1", ring) + subscription,
+		"refused move":      section("queueTemplate", "prefix: dead"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			to := "deadLetterAddress: dead"
+			if name == "refused move" {
+				to += "/$sub/x" // it matches the template, which then creates no queue
+			}
+			r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+sections+section("queue", "name: q", "maxDeliveryAttempts: 4", to))
+			c := newTopicClient(t, r, "l", "c")
+			c.publish("q", 1)
+			consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+			next := func(count uint32) *amqp.Message {
+				t.Helper()
+				m := must(consumer.Receive(c.ctx, nil))(t)
+				if m.Header.DeliveryCount != count {
+					t.Fatalf("the delivery count is %d, want %d", m.Header.DeliveryCount, count)
+				}
+				return m
+			}
+			consumer.ModifyMessage(c.ctx, next(0), &amqp.ModifyMessageOptions{DeliveryFailed: true})
+			c.releaseRepeatedly(consumer, 3)
+			last := next(3)
+			c.publish("dead", 2)
+			consumer.ReleaseMessage(c.ctx, last)
+			next(1)
+		})
 	}
 }
 

@@ -304,12 +304,16 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 }
 
 // Postpone appends the operation that delays an acquired message as after the given number of failed deliveries, without counting one.
-// now is in Unix milliseconds. It appends nothing if the message is gone.
-func (q *Queue) Postpone(b []Op, s Seq, failures uint32, now int64) []Op {
+// It lowers the delivery count by restored. now is in Unix milliseconds. It appends nothing if the message is gone.
+func (q *Queue) Postpone(b []Op, s Seq, failures, restored uint32, now int64) []Op {
 	ops, _ := q.Modify(b, s, false, nil)
-	if len(ops) > len(b) && q.Definition.Backoff.Delay > 0 {
+	if len(ops) == len(b) {
+		return b
+	}
+	op := &ops[len(b)]
+	op.DeliveryCount -= min(restored, op.DeliveryCount)
+	if q.Definition.Backoff.Delay > 0 {
 		blk, i := q.index.find(s)
-		op := &ops[len(b)]
 		op.Annotations = Delay{now + q.Definition.delayAfter(failures), blk.knownGroup(i)}.Annotate(op.Annotations)
 	}
 	return ops
