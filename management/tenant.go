@@ -42,7 +42,7 @@ var tenantRules = map[string]tenantRule{
 	}},
 	"topic":                   {ownedByAddress("name"), map[string]tenantCheck{opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil}},
 	"subscription":            {ownedByAddress("topic"), map[string]tenantCheck{opCreate: checkTenantSubscription, opUpdate: nil, opDelete: nil}},
-	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkOwnAttributes("prefix", "pattern"), opDelete: nil}},
+	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkTenantAddressConfig, opDelete: nil}},
 	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},
 	"router.config.autoLink":  {owned: ownedByAddress("address")},
 	"router.config.exchange":  {owned: ownedByAddress("address")},
@@ -243,6 +243,17 @@ func checkOwnAttributes(attributes ...string) tenantCheck {
 			return checkOwnAddress(req, name, value)
 		})
 	}
+}
+
+// checkTenantAddressConfig also refuses the name that the waypoint of another tenant's queue needs.
+func checkTenantAddressConfig(k *entityKind, req *Request) *Error {
+	checkName := func(attribute string, value any) *Error {
+		if queue, ok := strings.CutPrefix(scalarText(value), waypointPrefix); ok && attribute == "name" {
+			return checkOwnAddress(req, "queue", queue)
+		}
+		return nil
+	}
+	return cmp.Or(checkName("name", req.text("name")), checkBody(req, checkName), checkOwnAttributes("prefix", "pattern")(k, req))
 }
 
 // checkTenantConnection lets a tenant close its connections, but not write their frames to the router's log.
