@@ -26,6 +26,7 @@ type hostedName struct {
 // A hostedBroker is the names of one of this router's brokers. The network learns of them once it has a header.
 type hostedBroker struct {
 	directory.Header
+	broker    string // its name
 	described bool
 	states    bool // it states its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
@@ -42,7 +43,7 @@ func (d *queueDirectory) hostedBroker(name string) *hostedBroker {
 	b := d.hosted[name]
 	if b == nil {
 		b = &hostedBroker{names: map[directory.Key]directory.Entry{}, removals: map[directory.Key]struct{}{}, claims: map[directory.Key]struct{}{}}
-		b.Host = queuelink.NewHost(d.r.opts.ID, name)
+		b.broker, b.Host = name, queuelink.NewHost(d.r.opts.ID, name)
 		d.hosted[name] = b
 	}
 	return b
@@ -138,7 +139,8 @@ func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*d
 				b.sorted.Delete(address.SortKey(key.Name))
 			}
 		}
-		d.r.queueAutoLinks.Add(countAutoLinks(key, e) - countAutoLinks(key, was))
+		standing := d.standings[hostedName{b.broker, key}]
+		d.r.queueAutoLinks.Add(countAutoLinks(key, e, standing) - countAutoLinks(key, was, standing))
 		if b.described {
 			d.replaceRecords(b.Host, key, was, e)
 		}
@@ -190,11 +192,11 @@ func (r *Router) RemoveBroker(broker string) {
 		d := &r.queues
 		b := d.hostedBroker(broker)
 		delete(d.hosted, broker)
-		maps.DeleteFunc(d.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, &e, nil)
-			r.queueAutoLinks.Add(-countAutoLinks(key, &e))
+			r.queueAutoLinks.Add(-countAutoLinks(key, &e, d.standings[hostedName{broker, key}]))
 		}
+		maps.DeleteFunc(d.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
 		for key := range b.claims {
 			d.setOrigin(directory.ClaimRecord(b.Host, key), recordOrigin{}, false)
 		}
@@ -312,6 +314,9 @@ func (d *queueDirectory) updateStandings(c *directory.Changes) {
 			name := hostedName{broker, key}
 			if s == d.standings[name] {
 				return
+			}
+			if e, listed := b.names[key]; listed {
+				d.r.queueAutoLinks.Add(countAutoLinks(key, &e, s) - countAutoLinks(key, &e, d.standings[name]))
 			}
 			if d.standings[name] = s; s == (directory.Standing{}) {
 				delete(d.standings, name)

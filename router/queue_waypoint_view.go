@@ -103,7 +103,7 @@ func (d *queueDirectory) hostedWaypoints(name string) (all []directory.Waypoint)
 		cfg := d.r.configFor(name)
 		ingress, egress := d.r.waypointPhases(name)
 		all = append(all, directory.Waypoint{
-			Broker: broker, Name: name, Out: out, In: in, Active: d.route(b.Host) != nil,
+			Broker: broker, Name: name, Out: out && !d.standings[hostedName{broker, key}].Secondary, In: in, Active: d.route(b.Host) != nil,
 			Configured: cfg != nil && cfg.IngressPhase != cfg.EgressPhase, Ingress: int(ingress - '0'), Egress: int(egress - '0'),
 		})
 	}
@@ -126,7 +126,7 @@ func (d *queueDirectory) appendWaypointAddresses(list []AddressInfo, name string
 			out, in := h.AutoLinks(q.Key)
 			edges, routers := d.announcersOf(h.Online)
 			hasEgress = hasEgress || (in && edges > 0)
-			if out {
+			if out && !d.names.IsSecondary(h, q.Key) {
 				ingress.Subscribers += edges
 				ingress.addRemotes(routers...)
 			}
@@ -164,9 +164,9 @@ func (d *queueDirectory) announcersOf(hosts []queuelink.Host) (edges uint32, rou
 }
 
 // countAutoLinks returns the number of autolinks that management shows for an entry, which may be nil.
-func countAutoLinks(key directory.Key, e *directory.Entry) (n int64) {
+func countAutoLinks(key directory.Key, e *directory.Entry, s directory.Standing) (n int64) {
 	out, in := e.AutoLinks(key)
-	if out {
+	if out && !s.Secondary {
 		n++
 	}
 	if in {

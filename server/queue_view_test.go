@@ -92,6 +92,23 @@ func TestEveryQueueShowsItsWaypoint(t *testing.T) {
 	}
 }
 
+func TestTopicsSecondaryShowsNoAutoLink(t *testing.T) {
+	t.Parallel()
+	a, b, _ := startChain(t, section("topic", "name: t"), "")
+	b.manage("create --type broker --name second")
+	b.manage("create --type topic --name t broker=second")
+	const entry = "name subscriberCount remoteCount"
+	b.awaitRows("router.config.address", "name", "^queue/", "queue/t")
+	b.awaitRows("autoLink", "name", "")
+	b.awaitRows("router", "autoLinkCount", "", "0")
+	b.awaitRows("router.address", entry, "^M0t ", "M0t 0 1")
+	b.manage("create --type queue --name u broker=second") // A learns of it after the topic
+	a.awaitRows("router.address", entry, "^M0[tu] ", "M0t 1 0", "M0u 0 1")
+	a.manage("delete --type topic --name t")
+	b.awaitRows("autoLink", "name", "/t/", "queue/second/t/out")
+	b.awaitRows("router", "autoLinkCount", "", "3")
+}
+
 func TestRequestsAboutDerivedRows(t *testing.T) {
 	t.Parallel()
 	r := start(t, listenerL+loopback("acme", "multiTenant: yes", "policyVhost: acme")+section("queue", "name: acme/q")+section("queue", "name: beta/q"))

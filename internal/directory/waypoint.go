@@ -28,3 +28,8 @@ func (d *Directory) NamesWithPrefix(prefix string) (names []string) {
 	}
 	return names
 }
+
+// IsSecondary reports whether a holder of a topic has no autolink for publishes, because they go to another broker.
+func (d *Directory) IsSecondary(h *Holder, key Key) bool {
+	return h.Topic && !h.older && d.StandingOf(h.list.ID, key).Secondary
+}
