@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,19 +64,16 @@ func mapStrings(value any, f func(string) (string, error)) (result any, err erro
 type passwordOrigin uint8
 
 const (
-	asWritten               passwordOrigin = iota
-	fromVariable                           // in whole or in part
-	fromVariableWithoutFile                // the variable has the form file:PATH, but is text because there is no such file
+	asWritten        passwordOrigin = iota
+	fromVariable                    // in whole or in part
+	fileFromVariable                // the variable has the form file:PATH, and is text while there is no such file
 )
 
 // expandedPassword returns the setting for a password that contains a variable's value. A prefix keeps its meaning if it is within
-// written, the part before that value. In the value, only file: does, and only for a file that exists: a password may start with anything.
+// written, the part before that value. In the value, only file: can, which [Entity.Password] decides.
 func expandedPassword(password, written string) (string, passwordOrigin) {
-	if path, ok := strings.CutPrefix(password, "file:"); ok && written == "" {
-		if _, err := os.Stat(path); err == nil || errors.Is(err, os.ErrPermission) {
-			return password, fromVariable
-		}
-		return "pass:" + password, fromVariableWithoutFile
+	if strings.HasPrefix(password, "file:") && written == "" {
+		return password, fileFromVariable
 	}
 	prefixes := []string{"env:", "file:", "pass:", "literal:"}
 	hasPrefix := func(text string) bool {

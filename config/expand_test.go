@@ -79,10 +79,38 @@ func TestExpandedPassword(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		missing := strings.HasSuffix(tt.value, ".missing") // it is watched; see the next test
 		for _, e := range []*Entity{c.Of("sslProfile")[0], c.Of("connector")[0]} {
-			if got, warnings, err := e.Password(); got != tt.want || (len(warnings) > 0) != tt.warns || err != nil || e.PasswordFile() != "" && tt.want != "from the file" {
+			if got, warnings, err := e.Password(); got != tt.want || (len(warnings) > 0) != tt.warns || err != nil || e.PasswordFile() != "" && tt.want != "from the file" && !missing {
 				t.Errorf("%s with %s and V=%s: %q, %v, %v, want %q", e.Type.Name, tt.written, tt.value, got, warnings, err, tt.want)
 			}
+		}
+	}
+}
+
+func TestPasswordFileOfAVariableAppearsLater(t *testing.T) {
+	path, secret := filepath.Join(t.TempDir(), "c.conf"), filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte("sslProfile {\n name: p\n password: ${V}\n}\nconnector {\n saslPassword: ${V}\n}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := LoadWith(path, Options{LookupEnv: func(string) (string, bool) { return "file:" + secret, true }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	profile := c.Of("sslProfile")[0]
+	if got := profile.PasswordFile(); got != secret {
+		t.Errorf("the profile watches %q, want %q", got, secret)
+	}
+	updated, _, _ := Normalize(profile.Type, map[string]any{"name": "p", "password": Mask})
+	updated.KeepSecrets(profile)
+	for _, want := range []string{"file:" + secret, "late"} {
+		for _, e := range []*Entity{profile, updated, c.Of("connector")[0]} {
+			if got, _, err := e.Password(); got != want || err != nil {
+				t.Errorf("%s: %q, %v, want %q", e.Type.Name, got, err, want)
+			}
+		}
+		if err := os.WriteFile(secret, []byte("late"), 0o600); err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -91,7 +91,8 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	resolve := func(kind PasswordKind, value string) (string, []Warning, error) {
 		password, warnings, err := ResolvePassword(kind, value)
-		if e.passwordOrigin == fromVariableWithoutFile {
+		if err != nil && e.passwordOrigin == fileFromVariable && !mayExist(strings.TrimPrefix(value, "file:")) {
+			password, err = value, nil // a password may start with anything
 			warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(
 				"The variable in the %s of the %s starts with file:, but there is no such file, so its value is the password. Correct the path, or write pass:${NAME}",
 				e.passwordAttr(), e.Type.Name)})
@@ -110,6 +111,18 @@ func (e *Entity) Password() (password string, warnings []Warning, err error) {
 		return password, append([]Warning{warning}, warnings...), err
 	}
 	return "", nil, nil
+}
+
+func mayExist(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil || errors.Is(err, os.ErrPermission)
+}
+
+// keepPasswordOrigin gives the password of an updated entity the meaning that it had in old, unless it has changed.
+func (e *Entity) keepPasswordOrigin(old *Entity) {
+	if a := e.passwordAttr(); e.passwordOrigin == asWritten && e.Str(a) == old.Str(a) {
+		e.passwordOrigin = old.passwordOrigin
+	}
 }
 
 // PasswordFile returns the file that contains the password of an sslProfile, or "" if the password is not in a file.

@@ -289,6 +289,7 @@ func (e *Entity) KeepSecrets(old *Entity) {
 			e.Attrs[a.Name] = old.Attrs[a.Name]
 		}
 	}
+	e.keepPasswordOrigin(old)
 }
 
 // IsSecret reports whether any entity type has a secret attribute with this name.
