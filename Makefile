@@ -196,7 +196,7 @@ simulation: ## run the fixed seeds of the simulation
 
 # A missing client library is an error here; plain "go test" skips its tests.
 SYSTEM_TEST := QDROUTER_BUILT=$(VERSION) QDROUTER_REQUIRE_CLIENTS=1 $(GO_TEST) -count=1
-# These packages have limits on latency, so they do not share the cores with the others.
+# These packages have limits on latency, so they do not run beside the other system tests.
 TIMED := ./tests/system/abuse ./tests/system/soak
 
 system: clients build ## run the scenarios, and test the programs as processes with real clients
@@ -249,7 +249,7 @@ fuzz: ## fuzz every decoder, for FUZZTIME each
 fuzz-short: FUZZTIME = 10s
 fuzz-short: fuzz ## fuzz every decoder for ten seconds
 
-# "make test" runs fixed seeds, fewer scripts and fewer routers. SEED=N runs one seed, and keeps the routers' logs.
+# "make simulation" runs fixed seeds, fewer scripts and fewer routers. SEED=N runs one seed, and keeps the routers' logs.
 SIMULATE := $(GO) test -count=1 -timeout 0 ./tests/sim
 
 sim: ## simulate random networks, clients and faults, for SIM

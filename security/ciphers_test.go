@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"qdrouter/internal/testsize"
 )
 
 func suiteNames(ids []uint16) string {
@@ -43,6 +45,7 @@ func TestParseCiphers(t *testing.T) {
 
 // Cipher strings select the same suites as in OpenSSL, if it is installed.
 func TestCipherStringsAreOpenSSLs(t *testing.T) {
+	testsize.Long(t) // the openssl of macOS is LibreSSL
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
 	}

@@ -13,7 +13,7 @@ import (
 
 // A follower lists and withdraws a queue without a pass over the others.
 func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
-	testsize.Heavy(t)
+	testsize.Long(t)
 	const others, allowed = 3000, 200 // bytes for each of the others; a copy of a definition has twice as many
 	var queues strings.Builder
 	for i := range others {

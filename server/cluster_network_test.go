@@ -99,6 +99,7 @@ func TestRouterPortAdmitsOnlyMembers(t *testing.T) {
 }
 
 func TestRouterPortAdmitsCertificatesWithoutASubject(t *testing.T) {
+	testsize.Long(t) // needs 127.0.0.2, which macOS lacks
 	t.Parallel()
 	c := newRoutedCluster(t)
 	c.withoutSubjects = true

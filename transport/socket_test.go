@@ -76,6 +76,7 @@ func TestFullSocket(t *testing.T) {
 
 // Untaken shows that the peer is reading before the socket becomes writable again, which happens only in large steps.
 func TestUntaken(t *testing.T) {
+	testsize.Long(t) // needs the length of a send queue, as Linux reports it
 	for _, kind := range socketKinds {
 		if kind.name == "stream" {
 			continue

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/testsize"
 	"qdrouter/internal/tools/cli"
 )
 
@@ -52,6 +53,7 @@ func TestCompletionOffersFiles(t *testing.T) {
 
 // The bash script, run against the real program, completes the last word of a line.
 func TestBashCompletes(t *testing.T) {
+	testsize.Long(t) // needs bash
 	script, _, _ := runToExit(t, "--completion=bash")
 	for _, tt := range []struct{ line, want string }{
 		{"qdrouterd --c", "--config --check --completion"},

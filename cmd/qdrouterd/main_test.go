@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"qdrouter/internal/testsize"
 )
 
 // binary is the program under test, built once. etc is the directory of its default configuration.
@@ -468,6 +470,7 @@ func TestUnresolvableConnector(t *testing.T) {
 
 // CFG A16, A20, A21.
 func TestDaemon(t *testing.T) {
+	testsize.Long(t) // needs /proc, which macOS lacks
 	dir := t.TempDir()
 	log, pidfile := filepath.Join(dir, "log"), filepath.Join(dir, "pid")
 	conf := onFreePort + "log {\n module: DEFAULT\n enable: info+\n outputFile: " + log + "\n}\n"

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"qdrouter/internal/testsize"
 )
 
 // subject encodes attributes, each "oid=value", as a name. One that starts with + joins the one before.
@@ -65,6 +67,7 @@ func TestDistinguishedName(t *testing.T) {
 
 // Subjects are formatted as by OpenSSL, if it is installed.
 func TestDistinguishedNameIsOpenSSLs(t *testing.T) {
+	testsize.Long(t) // the openssl of macOS is LibreSSL
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
 	}

@@ -187,7 +187,7 @@ func TestMain(t *testing.T) {
 func TestOutputThatCannotBeWrittenIsAnError(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
-		t.Fatal(err)
+		t.Skip(err) // macOS has no /dev/full
 	}
 	defer full.Close()
 	c := &Command{Name: "tool", Run: func(_ context.Context, _ []string, s Streams) error {

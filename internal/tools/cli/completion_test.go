@@ -4,6 +4,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"qdrouter/internal/testsize"
 )
 
 func runCompletion(args ...string) (status int, out, errs string) {
@@ -52,6 +54,7 @@ func TestCompletionDescribes(t *testing.T) {
 
 // The bash script works without the bash-completion package.
 func TestBashWithoutItsCompletionPackage(t *testing.T) {
+	testsize.Long(t) // needs bash
 	bash, err := exec.LookPath("bash")
 	if err != nil {
 		t.Fatal("no bash, which the project's own scripts need")

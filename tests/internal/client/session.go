@@ -66,7 +66,7 @@ func (s *Session) handle(p amqp.Performative, payload []byte) error {
 				l.Answer, s.remote[p.Handle] = p, l
 				if l.Role == amqp.RoleReceiver {
 					l.DeliveryCount, l.Limit = p.InitialDeliveryCount.V, p.InitialDeliveryCount.V+l.Limit // credit may precede the answer
-					if l.AutoAccept {                                                                     // see requestReceiver
+					if l.AutoAccept {                                                                     // see RequestReceiver
 						l.WriteFlow(10000, false)
 					}
 				}

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// brokerWait is the deadline of every wait for a broker.
-const brokerWait = 30 * time.Second
+// waitLimit is the deadline of WaitUntil.
+const waitLimit = 30 * time.Second
 
 // WaitUntil polls cond until it returns true. what describes the condition in the failure message.
 func WaitUntil(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(brokerWait); !cond(); time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(waitLimit); !cond(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for %s", brokerWait, what)
+			t.Fatalf("waited %v for %s", waitLimit, what)
 		}
 	}
 }

@@ -30,7 +30,7 @@ import (
 // records and heap tables that Go keeps afterwards.
 func TestCrowdSoak(t *testing.T) {
 	length := soakTime(t)
-	memory := length > 0 && !rig.Raced() // returning memory takes up to half a minute, too long for "make test"
+	memory := length > 0 && !rig.Raced() // returning memory takes up to half a minute, too long for "make test-all"
 	s := &soak{t: t, edges: strings.Fields("A-B B-C C-A D-A D-B D-C")}
 	s.n = testnet.New(t, strings.Join(s.edges, " "), testnet.Options{Processes: true})
 	flows := []string{"A>B", "B>C", "C>D", "D>A"}
