@@ -209,9 +209,6 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		k.work += int(m.Size >> 14) // for copying the payload
 		err = n.admitDeadLetter(k, target, m, original)
 	}
-	if err == nil && c.released {
-		err = target.errNoFreeSpace(m)
-	}
 	if err == nil {
 		err = n.moveMessage(k, target, seq, m, c.reason)
 	}

@@ -101,9 +101,13 @@ func (n *node) predictTopicRefusal(k *core, topic *node, m, letter *queue.Messag
 	return refusal
 }
 
-// errNoFreeSpace returns an error if n is too full for a message, even if it is a ring queue.
+// errNoFreeSpace returns an error if n is too full for a message. Without the payload, it may replace any last value.
 func (n *node) errNoFreeSpace(m *queue.Message) *amqp.Error {
-	if v := n.q.FitsWithoutDrop(m); v != queue.OK {
+	v := n.q.Fits(1, int64(m.Size), m.Size)
+	if v == queue.OK && n.q.KeepsLastValues() && m.Payload != nil {
+		v = n.q.FitsValue(m)
+	}
+	if v != queue.OK {
 		return errFull(n, v)
 	}
 	return nil

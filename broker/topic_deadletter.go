@@ -90,9 +90,6 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
 		}
-		if e == nil && c.released {
-			e = s.errNoFreeSpace(&m)
-		}
 		if e != nil {
 			s.q.CountRefusal()
 			failure = cmp.Or(failure, e)

@@ -76,14 +76,11 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 // A message that its dead-letter address does not take gets back the attempts that releases have used, but not those of failures.
 func TestKeptMessageGetsItsAttemptsBack(t *testing.T) {
 	t.Parallel()
-	const ring = "limitPolicy: ring"
 	subscription := section("subscription", "topic: dead", "name: s")
 	for name, sections := range map[string]string{
-		"queue":             section("queue", "name: dead", "maxCount: 1"),
-		"ring queue":        section("queue", "name: dead", "maxCount: 1", ring),
-		"subscription":      section("topic", "name: dead", "maxCount: 1") + subscription,
-		"ring subscription": section("topic", "name: dead", "maxCount: 1", ring) + subscription,
-		"refused move":      section("queueTemplate", "prefix: dead"),
+		"queue":        section("queue", "name: dead", "maxCount: 1"),
+		"subscription": section("topic", "name: dead", "maxCount: 1") + subscription,
+		"refused move": section("queueTemplate", "prefix: dead"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -162,5 +159,34 @@ func TestReleaseRuleIsUpdatedAndStored(t *testing.T) {
 		if got := r.manage("query --type " + kind + " countReleases"); !strings.Contains(got, "always") {
 			t.Errorf("the %s after a restart: %s, want always", kind, got)
 		}
+	}
+}
+
+// A ring is normally full, and still takes dead letters.
+func TestReleasedMessageMovesToAFullRing(t *testing.T) {
+	t.Parallel()
+	const ring = "maxCount: 1\nlimitPolicy: ring"
+	for target, sections := range map[string]string{
+		"dead": section("queue", "name: dead", ring),
+		"dead::full": section("topic", "name: dead", ring) +
+			section("subscription", "topic: dead", "name: full") + section("subscription", "topic: dead", "name: empty"),
+	} {
+		t.Run(target, func(t *testing.T) {
+			t.Parallel()
+			r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+sections+
+				section("queue", "name: q", "maxDeliveryAttempts: 3", "deadLetterAddress: dead"))
+			c := newTopicClient(t, r, "l", "c")
+			c.publish("dead", 1)
+			if target != "dead" {
+				c.expect(c.subscribe("dead::empty", nil), 1)
+				eventually(t, "one subscription is empty", func() bool { return r.storedQueue("dead::empty").Count == 0 })
+			}
+			c.publish("q", 2)
+			if count := c.releaseRepeatedly(c.subscribe("q", &amqp.ReceiverOptions{Credit: 20}), 4); count != 2 {
+				t.Fatalf("the last delivery count is %d, want 2", count)
+			}
+			eventually(t, "the message has moved", func() bool { return r.storedQueue("q").Count == 0 })
+			c.expect(c.subscribe(target, nil), 2)
+		})
 	}
 }

@@ -102,15 +102,7 @@ func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
 
 // FitsValue returns whether a last-value queue has space for a message, in place of the one that it replaces.
 func (q *Queue) FitsValue(m *Message) Verdict {
-	if q.Definition.Ring {
-		return OK
-	}
-	return q.FitsWithoutDrop(m)
-}
-
-// FitsWithoutDrop returns whether the queue has space for a message without dropping the oldest, as a ring queue would.
-func (q *Queue) FitsWithoutDrop(m *Message) Verdict {
-	if q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
+	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
 		return OK
 	}
 	return q.checkLimitsFor(q.ValueOfNew(m), m.Size)
