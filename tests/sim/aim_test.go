@@ -61,6 +61,15 @@ func (t *triggers) awaitRelink(most time.Duration) {
 	}
 }
 
+func (t *triggers) awaitEvent(e event, most time.Duration) (target, bool) {
+	select {
+	case at := <-t.events[e]:
+		return at, true
+	case <-time.After(most):
+		return target{}, false
+	}
+}
+
 // signal offers an event to a fault that waits for one.
 func (a *app) signal(e event, with *history.Destination) {
 	select {
@@ -78,24 +87,27 @@ func (r *run) aim() *node {
 	if event(e) == eventKinds {
 		return victim
 	}
-	for _, events := range []chan target{r.events[e], r.events[sending]} {
-		select {
-		case t := <-events:
+	for _, e := range []event{event(e), sending} {
+		if t, ok := r.awaitEvent(e, patience); ok {
 			time.Sleep(flight)
 			return r.victimFor(t, rand.New(rand.NewPCG(choice, 0)))
-		case <-time.After(patience):
 		}
 	}
 	return victim
 }
 
-// victimFor returns the router with a target's broker, or any on the way to it.
-func (r *run) victimFor(t target, random *rand.Rand) *node {
+// hostOf returns a router with one of a target's brokers.
+func (r *run) hostOf(t target, random *rand.Rand) *node {
 	brokers := t.with.Brokers
 	if brokers == nil {
 		brokers = r.allBrokers()
 	}
-	host := Pick(random, r.hostsOf(Pick(random, brokers...))...)
+	return Pick(random, r.hostsOf(Pick(random, brokers...))...)
+}
+
+// victimFor returns that router, or any on the way to it.
+func (r *run) victimFor(t target, random *rand.Rand) *node {
+	host := r.hostOf(t, random)
 	path := slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return !r.isOnPath(damage{router: n}, []*node{t.at}, host) })
 	return Pick(random, host, Pick(random, path...))
 }

@@ -30,7 +30,8 @@ type fault struct {
 
 // faults is the table of faults. A new fault is a new row.
 var faults = []fault{
-	{name: "kill", weight: 3, closes: true, inject: kill},
+	kill,
+	unsyncedKill,
 	{name: "power failure", inject: failPower},
 	{name: "stop", closes: true, orderly: true, inject: outage(func(p *SimProcess) { p.Terminate(nil) })},
 	{name: "drain", closes: true, orderly: true, inject: outage((*SimProcess).Drain)},
@@ -47,6 +48,11 @@ var faults = []fault{
 	{name: "site loss", weight: 3, needs: twoSite, healthy: true, inject: loseSite},
 }
 
+var (
+	unsyncedKill = fault{name: "stalled disk and kill", closes: true, inject: stallAndKill}
+	kill         = fault{name: "kill", weight: 2, closes: true, inject: outage((*SimProcess).Kill)}
+)
+
 // outage returns the fault that ends a router in one way, and later restarts it.
 func outage(stop func(*SimProcess)) func(*run, *node, *history.Fault) func() {
 	return func(r *run, n *node, f *history.Fault) func() {
@@ -61,13 +67,11 @@ func outage(stop func(*SimProcess)) func(*run, *node, *history.Fault) func() {
 	}
 }
 
-// kill kills a router, often with commits that have not reached its disk.
-func kill(r *run, n *node, f *history.Fault) func() {
-	if Chance(r.random, 2) {
-		n.running.Load().Stalled.Store(true)
-		r.addDamage(damage{fault: f, router: n, stopped: true}) // a leader may step down before it dies
-		time.Sleep(UpTo(r.random, 2*time.Second))
-	}
+// stallAndKill kills a router with commits that have not reached its disk.
+func stallAndKill(r *run, n *node, f *history.Fault) func() {
+	n.running.Load().Stalled.Store(true)
+	r.addDamage(damage{fault: f, router: n, stopped: true}) // a leader may step down before it dies
+	time.Sleep(UpTo(r.random, 3*time.Second))
 	return outage((*SimProcess).Kill)(r, n, f)
 }
 

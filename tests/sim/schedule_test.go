@@ -93,6 +93,27 @@ func (r *run) injectFaults() {
 		}
 		heal()
 	}
+	r.injectLastFault()
+}
+
+// injectLastFault ends each run with one of the two faults that test the main promises: a broker loses what it has not synced, or a
+// consumer's router loses an acknowledgement.
+func (r *run) injectLastFault() {
+	kind, e := unsyncedKill, accepted
+	if r.seed%2 == 0 {
+		kind, e = kill, acknowledging
+	}
+	t, ok := r.awaitEvent(e, history.Recovery)
+	if !ok {
+		return
+	}
+	victim := t.at
+	if e == accepted {
+		victim = r.hostOf(t, r.random)
+	}
+	heal := r.inject(kind, victim)
+	r.wait(5 * time.Second)
+	heal()
 }
 
 // chooseVictim returns any router, but more often one with a broker or with many clients.

@@ -39,6 +39,10 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 		{"rejected at once", sending(Rejected, 0), NeedlessRejection, nil},
 		{"in doubt at once", sending(InDoubt, 0), NeedlessRejection, results{"promotion": ""}},
 		{"rejected after the wait", sending(Rejected, sendPatience), NeedlessRejection, results{"long outage": ""}},
+		{"no memory to wait", func(s *script) {
+			s.Flooded = true
+			s.send(Rejected).Reason = "the router's messageMemory did not allow it to wait"
+		}, NeedlessRejection, inFlight("")},
 		{"accepted late", func(s *script) { s.receive(s.send(Accepted, taking(30*time.Second))) }, Stalled, results{"crash": "", "long outage": ""}},
 		{"rolled back", rollBack, NeedlessRollback, inFlight("")},
 		{"a later transaction rolled back", later(rollBack), NeedlessRollback, nil},

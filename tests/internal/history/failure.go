@@ -35,6 +35,8 @@ func (c *checker) mayReject(s *Send) bool {
 		from = max(from, s.Answered-sendPatience-storeLag) // until then it may have waited for room
 	}
 	switch {
+	case c.Flooded && strings.Contains(s.Reason, "messageMemory did not allow it to wait"):
+		return c.affected(Interrupted, on, s.Sent, s.Answered)
 	case c.waitedInVain(on, from, s.Answered, sendPatience):
 		return s.Result == InDoubt || s.To.Kind == Temporary || strings.Contains(s.Reason, "qd:queue-unavailable")
 	case s.To.Kind == Temporary:

@@ -18,7 +18,7 @@ type History struct {
 	start time.Time
 
 	SeveralBrokers bool // a temporary queue can move to another broker
-	Flooded        bool // other clients fill the links between the routers
+	Flooded        bool // other clients fill the routers' memory and the links between them
 	Clustered      bool // the crash of a broker repeats no message of a durable queue or subscription
 
 	mu         sync.Mutex
