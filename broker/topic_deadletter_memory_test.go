@@ -30,5 +30,8 @@ func TestDeadLettersThatWaitForTheirTurnStayOnDisk(t *testing.T) {
 		t.Errorf("%d of %d dead letters wait in memory", waiting, count)
 	}
 	release()
-	until(t, "all dead letters", func() bool { q, _ := b.Queue("dead/$sub/u/s"); return q.Count == count })
+	moved := func() int64 { q, _ := b.Queue("dead/$sub/u/s"); return int64(q.Count) }
+	for before := moved(); before != count; before = moved() { // the total time depends on the machine's load
+		until(t, "the next dead letter", func() bool { return moved() > before })
+	}
 }

@@ -43,7 +43,9 @@ func TestExchangeWaitsForEmbeddedQueues(t *testing.T) {
 		}
 		return fmt.Sprintf("%T %v", outcome, outcome)
 	}
-	for !strings.Contains(send("rejects.releases.roomy", 1), "Accepted") { // until the queues' waypoints are attached
+	for _, queue := range []string{"rejects", "releases", "roomy"} { // singly, or the probes would fill the queue that is ready first
+		for !strings.Contains(send(queue, 1), "Accepted") { // until its waypoint is attached
+		}
 	}
 	for _, size := range []int{4000, 1 << 20} { // the second is streamed
 		for subject, want := range map[string]string{

@@ -78,8 +78,7 @@ func TestSlowedUsersAreShown(t *testing.T) {
 }
 
 func TestSlowedEdgeRouterIsNoOutage(t *testing.T) {
-	testsize.Long(t)
-	t.Parallel()
+	testsize.Long(t) // not parallel, because its sender must be fast enough to reach the limit
 	ctx, port := t.Context(), unusedPort(t)
 	vhost := func(name, rate string) string {
 		return section("vhost", "hostname: "+name, "allowUnknownUser: yes", "groups: {\n"+`"$default": {"remoteHosts": "*", "sources": "*", "targets": "*", `+
