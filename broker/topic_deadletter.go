@@ -16,16 +16,15 @@ var (
 	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
 )
 
-// wouldRepublish reports whether errRepublished applies to a message of n.
-func (n *node) wouldRepublish(m *queue.Message) bool {
-	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-	return n.subscription != nil && queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil
-}
-
 // discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
 func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
-	if n.wouldRepublish(m) {
-		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
+	lose := func(k *core, why *amqp.Error) {
+		n.countUndeliverable(k, topic.q.Definition.Name, why)
+		n.removeMessage(k, seq, m.Durable, c.reason)
+	}
+	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); n.subscription != nil &&
+		queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
+		lose(k, errRepublished)
 		return
 	}
 	letter := *m
@@ -33,7 +32,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 	k.work += int(letter.Size >> 14) // for copying the payload
 	letter.Arrived, letter.Duplicate = k.now, 0
 	if e := topic.prepareMessage(k, &letter); e != nil {
-		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, e)
+		lose(k, e)
 		return
 	}
 	if matched, ok := topic.matchQuickly(k, &letter, ""); ok && n.discards.publishing == 0 {
@@ -76,7 +75,6 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		failure = errNoTaker
 	}
 	source, _ := n.q.Get(seq)
-	taken := false
 	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
 	for _, s := range matched {
 		k.work++
@@ -100,11 +98,6 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		}
 		s.precharge(k, &m)
 		s.proposeCopy(k, b, m)
-		taken = true
-	}
-	if !taken && c.released {
-		n.keepReleased(k, seq, source.Durable, c, failure)
-		return
 	}
 	if failure != nil {
 		n.countUndeliverable(k, topic.q.Definition.Name, failure)

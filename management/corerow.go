@@ -52,7 +52,7 @@ func coreRead(a *Agent, k *entityKind, req *Request) (any, error) {
 	return columnMap(k, rows, row), nil
 }
 
-// findCoreIdentity is like findCoreRow, but returns only the identity and so can use the index. It refuses a derived object.
+// findCoreIdentity is like findCoreRow, but returns only the identity and so can use the index.
 func findCoreIdentity(a *Agent, k *entityKind, req *Request) (identity string, err error) {
 	if !k.hasObjects() {
 		rows, row, err := findCoreRow(a, k, req)
@@ -67,10 +67,6 @@ func findCoreIdentity(a *Agent, k *entityKind, req *Request) (identity string, e
 	}
 	identities := a.indexOf(k).lookup(key, req.text(key))
 	if len(identities) == 0 {
-		rows := a.derivedCandidates(k, req.viewer(), key, req.text(key))
-		if row, ok := findRow(rows, key, req.text(key)); ok {
-			return "", errDerived(k, rows.Value(row, "name"))
-		}
 		return "", notFound("Not Found")
 	}
 	return identities[0], nil

@@ -69,13 +69,38 @@ func modelOf(t *testing.T, dir string) string {
 	return m.String()
 }
 
-// copyDir copies the files of a running store, as a process that is killed now would leave them.
+// copyDir copies the files of a running store, as a process that is killed now would leave them. The store may write meanwhile, so it
+// reads them until two passes agree.
 func copyDir(t *testing.T, from string) string {
 	to := t.TempDir()
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Error(err)
+	var previous map[string][]byte
+	for deadline := time.Now().Add(time.Minute); ; {
+		files, err := readFiles(from)
+		if err == nil && previous != nil && maps.EqualFunc(files, previous, bytes.Equal) {
+			break
+		}
+		if previous = files; time.Now().After(deadline) {
+			t.Errorf("the files in %s keep changing (%v)", from, err)
+			return to
+		}
+	}
+	for name, content := range previous {
+		if err := os.WriteFile(filepath.Join(to, name), content, 0o600); err != nil {
+			t.Error(err)
+		}
 	}
 	return to
+}
+
+func readFiles(dir string) (map[string][]byte, error) {
+	entries, err := os.ReadDir(dir)
+	files := map[string][]byte{}
+	for _, e := range entries {
+		if files[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name())); err != nil {
+			return nil, err
+		}
+	}
+	return files, err
 }
 
 // randomOps returns a batch of operations that are valid in the state m.
