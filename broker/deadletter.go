@@ -29,9 +29,7 @@ type cause struct {
 	reason      queue.Reason
 	name        string // see DeadLetterReason
 	description string
-
-	released        bool   // the message leaves its queue only if the dead-letter address takes it
-	countedReleases uint16 // the attempts that it gets back otherwise
+	keeps       bool // the message leaves its queue only if the dead-letter address takes it
 }
 
 var (
@@ -64,7 +62,7 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 	plain := *m
 	n.markDeadLetter(k, m, c)
 	delay, added := queue.SplitDelay(plain.Annotations)
-	if added == nil {
+	if added = withoutReleaseCount(added); added == nil {
 		return
 	}
 	letter := target.asMoved(k, m)
@@ -190,7 +188,8 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 	if err := n.checkTarget(k, target); err != nil {
 		return &amqp.Error{Description: err.Error()}
 	}
-	_, m.Annotations = queue.SplitDelay(m.Annotations)
+	_, added := queue.SplitDelay(m.Annotations)
+	m.Annotations = withoutReleaseCount(added)
 	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, 0
 	rewritePayload(m, nil)
 	if e := cmp.Or(k.errStorage(target, m), n.admitMove(k, target, m, space)); e != nil {

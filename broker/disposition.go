@@ -16,7 +16,6 @@ type delivery struct {
 	rolledBack       bool   // its outcome was part of a transaction that rolled back
 	interrupted      bool   // because of an outage
 	repeatedReleases uint16 // not 0 if its outcome is a repeated release; see noteRelease
-	countedReleases  uint16 // then, the attempts that the link's earlier releases of the message have used
 	txn              *txn   // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 

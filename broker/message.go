@@ -176,8 +176,7 @@ func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	h.DeliveryCount = count
 	h.FirstAcquirer = h.FirstAcquirer && !m.Returned && count == 0
 	p[0] = h.Append(make([]byte, 0, 64))
-	if m.Annotations != nil {
-		all := m.Annotations
+	if all := withoutReleaseCount(m.Annotations); all != nil {
 		if s.MessageAnnotations.Present() {
 			all, rest = mergeAnnotations(s.MessageAnnotations.Value(m.Payload), all), s.MessageAnnotations.End
 		}

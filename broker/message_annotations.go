@@ -85,7 +85,7 @@ func parseMilliseconds(name string, value amqp.Raw) (int64, error) {
 
 // isBrokerAnnotation reports whether only the broker may set a message annotation.
 func isBrokerAnnotation(key []byte) bool {
-	return isDeadLetterAnnotation(key) || string(key) == queue.DelayAnnotation
+	return isDeadLetterAnnotation(key) || string(key) == queue.DelayAnnotation || isReleaseCount(key)
 }
 
 func isDeadLetterAnnotation(key []byte) bool { return strings.HasPrefix(string(key), deadLetterPrefix) }

@@ -159,8 +159,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	to := n.discardAddress(c)
-	if to == "" && c.released { // the address was removed while the message waited
-		n.keepReleased(k, seq, m.Durable, c, errNoDeadLetterAddress)
+	if to == "" && c.keeps { // the address was removed after releases had counted
+		n.keepRefused(k, seq, m.Durable, c, errNoDeadLetterAddress)
 		return
 	}
 	if to == "" {
@@ -217,10 +217,10 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	}
 }
 
-// failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless it was only released.
+// failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
 func (n *node) failDiscard(k *core, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
-	if c.released {
-		n.keepReleased(k, seq, durable, c, why)
+	if c.keeps {
+		n.keepRefused(k, seq, durable, c, why)
 		return
 	}
 	n.countUndeliverable(k, to, why)

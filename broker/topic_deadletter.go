@@ -18,13 +18,9 @@ var (
 
 // discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
 func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
-	lose := func(k *core, why *amqp.Error) {
-		n.countUndeliverable(k, topic.q.Definition.Name, why)
-		n.removeMessage(k, seq, m.Durable, c.reason)
-	}
 	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); n.subscription != nil &&
 		queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
-		lose(k, errRepublished)
+		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
 		return
 	}
 	letter := *m
@@ -32,7 +28,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 	k.work += int(letter.Size >> 14) // for copying the payload
 	letter.Arrived, letter.Duplicate = k.now, 0
 	if e := topic.prepareMessage(k, &letter); e != nil {
-		lose(k, e)
+		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, e)
 		return
 	}
 	if matched, ok := topic.matchQuickly(k, &letter, ""); ok && n.discards.publishing == 0 {
@@ -75,6 +71,7 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		failure = errNoTaker
 	}
 	source, _ := n.q.Get(seq)
+	taken := false
 	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
 	for _, s := range matched {
 		k.work++
@@ -98,6 +95,11 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		}
 		s.precharge(k, &m)
 		s.proposeCopy(k, b, m)
+		taken = true
+	}
+	if !taken && c.keeps {
+		n.keepRefused(k, seq, source.Durable, c, failure)
+		return
 	}
 	if failure != nil {
 		n.countUndeliverable(k, topic.q.Definition.Name, failure)

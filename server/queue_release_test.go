@@ -23,15 +23,15 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 		{"no address, with a delay", "redeliveryDelay: 1", "", kept, 0},
 		{"queue", toDead, queue, moved, 2},
 		{"template", toDead, section("queueTemplate", "prefix: dead"), moved, 2},
-		{"missing queue", toDead, "", kept, 0},
-		{"full queue", toDead, section("queue", "name: dead", "maxSize: 10"), kept, 0},
+		{"missing queue", toDead, "", kept, 2},
+		{"full queue", toDead, section("queue", "name: dead", "maxSize: 10"), kept, 2},
 		{"topic", toDead, topic + subscription, moved, 2},
-		{"topic without subscriptions", toDead, topic, kept, 0},
-		{"full subscription", toDead, section("topic", "name: dead", "maxSize: 10") + subscription, kept, 0},
-		{"no space for the annotations", toDead, section("queue", "name: dead", "maxSize: 100"), kept, 0},
-		{"small template", toDead, section("queueTemplate", "prefix: dead", "maxSize: 10"), kept, 0},
-		{"topic template", toDead, section("topicTemplate", "prefix: dead"), kept, 0},
-		{"other selector", toDead, topic + section("subscription", "topic: dead", "name: s", "selector: absent = 1"), kept, 0},
+		{"topic without subscriptions", toDead, topic, kept, 2},
+		{"full subscription", toDead, section("topic", "name: dead", "maxSize: 10") + subscription, kept, 2},
+		{"no space for the annotations", toDead, section("queue", "name: dead", "maxSize: 100"), kept, 2},
+		{"small template", toDead, section("queueTemplate", "prefix: dead", "maxSize: 10"), kept, 2},
+		{"topic template", toDead, section("topicTemplate", "prefix: dead"), kept, 2},
+		{"other selector", toDead, topic + section("subscription", "topic: dead", "name: s", "selector: absent = 1"), kept, 2},
 		{"ring with space", toDead, section("queue", "name: dead", "maxCount: 1", "limitPolicy: ring"), moved, 2},
 		{"never", "countReleases: never\nredeliveryDelay: 1h\n" + toDead, queue, kept, 0},
 		{"always", "countReleases: always", "", dropped, 2},
@@ -73,40 +73,65 @@ func TestRepeatedReleaseFollowsTheQueuesRule(t *testing.T) {
 	}
 }
 
-// A message that its dead-letter address does not take gets back the attempts that releases have used, but not those of failures.
-func TestKeptMessageGetsItsAttemptsBack(t *testing.T) {
+// While its dead-letter address refuses it, a message survives as many failures as if it had never been released.
+func TestOnlyFailuresDropAMessage(t *testing.T) {
 	t.Parallel()
-	subscription := section("subscription", "topic: dead", "name: s")
-	for name, sections := range map[string]string{
-		"queue":        section("queue", "name: dead", "maxCount: 1"),
-		"subscription": section("topic", "name: dead", "maxCount: 1") + subscription,
-		"refused move": section("queueTemplate", "prefix: dead"),
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			to := "deadLetterAddress: dead"
-			if name == "refused move" {
-				to += "/$sub/x" // it matches the template, which then creates no queue
-			}
-			r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+sections+section("queue", "name: q", "maxDeliveryAttempts: 4", to))
-			c := newTopicClient(t, r, "l", "c")
-			c.publish("q", 1)
-			consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
-			next := func(count uint32) *amqp.Message {
-				t.Helper()
-				m := must(consumer.Receive(c.ctx, nil))(t)
-				if m.Header.DeliveryCount != count {
-					t.Fatalf("the delivery count is %d, want %d", m.Header.DeliveryCount, count)
+	// In a script, r is a release, f a failure, a a failure with annotations, and | a restart. The third failure drops the message.
+	for _, script := range []string{"fff", "rrrfff", "rrrrrrfff", "frrff", "rrfrrrfrrrf", "rrr|f|ff", "rrraaa", "arrrfa"} {
+		for name, sections := range map[string]string{
+			"missing":      "",
+			"queue":        section("queue", "name: dead", "maxSize: 10"),
+			"subscription": section("topic", "name: dead", "maxSize: 10") + section("subscription", "topic: dead", "name: s"),
+		} {
+			t.Run(name+"/"+script, func(t *testing.T) {
+				t.Parallel()
+				conf := listenerL + section("broker", "dataDir: "+t.TempDir()) + sections +
+					section("queue", "name: q", "durable: yes", "persistAll: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: dead")
+				r := start(t, conf)
+				c := newTopicClient(t, r, "l", "c")
+				c.publish("q", 1)
+				consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+				for _, step := range script {
+					m := must(consumer.Receive(c.ctx, nil))(t)
+					if delete(m.Annotations, "x-opt-reason"); len(m.Annotations) > 0 {
+						t.Fatalf("the consumer sees the annotations %v", m.Annotations)
+					}
+					switch step {
+					case 'r':
+						consumer.ReleaseMessage(c.ctx, m)
+					case 'f':
+						consumer.ModifyMessage(c.ctx, m, &amqp.ModifyMessageOptions{DeliveryFailed: true})
+					case 'a':
+						annotations := amqp.Annotations{"x-opt-reason": "busy", "x-opt-qd.releases": int64(0)}
+						consumer.ModifyMessage(c.ctx, m, &amqp.ModifyMessageOptions{DeliveryFailed: true, Annotations: annotations})
+					case '|':
+						r.shutDown()
+						r = start(t, conf)
+						c = newTopicClient(t, r, "l", "c")
+						consumer = c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+					}
 				}
-				return m
-			}
-			consumer.ModifyMessage(c.ctx, next(0), &amqp.ModifyMessageOptions{DeliveryFailed: true})
-			c.releaseRepeatedly(consumer, 3)
-			last := next(3)
-			c.publish("dead", 2)
-			consumer.ReleaseMessage(c.ctx, last)
-			next(1)
-		})
+				eventually(t, "the message is dropped", func() bool { return r.storedQueue("q").Undeliverable == 1 })
+			})
+		}
+	}
+}
+
+func TestKeptMessageMovesOnceThereIsSpace(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("queue", "name: dead", "maxCount: 1")+section("queue", "name: q", "maxDeliveryAttempts: 3", "deadLetterAddress: dead"))
+	c := newTopicClient(t, r, "l", "c")
+	c.publish("dead", 1)
+	c.publish("q", 2)
+	consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+	c.releaseRepeatedly(consumer, 8)
+	kept := must(consumer.Receive(c.ctx, nil))(t)
+	dead := c.subscribe("dead", nil)
+	c.expect(dead, 1)
+	eventually(t, "the dead-letter queue is empty", func() bool { return r.storedQueue("dead").Count == 0 })
+	consumer.ReleaseMessage(c.ctx, kept)
+	if got := must(dead.Receive(c.ctx, nil))(t).Annotations; got["x-opt-dead-letter-attempts"] != int64(3) || got["x-opt-qd.releases"] != nil {
+		t.Errorf("the dead letter has the annotations %v, want 3 attempts and no release count", got)
 	}
 }
 
@@ -177,8 +202,10 @@ func TestReleasedMessageMovesToAFullRing(t *testing.T) {
 				section("queue", "name: q", "maxDeliveryAttempts: 3", "deadLetterAddress: dead"))
 			c := newTopicClient(t, r, "l", "c")
 			c.publish("dead", 1)
+			var emptied *amqp.Receiver
 			if target != "dead" {
-				c.expect(c.subscribe("dead::empty", nil), 1)
+				emptied = c.subscribe("dead::empty", nil)
+				c.expect(emptied, 1)
 				eventually(t, "one subscription is empty", func() bool { return r.storedQueue("dead::empty").Count == 0 })
 			}
 			c.publish("q", 2)
@@ -187,6 +214,9 @@ func TestReleasedMessageMovesToAFullRing(t *testing.T) {
 			}
 			eventually(t, "the message has moved", func() bool { return r.storedQueue("q").Count == 0 })
 			c.expect(c.subscribe(target, nil), 2)
+			if emptied != nil {
+				c.expect(emptied, 2)
+			}
 		})
 	}
 }

@@ -303,15 +303,17 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	return append(b, op), false
 }
 
-// Postpone appends the operation that delays an acquired message as after the given number of failed deliveries, without counting one.
-// It lowers the delivery count by restored. now is in Unix milliseconds. It appends nothing if the message is gone.
-func (q *Queue) Postpone(b []Op, s Seq, failures, restored uint32, now int64) []Op {
+// Postpone appends the operation that delays an acquired message as after the given number of failed deliveries. If failed is set,
+// it counts one, even beyond the delivery limit. now is in Unix milliseconds. It appends nothing if the message is gone.
+func (q *Queue) Postpone(b []Op, s Seq, failed bool, failures uint32, now int64) []Op {
 	ops, _ := q.Modify(b, s, false, nil)
 	if len(ops) == len(b) {
 		return b
 	}
 	op := &ops[len(b)]
-	op.DeliveryCount -= min(restored, op.DeliveryCount)
+	if failed && op.DeliveryCount < math.MaxUint32 {
+		op.DeliveryCount++
+	}
 	if q.Definition.Backoff.Delay > 0 {
 		blk, i := q.index.find(s)
 		op.Annotations = Delay{now + q.Definition.delayAfter(failures), blk.knownGroup(i)}.Annotate(op.Annotations)

@@ -269,6 +269,26 @@ func TestPoisonMessageIsNoticedBehindOtherReleasesNearAMemoryQuota(t *testing.T)
 	})
 }
 
+func TestReleasedMessagesAreDeadLetteredNearAMemoryQuota(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const backlog = 200
+		s, m := startAsTenant(t, Attributes{"maxMemoryPerTenant": 400_000}, nil)
+		m.MustCreate("queue", "acme/dead", nil)
+		m.MustCreate("queue", "acme/work", Attributes{"maxDeliveryAttempts": 3, "deadLetterAddress": "acme/dead"})
+		s.Sender(Named, "work").Put(distinctValues(backlog, 1000)...)
+		consumer := s.Receiver("work")
+		for range 100 {
+			consumer.Grant(2 * backlog)
+			time.Sleep(100 * time.Millisecond)
+			for _, d := range consumer.Unread() {
+				Release(d)
+			}
+		}
+		m.Await("queue", "acme/dead", Attributes{"msgDepth": backlog})
+	})
+}
+
 func TestDeletedQueuesAccumulateNoUnsettledDeliveries(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
