@@ -21,7 +21,7 @@ type entityKind struct {
 	// selected is like byIdentity for one name or identity, as selected by attribute. It takes precedence.
 	selected func(a *Agent, from viewer, attribute, text string) table
 	// derive, if set, appends to a table of the type the objects that the waypoints, which are sorted by name, lack.
-	derive func(rows table, waypoints []directory.Waypoint, existing *objectIndex)
+	derive func(rows table, waypoints []directory.Waypoint, omit func(name string) bool)
 
 	// coreOps are the operations of a core type (MG 3); a standard operation that is missing answers 501. It is nil for stored
 	// types.

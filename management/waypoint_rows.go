@@ -52,7 +52,8 @@ func (a *Agent) withDerived(k *entityKind, from viewer, rows table, queues ...st
 		rows = k.byIdentity(a, nil)
 	}
 	if view, ok := a.core.(waypointView); ok && !from.omitDerived {
-		k.derive(rows, view.HostedWaypoints(from.space, queues...), a.indexOf(k))
+		existing := a.indexOf(k).byName
+		k.derive(rows, view.HostedWaypoints(from.space, queues...), func(name string) bool { return existing[name] != nil || a.deletedRows[name] })
 	}
 	return rows
 }
@@ -78,13 +79,32 @@ func (a *Agent) derivedCandidates(k *entityKind, from viewer, attribute, text st
 	return a.withDerived(k, from, nil, queues...)
 }
 
-// errDerived refuses the DELETE of a derived object.
-func errDerived(k *entityKind, name any) *Error {
-	return badRequest("The %s '%s' belongs to a queue or topic, and cannot be deleted alone: delete that, or update the queue with waypoint=false", k.Name, name)
+// deleteDerived applies a DELETE to the derived object that it selects, and reports whether there is one. Its row is all that it has.
+func (a *Agent) deleteDerived(k *entityKind, req *Request) bool {
+	key, err := selectorKey(req)
+	if err != nil {
+		return false
+	}
+	rows := a.derivedCandidates(k, req.viewer(), key, req.text(key))
+	row, found := findRow(rows, key, req.text(key))
+	if found {
+		a.deletedRows[scalarText(rows.Value(row, "name"))] = true
+	}
+	return found
+}
+
+// forgetDeletedRows makes a later queue of the name show its whole waypoint.
+func (a *Agent) forgetDeletedRows(broker, queue string) {
+	queue = address.Plain(queue)
+	a.withObjects(func() {
+		for _, name := range []string{waypointPrefix + queue, waypointLinkName(broker, queue, "out"), waypointLinkName(broker, queue, "in")} {
+			delete(a.deletedRows, name)
+		}
+	})
 }
 
 // deriveAutoLinks is entityKind.derive for autolinks.
-func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
+func deriveAutoLinks(rows table, waypoints []directory.Waypoint, omit func(name string) bool) {
 	t := rows.(*snapshot[linkroute.AutoLink])
 	t.rows = slices.Grow(t.rows, 2*len(waypoints))
 	created := map[string]bool{} // their own names have the queue's spelling of the address
@@ -95,7 +115,7 @@ func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objec
 	}
 	add := func(w directory.Waypoint, direction string, phase int) {
 		name := waypointLinkName(w.Broker, w.Name, direction)
-		if created[name] || existing.byName[name] != nil {
+		if created[name] || omit(name) {
 			return
 		}
 		al := linkroute.AutoLink{ID: derivedIdentity(name), Name: name, Address: w.Name, Direction: direction, Phase: phase, ContainerID: w.Broker, Status: "inactive"}
@@ -115,12 +135,12 @@ func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objec
 }
 
 // deriveAddressConfigs is entityKind.derive for address configurations. The shards of a queue share one.
-func deriveAddressConfigs(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
+func deriveAddressConfigs(rows table, waypoints []directory.Waypoint, omit func(name string) bool) {
 	t := rows.(*snapshot[router.AddressConfig])
 	t.rows = slices.Grow(t.rows, len(waypoints))
 	for i, w := range waypoints {
 		name := waypointPrefix + w.Name
-		if w.Configured || existing.byName[name] != nil || (i > 0 && waypoints[i-1].Name == w.Name) {
+		if w.Configured || omit(name) || (i > 0 && waypoints[i-1].Name == w.Name) {
 			continue
 		}
 		t.rows = append(t.rows, router.AddressConfig{

@@ -130,10 +130,6 @@ func TestRequestsAboutDerivedRows(t *testing.T) {
 		status     int
 		has, lacks string
 	}{
-		{operator, request("DELETE", link, "name", in), 400, "belongs to a queue", ""},
-		{operator, request("DELETE", link, "identity", row.Identity), 400, "belongs to a queue", ""},
-		{operator, map[string]any{"operation": "DELETE", "name": in}, 400, "belongs to a queue", ""},
-		{operator, request("DELETE", config, "name", "queue/beta/q"), 400, "belongs to a queue", ""},
 		{operator, request("UPDATE", link, "name", in), 501, "", ""},
 		{operator, request("READ", link, "identity", row.Identity), 200, in, ""},
 		{operator, request("READ", link, "name", "queue/broker/beta/q/up"), 404, "", ""},
@@ -151,12 +147,38 @@ func TestRequestsAboutDerivedRows(t *testing.T) {
 		{tenant, request("READ", link, "name", in), 404, "", ""},
 		{tenant, request("READ", entry, "name", "M0beta/q"), 404, "", ""},
 		{tenant, request("DELETE", config, "name", "queue/beta/q"), 404, "", ""},
-		{tenant, request("DELETE", config, "name", "queue/acme/q"), 400, "belongs to a queue", ""},
+		{tenant, request("DELETE", config, "name", "queue/acme/q"), 204, "", ""},
+		{operator, request("QUERY", config), 200, "queue/beta/q", "acme"},
+		{operator, request("DELETE", link, "identity", row.Identity), 204, "", ""},
+		{operator, request("DELETE", link, "name", in), 404, "", ""},
+		{operator, request("QUERY", link), 200, "beta/q/out", in},
+		{operator, map[string]any{"operation": "DELETE", "name": "queue/broker/beta/q/out"}, 204, "", ""},
+		{operator, request("QUERY", link), 200, "acme/q/in", "beta"},
 	} {
 		got := tt.from.ask(addressed, "_local/$management", tt.request, nil)
 		if got.status != tt.status || !strings.Contains(got.text, tt.has) || (tt.lacks != "" && strings.Contains(got.text, tt.lacks)) {
 			t.Errorf("%v: %+v, want %d with %q and without %q", tt.request, got, tt.status, tt.has, tt.lacks)
 		}
+	}
+}
+
+// A script that deletes every autolink does not harm a queue.
+func TestDeletedRowsReturnWithTheWaypointOrTheQueue(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("queue", "name: q"))
+	both := []string{"queue/broker/q/in", "queue/broker/q/out"}
+	for _, commands := range [][]string{
+		{"delete --type queue --name q", "create --type queue --name q"},
+		{"create --type exchange --name x address=x", "create --type binding --name b exchangeName=x bindingKey=# nextHopAddress=q"},
+	} {
+		for _, name := range both {
+			r.manage("delete --type autoLink --name " + name)
+		}
+		r.awaitRows("autoLink", "name", "")
+		for _, command := range commands {
+			r.manage(command)
+		}
+		r.awaitRows("autoLink", "name", "", both...)
 	}
 }
 
