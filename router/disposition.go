@@ -156,7 +156,7 @@ func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, n
 		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
 	}
 	run.n++
-	if code != amqp.CodeAccepted && c.servesClients() && st.isFromQueue() {
+	if code != amqp.CodeAccepted && c.servesClients() && st.lacksSenderLink() {
 		c.r.consumerOutcomes.count(code)
 	}
 	st.inFlight = nil

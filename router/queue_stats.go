@@ -27,8 +27,9 @@ func (o *consumerOutcomes) addTo(s *RouterStats) {
 	s.Modified += o.modified.Load()
 }
 
-// isFromQueue reports whether a copy for a client has arrived on an internal link. The client's connection must be locked.
-func (st *deliveryCopy) isFromQueue() bool {
+// lacksSenderLink reports whether a copy for a client has arrived on an internal link, which counts no outcomes. Unlike fromQueue, that
+// includes a waypoint at this router, and omits a link route to another router's broker. The client's connection must be locked.
+func (st *deliveryCopy) lacksSenderLink() bool {
 	in := st.d.in
 	return st.out.direct != nil || (in != nil && in.conn != nil && in.conn.o.Broker != "")
 }

@@ -40,9 +40,7 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 	if len(names) == 0 {
 		return list
 	}
-	slices.Sort(names)
-	names = slices.Compact(names)
-	derived := make([]AddressInfo, 0, 2*len(names))
+	derived := make([]AddressInfo, 0, len(names))
 	none := new(AddressCounts)
 	r.forEachName(names, func(d *queueDirectory, name string) { derived = d.appendWaypointAddresses(derived, name, none) })
 	index := make(map[string]int, len(list))
@@ -96,14 +94,14 @@ func (d *queueDirectory) hostedWaypoints(name string) (all []directory.Waypoint)
 	for _, broker := range slices.Sorted(maps.Keys(d.hosted)) {
 		b := d.hosted[broker]
 		e, listed := b.names[key]
-		out, in := e.AutoLinks(key)
-		if !listed || !(out || in) {
+		if out, in := e.AutoLinks(key, false); !listed || !(out || in) {
 			continue
 		}
+		out, in := e.AutoLinks(key, d.standings[hostedName{broker, key}].Secondary)
 		cfg := d.r.configFor(name)
 		ingress, egress := d.r.waypointPhases(name)
 		all = append(all, directory.Waypoint{
-			Broker: broker, Name: name, Out: out && !d.standings[hostedName{broker, key}].Secondary, In: in, Active: d.route(b.Host) != nil,
+			Broker: broker, Name: name, Out: out, In: in, Active: d.route(b.Host) != nil,
 			Configured: cfg != nil && cfg.IngressPhase != cfg.EgressPhase, Ingress: int(ingress - '0'), Egress: int(egress - '0'),
 		})
 	}
@@ -123,10 +121,10 @@ func (d *queueDirectory) appendWaypointAddresses(list []AddressInfo, name string
 	}
 	if q := d.names.Resolve(name); q != nil {
 		for _, h := range q.Used(false) {
-			out, in := h.AutoLinks(q.Key)
+			out, in := h.AutoLinks(q.Key, d.names.IsSecondary(h, q.Key))
 			edges, routers := d.announcersOf(h.Online)
 			hasEgress = hasEgress || (in && edges > 0)
-			if out && !d.names.IsSecondary(h, q.Key) {
+			if out {
 				ingress.Subscribers += edges
 				ingress.addRemotes(routers...)
 			}
@@ -164,13 +162,7 @@ func (d *queueDirectory) announcersOf(hosts []queuelink.Host) (edges uint32, rou
 }
 
 // countAutoLinks returns the number of autolinks that management shows for an entry, which may be nil.
-func countAutoLinks(key directory.Key, e *directory.Entry, s directory.Standing) (n int64) {
-	out, in := e.AutoLinks(key)
-	if out && !s.Secondary {
-		n++
-	}
-	if in {
-		n++
-	}
-	return n
+func countAutoLinks(key directory.Key, e *directory.Entry, s directory.Standing) int64 {
+	out, in := e.AutoLinks(key, s.Secondary)
+	return int64(oneIf(out) + oneIf(in))
 }

@@ -12,11 +12,11 @@ type Waypoint struct {
 }
 
 // AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker, and in comes from it. e may be nil.
-func (e *Entry) AutoLinks(key Key) (out, in bool) {
+func (e *Entry) AutoLinks(key Key, secondary bool) (out, in bool) {
 	if e == nil || key.Template || e.OfTemplate || !e.serves() {
 		return false, false
 	}
-	return e.Role == Live, !e.Topic
+	return e.Role == Live && !secondary, !e.Topic
 }
 
 // NamesWithPrefix returns the queues and topics of all lists whose names start with prefix, in no order.
