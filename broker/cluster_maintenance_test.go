@@ -279,10 +279,7 @@ func TestALeaderThatFindsDamageHandsOver(t *testing.T) {
 				f, l := newTestCluster(t, 3), newLedger()
 				f.election = time.Second // the leader must stay
 				f.start()
-				for range 100 {
-					f.sendOne(l, 500)
-				}
-				f.awaitEqualDigests()
+				f.storeEverywhere(l, 100, 500)
 				leader := f.awaitHealthy()
 				hideMessages(t, f.all[leader].dir, strings.Repeat("x", 500))
 				if other := f.otherMember(leader); joins {
@@ -304,10 +301,7 @@ func TestADamagedMemberKeepsAVoteThatIsNeeded(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 2), newLedger()
 		f.start()
-		for range 60 {
-			f.sendOne(l, 500)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 60, 500)
 		intact := f.awaitHealthy()
 		hideMessages(t, f.all[f.otherMember(intact)].dir, strings.Repeat("x", 500))
 		f.stop(intact)
@@ -325,10 +319,7 @@ func TestTheLeadershipPassesToTheLesserDamage(t *testing.T) {
 		f.election = time.Second // the leader must stay
 		f.start()
 		f.put(&amqp.Message{Body: "find-me!" + strings.Repeat("y", 3000)})
-		for range 60 {
-			f.sendOne(l, 500)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 60, 500)
 		f.stop("n2")
 		f.corruptText("n2", "find-me!")
 		f.start("n2")
@@ -355,10 +346,7 @@ func TestAClusterWithoutAnIntactStoreStalls(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 2), newLedger()
 		f.start()
-		for range 60 {
-			f.sendOne(l, 500)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 60, 500)
 		leader := f.awaitHealthy()
 		for _, m := range f.all {
 			hideMessages(t, m.dir, strings.Repeat("x", 500))
@@ -382,10 +370,7 @@ func TestAMemberThatIsAloneGoesOnWithoutAMissingMessage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 1), newLedger()
 		f.start()
-		for range 60 {
-			f.sendOne(l, 500)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 60, 500)
 		hideMessages(t, f.all["n1"].dir, strings.Repeat("x", 500))
 		p := f.attach(amqp.RoleReceiver)
 		defer p.nc.Close()

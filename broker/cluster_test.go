@@ -427,6 +427,15 @@ func (f *testCluster) sendOne(l *ledger, size int) {
 	l.accept(id)
 }
 
+// storeEverywhere sends messages of a size, and waits until the members have equal stores.
+func (f *testCluster) storeEverywhere(l *ledger, count, size int) {
+	f.t.Helper()
+	for range count {
+		f.sendOne(l, size)
+	}
+	f.awaitEqualDigests()
+}
+
 // put sends a message until it is accepted.
 func (f *testCluster) put(m *amqp.Message) {
 	f.t.Helper()
@@ -752,10 +761,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 		f.start()
 		l := newLedger()
 		f.awaitHealthy()
-		for range 5 {
-			f.sendOne(l, 1)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 5, 1)
 		f.stop("n1")
 		f.stop("n2")
 		f.awaitState("n3", cluster.Stalled)
@@ -1083,10 +1089,7 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 		f.start()
 		l := newLedger()
 		f.awaitHealthy()
-		for range 20 {
-			f.sendOne(l, 2000)
-		}
-		f.awaitEqualDigests()
+		f.storeEverywhere(l, 20, 2000)
 		const id = "n2"
 		f.stop(id)
 		path := filepath.Join(f.all[id].dir, "queues.db")

@@ -192,7 +192,7 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 			t.Error(err)
 		}
 		if err := b.Close(); err == nil {
-			t.Error("closing does not tell of the error")
+			t.Error("closing does not report the error")
 		}
 	})
 }

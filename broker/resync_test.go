@@ -67,10 +67,7 @@ func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
 				f := newTestCluster(t, 3)
 				f.start()
 				l := newLedger()
-				for range 5 {
-					f.sendOne(l, 2000)
-				}
-				f.awaitEqualDigests()
+				f.storeEverywhere(l, 5, 2000)
 				m := f.all[f.awaitHealthy()]
 				if victim != "leader" {
 					m = f.all[f.otherMember(m.id)]

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -185,9 +186,12 @@ func TestMain(t *testing.T) {
 
 // A script must be able to detect that a full disk has truncated a report.
 func TestOutputThatCannotBeWrittenIsAnError(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has /dev/full")
+	}
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
-		t.Skip(err) // macOS has no /dev/full
+		t.Fatal(err)
 	}
 	defer full.Close()
 	c := &Command{Name: "tool", Run: func(_ context.Context, _ []string, s Streams) error {

@@ -43,6 +43,9 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 			s.Flooded = true
 			s.send(Rejected).Reason = "the router's messageMemory did not allow it to wait"
 		}, NeedlessRejection, inFlight("")},
+		{"no memory without a flood", func(s *script) {
+			s.send(Rejected).Reason = "the router's messageMemory did not allow it to wait"
+		}, NeedlessRejection, nil},
 		{"accepted late", func(s *script) { s.receive(s.send(Accepted, taking(30*time.Second))) }, Stalled, results{"crash": "", "long outage": ""}},
 		{"rolled back", rollBack, NeedlessRollback, inFlight("")},
 		{"a later transaction rolled back", later(rollBack), NeedlessRollback, nil},

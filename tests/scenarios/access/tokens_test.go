@@ -94,7 +94,7 @@ func TestPresettledMessagesCrossTheExpiry(t *testing.T) {
 			s := LoginWith(t, port, "", TokenFor("alice", 5*time.Second), "app").Session()
 			l := s.Sender(Named, "q")
 			l.AwaitCredit()
-			s.Conn.Batch(func() { // these frames are under way until the close has arrived
+			s.Conn.Batch(func() { // these frames are in flight until the close has arrived
 				l.Send(Text("first"), Presettled)
 				c.between(s, l)
 				l.Send(Text("last"), Presettled)

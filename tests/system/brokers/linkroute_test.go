@@ -423,7 +423,6 @@ func TestU18OfLinkRoutes(t *testing.T) {
 // FC U12 on a link route: no receiver sees an aborted delivery as complete, and credit and memory return to their initial values.
 // The test is not parallel, because it measures the process's heap.
 func TestU12OfLinkRoutes(t *testing.T) {
-	// Not parallel, because it measures the heap of the whole process.
 	client, next := serviceNetwork(t)
 	finish := startAttach(client, &amqp.Attach{Name: "u12", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u12")}})
 	far := next()
