@@ -97,7 +97,7 @@ func (n *node) deadLetterLimit(k *core, m *queue.Message, added int) string {
 // errMovedAnnotations returns why the queue has no space for the added annotations of a message that is moved to it, or nil.
 func (n *node) errMovedAnnotations(m *queue.Message) *amqp.Error {
 	_, added := queue.SplitDelay(m.Annotations)
-	if used := n.q.AnnotationSize(); added == nil || used == 0 || used+queue.AnnotationFootprint(added) <= n.annotationAllowance() {
+	if used := n.q.AnnotationSize(); withoutReleaseCount(added) == nil || used == 0 || used+queue.AnnotationFootprint(added) <= n.annotationAllowance() {
 		return nil
 	}
 	return errLimit(n, "maxsize", n.allowanceUsedUp())

@@ -29,7 +29,7 @@ type cause struct {
 	reason      queue.Reason
 	name        string // see DeadLetterReason
 	description string
-	keeps       bool // the message leaves its queue only if the dead-letter address takes it
+	ifRefused   *postponement // applies if the dead-letter address does not take the message; nil = it is then lost
 }
 
 var (

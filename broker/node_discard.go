@@ -159,8 +159,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	to := n.discardAddress(c)
-	if to == "" && c.keeps { // the address was removed after releases had counted
-		n.keepRefused(k, seq, m.Durable, c, errNoDeadLetterAddress)
+	if to == "" && c.ifRefused != nil { // the address was removed after releases had counted
+		n.keepRefused(k, c, errNoDeadLetterAddress)
 		return
 	}
 	if to == "" {
@@ -219,8 +219,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 
 // failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
 func (n *node) failDiscard(k *core, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
-	if c.keeps {
-		n.keepRefused(k, seq, durable, c, why)
+	if c.ifRefused != nil {
+		n.keepRefused(k, c, why)
 		return
 	}
 	n.countUndeliverable(k, to, why)

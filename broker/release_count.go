@@ -13,17 +13,7 @@ import (
 // replicates with the delivery count. Consumers do not get it.
 const releaseCountAnnotation = "x-opt-qd.releases"
 
-var (
-	errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
-
-	// The causes for a message that has reached its delivery limit only because releases count, by its latest outcome.
-	causeLastRelease, causeLastFailure = keeping(*causeDeliveryLimit), keeping(*causeDeliveryLimit)
-)
-
-func keeping(c cause) *cause {
-	c.keeps = true
-	return &c
-}
+var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
 
 func isReleaseCount(key []byte) bool { return string(key) == releaseCountAnnotation }
 
@@ -71,30 +61,42 @@ func (n *node) canRecordRelease(k *core, seq queue.Seq) bool {
 	return m.Annotations != nil || n.q.AnnotationSize() < minAnnotationAllowance || n.annotationLimit(k, nil, withRelease(&m)) == ""
 }
 
-// recordsRelease reports whether the delivery's failure is a release that must not drop the message.
-func (d *delivery) recordsRelease() bool {
-	return d.repeatedReleases > 0 && d.l.n.q.Definition.CountReleases != queue.CountAlways
-}
-
-// causeOfLimit returns the cause for a delivery that has used its message's last attempt.
-func (d *delivery) causeOfLimit() *cause {
+// causeOfLimit returns the cause for a delivery that has used its message's last attempt. back is how the outcome would return it.
+func (d *delivery) causeOfLimit(back returnedMessage) *cause {
 	def := d.l.n.q.Definition
 	m, _ := d.l.n.q.Get(d.seq)
-	switch failures := int64(m.DeliveryCount) + 1 - releaseCount(&m); {
-	case d.recordsRelease():
-		return causeLastRelease
-	case def.CountReleases != queue.CountAlways && failures < int64(def.MaxDeliveryAttempts):
-		return causeLastFailure
+	failures := int64(m.DeliveryCount) + 1 - releaseCount(&m)
+	if def.CountReleases == queue.CountAlways || (d.repeatedReleases == 0 && failures >= int64(def.MaxDeliveryAttempts)) {
+		return causeDeliveryLimit
 	}
-	return causeDeliveryLimit
+	c := *causeDeliveryLimit
+	c.ifRefused = &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
+	return &c
+}
+
+// A postponement returns a message to its queue after its redelivery delay, whatever the delivery limit.
+type postponement struct {
+	returnedMessage
+	durable  bool
+	failed   bool   // its delivery count grows
+	failures uint32 // selects the delay
+}
+
+// apply returns the batch that returns the message.
+func (p *postponement) apply(k *core) *batch {
+	n, b := p.n, k.memoryBatch
+	if p.failed || n.q.Definition.Backoff.Delay > 0 || n.q.Offers() {
+		b = k.batchFor(n, p.durable)
+		b.ops = n.q.Postpone(b.ops, p.seq, p.failed, p.failures, k.now)
+	}
+	n.returnWith(k, b, p.returnedMessage)
+	return b
 }
 
 // keepRefused returns a message to its queue because its dead-letter address has not taken it. Its next failure tries the move again.
-func (n *node) keepRefused(k *core, seq queue.Seq, durable bool, c *cause, why *amqp.Error) {
+func (n *node) keepRefused(k *core, c *cause, why *amqp.Error) {
 	n.logKept(k, why)
-	b := k.batchFor(n, durable)
-	b.ops = n.q.Postpone(b.ops, seq, c == causeLastFailure, max(n.q.Definition.MaxDeliveryAttempts, 1), k.now)
-	n.returnWith(k, b, returnedMessage{n: n, seq: seq})
+	c.ifRefused.apply(k)
 	n.schedule(k)
 }
 

@@ -97,8 +97,8 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		s.proposeCopy(k, b, m)
 		taken = true
 	}
-	if !taken && c.keeps {
-		n.keepRefused(k, seq, source.Durable, c, failure)
+	if !taken && c.ifRefused != nil {
+		n.keepRefused(k, c, failure)
 		return
 	}
 	if failure != nil {

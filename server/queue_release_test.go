@@ -135,6 +135,39 @@ func TestKeptMessageMovesOnceThereIsSpace(t *testing.T) {
 	}
 }
 
+func TestKeptMessageReturnsAsItsOutcomeSays(t *testing.T) {
+	t.Parallel()
+	r := start(t, listenerL+section("broker", "dataDir: "+t.TempDir())+
+		section("queue", "name: q", "durable: yes", "persistAll: yes", "maxDeliveryAttempts: 3", "deadLetterAddress: missing"))
+	c := newTopicClient(t, r, "l", "c")
+	c.publish("q", 1)
+	consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+	c.releaseRepeatedly(consumer, 100)
+	if commits := r.Broker("broker").Info().Store.Commits; commits > 50 {
+		t.Errorf("releases that change nothing have taken %d commits", commits)
+	}
+	consumer.ModifyMessage(c.ctx, must(consumer.Receive(c.ctx, nil))(t), &amqp.ModifyMessageOptions{DeliveryFailed: true, UndeliverableHere: true})
+	c.publish("q", 2)
+	c.expect(consumer, 2)
+	c.expect(c.subscribe("q", nil), 1)
+}
+
+func TestReleaseCountsStopNoMove(t *testing.T) {
+	t.Parallel()
+	const count = 60
+	r := start(t, listenerL+section("queue", "name: small", "maxSize: 16000")+section("queue", "name: q", "redeliveryDelay: 1h", "deadLetterAddress: small"))
+	c := newTopicClient(t, r, "l", "c")
+	consumer := c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
+	for range count {
+		c.publish("q", 1)
+		c.releaseRepeatedly(consumer, 2)
+	}
+	eventually(t, "all messages are returned", func() bool { return r.storedQueue("q").Acquired == 0 })
+	if moved, err := r.Broker("broker").Move("q", "small", 0); moved != count || err != nil {
+		t.Errorf("%d messages have moved (%v), want %d", moved, err, count)
+	}
+}
+
 // releaseRepeatedly releases the next deliveries, and returns the delivery count of the last.
 func (c *topicClient) releaseRepeatedly(consumer *amqp.Receiver, times int) (count uint32) {
 	c.t.Helper()
