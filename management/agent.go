@@ -96,7 +96,6 @@ type Agent struct {
 	mu             watchedMutex                 // guards the fields below; held while a request is handled
 	entities       store                        // changed only with both locks held
 	indexes        map[*entityKind]*objectIndex // indexes of core objects, built on first use
-	deletedRows    map[string]bool              // names of the derived objects that requests have deleted
 	fromFile       fileObjects
 	listedAsConfig map[string]*entityKind // by identity: core objects created by request that 1.19 would also list as configuration
 	memberOps      map[string]memberOps   // by cluster name
@@ -121,7 +120,6 @@ func New(o Options) (*Agent, error) {
 		policy:     o.Policy, connections: o.Connections,
 		now:           o.Now,
 		kinds:         newKinds(),
-		deletedRows:   map[string]bool{},
 		queue:         requestQueue{ready: make(chan struct{}, 1)},
 		encoders:      make(chan struct{}, maxEncoders),
 		throttle:      throttle{cpuTime: o.Processor},

@@ -76,9 +76,6 @@ func findCoreIdentity(a *Agent, k *entityKind, req *Request) (identity string, e
 // index.
 func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
 	return func(a *Agent, k *entityKind, req *Request) (any, error) {
-		if a.deleteDerived(k, req) {
-			return nil, nil
-		}
 		identity, err := findCoreIdentity(a, k, req)
 		if err != nil {
 			return nil, err

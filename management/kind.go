@@ -21,7 +21,7 @@ type entityKind struct {
 	// selected is like byIdentity for one name or identity, as selected by attribute. It takes precedence.
 	selected func(a *Agent, from viewer, attribute, text string) table
 	// derive, if set, appends to a table of the type the objects that the waypoints, which are sorted by name, lack.
-	derive func(rows table, waypoints []directory.Waypoint, omit func(name string) bool)
+	derive func(rows table, waypoints []directory.Waypoint, existing *objectIndex)
 
 	// coreOps are the operations of a core type (MG 3); a standard operation that is missing answers 501. It is nil for stored
 	// types.
@@ -170,7 +170,7 @@ func newKinds() []*entityKind {
 		"router.config.address": {
 			rows: addressConfigRows, derive: deriveAddressConfigs,
 			byIdentity: byNumericIdentity(addressConfigColumns, func(a *Agent) func(...uint64) []router.AddressConfig { return a.core.AddressConfigs }),
-			coreOps:    objectOps(createAddressConfig, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteAddressConfig(id) }),
+			coreOps:    withDerivedDelete(objectOps(createAddressConfig, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteAddressConfig(id) })),
 		},
 		"router.config.linkRoute": {
 			rows:       linkRouteRows,
@@ -180,7 +180,7 @@ func newKinds() []*entityKind {
 		"router.config.autoLink": {
 			rows: autoLinkRows, derive: deriveAutoLinks,
 			byIdentity: byNumericIdentity(autoLinkColumns, func(a *Agent) func(...uint64) []linkroute.AutoLink { return a.autoLinks.List }),
-			coreOps:    objectOps(createAutoLink, func(a *Agent, _ *Request, id uint64) error { return a.autoLinks.Delete(id) }),
+			coreOps:    withDerivedDelete(objectOps(createAutoLink, func(a *Agent, _ *Request, id uint64) error { return a.autoLinks.Delete(id) })),
 		},
 		"router.config.exchange": {
 			rows: exchangeRows, saveDependents: saveBindings,

@@ -143,7 +143,7 @@ func (k *entityKind) hasObjects() bool {
 // runInternalOp runs a core operation on the agent's own behalf. As with a request, any error except Not Found is logged.
 func (a *Agent) runInternalOp(k *entityKind, op string, properties, body amqp.Map) Response {
 	properties = append(properties, amqp.MapEntry{Key: "operation", Value: op}, amqp.MapEntry{Key: "type", Value: k.LongName})
-	return a.handleCore(k, op, &Request{Properties: properties, Body: body})
+	return a.handleCore(k, op, &Request{Properties: properties, Body: body, internal: true})
 }
 
 // markListedAsConfig records an object that a request created with the short type name. 1.19 also lists those in its configuration

@@ -18,6 +18,7 @@ type Request struct {
 	Body          any // the value of the body's one amqp-value section, else nil
 	From          Asker
 
+	internal bool // the agent issued the request, with runInternalOp
 	forQueue bool // the agent issued the request on behalf of an embedded queue
 	force    bool // a CREATE may give a name a second meaning
 

@@ -80,7 +80,6 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 func (a *Agent) deleteWaypoint(broker, name string) {
 	a.withdrawName(broker, nameKey(name))
 	a.deleteAutoLinks(broker, name)
-	a.forgetDeletedRows(broker, name)
 }
 
 // syncWaypoint updates a queue's waypoint and directory record to match its definition. It logs a failure.

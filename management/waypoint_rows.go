@@ -18,6 +18,7 @@ import (
 // waypointView is the optional part of a [Core] from which the rows are derived. [router.Router] documents the methods.
 type waypointView interface {
 	HostedWaypoints(space string, names ...string) []directory.Waypoint
+	DeleteWaypointRow(broker, name string, row directory.WaypointRows)
 	AddressesWithWaypoints(space string, only ...string) []router.AddressInfo
 }
 
@@ -52,8 +53,7 @@ func (a *Agent) withDerived(k *entityKind, from viewer, rows table, queues ...st
 		rows = k.byIdentity(a, nil)
 	}
 	if view, ok := a.core.(waypointView); ok && !from.omitDerived {
-		existing := a.indexOf(k).byName
-		k.derive(rows, view.HostedWaypoints(from.space, queues...), func(name string) bool { return existing[name] != nil || a.deletedRows[name] })
+		k.derive(rows, view.HostedWaypoints(from.space, queues...), a.indexOf(k))
 	}
 	return rows
 }
@@ -66,9 +66,17 @@ func (a *Agent) derivedCandidates(k *entityKind, from viewer, attribute, text st
 	if id, err := strconv.ParseUint(text, 10, 64); attribute == "identity" && err == nil && id >= firstDerivedIdentity {
 		return a.withDerived(k, from, nil)
 	}
-	rest, ok := strings.CutPrefix(text, waypointPrefix)
-	if attribute == "identity" || !ok {
-		return storedTable{}
+	if queues := a.queuesOfRow(text); attribute != "identity" && queues != nil {
+		return a.withDerived(k, from, nil, queues...)
+	}
+	return storedTable{}
+}
+
+// queuesOfRow returns the queues whose waypoints might have an object with a name.
+func (a *Agent) queuesOfRow(name string) []string {
+	rest, ok := strings.CutPrefix(name, waypointPrefix)
+	if !ok {
+		return nil
 	}
 	queues := []string{rest}
 	for _, e := range a.brokers() { // both a broker and a queue may have slashes in their names
@@ -76,35 +84,53 @@ func (a *Agent) derivedCandidates(k *entityKind, from viewer, attribute, text st
 			queues = append(queues, link[:max(0, strings.LastIndex(link, "/"))])
 		}
 	}
-	return a.withDerived(k, from, nil, queues...)
+	return queues
 }
 
-// deleteDerived applies a DELETE to the derived object that it selects, and reports whether there is one. Its row is all that it has.
-func (a *Agent) deleteDerived(k *entityKind, req *Request) bool {
-	key, err := selectorKey(req)
-	if err != nil {
-		return false
-	}
-	rows := a.derivedCandidates(k, req.viewer(), key, req.text(key))
-	row, found := findRow(rows, key, req.text(key))
-	if found {
-		a.deletedRows[scalarText(rows.Value(row, "name"))] = true
-	}
-	return found
-}
-
-// forgetDeletedRows makes a later queue of the name show its whole waypoint.
-func (a *Agent) forgetDeletedRows(broker, queue string) {
-	queue = address.Plain(queue)
-	a.withObjects(func() {
-		for _, name := range []string{waypointPrefix + queue, waypointLinkName(broker, queue, "out"), waypointLinkName(broker, queue, "in")} {
-			delete(a.deletedRows, name)
+// withDerivedDelete extends the operations of a type with derived rows. A deleted object, whether it was derived or not, is not
+// derived again.
+func withDerivedDelete(ops map[string]coreOp) map[string]coreOp {
+	deleteObject := ops[opDelete]
+	ops[opDelete] = func(a *Agent, k *entityKind, req *Request) (any, error) {
+		if req.internal {
+			return deleteObject(a, k, req)
 		}
-	})
+		rows, row, err := findCoreRow(a, k, req)
+		if err != nil {
+			return nil, err
+		}
+		if _, exists := a.indexOf(k).byIdentity[scalarText(rows.Value(row, "identity"))]; exists {
+			if _, err := deleteObject(a, k, req); err != nil {
+				return nil, err
+			}
+		}
+		a.deleteDerived(k, scalarText(rows.Value(row, "name")))
+		return nil, nil
+	}
+	return ops
+}
+
+func (a *Agent) deleteDerived(k *entityKind, name string) {
+	view, ok := a.core.(waypointView)
+	queues := a.queuesOfRow(name)
+	if !ok || queues == nil {
+		return
+	}
+	for _, w := range view.HostedWaypoints("", queues...) {
+		rows := map[string]directory.WaypointRows{
+			waypointLinkName(w.Broker, w.Name, "out"): directory.OutRow, waypointLinkName(w.Broker, w.Name, "in"): directory.InRow,
+		}
+		if k.Name == "router.config.address" {
+			rows = map[string]directory.WaypointRows{waypointPrefix + w.Name: directory.AddressRow}
+		}
+		if row, ok := rows[name]; ok {
+			view.DeleteWaypointRow(w.Broker, w.Name, row)
+		}
+	}
 }
 
 // deriveAutoLinks is entityKind.derive for autolinks.
-func deriveAutoLinks(rows table, waypoints []directory.Waypoint, omit func(name string) bool) {
+func deriveAutoLinks(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
 	t := rows.(*snapshot[linkroute.AutoLink])
 	t.rows = slices.Grow(t.rows, 2*len(waypoints))
 	created := map[string]bool{} // their own names have the queue's spelling of the address
@@ -115,7 +141,7 @@ func deriveAutoLinks(rows table, waypoints []directory.Waypoint, omit func(name 
 	}
 	add := func(w directory.Waypoint, direction string, phase int) {
 		name := waypointLinkName(w.Broker, w.Name, direction)
-		if created[name] || omit(name) {
+		if created[name] || existing.byName[name] != nil {
 			return
 		}
 		al := linkroute.AutoLink{ID: derivedIdentity(name), Name: name, Address: w.Name, Direction: direction, Phase: phase, ContainerID: w.Broker, Status: "inactive"}
@@ -125,22 +151,22 @@ func deriveAutoLinks(rows table, waypoints []directory.Waypoint, omit func(name 
 		t.rows = append(t.rows, al)
 	}
 	for _, w := range waypoints {
-		if w.Out {
+		if w.Out && w.Deleted&directory.OutRow == 0 {
 			add(w, "out", w.Ingress)
 		}
-		if w.In {
+		if w.In && w.Deleted&directory.InRow == 0 {
 			add(w, "in", w.Egress)
 		}
 	}
 }
 
 // deriveAddressConfigs is entityKind.derive for address configurations. The shards of a queue share one.
-func deriveAddressConfigs(rows table, waypoints []directory.Waypoint, omit func(name string) bool) {
+func deriveAddressConfigs(rows table, waypoints []directory.Waypoint, existing *objectIndex) {
 	t := rows.(*snapshot[router.AddressConfig])
 	t.rows = slices.Grow(t.rows, len(waypoints))
 	for i, w := range waypoints {
 		name := waypointPrefix + w.Name
-		if w.Configured || omit(name) || (i > 0 && waypoints[i-1].Name == w.Name) {
+		if w.Configured || w.Deleted&directory.AddressRow != 0 || existing.byName[name] != nil || (i > 0 && waypoints[i-1].Name == w.Name) {
 			continue
 		}
 		t.rows = append(t.rows, router.AddressConfig{

@@ -30,9 +30,10 @@ type hostedBroker struct {
 	described bool
 	states    bool // it states its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
-	sorted    ordered.Set[ordered.Pair]  // the names that are not templates, by address.SortKey
-	removals  map[directory.Key]struct{} // the names that stay until the last hold ends
-	claims    map[directory.Key]struct{} // the names that have a record of their claim
+	sorted    ordered.Set[ordered.Pair]                // the names that are not templates, by address.SortKey
+	removals  map[directory.Key]struct{}               // the names that stay until the last hold ends
+	claims    map[directory.Key]struct{}               // the names that have a record of their claim
+	deleted   map[directory.Key]directory.WaypointRows // see DeleteWaypointRow
 	announced queuelink.Record
 	wait      *replicaWait // nil = none
 
@@ -43,6 +44,7 @@ func (d *queueDirectory) hostedBroker(name string) *hostedBroker {
 	b := d.hosted[name]
 	if b == nil {
 		b = &hostedBroker{names: map[directory.Key]directory.Entry{}, removals: map[directory.Key]struct{}{}, claims: map[directory.Key]struct{}{}}
+		b.deleted = map[directory.Key]directory.WaypointRows{}
 		b.broker, b.Host = name, queuelink.NewHost(d.r.opts.ID, name)
 		d.hosted[name] = b
 	}
@@ -135,6 +137,7 @@ func (d *queueDirectory) listNames(b *hostedBroker, changes map[directory.Key]*d
 			continue
 		default:
 			delete(b.names, key)
+			delete(b.deleted, key)
 			if was != nil && !key.Template {
 				b.sorted.Delete(address.SortKey(key.Name))
 			}

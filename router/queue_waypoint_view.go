@@ -25,6 +25,17 @@ func (r *Router) HostedWaypoints(space string, names ...string) (all []directory
 	return all
 }
 
+// DeleteWaypointRow makes [Router.HostedWaypoints] report a row as deleted, for as long as the broker lists the name.
+func (r *Router) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
+	r.callCore(func(r *core) {
+		if b, key := r.queues.hosted[broker], (directory.Key{Name: name}); b != nil {
+			if _, listed := b.names[key]; listed {
+				b.deleted[key] |= row
+			}
+		}
+	})
+}
+
 // AddressesWithWaypoints returns what [Router.Addresses] would if every queue and topic in an address space had its waypoint.
 func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressInfo {
 	var names []string
@@ -103,6 +114,7 @@ func (d *queueDirectory) hostedWaypoints(name string) (all []directory.Waypoint)
 		all = append(all, directory.Waypoint{
 			Broker: broker, Name: name, Out: out, In: in, Active: d.route(b.Host) != nil,
 			Configured: cfg != nil && cfg.IngressPhase != cfg.EgressPhase, Ingress: int(ingress - '0'), Egress: int(egress - '0'),
+			Deleted: b.deleted[key],
 		})
 	}
 	return all

@@ -169,7 +169,10 @@ func TestDeletedRowsReturnWithTheWaypointOrTheQueue(t *testing.T) {
 	both := []string{"queue/broker/q/in", "queue/broker/q/out"}
 	for _, commands := range [][]string{
 		{"delete --type queue --name q", "create --type queue --name q"},
+		{"update --type queue --name q waypoint=false", "update --type queue --name q waypoint=true"},
 		{"create --type exchange --name x address=x", "create --type binding --name b exchangeName=x bindingKey=# nextHopAddress=q"},
+		{"delete --type queue --name q", "create --type queue --name q"},
+		{"delete --type queue --name q", "create --type queue --name q"}, // the deleted autolinks were never derived
 	} {
 		for _, name := range both {
 			r.manage("delete --type autoLink --name " + name)

@@ -5,11 +5,22 @@ import "strings"
 // A Waypoint describes the waypoint of a queue or topic at one of this router's brokers, whether or not that exists (QUEUE 4.4).
 type Waypoint struct {
 	Broker, Name    string
-	Out, In         bool // see [Entry.AutoLinks]
-	Active          bool // the broker is connected to its router
-	Configured      bool // an address configuration gives the name its phases
-	Ingress, Egress int  // the phases
+	Out, In         bool         // see [Entry.AutoLinks]
+	Active          bool         // the broker is connected to its router
+	Configured      bool         // an address configuration gives the name its phases
+	Ingress, Egress int          // the phases
+	Deleted         WaypointRows // by management requests
 }
+
+// WaypointRows is a set of the rows that management derives for a waypoint.
+type WaypointRows uint8
+
+// The rows of the address configuration and of the two autolinks.
+const (
+	AddressRow WaypointRows = 1 << iota
+	OutRow
+	InRow
+)
 
 // AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker, and in comes from it. e may be nil.
 func (e *Entry) AutoLinks(key Key, secondary bool) (out, in bool) {
