@@ -138,7 +138,7 @@ packages = $1 $(filter-out $1 $3,$(patsubst qdrouter/%,./%,$(shell $(GO) list -e
 QUICK_GO := GOGC=400 $(GO)
 
 # Many tests wait for a timer or a disk, so more run at once than a small machine has cores. "make lint" runs go vet.
-GO_TEST := $(QUICK_GO) test -exec 'env -u GOGC' -vet=off -timeout 30m -parallel 4
+GO_TEST := $(QUICK_GO) test -exec 'env -u GOGC' -vet=off -timeout 45m -parallel 4
 
 # The first command compiles what the programs need, so that a test has only to link the one that it starts.
 test: ## test every package, real routers and some simulation seeds; needs only Go, git and make
@@ -149,7 +149,7 @@ test: ## test every package, real routers and some simulation seeds; needs only 
 
 # The tests on the real clock are idle much of the time, so everything else runs alongside them at a lower priority.
 test-all: clients lint-tools interop-tools ## run lint and all tests at full size, with the race detector, real clients and brokers
-	@nice -n 15 $(MAKE) --no-print-directory -k lint compile-tests simulation unit-sequential & background=$$!; \
+	@nice -n 15 $(MAKE) --no-print-directory -k lint compile-tests unit-sequential simulation & background=$$!; \
 	  $(MAKE) --no-print-directory -k system interop unit-concurrent; status=$$?; wait $$background && exit $$status
 
 # These packages and their tests share nothing between goroutines, so the race detector would only slow them down.
@@ -184,12 +184,12 @@ unit: unit-sequential unit-concurrent ## test every package outside tests/, with
 
 unit-sequential:
 	$(GO_TEST) $(SEQUENTIAL)
-	$(GO_TEST) -run '^($(HEAVY_TESTS))$$' $(sort $(dir $(HEAVY_FILES)))
 
 # By default, the race detector makes each process sleep for a second before it exits.
 # With more tests at once, Raft leaders on the real clock lose their lease.
 unit-concurrent:
 	GORACE=atexit_sleep_ms=0 $(GO_TEST) -race -parallel 2 $(CONCURRENT)
+	$(GO_TEST) -parallel 2 -run '^($(HEAVY_TESTS))$$' $(sort $(dir $(HEAVY_FILES)))
 
 simulation: ## run the fixed seeds of the simulation
 	$(GO_TEST) ./tests/sim

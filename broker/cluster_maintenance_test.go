@@ -126,7 +126,7 @@ func (c snapshotGate) Write(b []byte) (int, error) {
 
 // While a snapshot is in flight, clients send more than the log's budget. The leader keeps those entries, so one snapshot is enough.
 func TestOneSnapshotIsEnoughUnderTraffic(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T) {
 		f, l := newTestCluster(t, 3), newLedger()

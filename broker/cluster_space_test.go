@@ -14,6 +14,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testsize"
 )
 
 // startOnDisks starts a three-member cluster on file systems of these sizes in MiB, with n1 as its leader.
@@ -111,6 +112,7 @@ func (f *testCluster) consumeAll(accepted int64) {
 // A leader with a large disk pauses senders before it fills the disks of a majority. The follower with the smallest disk
 // fills up, and recovers once the backlog is consumed.
 func TestClusterWithUnequalDisks(t *testing.T) {
+	testsize.Heavy(t)
 	if !smalldisk.Enter(t) {
 		return
 	}

@@ -294,7 +294,7 @@ func TestFlowStateSurvivesRestart(t *testing.T) {
 
 // Durable messages of any length are kept only on disk when the cache is full, and are read back in order.
 func TestLongMessagesWaitOnDisk(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1 << 20}, queue.Definition{Name: "q", Durable: true})
 	ctx, s := dial(t, addr)

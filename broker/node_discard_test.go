@@ -37,7 +37,7 @@ func (s *watchedStore) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []by
 }
 
 func TestMassExpiryKeepsPaceWithTheStore(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	const n = 30_000
 	for _, to := range []string{"", "expired"} {

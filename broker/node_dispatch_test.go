@@ -139,6 +139,7 @@ func keyed(key, group int, durable bool) []byte {
 }
 
 func TestIdleConsumersAreNotAsked(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	const consumers, messages = 1000, 20
 	for _, tt := range []struct {
@@ -292,6 +293,7 @@ func (c *crowd) actAtRandom(r *rand.Rand, durable bool) {
 }
 
 func TestPublishTestsOnlyTheSubscriptionsThatMayMatch(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "t", MaxCount: 5, Topic: queue.Topic{Enabled: true}})
 	c := newCrowd(t, addr, "t")

@@ -151,7 +151,7 @@ func TestDeadLettersWithinMemoryAreNotLost(t *testing.T) {
 
 // Short dead letters lose their annotations before they take a tenant far beyond its quota, and none is lost.
 func TestShortDeadLettersOfAFullTenantAreKept(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	const quota = 100_000
 	for _, disk := range []bool{false, true} {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestDeadLettersThatWaitForTheirTurnStayOnDisk(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	const count = 900 // of 40 KB
 	b, addr := start(t, broker.Options{Router: "R", Dir: t.TempDir(), Memory: 1000, Interval: 20 * time.Millisecond},

@@ -169,7 +169,7 @@ print(*free)')
         RABBITMQ_MNESIA_BASE="$dir/mnesia" RABBITMQ_LOG_BASE="$dir/logs" RABBITMQ_PID_FILE="$dir/pid" \
         RABBITMQ_CONFIG_FILE="$dir/rabbitmq.conf" RABBITMQ_ADVANCED_CONFIG_FILE="$dir/advanced.config" \
         RABBITMQ_ENABLED_PLUGINS_FILE="$dir/plugins" RABBITMQ_ALLOW_INPUT=1 \
-        RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS='-noinput +B i +S 2:2 +A 4 -kernel inet_dist_use_interface {127,0,0,1}' \
+        RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS='-noinput +B i +S 1:1 +A 4 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}' \
         $server >>"$dir.log" 2>&1 &
     pids="$pids $!"
 }

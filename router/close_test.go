@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // Close notifies every connection and ends every goroutine. Later connections are refused at once.
@@ -200,6 +201,7 @@ func TestDeadConnectionIsNotWoken(t *testing.T) {
 
 // A peer that provokes replies and never reads is cut off before it fills the router's memory. Messages to it stop much earlier.
 func TestPeerThatDoesNotRead(t *testing.T) {
+	testsize.Heavy(t)
 	floods := map[string]func(p *peer, i uint32){
 		"attaches": func(p *peer, i uint32) {
 			name := fmt.Sprint(i)

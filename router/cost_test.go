@@ -7,11 +7,13 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // With ten times as many objects, one operation may cost a little more, but not ten times as much. The test counts allocated bytes:
 // they are the same on any machine, and code that copies or lists all objects has to allocate.
 func TestCostDoesNotGrowWithScale(t *testing.T) {
+	testsize.Heavy(t)
 	exchange := func(g *rig) {
 		if _, err := g.r.AddExchange(Exchange{Name: "x", Address: "x", Method: address.MatchAMQP}); err != nil {
 			t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // A routed link is charged to the client for both of its halves, so the client may have fewer of them than of plain links.
@@ -30,6 +31,7 @@ func TestRoutedLinksAreCharged(t *testing.T) {
 }
 
 func TestOversizedMessageToChainedExchangesIsRejected(t *testing.T) {
+	testsize.Heavy(t)
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x"})
 	g.exchange(Exchange{Name: "next", Address: "y"})

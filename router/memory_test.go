@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
@@ -206,6 +207,7 @@ func TestMemoryOfLinks(t *testing.T) {
 // TestLongAddressList: a router that joins learns all addresses, however long their list is and
 // however little memory there is for messages.
 func TestLongAddressList(t *testing.T) {
+	testsize.Heavy(t)
 	g := newRig(t, func(o *Options) { longHelloMaxAge(o); o.MessageMemory, o.Log = 1<<20, silent{} })
 	_, fromA := g.routerPeerOffering("A", nil)
 	u := &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Delete: []string{}}

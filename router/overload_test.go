@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 // stall advances the time until a link without credit counts as stalled. A test that checks the state before the stall runs in a
@@ -184,6 +185,7 @@ func TestSettledQueueOfLostLink(t *testing.T) {
 
 // Until a link stalls, a message without credit drops no delivery that holds credit, and a backlog of those does not get it dropped (RT F93).
 func TestOwnMessagesBehindABacklog(t *testing.T) {
+	testsize.Heavy(t)
 	for _, settled := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil)

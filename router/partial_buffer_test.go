@@ -129,6 +129,7 @@ func forwardRandomFrames(t *testing.T, rng *rand.Rand) {
 
 // The same for every place at which two reads can meet, with a tiny message of another link between two frames.
 func TestEveryCutOfTheReads(t *testing.T) {
+	testsize.Heavy(t)
 	g := newRig(t, func(o *Options) { o.Log = quietLog{} })
 	to, from := g.peer(nil), g.peer(nil)
 	long, short := to.receiver("long", 1<<30), to.receiver("short", 1<<30)

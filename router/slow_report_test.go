@@ -75,6 +75,7 @@ func TestBypassedCopiesAreReported(t *testing.T) {
 
 // The only consumer of an address loses no large presettled message in a short pause. A drop after a longer one is reported (RT F93).
 func TestPresettledMessagesDuringAPause(t *testing.T) {
+	testsize.Heavy(t)
 	const sent = 20
 	for _, pause := range []time.Duration{3 * time.Second, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -101,7 +102,7 @@ func TestPresettledMessagesDuringAPause(t *testing.T) {
 
 // The limit of a short pause also applies to messages that are streamed during it, and a drop beyond it is reported (RT F93).
 func TestPresettledStreamsDuringAPause(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	for sent, fits := range map[int]bool{38: true, 48: false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, func(o *Options) { o.MessageMemory = 512 << 20 })

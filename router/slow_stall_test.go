@@ -38,6 +38,7 @@ var large = strings.Repeat("x", 16000)
 // for settled messages back, and the other consumers of the address get all later messages. When the stalled consumer resumes, it
 // gets messages again (RT F93).
 func TestStalledConsumerDoesNotBlockPublishers(t *testing.T) {
+	testsize.Heavy(t)
 	for _, way := range stallCauses {
 		for _, dist := range []Distribution{Balanced, Closest, Multicast} {
 			t.Run(fmt.Sprint(way.name, " ", dist), func(t *testing.T) {
@@ -85,6 +86,7 @@ func TestStalledConsumerDoesNotBlockPublishers(t *testing.T) {
 // TestStandingUnsettled: unsettled deliveries that are queued for a stalled consumer are released when their sender can send nothing
 // else. That includes large messages and multicast copies. Deliveries that were already sent stay with the consumer.
 func TestStandingUnsettled(t *testing.T) {
+	testsize.Heavy(t)
 	for _, way := range stallCauses {
 		for _, dist := range []Distribution{Balanced, Multicast} {
 			for _, size := range []int{16000, 2 * streamThreshold} {
@@ -154,6 +156,7 @@ func TestSlowCredit(t *testing.T) {
 // consumer is bounded in count and in bytes, for complete and for streamed messages. A consumer that is only slow keeps getting
 // messages.
 func TestPresettledBacklogFromRoutersIsBounded(t *testing.T) {
+	testsize.Heavy(t)
 	for _, size := range []int{10, 16000, 2 * streamThreshold} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			g := newRig(t, longHelloMaxAge)
@@ -197,6 +200,7 @@ func TestPresettledBacklogFromRoutersIsBounded(t *testing.T) {
 // TestStalledConsumerDoesNotBlockMulticast: stalled consumers block large multicast messages only until the stall is detected. After
 // that their backlog is bounded, they resume with complete messages, and the other consumers miss nothing.
 func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
+	testsize.Heavy(t)
 	for _, way := range stallCauses {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way.name, " settled ", settled), func(t *testing.T) {
@@ -270,7 +274,7 @@ func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
 // TestGrowingMulticastIsAbortedForStalledConsumer: a multicast message that keeps growing is aborted for a stalled consumer, and
 // arrives complete at the others.
 func TestGrowingMulticastIsAbortedForStalledConsumer(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	for _, way := range stallCauses {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way.name, " settled ", settled), func(t *testing.T) {

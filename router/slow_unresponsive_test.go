@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 )
 
 var sharedAddresses = []AddressConfig{{Prefix: "all", Distribution: Multicast, Priority: -1}, {Prefix: "near", Distribution: Closest, Priority: -1}}
@@ -27,6 +28,7 @@ func publish(snd, good *end, n int, d time.Duration, to ...string) (all []*sent)
 // TestSilentConsumer: a consumer that has credit but sends no outcomes does not block delivery to other consumers, local or remote,
 // and misses no message. When it finally settles, the sender has its initial credit and no more (RT F36b).
 func TestSilentConsumer(t *testing.T) {
+	testsize.Heavy(t)
 	for _, c := range []struct {
 		name, target, silent, good string
 		each                       int
@@ -137,6 +139,7 @@ func TestAllBusy(t *testing.T) {
 // TestPauseLosesNothing: a multicast consumer misses no message by stalling for three seconds, or by having no credit for any length
 // of time. Meanwhile the other consumers get more messages than the sender may have unsettled (RT F36a, F36b).
 func TestPauseLosesNothing(t *testing.T) {
+	testsize.Heavy(t)
 	const n = 40000 // more than the backlog limit
 	for credit, pause := range map[uint32]time.Duration{n: 3 * time.Second, 1000: 9 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testsize"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
@@ -97,6 +98,7 @@ func TestStreamMarked(t *testing.T) {
 
 // Messages arrive intact for all combinations of message, frame and write sizes.
 func TestStreamSizes(t *testing.T) {
+	testsize.Heavy(t)
 	for _, strip := range []bool{true, false} {
 		for _, frame := range []uint32{512, 1000, 16384, 100000} {
 			for _, once := range []int{0, 1000, 40000} {
@@ -159,6 +161,7 @@ func TestStreamWaits(t *testing.T) {
 // The sender's session window bounds the stream backlog, and reopens when the receiver resumes (RT F63). A message is paused once,
 // not at each megabyte.
 func TestStreamBackPressure(t *testing.T) {
+	testsize.Heavy(t)
 	g := newRig(t, nil)
 	a := g.peer(nil)
 	b := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 1 })
@@ -341,6 +344,7 @@ func TestStreamWithoutConsumer(t *testing.T) {
 // If its receiver is lost, a partly sent stream counts as released. The rest is read and dropped, and settlement follows the last
 // frame (RT 2.9, F57).
 func TestStreamReceiverGone(t *testing.T) {
+	testsize.Heavy(t)
 	for way, lose := range linkEndings {
 		for _, settled := range []bool{false, true} {
 			t.Run(fmt.Sprint(way, " ", settled), func(t *testing.T) {

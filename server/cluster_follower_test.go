@@ -13,14 +13,14 @@ import (
 
 // A follower lists and withdraws a queue without a pass over the others.
 func TestFollowerHandlesOnlyTheChangedQueue(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	const others, allowed = 3000, 200 // bytes for each of the others; a copy of a definition has twice as many
 	var queues strings.Builder
 	for i := range others {
 		queues.WriteString(section("queue", fmt.Sprint("name: q", i)))
 	}
 	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
-	// A busy machine must not change the leader. With the race detector, the one write that creates all queues can take many seconds.
+	// A busy machine must not change the leader.
 	const patient = "electionTimeout: 2000\n    watchdogInterval: 60"
 	member := func(id string) *testServer {
 		return start(t, section("router", "id: "+id)+section("broker", "name: b", "dataDir: "+t.TempDir())+section("brokerCluster", members, patient)+queues.String())

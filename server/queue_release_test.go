@@ -105,6 +105,7 @@ func TestOnlyFailuresDropAMessage(t *testing.T) {
 						annotations := amqp.Annotations{"x-opt-reason": "busy", "x-opt-qd.releases": int64(0)}
 						consumer.ModifyMessage(c.ctx, m, &amqp.ModifyMessageOptions{DeliveryFailed: true, Annotations: annotations})
 					case '|':
+						consumer.Close(c.ctx) // in good order, which is no failure
 						r.shutDown()
 						r = start(t, conf)
 						c = newTopicClient(t, r, "l", "c")

@@ -30,7 +30,7 @@ type guardedRoute struct {
 // Each restricted identity is refused each resource over each route (MG 9). The identities that may use a route show
 // that the attempt would work.
 func TestRestrictedIdentitiesAreRefused(t *testing.T) {
-	testsize.Long(t)
+	testsize.Heavy(t)
 	t.Parallel()
 	t.Run("by listener", func(t *testing.T) { newGuardedNetwork(t).tryAllRoutes(t) })
 	t.Run("by token", func(t *testing.T) { newGuardedNetworkWith(t, corpKey.Section(t, "corp")).tryAllRoutes(t) })

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/alloctest"
+	"qdrouter/internal/testsize"
 )
 
 func openForDefinitions(t *testing.T, dir string) (s *Store, apply func(...queue.Op)) {
@@ -54,6 +55,7 @@ func TestStoreRemembersItsLatestChanges(t *testing.T) {
 }
 
 func TestLoadDecodesOnlyTheDefinitionsThatHaveChangedSinceOpen(t *testing.T) {
+	testsize.Heavy(t)
 	const queues = 5000
 	dir := t.TempDir()
 	s, apply := openForDefinitions(t, dir)

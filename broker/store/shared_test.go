@@ -296,6 +296,7 @@ func TestDamageToSharedRecords(t *testing.T) {
 }
 
 func TestSubscriptionsAreDeletedOnADiskWithoutAFreeByte(t *testing.T) {
+	testsize.Heavy(t)
 	onSmallDisk(t, 160*mib, func(disk *smalldisk.Disk, s *Store) {
 		const n = 80_000 // their counts take more than the file's reserve
 		apply(t, s, declare(2, "other", true))

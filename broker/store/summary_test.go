@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/testsize"
 )
 
 // wantSummariesTrue compares what Load gives with what the records say, and returns the number of summaries in use.
@@ -49,6 +50,7 @@ func wantSummariesTrue(t *testing.T, s *Store) (n int) {
 }
 
 func TestSummariesMatchTheRecords(t *testing.T) {
+	testsize.Heavy(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(3, 4))
 	s := open(t, t.TempDir(), Options{})

@@ -12,7 +12,7 @@ func Long(t testing.TB) {
 	}
 }
 
-// Heavy is [Long] for a test that takes much CPU time and does one thing at a time. It also skips the test under the race detector.
+// Heavy is [Long] for a test that takes much CPU time, and whose subject is not concurrency. It also skips the test under the race detector.
 // Call it in the test function itself, where the Makefile finds the call and runs the test without the detector.
 func Heavy(t *testing.T) {
 	t.Helper()

@@ -113,7 +113,6 @@ func TestPauseAtMostDoublesAdvertisements(t *testing.T) {
 		})
 	}
 	t.Run("some of 200", func(t *testing.T) {
-		testsize.Heavy(t)
 		t.Parallel()
 		n := check(t, 200, thisRelease, []int{1, 50, 199})
 		n.cut(n.cables[200], 0)

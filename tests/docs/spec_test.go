@@ -22,6 +22,7 @@ var (
 	// numbered item is cited as SECTION.ITEM.
 	defined = regexp.MustCompile(`^(#+ |[-|] *)?(?:\*\*)?(?:(?:SEC|EDGE|WEB|QUEUE) )?([A-Z]?\d+(?:\.\d+)*[a-z]?)\b`)
 	ruleID  = `(?:[A-Z]\d+[a-z]?|\d+(?:\.\d+)*)\b`
+	citedID = regexp.MustCompile(ruleID)
 	cited   = regexp.MustCompile(`\b(RT|IR|MG|CFG|FC|SEC|EDGE|WEB|QUEUE) (?:sections? )?(` + ruleID + `(?:(?:, | and | to |–)` + ruleID + `)*)`)
 )
 
@@ -62,7 +63,7 @@ func TestCitedRulesExist(t *testing.T) {
 			return err
 		}
 		for _, m := range cited.FindAllSubmatch(text, -1) {
-			for _, id := range regexp.MustCompile(ruleID).FindAllString(string(m[2]), -1) {
+			for _, id := range citedID.FindAllString(string(m[2]), -1) {
 				cites++
 				if rule := string(m[1]) + " " + id; !rules[rule] {
 					t.Errorf("%s cites %s, which docs/spec/%s does not have", path, rule, specFiles[string(m[1])])

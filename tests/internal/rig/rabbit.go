@@ -156,7 +156,7 @@ func (r *Rabbit) environ() []string {
 		"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(r.dir, "enabled_plugins"),
 		"RABBITMQ_PID_FILE=" + filepath.Join(r.dir, "pid"),
 		"RABBITMQ_ALLOW_INPUT=1", // makes the script exec the server instead of forking it
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-noinput +B i +S 2:2 +A 4 -kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-noinput +B i +S 1:1 +A 4 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}",
 	}
 	return env
 }
