@@ -146,6 +146,7 @@ func (a *app) transact(c *Controller, with *history.Destination, work func(*Txn,
 		record.Result = history.Unknown
 		a.signal(committing, with)
 	}
+	record.Discharged = a.history.Now()
 	o := discharge(x, abort)
 	record.Ended = a.history.Now()
 	switch {

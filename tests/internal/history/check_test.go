@@ -99,6 +99,18 @@ func TestCheck(t *testing.T) {
 		s.send(Accepted)
 		s.receive(s.send(Accepted))
 	}
+	// Another subscriber shows that a commit without an answer has taken effect. The reader gets only a message from some time after its send.
+	behindCommit := func(after Time) func(*script) {
+		return func(s *script) {
+			x := s.transaction(Unknown)
+			x.Discharged = 5 * time.Second
+			other := s.AddReader(&Reader{Name: "other", Of: s.to})
+			m := s.send(Accepted, in(x))
+			time.Sleep(after)
+			s.receive(s.send(Accepted, func(m *Send) { m.Producer = "other" }))
+			s.receive(m, func(r *Receipt) { r.From = other })
+		}
+	}
 	// The router "here" is cut off from second 2 to second 4.
 	modifiedAt := func(router string, sent Time) func(*script) {
 		return func(s *script) {
@@ -150,6 +162,8 @@ func TestCheck(t *testing.T) {
 		{"queue bypassed", queue, emptied, func(s *script) { s.receive(s.send(Accepted), direct) }, QueueBypassed},
 
 		{"left behind by a subscriber", topic, Reader{}, func(s *script) { s.receive(s.send(Accepted)); s.send(Accepted) }, ""},
+		{"overtaken before an unanswered commit", topic, Reader{}, behindCommit(0), ""},
+		{"gap after an unanswered commit", topic, Reader{}, behindCommit(time.Minute), SubscriberGap},
 		{"gap", topic, Reader{}, gap, SubscriberGap},
 		{"gap in a temporary queue", Destination{Kind: Temporary}, Reader{}, gap, TemporaryEmptied},
 		{"gap in a durable subscription", topic, Reader{Durable: true}, gap, AcceptedLost},

@@ -129,6 +129,7 @@ type Transaction struct {
 	CreditRevoked bool // at the commit, the router had taken back all credit of its sender
 
 	Began, Ended Time
+	Discharged   Time // when the commit or rollback was sent
 }
 
 // AddTransaction records a transaction that is about to be declared.

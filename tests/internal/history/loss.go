@@ -53,6 +53,9 @@ func (c *checker) storedBy(s *Send) Time {
 	if s.result() == Presettled {
 		return c.worksFrom(s.route(), s.Sent) + storeLag
 	}
+	if x := s.Txn; x != nil && (x.Result == Unknown || x.Result == InDoubt) {
+		return max(s.settled(), c.worksFrom(s.route(), x.Discharged)+storeLag)
+	}
 	return s.settled()
 }
 
