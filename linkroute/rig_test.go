@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
@@ -101,12 +102,14 @@ type peer struct {
 
 // A link is a peer's half of one.
 type link struct {
-	l      *amqp.Link
-	attach *amqp.Attach // the router's
-	detach *amqp.Detach
-	bodies []string
-	ids    []amqp.Serial
-	said   []string // the outcomes of this end's deliveries
+	l       *amqp.Link
+	attach  *amqp.Attach // the router's
+	detach  *amqp.Detach
+	bodies  []string
+	ids     []amqp.Serial
+	said    []string   // the outcomes of this end's deliveries
+	states  []amqp.Raw // the same, as they have arrived
+	partial []byte
 }
 
 // container adds an open connection of role route-container. accept answers the router's attaches.
@@ -125,11 +128,11 @@ func (g *rig) client() *peer {
 	return p
 }
 
-func (g *rig) peer(o router.ConnOptions, id string, accept func(*link)) *peer {
+func (g *rig) peer(o router.ConnOptions, id string, accept func(*link), properties ...amqp.MapEntry) *peer {
 	o.ID, o.Incoming, o.Host, o.MaxFrameSize, o.LinkCapacity = g.r.NextConnectionID(), true, "127.0.0.1:1", 16384, 250
 	o.StripIn, o.StripOut = true, true
 	p := &peer{g: g, accept: accept}
-	p.eng = amqp.NewConn(amqp.ConnConfig{ContainerID: id, MaxFrameSize: 65536, ChannelMax: 10}, p)
+	p.eng = amqp.NewConn(amqp.ConnConfig{ContainerID: id, MaxFrameSize: 65536, ChannelMax: 10, Properties: amqp.AppendValue(nil, amqp.Map(properties))}, p)
 	p.c = g.r.NewConn(o, p)
 	g.peers = append(g.peers, p)
 	p.eng.Open()
@@ -240,12 +243,19 @@ func (p *peer) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 func (p *peer) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	k := l.Owner.(*link)
 	cp := *d
+	cp.Error = d.Error.Clone()
 	k.detach = &cp
 	l.Detach(d.Closed, nil)
 }
 
 func (p *peer) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	k := l.Owner.(*link)
+	if payload, k.partial = append(k.partial, payload...), nil; t.Aborted {
+		return nil
+	} else if t.More {
+		k.partial = payload
+		return nil
+	}
 	s, err := amqp.WalkMessage(payload, amqp.DepthAll, true)
 	if err != nil {
 		p.g.t.Fatal(err)
@@ -253,6 +263,9 @@ func (p *peer) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 	v, _, err := amqp.DecodeValue(payload[s.Body+3:])
 	if err != nil {
 		p.g.t.Fatal(err)
+	}
+	if request, err := queuelink.ParseRequest(payload); err == nil {
+		v = []byte(map[[2]bool]string{{true}: "declare", {false}: "commit", {false, true}: "rollback"}[[2]bool{request.Declare, request.Fail}])
 	}
 	k.bodies = append(k.bodies, string(v.([]byte)))
 	k.ids = append(k.ids, amqp.Serial(t.DeliveryID.V))
@@ -262,26 +275,32 @@ func (p *peer) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 func (p *peer) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	code, _ := amqp.StateCode(d.State)
 	text := map[uint64]string{amqp.CodeAccepted: "accepted", amqp.CodeReleased: "released", amqp.CodeModified: "modified"}[code]
+	if e, _ := amqp.DecodeRejected(d.State); e != nil {
+		text = string(e.Condition)
+	}
 	for id := amqp.Serial(d.First); !amqp.Serial(d.Last.Or(d.First)).Before(id); id++ {
 		for _, k := range p.links {
 			if i := slices.Index(k.ids, id); k.l.Session == s && i >= 0 && d.Role == !k.l.Role {
-				k.said = append(k.said, text)
+				k.said, k.states = append(k.said, text), append(k.states, d.State.Clone())
 			}
 		}
 	}
 }
 
 // attach attaches a link of a client: a sender to an address, or a receiver with credit.
-func (p *peer) attach(role amqp.Role, address string, credit uint32) *link {
-	k := &link{l: p.s.NewLink(fmt.Sprint("l", len(p.links)), role)}
-	k.l.Owner = k
-	p.links = append(p.links, k)
-	a := &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}}
+func (p *peer) attach(role amqp.Role, address string, credit uint32, edits ...func(*amqp.Attach)) *link {
+	a := &amqp.Attach{Name: fmt.Sprint("l", len(p.links)), Source: &amqp.Source{}, Target: &amqp.Target{}}
 	if role == amqp.RoleSender {
 		a.Target.Address = amqp.Some(address)
 	} else {
 		a.Source.Address = amqp.Some(address)
 	}
+	for _, edit := range edits {
+		edit(a)
+	}
+	k := &link{l: p.s.NewLink(a.Name, role)}
+	k.l.Owner = k
+	p.links = append(p.links, k)
 	k.l.Attach(a)
 	if credit > 0 {
 		k.l.Grant(credit)
@@ -293,10 +312,17 @@ func (p *peer) attach(role amqp.Role, address string, credit uint32) *link {
 // send sends unsettled messages with these bodies.
 func (k *link) send(bodies ...string) {
 	for _, body := range bodies {
-		d := &amqp.OutDelivery{}
-		k.ids = append(k.ids, k.l.Start(d))
-		k.l.SendFrames(d, true, true, amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, []byte(body)), 1<<20)
+		k.transfer(&amqp.OutDelivery{}, dataSection(body))
 	}
+}
+
+func dataSection(body string) []byte {
+	return amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, []byte(body))
+}
+
+func (k *link) transfer(d *amqp.OutDelivery, payload []byte) {
+	k.ids = append(k.ids, k.l.Start(d))
+	k.l.SendFrames(d, true, true, payload, 1<<20)
 }
 
 // settle gives everything received that outcome.

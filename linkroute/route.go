@@ -24,6 +24,8 @@ type LinkRoute struct {
 	AddExternalPrefix string // RT L14
 	DelExternalPrefix string
 
+	NamesByClient bool // subscriptionNames is client (RT L40)
+
 	// If these are set, the route serves only the named replication bridge of the named embedded broker.
 	Broker, Bridge string
 
@@ -151,6 +153,9 @@ func (s *LinkRoutes) add(k *router.Core, cfg LinkRoute, key address.Key) *linkRo
 		sp.table = k.HoldRoute(key)
 		sp.addPrefix, sp.delPrefix = cfg.AddExternalPrefix, cfg.DelExternalPrefix
 	}
+	if cfg.NamesByClient {
+		sp.namingByClient++
+	}
 	return &linkRoute{LinkRoute: cfg, core: k, target: sp}
 }
 
@@ -166,6 +171,9 @@ func (s *LinkRoutes) deactivate(lr *linkRoute) {
 		return
 	}
 	sp := lr.target
+	if lr.NamesByClient {
+		sp.namingByClient--
+	}
 	sp.localRoutes--
 	if sp.localRoutes == 0 {
 		sp.table.Release()
@@ -433,7 +441,8 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	if c != nil && !w.dynamic {
 		next = withAddress(next, sp.toExternal)
 	}
-	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: replyBuilder(q, w, sp, c != nil)}
+	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: replyBuilder(q, w, sp, c != nil),
+		NamesByClient: sp.namingByClient > 0}
 }
 
 // needsLookup reports whether an edge router should ask its interior router about an address, which is the case if no local

@@ -43,6 +43,8 @@ type routeTarget struct {
 	lastRemote  int            // index of the router used last; 0 = none since the costs changed (RT L17)
 	localRoutes int            // number of local link routes with this key
 
+	namingByClient int // number of those with NamesByClient
+
 	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
 	// L6, L14).
 	addPrefix, delPrefix string

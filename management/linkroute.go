@@ -33,6 +33,12 @@ var linkRouteColumns = columns[linkroute.LinkRoute]{
 	"dir":               func(l *linkroute.LinkRoute) any { return l.Direction },
 	"addExternalPrefix": func(l *linkroute.LinkRoute) any { return orNull(l.AddExternalPrefix) },
 	"delExternalPrefix": func(l *linkroute.LinkRoute) any { return orNull(l.DelExternalPrefix) },
+	"subscriptionNames": func(l *linkroute.LinkRoute) any {
+		if l.NamesByClient {
+			return "client"
+		}
+		return "edge"
+	},
 	"operStatus": func(l *linkroute.LinkRoute) any {
 		if l.Active {
 			return "active"
@@ -90,11 +96,15 @@ func createLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	if given("distribution") && k.Attribute("distribution").Tag(body["distribution"]) != router.LinkBalanced.String() {
 		return nil, badRequest("%s", linkroute.ErrDistribution)
 	}
+	names := k.Attribute("subscriptionNames").Tag(body["subscriptionNames"])
+	if given("subscriptionNames") && names != "edge" && names != "client" {
+		return nil, badRequest("subscriptionNames must be edge or client")
+	}
 	wanted := linkroute.LinkRoute{
 		Name: req.text("name"), Prefix: scalarText(body["prefix"]), Pattern: scalarText(body["pattern"]),
 		Direction: k.Attribute("direction").Tag(body[direction]), Connection: scalarText(body["connection"]), ContainerID: scalarText(body["containerId"]),
 		AddExternalPrefix: scalarText(body["addExternalPrefix"]), DelExternalPrefix: scalarText(body["delExternalPrefix"]),
-		Embedded: req.forQueue,
+		NamesByClient: names == "client", Embedded: req.forQueue,
 	}
 	if wanted.Name == "" {
 		wanted.Name = scalarText(body["name"])

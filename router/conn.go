@@ -62,9 +62,12 @@ type Conn struct {
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
-	anonymous anonymousBindings // owned by the core
+	anonymous   anonymousBindings     // owned by the core
+	subscribers map[string]*linkChain // the routed durable subscribers that lead to this connection, by name; owned by the core
+	trials      addressTrials         // owned by the core
 
 	commitsOvertake   atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
+	coordinates       atomic.Bool // the router has attached a link to the peer's coordinator
 	routesCoordinator atomic.Bool // the peer has attached a routed link to a coordinator, whose transactions the router does not know
 
 	timer timerEntry // owned by Router.timers

@@ -283,8 +283,8 @@ func (c *connReader) routeBuffered() {
 			m.via.inBatch++
 			direct = true
 		}
-		if m.in.pair != nil && m.in.pair.toCoordinator {
-			s.vetoCommit(m, b)
+		if m.in.pair != nil && m.in.pair.toCoordinator && s.mayDoubtCommits() {
+			s.doubtExternalCommit(m)
 		}
 	}
 	for i := 0; direct && i < len(b.messages); i++ {
@@ -333,6 +333,9 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	var buffer *sendBuffer
 	if in.direct != nil || m.route != nil || m.state != nil {
 		buffer = c.assignBrokerLink(m, b)
+	}
+	if m.state != nil && c.transactions != nil {
+		c.refuseSecondBroker(m)
 	}
 	if m.settled {
 		in.counts.countPresettled(m.hasConsumer(), b.second)

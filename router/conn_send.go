@@ -59,8 +59,9 @@ type lockedConn struct {
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
 	sendBuffers    map[*sendBuffer]struct{}
-	keptIncomplete int               // the bytes of their messages that are still arriving
-	transactions   *connTransactions // nil until the peer uses one
+	keptIncomplete int                         // the bytes of their messages that are still arriving
+	routedTargets  map[targetKey]*routedTarget // of the peer's anonymous links
+	transactions   *connTransactions           // nil until the peer uses one
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.

@@ -276,6 +276,7 @@ func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 	for _, b := range c.anonymous.byLink[l] {
 		b.close()
 	}
+	r.closeRoutedTargets(l)
 	if e := l.endpointOf(); e != nil {
 		e.detached(r, l)
 	}

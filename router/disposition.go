@@ -21,7 +21,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	touched := 0
 	if d.Role == amqp.RoleReceiver {
 		sess.lastResponseAt = e.in.b.now
-		var verbatim amqp.Raw // a queue counts a failed delivery only when the consumer says so
+		var verbatim amqp.Raw // a queue or broker counts a failed delivery only when the consumer says so
 		var ack *acknowledgement
 		if code == amqp.CodeModified {
 			verbatim = d.State.Clone()
@@ -39,6 +39,10 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				state, code := state, code
 				if verbatim != nil && st.fromQueue() && (code != amqp.CodeReleased || !st.mayReturnBatch()) {
 					state = verbatim
+				} else if code == amqp.CodeModified && st.out.pair != nil {
+					state = verbatim
+				} else if code == amqp.CodeTransactionalState && e.out.refusesAcknowledgement(st, state, e.in.b) {
+					state, code = amqp.StateReleased, amqp.CodeReleased
 				} else if ack != nil {
 					if state = e.out.enlistAcknowledgement(ack, st, e.in.b); state == nil && !d.Settled {
 						continue
@@ -49,8 +53,8 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				e.handleReceiverDisposition(st, state, code, d.Settled, &run)
 			}
 			e.out.flushSettleRun(&run, e.in.b.second)
-			if ack != nil && ack.t != nil && sess.abandoned.Hit(first, last, touched-before, ack.state) {
-				ack.t.fail(queuelink.AbandonedReason)
+			if ack != nil && sess.abandoned.Hit(first, last, touched-before, ack.state) {
+				e.out.failWork(ack.state, queuelink.AbandonedReason)
 			}
 			return latest, found
 		}
@@ -202,7 +206,7 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 	}
 	d.senderUpdated = true
 	if settled {
-		e.out.endBySender(d, nil)
+		e.out.endBySender(d, nil, e.in.b)
 		e.in.b.scheduleFlush(e.Conn)
 	}
 	e.forwardSenderDisposition(d, state, settled)
@@ -282,6 +286,9 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 // the session's lane.
 func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
+	if c.transactions != nil {
+		c.noteExternalOutcome(r, b)
+	}
 	if c.dead || s.s.Ended() {
 		return
 	}
@@ -291,8 +298,8 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		return
 	}
 	code, _ := amqp.StateCode(r.state)
-	if code == amqp.CodeDeclared && c.transactions != nil { // some brokers reuse their ids
-		c.transactions.foreign.take(string(queuelink.ParseDeclared(r.state)))
+	if code == amqp.CodeDeclared {
+		c.noteDeclared(s.in.Get(r.first), string(queuelink.ParseDeclared(r.state)))
 	}
 	now := b.second
 	var in *inLink // link of the deliveries counted in settled

@@ -19,10 +19,13 @@ type leg struct {
 
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
 func (c *connReader) routeMessage(m *message) {
-	if m.held {
+	if m.held || (m.in.pair != nil && m.in.pair.toCoordinator && c.holdCommand(m)) {
 		return
 	}
 	legs := c.planLegs(m, c.b.legs[:0])
+	if m.state != nil {
+		c.trackExternalWork(m, legs)
+	}
 	if m.span != nil {
 		m.span.recordLegs(m, legs)
 	}
@@ -53,6 +56,8 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 		return legs
 	case m.in.pair != nil:
 		return append(legs, leg{m: m, out: m.in.pair.out})
+	case m.routed != nil:
+		return append(legs, leg{m: m, out: m.routed})
 	case m.via != nil:
 		return append(legs, leg{m: m, out: m.via.out})
 	case a == nil: // unknown address
@@ -282,7 +287,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 
 // hasConsumer reports whether the message has a possible destination, including the fallback.
 func (m *message) hasConsumer() bool {
-	if m.in.pair != nil {
+	if m.in.pair != nil || m.routed != nil {
 		return m.refusal == nil
 	}
 	return m.via != nil || m.held || m.fwd.paths() > 0 || m.usableFallback() != nil

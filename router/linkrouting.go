@@ -64,6 +64,8 @@ type RoutedLink struct {
 	Answer func(far *amqp.Attach) *amqp.Attach
 	// Survives says that the peer's terminus outlives its connection (RT L33).
 	Survives bool
+	// NamesByClient says that a new durable subscription's name does not depend on its client's edge router (RT L40).
+	NamesByClient bool
 }
 
 // SetLinkRouting enables link routing. It must be called before the first connection.

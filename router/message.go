@@ -36,6 +36,7 @@ type message struct {
 	fwd         *forwarding
 
 	route    *anonymousRoute // of an anonymous message to a queue
+	routed   *outLink        // of an anonymous message to a link-routed address
 	via      *brokerLink     // the broker link on which it leaves or arrived
 	enlisted *transaction    // the transaction that counts it as work
 	group    uint64          // of a client's message to a queue; see readGroup
@@ -68,7 +69,7 @@ func (m *message) lookUpForwarding() {
 	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
 		m.fwd = m.to.fwd.Load()
 	}
-	if m.in.beyond != nil && m.refusal == nil && m.fwd.paths() == 0 {
+	if m.in.beyond != nil && m.routed == nil && m.refusal == nil && m.fwd.paths() == 0 {
 		m.redirectToUplink()
 	}
 }
@@ -169,7 +170,11 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 				return true
 			}
 		}
-		if c.resolveAnonymous(m, &s); m.refusal != nil {
+		byProperty := m.notes.To == nil
+		if c.resolveAnonymous(m, &s); byProperty && m.mayTakeLinkRoute() {
+			c.routeAnonymous(m, &s)
+		}
+		if m.refusal != nil {
 			m.noteRoutingError(&s)
 		}
 	}

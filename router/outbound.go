@@ -17,7 +17,7 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.via != nil {
 		o.via.arrived++
 	}
-	if o.state != nil && o.out.pair != nil && o.out.closed {
+	if o.state != nil && o.out.closed {
 		c.noteLateWork(o.out, o.state)
 	}
 	switch out := o.out; {
@@ -55,7 +55,8 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
-		!out.awaitsAnswer() && (out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
+		!out.awaitsAnswer() && (!out.external || out.refusalOf(o.size(), o.state) == nil) &&
+		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
 			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: o.state,
@@ -71,7 +72,8 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
 	}
-	if out.pair == nil && !c.canQueue(o) {
+	if !out.passesCredit() && !c.canQueue(o) {
+		c.noteLateWork(out, o.state)
 		c.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
 		c.refreshDirect(&out.link, b) // the message has not used its credit
 		return
@@ -348,7 +350,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		out.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
 	out.credit.Store(int32(min(credit, 1<<30)))
-	complete := out.pair == nil // no further message can arrive to use the remaining credit
+	complete := !out.passesCredit() // no further message can arrive to use the remaining credit
 	if out.direct != nil {
 		c.offerCredit(out, b)
 		complete = out.direct.exhausted() && !out.pausesProducer()
@@ -406,6 +408,9 @@ func (c *lockedConn) unblockLane(out *outLink) {
 func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
 		c.abortQueued(out, it, b)
+		return true
+	}
+	if out.external && c.refuseHead(out, it, b) {
 		return true
 	}
 	if !it.started {

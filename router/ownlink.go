@@ -43,7 +43,13 @@ func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwn
 
 // attachInSession is Attach in the session that choose returns.
 func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
-	r := k.r
+	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
+	a.MaxMessageSize = amqp.Some(uint64(0))
+	return k.r.attachAsGiven(c, choose, a, owner)
+}
+
+// attachAsGiven is attachInSession with the settle modes and size limit of a.
+func (r *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	snd := c.lock()
 	defer snd.unlock()
 	if snd.dead || !c.HasOpened() || snd.eng.CloseSent() || snd.eng.CloseReceived() {
@@ -54,8 +60,6 @@ func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, erro
 	if err != nil {
 		return nil, err
 	}
-	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
-	a.MaxMessageSize = amqp.Some(uint64(0))
 	for name := a.Name; snd.hasOwnLink(a.Name, a.Role); {
 		// The name can be in use if two peers have the same container id, or if a peer reconnects before its old connection is seen
 		// to be lost. A second link with that name would end the connection (RT E8) or steal the first link, in any session (AMQP
@@ -67,6 +71,7 @@ func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, erro
 	}
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
 	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
+	own.external = c.servesClients()
 	own.l.Attach(a)
 	r.scheduleFlush(c)
 	return own, nil
@@ -181,6 +186,7 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 	l.out.fallback = fallback
 	l.out.source, l.out.target = sourceAddress(a), targetAddress(a)
 	c.unlock()
+	l.noteTerms(a)
 	if l.addAsConsumer(to) {
 		l.r.noteAttached(l.link, a)
 	}

@@ -96,6 +96,7 @@ func (c *lockedConn) routedSession(near *session) (*session, error) {
 		}
 	}
 	if shared != nil {
+		shared.servesSeveral = true
 		return shared, nil
 	}
 	if free == nil && len(list) < routedSessions && (least == nil || c.eng.FreeChannels() > spareChannels) {
@@ -106,16 +107,29 @@ func (c *lockedConn) routedSession(near *session) (*session, error) {
 	}
 	switch {
 	case free != nil:
-		free.serves = key
+		free.serves, free.servesSeveral = key, false
 		return free, nil
 	case least != nil:
 		if len(near.shares) >= 16 { // most of these belong to connections that have ended
 			near.shares = near.shares[:0]
 		}
-		near.shares = append(near.shares, least.key())
+		near.shares, least.servesSeveral = append(near.shares, least.key()), true
 		return least, nil
 	}
 	return c.classSession(RoutedSession)
+}
+
+// sharesRoutedSessions reports whether some routed links of different near sessions share a session, or the next would.
+func (c *lockedConn) sharesRoutedSessions() bool {
+	used := 0
+	for _, s := range c.ownSessions[RoutedSession] {
+		if !s.s.Ended() && s.s.LinkCount() > 0 {
+			if used++; s.servesSeveral {
+				return true
+			}
+		}
+	}
+	return used >= routedSessions || (used > 0 && c.eng.FreeChannels() <= spareChannels)
 }
 
 // loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free

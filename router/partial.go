@@ -256,6 +256,9 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		p.copies, p.enlisted = []*stream{}, nil // it is not work of its transaction yet
 		return
 	}
+	if m.state != nil {
+		c.trackExternalWork(m, legs)
+	}
 	if len(legs) == 0 {
 		m.countFailure()
 		p.discard, p.failure = true, m.routingFailure()
@@ -346,7 +349,7 @@ func (c *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 		}
 		return // a presettled stream's credit is returned by the link that queued it
 	}
-	c.lock()
+	c.lock().endExternalWork(in.sess, p.id, "", c.b)
 	if in.sess.in.Get(p.id) == p.d {
 		in.removeUnsettled(p.d, nil)
 	}
@@ -367,7 +370,7 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	d.arriving = nil
 	senderEnd := was.senderSettled || p.settled
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
-		s.endBySender(d, was.state)
+		s.endBySender(d, was.state, c.b)
 		if p.settled { // a later frame made it presettled
 			d.in.counts.countPresettled(true, c.b.second)
 		}

@@ -37,6 +37,8 @@ func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 		if outcome = stateCommandUnsent; sent {
 			outcome = stateCommandInDoubt
 		}
+	case out.pair != nil && out.pair.anonymous:
+		outcome = out.anonymousLoss(sent)
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
 	case isTransactional(st.state): // the commit tells whether the broker has it
 		outcome = st.state

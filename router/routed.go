@@ -18,6 +18,9 @@ type linkPair struct {
 	out           *outLink
 	owningAddr    string // as management shows it (RT 6.1)
 	toCoordinator bool   // the link leads to a transaction coordinator
+	anonymous     bool   // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
+
+	heldCommands []*heldCommand // guarded by the in-link's connection
 
 	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One event may overtake another, so the
 	// handler reads the current value here.
@@ -36,6 +39,9 @@ type linkPair struct {
 	lostWork         *lostWork    // of a link to a coordinator that has had a message
 	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
 }
+
+// passesCredit reports whether the link is routed, and its sender has the receiver's credit.
+func (out *outLink) passesCredit() bool { return out.pair != nil && !out.pair.anonymous }
 
 // Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of messages but not their size. Above
 // routedHighWater the sender's credit is suspended, and at routedLowWater it is restored. Bytes beyond the high-water mark were in

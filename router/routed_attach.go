@@ -12,13 +12,14 @@ import (
 // The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
 // on, and its answer is passed back.
 type linkChain struct {
-	r         *core
-	near, far chainHalf
-	attach    *amqp.Attach // the near peer's attach; nil once the link is established
-	answer    func(*amqp.Attach) *amqp.Attach
-	answered  bool // the router's attach has been sent to the near peer
-	refused   bool // that attach had no terminus, so the far end's detach will follow
-	survives  bool
+	r            *core
+	near, far    chainHalf
+	attach       *amqp.Attach // the near peer's attach; nil once the link is established
+	answer       func(*amqp.Attach) *amqp.Attach
+	answered     bool // the router's attach has been sent to the near peer
+	refused      bool // that attach had no terminus, so the far end's detach will follow
+	survives     bool
+	subscription *subscriptionHold // nil unless it is a durable subscriber's
 }
 
 // chainHalf is one of the two links of a linkChain.
@@ -27,7 +28,7 @@ type chainHalf struct {
 	link         *Link
 	peerDetached bool // the peer's detach has arrived
 	detachSent   bool // the router's detach has been sent, or waits behind queued transfers
-	lost         bool // lost with its session or connection
+	lost         bool // lost with its session or connection; the far half also counts as lost until it is attached
 }
 
 var errAttachTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "Link attach does not fit into a frame of the next container"}
@@ -44,12 +45,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done boo
 	if r.routing == nil || !p.routable || r.skipsTemplateRoute(l, a, p) {
 		return false
 	}
-	q := &r.query // reused, so that attaches that are not routed allocate nothing
-	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, p.name, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
-	d := r.routing.Route(q)
-	near := q.Attach
-	q.Attach, q.Uplink = nil, nil
+	d, near := r.queryRoute(c, a, p.name, said)
 	switch {
 	case d == nil:
 		return false
@@ -62,21 +58,71 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done boo
 		r.refuseAttach(l, a, p.deniedIfRouted.err, p.deniedIfRouted.setting)
 		return true
 	}
-	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
+	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
 	x.near = chainHalf{chain: x, link: &Link{r: r, owner: &x.near, link: l}}
-	x.far = chainHalf{chain: x}
-	refusal := d.Refusal
-	if refusal == nil {
-		r.markOrigin(c, near, d)
-		refusal = x.attachFar(d)
-	}
-	if refusal == nil {
+	x.far = chainHalf{chain: x, lost: true}
+	to, refusal := r.destinationOf(d)
+	if refusal != nil {
+		x.giveUp(refusal)
 		return true
 	}
-	x.refuse(true, refusal)
-	x.r.noteRefused(x.near.link.link, x.attach, refusal, "")
-	r.dropLink(l)
+	l.own = x.near.link
+	r.markOrigin(c, near, d)
+	passTerms(d.Attach, near)
+	x.nameSubscription(to, d, func() {
+		x.tryAddress(to, d.Attach, func() { x.attachFar(to, d.Attach) })
+	})
 	return true
+}
+
+// queryRoute returns the decision about an attach on c, and an attach that the caller may keep if it is routed.
+func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
+	q := &r.query // reused, so that attaches that are not routed allocate nothing
+	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
+	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
+	d := r.routing.Route(q)
+	near := q.Attach
+	q.Attach, q.Uplink = nil, nil
+	return d, near
+}
+
+// destinationOf returns the connection on which a routed link goes on, or else its refusal.
+func (r *core) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
+	if d.Refusal != nil || d.Conn != nil {
+		return d.Conn, d.Refusal
+	}
+	if to := r.nextHop(d.Router); to != nil {
+		return to, nil
+	}
+	return nil, errNoRoute
+}
+
+// hasPeerLeft reports whether the near half has ended, or is about to.
+func (x *linkChain) hasPeerLeft() bool {
+	return x.near.lost || x.near.peerDetached || x.near.detachSent
+}
+
+// giveUp ends a chain that has no far half. It refuses the link, unless the peer has left.
+func (x *linkChain) giveUp(refusal *amqp.Error) {
+	if l := x.near.link.link; !x.hasPeerLeft() {
+		l.own = nil
+		x.refuse(true, refusal)
+		x.r.noteRefused(l, x.attach, refusal, "")
+		x.r.dropLink(l)
+	}
+	x.releaseSubscription()
+}
+
+// refusalOfAttach returns the refusal of a link whose far half cannot be attached.
+func refusalOfAttach(err error) *amqp.Error {
+	if err == errAttachSize {
+		return errAttachTooLong
+	}
+	return errNoRoute
+}
+
+func (x *linkChain) farSession(s *lockedConn) (*session, error) {
+	return s.routedSession(x.near.link.sess)
 }
 
 // skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
@@ -98,14 +144,11 @@ func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p permit) bool {
 // attaches that the chain keeps.
 const routedCopies = 2
 
-// attachFar attaches the far half and pairs it with the near one. It returns the error with which to refuse the link, or nil.
-func (x *linkChain) attachFar(d *RoutedLink) *amqp.Error {
-	to := d.Conn
-	if to == nil {
-		to = x.r.nextHop(d.Router)
-	}
-	if to == nil {
-		return errNoRoute
+// attachFar attaches the far half and pairs it with the near one, or refuses the link.
+func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
+	if x.hasPeerLeft() {
+		x.giveUp(nil)
+		return
 	}
 	near := x.near.link
 	sess := near.sess
@@ -115,21 +158,19 @@ func (x *linkChain) attachFar(d *RoutedLink) *amqp.Error {
 	}
 	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
 	near.conn.unlock()
-	k := Core{x.r}
-	far, err := k.attachInSession(to, func(s *lockedConn) (*session, error) { return s.routedSession(sess) }, d.Attach, &x.far)
-	switch {
-	case err == errAttachSize:
-		return errAttachTooLong
-	case err != nil:
-		return errNoRoute
+	far, err := x.r.attachAsGiven(to, x.farSession, onward, &x.far)
+	if err != nil {
+		x.giveUp(refusalOfAttach(err))
+		return
 	}
-	x.far.link = far
+	x.far.link, x.far.lost = far, false
 	p := &linkPair{in: near.in, out: far.out, toCoordinator: x.attach.Coordinator != nil}
 	if p.toCoordinator {
 		near.conn.routesCoordinator.Store(true)
+		to.coordinates.Store(true)
+		x.r.hadCoordinator.Store(true) // it may be a tenant's
 	}
 	written := targetAddress(x.attach)
-	near.own = near
 	if near.out != nil {
 		p.in, p.out = far.in, near.out
 		written = sourceAddress(x.attach)
@@ -144,7 +185,6 @@ func (x *linkChain) attachFar(d *RoutedLink) *amqp.Error {
 		x.r.pairLink(far, p, true)
 		x.r.pairLink(near, p, false)
 	}
-	return nil
 }
 
 // pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
@@ -203,6 +243,7 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 // taken over by the router instead.
 func (h *chainHalf) Attached(a *amqp.Attach) {
 	x := h.chain
+	x.far.link.noteTerms(a)
 	x.far.link.putInService()
 	if x.near.lost || x.near.detachSent {
 		return
@@ -215,8 +256,8 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 		return
 	}
 	reply := x.answer(a)
-	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(x.attach), amqp.Some(amqp.RcvSettleModeFirst) // RT L10
-	reply.MaxMessageSize, reply.Unsettled, reply.IncompleteUnsettled = amqp.Some(near.maxMessageSize()), nil, false
+	answerTerms(reply, x.attach, a, near.maxMessageSize())
+	reply.Unsettled, reply.IncompleteUnsettled = nil, false
 	near.recordTermini(x.attach)
 	x.far.link.recordTermini(a)
 	s := c.lock()
@@ -270,6 +311,7 @@ func (l *Link) putInService() {
 // Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach back.
 func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
 	h.peerDetached = true
+	defer h.chain.noteEnd()
 	if h.link.l.LocalDetached() {
 		h.detachSent = true // by the chain, or by the engine after a protocol violation
 		if h == &h.chain.near && !h.chain.answered {
@@ -291,11 +333,43 @@ func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
 	}
 }
 
-// Lost implements LinkOwner. It detaches the other half with qd:routed-link-lost (RT L33).
+// Lost implements LinkOwner. It detaches the other half (RT L33).
 func (h *chainHalf) Lost(bool) {
+	x, o := h.chain, h.other()
 	h.lost = true
-	if o := h.other(); !o.lost && !o.detachSent {
-		o.sendDetach(h == &h.chain.far || !h.chain.survives, errLinkLost)
+	defer x.noteEnd()
+	switch {
+	case o.lost || o.detachSent:
+	case h == &x.near:
+		o.sendDetach(!x.survives, errLinkLost)
+	default:
+		h.link.conn.lock()
+		err := h.link.sess.reasonOfLoss(x.answered)
+		h.link.conn.unlock()
+		if !x.answered && err != errLinkLost {
+			h.link.conn.trials.noteEndedSession()
+			x.r.noteRefused(o.link.link, x.attach, err, "")
+		}
+		o.sendDetach(true, err)
+	}
+}
+
+// reasonOfLoss returns the error for a routed link that has ended with its far session. RabbitMQ refuses a link by ending its session. The
+// error of a shared session may be about another client, and stays hidden. The connection must be locked.
+func (s *session) reasonOfLoss(answered bool) *amqp.Error {
+	switch {
+	case s.endError == nil || s.servesSeveral:
+		return errLinkLost
+	case answered:
+		return &amqp.Error{Condition: errLinkLost.Condition, Description: errLinkLost.Description + ": " + s.endError.Error()}
+	}
+	return s.endError
+}
+
+// noteEnd releases the chain's subscription once its far half has ended.
+func (x *linkChain) noteEnd() {
+	if far := &x.far; far.link != nil && (far.lost || (far.peerDetached && far.detachSent)) {
+		x.releaseSubscription()
 	}
 }
 

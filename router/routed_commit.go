@@ -124,8 +124,11 @@ type lostWork struct {
 	links int
 }
 
-// noteLateWork records the transaction, if any, of a delivery for a routed link that has closed.
+// noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It ignores other links.
 func (c *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
+	if out.pair == nil {
+		return
+	}
 	if w := c.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
 		id, _ := queuelink.ParseState(state)
 		w.add(id, workLost)
@@ -184,7 +187,7 @@ func (r *core) refuseCommit(out *outLink, id string) {
 	}
 }
 
-const workLost = "a link ended before it had sent the messages of the transaction"
+const workLost = "a message of the transaction was refused, or its link ended before it was sent"
 
 var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: workLost}
 

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A stray is a link that was bound to an ordinary address because no link route was known at the time (the broker or its router was
@@ -29,6 +30,12 @@ type strayScan struct {
 
 // routeAppeared schedules a full scan, because a link route has gained its first destination.
 func (r *core) routeAppeared() {
+	r.hadLinkRoute.Store(true)
+	r.postCall(func(r *core) { // when link routing knows the route too
+		if r.routing != nil && r.routeServes(true, queuelink.Coordinator) {
+			r.hadCoordinator.Store(true)
+		}
+	})
 	r.strays.all = true
 	r.scheduleStrayScan()
 }

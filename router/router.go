@@ -30,6 +30,8 @@ type Router struct {
 	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
 	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
+	hadCoordinator   atomic.Bool   // the network has had a link route to an external coordinator
+	hadLinkRoute     atomic.Bool   // a link route has had a destination
 	queueAutoLinks   atomic.Int64  // number of the autolinks of queues, derived or not
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool

@@ -22,7 +22,8 @@ type session struct {
 
 	partials amqp.Unsettled[*partialDelivery] // incomplete incoming deliveries; owned by the reader
 
-	endError *amqp.Error // from the peer's end frame
+	servesSeveral bool        // it has had routed links of several near sessions since it was last empty
+	endError      *amqp.Error // from the peer's end frame
 
 	transacted bool // the peer has attached a coordinator link in it; owned by the reader
 

@@ -48,7 +48,7 @@ const (
 // address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
 func (st *deliveryCopy) canBlockOtherConsumers() bool {
 	in := st.d.in
-	if in == nil || in.pair != nil || in.brokerLink != nil || st.out.direct != nil || (!st.isUnicast() && st.out.leadsToBroker()) {
+	if in == nil || st.out.pair != nil || in.brokerLink != nil || st.out.direct != nil || (!st.isUnicast() && st.out.leadsToBroker()) {
 		return false
 	}
 	a := in.addr.Load()

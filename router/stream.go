@@ -13,6 +13,7 @@ type stream struct {
 	out       *outLink
 	source    *session // the session whose incoming window the buffered bytes count against
 	chunks    []chunk
+	size      int // bytes that have arrived
 	buffered  int // bytes in chunks
 	counted   int // the newest of the buffered bytes, which count against source
 	multicast bool
@@ -115,7 +116,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
-		if out.pair != nil {
+		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {
 			it.tag = slices.Clone(o.tag)
@@ -132,7 +133,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		c.refreshDirect(&out.link, b)
 		return
 	}
-	s.ended = o.last
+	s.ended, s.size = o.last, s.size+o.size()
 	if c.sendUnbuffered(out, o, b) {
 		return
 	}
@@ -173,7 +174,7 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 	}
 	head := out.queue.at(0)
 	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.canTransfer(out.sess) {
+		!c.canTransfer(out.sess) || out.refusalOf(s.size, head.state) != nil {
 		return false
 	}
 	final := -1

@@ -59,7 +59,7 @@ type foreignFailures struct {
 func (c *lockedConn) failForeign(id, reason string) {
 	switch f := &c.ensureTransactions().foreign; {
 	case reason != foreignToQueue:
-		f.add(id, reason)
+		f.add(id, cmp.Or(f.reason(id), reason))
 	case f.toQueues == nil:
 		f.toQueues = map[uint64]bool{hashID(id): true}
 	case len(f.toQueues) < queuelink.MaxTransactions:
@@ -67,10 +67,6 @@ func (c *lockedConn) failForeign(id, reason string) {
 	default:
 		f.allToQueues = true
 	}
-}
-
-func (f *foreignFailures) isEmpty() bool {
-	return f.failedTransactions.isEmpty() && len(f.toQueues) == 0 && !f.allToQueues
 }
 
 // take forgets a transaction, and returns why it must roll back, or "".
@@ -84,30 +80,29 @@ func (f *foreignFailures) take(id string) string {
 	return reason
 }
 
-// vetoCommit inspects a request to an external coordinator. If m commits a transaction that failForeign has marked, or may have overtaken
-// messages, it rewrites m as a rollback and rejects the client's delivery.
-func (c *lockedConn) vetoCommit(m *message, b *batch) {
-	marked := c.transactions != nil && !c.transactions.foreign.isEmpty()
-	if m.incomplete || m.refusal != nil || (!marked && !c.mayDoubtCommits()) {
+// vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failForeign has
+// marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
+func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
+	if request == nil || request.Declare || c.transactions == nil {
 		return
 	}
-	request := parseCommand(m.payload)
-	if request == nil || request.Declare {
-		return
-	}
-	reason := ""
-	if marked {
-		reason = c.transactions.foreign.take(request.ID)
-	}
-	if request.Fail {
-		return
-	}
-	if reason = cmp.Or(reason, c.doubtCommit()); reason == "" {
+	c.transactions.external.forget(hashID(request.ID))
+	reason := c.transactions.foreign.take(request.ID)
+	if request.Fail || reason == "" {
 		return
 	}
 	m.payload, m.tag, m.owned = queuelink.RollbackRequest(request.ID), bytes.Clone(m.tag), true
 	if m.d != nil {
 		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
 		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
+	}
+}
+
+// doubtExternalCommit fails the transaction that m commits, if m may have overtaken its messages.
+func (c *lockedConn) doubtExternalCommit(m *message) {
+	if request := parseCommand(m.payload); m.refusal == nil && request != nil && !request.Declare && !request.Fail {
+		if reason := c.doubtCommit(); reason != "" {
+			c.failForeign(request.ID, reason)
+		}
 	}
 }

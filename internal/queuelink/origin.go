@@ -3,7 +3,6 @@ package queuelink
 import (
 	"fmt"
 	"regexp"
-	"slices"
 
 	"qdrouter/amqp"
 )
@@ -52,15 +51,8 @@ const propertyOrigin amqp.Symbol = "qd.origin"
 
 // CutOrigin returns the origin in a link's properties, and the properties without it.
 func CutOrigin(properties amqp.Raw) (o Origin, rest amqp.Raw) {
-	if properties.IsNull() {
-		return o, properties
-	}
-	all := propertyMap(properties)
-	v, found := all.Get(propertyOrigin)
-	if !found {
-		return o, properties
-	}
-	if fields, _ := v.(amqp.List); len(fields) >= 6 {
+	fields, rest := cutProperty(properties, propertyOrigin)
+	if len(fields) >= 6 {
 		o.Router, _ = fields[0].(string)
 		o.Relayed, _ = fields[1].(bool)
 		o.Connection, _ = fields[2].(uint64)
@@ -68,10 +60,7 @@ func CutOrigin(properties amqp.Raw) (o Origin, rest amqp.Raw) {
 		o.User, _ = fields[4].(string)
 		o.Host, _ = fields[5].(string)
 	}
-	if all = slices.DeleteFunc(all, func(e amqp.MapEntry) bool { return e.Key == any(propertyOrigin) }); len(all) == 0 {
-		return o, nil
-	}
-	return o, amqp.AppendValue(nil, all)
+	return o, rest
 }
 
 // AddTo returns link properties with the origin. Properties that cannot be decoded are dropped.

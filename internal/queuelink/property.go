@@ -1,6 +1,10 @@
 package queuelink
 
-import "qdrouter/amqp"
+import (
+	"slices"
+
+	"qdrouter/amqp"
+)
 
 // withProperty returns link properties with one more entry.
 func withProperty(properties amqp.Raw, key amqp.Symbol, value any) amqp.Raw {
@@ -63,4 +67,21 @@ func field[T any](fields amqp.List, i int) (v T) {
 		v, _ = fields[i].(T)
 	}
 	return v
+}
+
+// cutProperty returns the list that is a property's value, and the other properties.
+func cutProperty(properties amqp.Raw, key amqp.Symbol) (fields amqp.List, rest amqp.Raw) {
+	if properties.IsNull() {
+		return nil, properties
+	}
+	all := propertyMap(properties)
+	v, found := all.Get(key)
+	if !found {
+		return nil, properties
+	}
+	fields, _ = v.(amqp.List)
+	if all = slices.DeleteFunc(all, func(e amqp.MapEntry) bool { return e.Key == any(key) }); len(all) == 0 {
+		return fields, nil
+	}
+	return fields, amqp.AppendValue(nil, all)
 }

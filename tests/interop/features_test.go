@@ -144,8 +144,10 @@ var features = []feature{
 		but: map[string]exception{"Qpid JMS": {mark: "✗ ²", err: "does not support shared subscriptions"}, "Proton Python": {mark: "–"}}},
 	{name: "sends without waiting, message listener", try: func(v *featureRun) { v.do(200, "listen", v.queue(), 200) },
 		but: map[string]exception{"Proton Python": {mark: "–"}}},
-	{name: "`JMSContext`", try: func(v *featureRun) { v.do(20, "context", "kept", 20) },
-		but: map[string]exception{"Qpid JMS": {mark: "✓ ³"}, "Proton Python": {mark: "–"}}},
+	{name: "`JMSContext`", try: func(v *featureRun) {
+		v.do(20, "context", v.queue(), 20)
+		v.do(20, "context", "kept", 20)
+	}, but: map[string]exception{"Proton Python": {mark: "–"}}},
 }
 
 // transactions calls try for a transaction of one message and for one of many.

@@ -33,13 +33,14 @@ const rabbitLimit = 5 * time.Minute
 // rabbitCookie authenticates erl_call to the server, which listens on 127.0.0.1 only.
 const rabbitCookie = "QDROUTERTESTS"
 
-// The only user of a test's RabbitMQ. It has all permissions. Anonymous clients are refused.
+// The only user of a test's RabbitMQ. It may use all names that do not contain "secret".
 const (
 	RabbitUser     = "tester"
 	RabbitPassword = "sEcret-1"
 )
 
-// A Rabbit is a running Debian RabbitMQ server with the plug-in rabbitmq_amqp1_0. It keeps all its files in a test directory and
+// A Rabbit is a running RabbitMQ server: Debian's with the plug-in rabbitmq_amqp1_0, or version 4.
+// It keeps all its files in a test directory and
 // has its own port mapper (epmd), so it can run beside other instances and the system service.
 //
 // An attach to "/queue/NAME" declares the queue, as durable if the terminus is durable. If the queue exists with a different
@@ -53,6 +54,7 @@ const (
 // and a detach never has closed set. Filters are echoed but not applied.
 type Rabbit struct {
 	dir              string
+	server           string // the start script
 	port, dist, epmd int
 	tlsPort          int
 	cmd, mapper      *exec.Cmd     // nil while the server is not running
@@ -66,16 +68,36 @@ type Rabbit struct {
 func StartRabbit(t testing.TB, queues ...string) *Rabbit {
 	t.Helper()
 	NeedRabbit(t)
+	return startRabbit(t, rabbitServer, "rabbitmq_amqp1_0", "", rabbitDefinitions(t, queues, false))
+}
+
+// Rabbit4MessageSize is the largest message of [StartRabbit4], in bytes.
+const Rabbit4MessageSize = 500_000
+
+// StartRabbit4 starts the RabbitMQ 4 that "make interop" installs, with the given quorum queues. It has AMQP 1.0 built in, and accepts
+// anonymous clients.
+func StartRabbit4(t testing.TB, queues ...string) *Rabbit {
+	t.Helper()
+	server := filepath.Join(Root(), "bin/rabbitmq4/bin/rabbitmq-server")
+	_, err := os.Stat(server)
+	need(t, "RabbitMQ 4", err)
+	settings := fmt.Sprintf("auth_mechanisms.2 = ANONYMOUS\nanonymous_login_user = %s\nanonymous_login_pass = %s\nmax_message_size = %d\n",
+		RabbitUser, RabbitPassword, Rabbit4MessageSize)
+	return startRabbit(t, server, "", settings, rabbitDefinitions(t, queues, true))
+}
+
+func startRabbit(t testing.TB, server, plugins, settings, definitions string) *Rabbit {
+	t.Helper()
 	dir := t.TempDir()
-	r := &Rabbit{dir: dir, port: freeport.Get(t), dist: freeport.Get(t), epmd: freeport.Get(t), tlsPort: freeport.Get(t)}
+	r := &Rabbit{dir: dir, server: server, port: freeport.Get(t), dist: freeport.Get(t), epmd: freeport.Get(t), tlsPort: freeport.Get(t)}
 	ca := testca.New(t, "CA")
 	ca.Write(t, dir, "ca")
 	certFile, keyFile := ca.For(t, "127.0.0.1").Write(t, dir, "server")
 	for name, text := range map[string]string{
-		"enabled_plugins":  "[rabbitmq_amqp1_0].\n",
+		"enabled_plugins":  "[" + plugins + "].\n",
 		"env.conf":         "",
 		".erlang.cookie":   rabbitCookie,
-		"definitions.json": rabbitDefinitions(t, queues),
+		"definitions.json": definitions,
 		"rabbitmq.conf": fmt.Sprintf(`listeners.tcp.1 = 127.0.0.1:%d
 listeners.ssl.1 = 127.0.0.1:%d
 ssl_options.certfile = %s
@@ -86,7 +108,7 @@ log.file = false
 log.console = true
 log.console.level = warning
 disk_free_limit.absolute = 1MB
-`, r.port, r.tlsPort, certFile, keyFile, filepath.Join(dir, "definitions.json")),
+`, r.port, r.tlsPort, certFile, keyFile, filepath.Join(dir, "definitions.json")) + settings,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o400); err != nil {
 			t.Fatal(err)
@@ -117,19 +139,23 @@ func NeedRabbit(t testing.TB) {
 }
 
 // rabbitDefinitions returns the vhost, user and queues that the server loads at startup.
-func rabbitDefinitions(t testing.TB, queues []string) string {
+func rabbitDefinitions(t testing.TB, queues []string, quorum bool) string {
 	t.Helper()
 	salt := []byte("salt")
 	hash := sha256.Sum256(append(bytes.Clone(salt), RabbitPassword...))
-	list := []any{}
+	const allowed = "^(?!.*secret)"
+	list, arguments := []any{}, map[string]any{}
+	if quorum {
+		arguments["x-queue-type"] = "quorum"
+	}
 	for _, q := range queues {
-		list = append(list, map[string]any{"name": q, "vhost": "/", "durable": false, "auto_delete": false, "arguments": map[string]any{}})
+		list = append(list, map[string]any{"name": q, "vhost": "/", "durable": quorum, "auto_delete": false, "arguments": arguments})
 	}
 	text, err := json.Marshal(map[string]any{
 		"vhosts": []any{map[string]any{"name": "/"}},
 		"users": []any{map[string]any{"name": RabbitUser, "tags": "", "hashing_algorithm": "rabbit_password_hashing_sha256",
 			"password_hash": base64.StdEncoding.EncodeToString(append(salt, hash[:]...))}},
-		"permissions": []any{map[string]any{"user": RabbitUser, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}},
+		"permissions": []any{map[string]any{"user": RabbitUser, "vhost": "/", "configure": ".*", "write": allowed, "read": allowed}},
 		"queues":      list,
 	})
 	if err != nil {
@@ -144,7 +170,7 @@ func (r *Rabbit) node() string { return fmt.Sprintf("rabbit%d@localhost", r.port
 // environ returns the environment of the server and its tools.
 func (r *Rabbit) environ() []string {
 	env := []string{
-		"PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8", "HOME=" + r.dir, // HOME contains the cookie
+		"PATH=" + filepath.Dir(r.server) + ":" + os.Getenv("PATH"), "LANG=C.UTF-8", "HOME=" + r.dir, // HOME contains the cookie
 		"ERL_EPMD_ADDRESS=127.0.0.1", fmt.Sprint("ERL_EPMD_PORT=", r.epmd),
 		"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(r.dir, "env.conf"), // not the system's
 		"RABBITMQ_NODENAME=" + r.node(),
@@ -175,9 +201,9 @@ func (r *Rabbit) Start(t testing.TB) {
 		}
 		return cmd
 	}
-	r.mapper = run("epmd", "-port", strconv.Itoa(r.epmd), "-address", "127.0.0.1")
+	r.mapper = run("env", "epmd", "-port", strconv.Itoa(r.epmd), "-address", "127.0.0.1")
 	waitPort(t, r.epmd)
-	r.cmd = run(rabbitServer)
+	r.cmd = run(r.server)
 	cmd, done := r.cmd, make(chan struct{})
 	r.done = done
 	go func() {

@@ -90,7 +90,7 @@ func TestClientsPage(t *testing.T) {
 		for _, c := range clients {
 			mark := "✓"
 			if strings.Contains(s.But[c.name], "refused") {
-				mark = "✗ ⁴"
+				mark = "✗ ³"
 			}
 			table += " | " + mark
 		}

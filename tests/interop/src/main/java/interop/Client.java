@@ -48,6 +48,8 @@ public final class Client {
             Map.entry("shared", a -> shared(a[0], a[1])),
             Map.entry("listen", a -> listen(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("context", a -> context(a[0], a[1], Integer.parseInt(a[2]))),
+            Map.entry("context-move", a -> moveInContext(a[0], a[1], a[2], Integer.parseInt(a[3]))),
+            Map.entry("workers", a -> workers(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
             QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands(),
@@ -320,6 +322,31 @@ public final class Client {
             }
             return got;
         }
+    }
+
+    /** Moves each message in a transaction of its own, after a send that it rolls back. */
+    private static int moveInContext(String url, String from, String to, int count) {
+        try (JMSContext context = factory(url).createContext(JMSContext.SESSION_TRANSACTED)) {
+            context.createProducer().send(context.createQueue(to), "rolled back");
+            context.rollback();
+            var consumer = context.createConsumer(context.createQueue(from));
+            for (int i = 0; i < count; i++) {
+                context.createProducer().send(context.createQueue(to), consumer.receiveBody(String.class, LIMIT));
+                context.commit();
+            }
+            return count;
+        }
+    }
+
+    /** Each worker connects, takes one message, and leaves with its prefetch. Returns how many different messages they have got. */
+    private static int workers(String url, String queue, int count) throws JMSException {
+        var got = new HashSet<String>();
+        for (int i = 0; i < count; i++) {
+            try (Peer peer = Peer.connect(url)) {
+                got.add(body(peer.session.createConsumer(peer.session.createQueue(queue)).receive(LIMIT)));
+            }
+        }
+        return got.size();
     }
 
     /**

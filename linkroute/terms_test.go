@@ -1,0 +1,102 @@
+package linkroute
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+// RT L10.
+func TestSettleModesPassALinkRoute(t *testing.T) {
+	type modes [2]uint8
+	for _, tt := range []struct{ asked, granted, want modes }{
+		{modes{0, 1}, modes{0, 1}, modes{0, 1}},
+		{modes{0, 1}, modes{2, 0}, modes{2, 0}},
+		{modes{1, 0}, modes{0, 0}, modes{1, 0}}, // the router settles
+		{modes{2, 0}, modes{0, 1}, modes{2, 0}},
+	} {
+		set := func(m modes, a *amqp.Attach) *amqp.Attach {
+			a.SndSettleMode, a.RcvSettleMode = amqp.Some(m[0]), amqp.Some(m[1])
+			return a
+		}
+		of := func(k *link) modes { return modes{k.attach.SndSettleMode.V, k.attach.RcvSettleMode.V} }
+		runSite(t, fmt.Sprint(tt), "", func(k *link) { k.l.Attach(set(tt.granted, k.attach.Clone())) }, func(s *site) {
+			k := s.client().attach(amqp.RoleReceiver, "q", 0, func(a *amqp.Attach) { set(tt.asked, a) })
+			s.expect("at the broker", of(s.broker.lastLink()), fmt.Sprint(tt.asked))
+			s.expect("at the client", of(k), fmt.Sprint(tt.want))
+		})
+	}
+}
+
+func TestModifiedPassesALinkRouteUnchanged(t *testing.T) {
+	runSite(t, "without delivery-failed", "", take, func(s *site) {
+		k, state := s.client().attach(amqp.RoleReceiver, "q", 1), amqp.AppendModified(nil, false, true, nil)
+		s.broker.lastLink().send("m")
+		s.run()
+		k.settle(state)
+		s.run()
+		s.expect("the outcome", s.broker.lastLink().states, fmt.Sprint([]amqp.Raw{state}))
+	})
+}
+
+// RT L38.
+func TestOversizedMessageHarmsNoOther(t *testing.T) {
+	const tooLong = string(amqp.ErrCondMessageSizeExceeded)
+	for _, path := range [][2]string{{"q", "q"}, {"", "q"}, {"jobs", "jobs"}} {
+		for _, limit := range []int{5000, 40_000, 300_000} { // one frame, several, and a stream
+			send := func(k *link, size int, settled bool) {
+				empty := len(messageTo(path[1], strings.Repeat("x", 1000))) - 1000
+				k.transfer(&amqp.OutDelivery{Settled: settled}, messageTo(path[1], strings.Repeat("x", size-empty)))
+			}
+			runSite(t, fmt.Sprint(path, limit), "", takeUpTo(uint64(limit)), func(s *site) {
+				k := s.client().sender(path[0])
+				if path[0] == "q" {
+					s.expect("the announced limit", k.attach.MaxMessageSize.V, fmt.Sprint(limit))
+				}
+				for _, size := range []int{limit + 1, 2 * limit, limit} {
+					send(k, size, false)
+					s.run()
+				}
+				s.expect("the outcomes", k.said, fmt.Sprint([]string{tooLong, tooLong}))
+				send(k, limit+1, true)
+				s.run()
+				s.expect("messages at the broker", len(s.broker.received()), "1")
+				if path[0] != "jobs" {
+					s.expect("the detach after a presettled one", k.failure(), tooLong)
+				}
+			})
+		}
+	}
+}
+
+// RT L33 and L39. The broker has channels for only a few sessions.
+func TestRefusalThatEndsASessionHarmsNoOtherClient(t *testing.T) {
+	accept := func(k *link) {
+		if k.attach.Target.Address.V == "q.secret" {
+			k.l.Session.End(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "no permission"})
+		} else {
+			take(k)
+		}
+	}
+	for _, product := range []string{"RabbitMQ", "unknown"} {
+		runSite(t, product, product, accept, func(s *site) {
+			expectRefusal := func() {
+				s.expect("the refusal", s.client().sender("q.secret").failure(), string(amqp.ErrCondUnauthorizedAccess))
+			}
+			if product == "unknown" {
+				expectRefusal()
+			}
+			var others []*link
+			for i := range 20 {
+				others = append(others, s.client().sender(fmt.Sprint("q.", i%5)))
+			}
+			expectRefusal()
+			expectRefusal()
+			for i, k := range others {
+				s.expect(fmt.Sprint("the detach and credit of client ", i), fmt.Sprint(k.detach, k.l.Credit()), "<nil> 100")
+			}
+		})
+	}
+}

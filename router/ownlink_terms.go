@@ -1,0 +1,110 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A broker answers a message that breaks its terms by ending the session or connection, which other clients share. So the broker's router
+// refuses that message itself (RT L38).
+
+// noteTerms records the terms in the peer's attach.
+func (l *Link) noteTerms(a *amqp.Attach) {
+	if l.external && l.out != nil {
+		l.conn.lock()
+		l.out.sizeLimit = a.MaxMessageSize.V
+		l.conn.unlock()
+	}
+}
+
+// refusalOf returns the outcome of a message that the link's peer must not get, or nil. size may be that of its first part.
+func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
+	switch {
+	case out.sizeLimit > 0 && uint64(size) > out.sizeLimit:
+		return rejectTooLong(int(out.sizeLimit))
+	case state != nil && out.lacksCoordinator(state):
+		return rejectSecondBroker
+	}
+	return nil
+}
+
+// lacksCoordinator reports whether a state names a transaction that the link's external broker cannot have declared.
+func (l *link) lacksCoordinator(state amqp.Raw) bool {
+	if !l.external || l.conn.coordinates.Load() || !l.conn.r.hadCoordinator.Load() || !isTransactional(state) {
+		return false
+	}
+	id, _ := queuelink.ParseState(state)
+	_, ofRouter := queuelink.ClientOf(id)
+	return !ofRouter
+}
+
+// refuseHead ends the delivery at the head of a link's queue if refusalOf says so, and reports that. The caller then removes it.
+func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool {
+	size := len(it.data)
+	if it.stream != nil {
+		size = it.stream.size
+	}
+	outcome := out.refusalOf(size, it.state)
+	if outcome == nil {
+		return false
+	}
+	if s := it.stream; s != nil {
+		s.dead = true
+		c.dropChunks(s, b)
+	}
+	if it.started {
+		out.abortStarted(it)
+	}
+	if it.copy != nil || it.settled { // otherwise the receiver has settled it
+		c.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
+	}
+	why, _ := amqp.DecodeRejected(outcome)
+	if it.settled {
+		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
+	}
+	if out.pair == nil {
+		return true
+	}
+	c.addRoutedBacklog(out, -len(it.data), b)
+	c.noteLateWork(out, it.state)
+	if !it.started {
+		b.refundRoutedCredit(out.pair.in)
+	}
+	if it.settled { // only a detach can tell its sender
+		c.r.postCall(func(r *core) { r.detachSender(out.pair.in, why) })
+	}
+	return true
+}
+
+// detachSender detaches a routed or anonymous sender with an error, unless the link has ended.
+func (r *core) detachSender(in *inLink, err *amqp.Error) {
+	if in.own == nil {
+		r.withConnLocked(in.conn, func(*lockedConn, *batch) { in.l.BeginDetach(err) })
+	} else if h, routed := in.own.owner.(*chainHalf); routed && !h.detachSent {
+		h.sendDetach(true, err)
+	}
+}
+
+// passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's attach (RT L10).
+func passTerms(onward, a *amqp.Attach) {
+	onward.SndSettleMode = amqp.Some(a.SndSettleMode.Or(amqp.SndSettleModeMixed))
+	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
+	onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V)
+}
+
+// answerTerms sets the terms of the reply to the peer's attach a: the settle modes on which the far end agrees with the peer, and the lower of
+// the far end's size limit and the router's own.
+func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
+	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(a), amqp.Some(amqp.RcvSettleModeFirst)
+	if a.SndSettleMode.Set && far.SndSettleMode == a.SndSettleMode {
+		reply.SndSettleMode = a.SndSettleMode
+	}
+	if a.RcvSettleMode.Set && far.RcvSettleMode == a.RcvSettleMode {
+		reply.RcvSettleMode = a.RcvSettleMode
+	}
+	limit := far.MaxMessageSize.V
+	if ownLimit > 0 && (limit == 0 || ownLimit < limit) {
+		limit = ownLimit
+	}
+	reply.MaxMessageSize = amqp.Some(limit)
+}

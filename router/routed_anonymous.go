@@ -1,0 +1,212 @@
+package router
+
+import (
+	"cmp"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// An anonymous sender gets the far half of a routed link for each link-routed address that it sends to (RT L41). Its messages then keep
+// their order with the session's routed links and commits.
+
+// A routedTarget is such a far half. The core owns it.
+type routedTarget struct {
+	key    targetKey
+	link   *Link
+	linger *Timer // runs from the end of the sender's link until the broker answers the detach
+
+	usedIn uint32 // the latest round of the sender's reader that has chosen it; guarded by the sender's connection
+}
+
+type targetKey struct {
+	in   *inLink
+	to   string      // as the client wrote it
+	kind amqp.Symbol // the capability of its target, or ""
+}
+
+const (
+	maxRoutedTargets = 256              // of one connection, beyond which the idle ones are closed
+	targetLinger     = 60 * time.Second // for which the messages of a sender that has left wait for the broker's credit
+)
+
+// mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous message, and there may be a link route.
+func (m *message) mayTakeLinkRoute() bool {
+	r := m.in.conn.r
+	return m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable)) &&
+		(m.to == nil || !m.to.deliverable()) && (r.hadLinkRoute.Load() || r.linkRoutes.Load() > 0)
+}
+
+// routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core.
+func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
+	in := m.in
+	to, _, _ := s.To(m.payload)
+	if in.notRoutedAt != c.b.second || len(in.notRouted) >= maxAnonymous {
+		in.notRouted, in.notRoutedAt = nil, c.b.second
+	}
+	if in.notRouted[string(to)] || isDynamicAddress(to) {
+		return
+	}
+	key := targetKey{in, string(to), destinationKind(m.sections.Value(m.payload))}
+	t := c.lock().routedTargets[key]
+	if t != nil {
+		t.usedIn = c.round
+	}
+	c.unlock()
+	var refusal *amqp.Error
+	if t == nil {
+		c.r.callCore(func(r *core) { t, refusal = r.attachRoutedTarget(key, c.round) })
+	}
+	switch {
+	case t != nil:
+		m.routed, m.to, m.refusal = t.link.out, nil, nil
+	case refusal != nil:
+		m.refusal = amqp.AppendRejected(nil, refusal)
+	case in.notRouted == nil:
+		in.notRouted = map[string]bool{key.to: true}
+	default:
+		in.notRouted[key.to] = true
+	}
+}
+
+// destinationKind returns the capability with which JMS would attach to the destination of a message with these annotations. Artemis
+// creates a topic without it.
+func destinationKind(annotations amqp.Raw) amqp.Symbol {
+	kinds := [...]amqp.Symbol{"queue", "topic", "temporary-queue", "temporary-topic"}
+	if i, ok := queuelink.Lookup(annotations, "x-opt-jms-dest").Int(); ok && i >= 0 && i < int64(len(kinds)) {
+		return kinds[i]
+	}
+	return ""
+}
+
+// attachRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise. The
+// sender's reader waits in the given round.
+func (r *core) attachRoutedTarget(key targetKey, round uint32) (*routedTarget, *amqp.Error) {
+	in, c := key.in, key.in.conn
+	a := &amqp.Attach{Name: "anonymous." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(key.to)}}
+	if key.kind != "" {
+		a.Target.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{key.kind})
+	}
+	who := c.principal()
+	p := who.permitAttach(a, 0)
+	if r.routing == nil || in.removed || p.denied != nil || c.checkReservedAddress(a, p.name) != nil || r.isMessageRouted(p.name) ||
+		r.skipsTemplateRoute(&in.link, a, p) {
+		return nil, nil
+	}
+	d, a := r.queryRoute(c, a, p.name, SaidNothing)
+	if d == nil || d.Ask != "" {
+		return nil, nil
+	}
+	to, refusal := r.destinationOf(d)
+	if p.deniedIfRouted != nil {
+		refusal = p.deniedIfRouted.err
+	}
+	if refusal != nil {
+		return nil, refusal
+	}
+	r.markOrigin(c, a, d)
+	t := &routedTarget{key: key, usedIn: round}
+	var err error
+	if t.link, err = (&Core{r}).attachInSession(to, func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, d.Attach, t); err != nil {
+		return nil, refusalOfAttach(err)
+	}
+	in.sess.routed.Store(true)
+	r.pairLink(t.link, &linkPair{in: in, out: t.link.out, anonymous: true, owningAddr: string(address.MobileKey('0', key.to))}, true)
+	s := c.lock()
+	if s.routedTargets == nil {
+		s.routedTargets = map[targetKey]*routedTarget{}
+	}
+	s.routedTargets[key] = t
+	crowded := len(s.routedTargets) > maxRoutedTargets
+	s.unlock()
+	if crowded { // the messages of this round are not in any load yet
+		r.closeTargets(c, func(t *routedTarget) bool { return t.usedIn != round && t.link.out.load.Load() == 0 })
+	}
+	return t, nil
+}
+
+// isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
+func (r *core) isMessageRouted(name address.Name) bool {
+	key, ok := r.home.KeyOf(name, '0')
+	return !ok || isDynamic(key) || r.isWaypoint(key.Text()) || r.queues.lookup(name.String()) != nil
+}
+
+func (r *Router) isWaypoint(text string) bool {
+	cfg := r.configFor(text)
+	return cfg != nil && cfg.IngressPhase != cfg.EgressPhase
+}
+
+// closeRoutedTargets closes the targets of a link that has ended.
+func (r *core) closeRoutedTargets(l *link) {
+	if l.in != nil && l.in.toQueues {
+		r.closeTargets(l.conn, func(t *routedTarget) bool { return t.key.in == l.in })
+	}
+}
+
+// closeTargets detaches the selected targets of a connection's senders, after their waiting messages.
+func (r *core) closeTargets(c *Conn, selected func(*routedTarget) bool) {
+	var closing []*routedTarget
+	s := c.lock()
+	for key, t := range s.routedTargets {
+		if selected(t) {
+			closing = append(closing, t)
+			delete(s.routedTargets, key)
+		}
+	}
+	s.unlock()
+	for _, t := range closing {
+		t.link.detachAfterQueue(true, nil)
+		t.linger = r.after(targetLinger, func() {
+			t.Detached(true, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the broker gave no credit for them"})
+		})
+	}
+}
+
+// Attached implements LinkOwner.
+func (t *routedTarget) Attached(a *amqp.Attach) {
+	if a.Target != nil { // otherwise the messages wait for the reason
+		t.link.recordTermini(a)
+		t.link.noteTerms(a)
+		t.link.putInService()
+	}
+}
+
+// Detached implements LinkOwner.
+func (t *routedTarget) Detached(closed bool, err *amqp.Error) {
+	t.link.Detach(closed, nil)
+	t.end(err)
+}
+
+// Lost implements LinkOwner.
+func (t *routedTarget) Lost(bool) { t.end(nil) }
+
+// end forgets the target, so that the next message attaches another. If presettled messages are lost, it detaches their sender.
+func (t *routedTarget) end(err *amqp.Error) {
+	r, in, out := t.link.r, t.key.in, t.link.out
+	if t.linger != nil {
+		t.linger.Stop()
+	}
+	if s := in.conn.lock(); s.routedTargets[t.key] == t {
+		delete(s.routedTargets, t.key)
+	}
+	in.conn.unlock()
+	out.conn.lock()
+	dropped, why := out.counts.DroppedPresettled, cmp.Or(err, out.sess.reasonOfLoss(false))
+	out.conn.unlock()
+	if dropped > 0 {
+		r.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
+		r.detachSender(in, why)
+	}
+}
+
+// anonymousLoss returns the outcome of an anonymous message whose routed link has ended. Its sender sees no detach, and go-amqp takes released
+// and modified for success. The link's connection must be locked.
+func (out *outLink) anonymousLoss(sent bool) amqp.Raw {
+	why := cmp.Or(out.peerError, out.sess.reasonOfLoss(false))
+	if sent {
+		return rejection(queuelink.SendInDoubt, "the broker may or may not have the message: "+why.Error())
+	}
+	return amqp.AppendRejected(nil, why)
+}

@@ -1,0 +1,135 @@
+package router
+
+import (
+	"slices"
+	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// An external broker knows a durable subscription by the name of its link. So such a link never gets a random suffix, and the broker's router
+// prefers a name under which the subscription exists (RT L40).
+
+var errSubscriptionInUse = &amqp.Error{Condition: amqp.ErrCondResourceLocked,
+	Description: "another link of this client id uses the durable subscription: attach again when its connection has ended"}
+
+// namesSubscription reports whether the name of a peer's link identifies a durable subscription. JMS leaves out the source to find one.
+// Brokers ignore what follows a "|" in the name of a shared one.
+func namesSubscription(a *amqp.Attach) bool {
+	s := a.Source
+	switch {
+	case a.Role != amqp.RoleReceiver:
+		return false
+	case s == nil:
+		return true
+	case s.Durable.V == 0 || s.Capabilities.HasSymbol("queue") || (s.Capabilities.HasSymbol("shared") && strings.Contains(a.Name, "|")):
+		return false
+	}
+	return s.ExpiryPolicy == amqp.ExpiryNever || s.Capabilities.HasSymbol("topic")
+}
+
+// A subscriptionHold is a chain's entry in Conn.subscribers.
+type subscriptionHold struct {
+	to        *Conn
+	name      string
+	successor *linkChain // waits for the broker to answer this chain's detach
+	resume    func()     // of the successor
+}
+
+// nameSubscription calls next once the onward attach has its final name, or refuses the link.
+func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
+	onward, fromClient := d.Attach, !x.near.link.conn.o.Role.OfRouters()
+	parts, rest := queuelink.CutNameParts(onward.Properties)
+	if onward.Properties = rest; !namesSubscription(x.attach) {
+		next()
+		return
+	}
+	switch {
+	case fromClient && x.r.opts.Mode == Edge:
+		parts = queuelink.NameParts{Link: len(x.attach.Name), Client: len(onward.Name)}
+	case fromClient, parts.Client > len(x.attach.Name): // an edge router must not claim its own id as part of the client's
+		parts = queuelink.NameParts{}
+	}
+	name, known := onward.Name, []string(nil)
+	switch client, legacy, ok := parts.Names(onward.Name); {
+	case !ok:
+	case to.o.Role.OfRouters():
+		onward.Properties = parts.AddTo(rest)
+	case client == name:
+	case d.NamesByClient:
+		name, known = client, []string{name, client, legacy}
+	default:
+		known = []string{name, legacy}
+	}
+	if !slices.Contains(findsSubscriptions, to.product()) {
+		known = nil
+	}
+	onward.Name = name
+	x.holdSubscription(to, name, func() { x.findSubscription(to, onward, known, next) })
+}
+
+// findsSubscriptions has the products that are tested to answer a receiver without a source, and to keep the subscription.
+var findsSubscriptions = []string{"apache-activemq-artemis"}
+
+// holdSubscription calls next when the chain is the only one with a name on a connection, or refuses the link.
+func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {
+	holder := to.subscribers[name]
+	if holder == nil {
+		if to.subscribers == nil {
+			to.subscribers = map[string]*linkChain{}
+		}
+		to.subscribers[name], x.subscription = x, &subscriptionHold{to: to, name: name}
+		next()
+	} else if h := holder.subscription; holder.hasPeerLeft() && (h.successor == nil || h.successor.hasPeerLeft()) {
+		h.successor, h.resume = x, func() { x.holdSubscription(to, name, next) }
+	} else {
+		x.giveUp(errSubscriptionInUse)
+	}
+}
+
+func (x *linkChain) releaseSubscription() {
+	if h := x.subscription; h != nil {
+		x.subscription = nil
+		if delete(h.to.subscribers, h.name); h.resume != nil {
+			h.resume()
+		}
+	}
+}
+
+// findSubscription gives the onward attach the first of the names under which the broker has its subscription, if any, and calls next. The last
+// name is that of 1.19. It lacks the client id, and a resumption with another selector would empty its subscription.
+func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []string, next func()) {
+	legacy := len(names) == 1
+	switch {
+	case len(names) > 0 && !to.hasOwnReceiver(names[0]):
+	case len(names) > 1 || to.hasOwnReceiver(onward.Name):
+		x.giveUp(errSubscriptionInUse)
+		return
+	default:
+		next()
+		return
+	}
+	p := &probe{done: func(found *amqp.Attach, refusal *amqp.Error) {
+		switch {
+		case refusal != nil && refusal.Condition != amqp.ErrCondNotFound:
+			x.giveUp(refusal)
+		case refusal != nil || (legacy && onward.Source != nil && selectorOf(found.Source) != selectorOf(onward.Source)):
+			x.findSubscription(to, onward, names[1:], next)
+		default:
+			onward.Name = names[0]
+			x.findSubscription(to, onward, nil, next)
+		}
+	}}
+	p.start(x.r, to, x.farSession, amqp.Attach{Name: names[0], Role: amqp.RoleReceiver, Target: &amqp.Target{}})
+}
+
+func (c *Conn) hasOwnReceiver(name string) bool {
+	defer c.unlock()
+	return c.lock().hasOwnLink(name, amqp.RoleReceiver)
+}
+
+func selectorOf(s *amqp.Source) string {
+	_, text, _, _ := queuelink.TopicFilters(s.Filter)
+	return text
+}

@@ -1,0 +1,137 @@
+//go:build interop
+
+package interop
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/Azure/go-amqp"
+
+	"qdrouter/tests/internal/rig"
+)
+
+func inJMS(lines ...string) func(*visit) string {
+	return func(v *visit) string { return v.commands(v.jms, lines...) }
+}
+
+func inProton(lines ...string) func(*visit) string {
+	return func(v *visit) string { return v.commands(v.proton, lines...) }
+}
+
+// Each program returns what it has seen.
+var programs = []struct {
+	name  string
+	only  string // the broker that has the feature; "" = both
+	shows string // is part of the direct result
+	run   func(*visit) string
+}{
+	{"JMS workers", "", "[16 14]", inJMS("send Q 16 auto", "workers Q 14")},
+	{"JMSContext", "", "[5]", inJMS("context Q 5")},
+	{"transacted JMSContext", "artemis", "[10 10 10 0]", inJMS("send Q 10 auto", "context-move Q Q-2 10", "receive Q-2 10 auto", "browse Q")},
+	{"JMS selector and browser", "artemis", "[1 3 5 7 9 5 5]", inJMS("select Q", "browse Q", "browse Q")},
+	{"JMS durable subscription", "artemis", "[3 unsubscribed]", inJMS("durable T", "unsubscribe T")},
+	{"Proton", "", "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
+	{"Proton transactions", "artemis", "[3 5 5 5]", inProton("send Q 3 rollback", "send Q 5 commit", "move Q Q-2 5 commit", "browse Q-2")},
+	{"go-amqp outcomes", "", "0 0 ", returnsMessage},
+	{"go-amqp workers that close their link", "", "[0 ", func(v *visit) string { return leavesWithPrefetch(v, true) }},
+	{"go-amqp workers that close their connection", "", "[0 ", func(v *visit) string { return leavesWithPrefetch(v, false) }},
+	{"go-amqp settle modes", "", "ok", asksForSettleModes},
+	{"go-amqp size limit", "rabbitmq", "size", func(v *visit) string {
+		s := v.produce(v.connect(""), v.queue)
+		return fmt.Sprintln(v.send(s, strings.Repeat("x", rig.Rabbit4MessageSize)), v.send(s, "short"), v.take(1))
+	}},
+	{"go-amqp refusals among many clients", "rabbitmq", "amqp:unauthorized-access", isRefusedInACrowd},
+	{"go-amqp subscriber that returns early", "artemis", "true kept", subscribesTwice},
+}
+
+func deliveryCount(m *amqp.Message) uint32 {
+	if m.Header == nil {
+		return 0
+	}
+	return m.Header.DeliveryCount
+}
+
+func returnsMessage(v *visit) string {
+	v.fill(1)
+	r, ctx := v.consume(v.connect(""), nil), v.within(patience)
+	var counts []uint32
+	next := func() *amqp.Message {
+		m := v.next(r)
+		counts = append(counts, deliveryCount(m))
+		return m
+	}
+	v.must(r.ReleaseMessage(ctx, next()))
+	v.must(r.ModifyMessage(ctx, next(), nil))
+	v.must(r.ModifyMessage(ctx, next(), &amqp.ModifyMessageOptions{DeliveryFailed: true}))
+	v.must(r.AcceptMessage(ctx, next()))
+	return fmt.Sprint(counts)
+}
+
+// leavesWithPrefetch returns the delivery counts of a message that each worker holds when it leaves.
+func leavesWithPrefetch(v *visit, closesLink bool) string {
+	v.fill(1)
+	var counts []uint32
+	for range 3 {
+		c := v.connect("")
+		r := v.consume(c, nil)
+		if counts = append(counts, deliveryCount(v.next(r))); closesLink {
+			v.must(r.Close(v.within(patience)))
+		}
+		c.conn.Close()
+	}
+	return fmt.Sprint(counts)
+}
+
+func asksForSettleModes(v *visit) string {
+	var results []string
+	for _, options := range []amqp.ReceiverOptions{
+		{RequestedSenderSettleMode: amqp.SenderSettleModeUnsettled.Ptr()},
+		{RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr()},
+		{SettlementMode: amqp.ReceiverSettleModeSecond.Ptr()},
+	} {
+		_, err := v.connect("").NewReceiver(v.within(patience), v.queue, &options)
+		results = append(results, conditionOf(err))
+	}
+	return fmt.Sprint(results)
+}
+
+// isRefusedInACrowd has more clients than RabbitMQ allows sessions on one connection.
+func isRefusedInACrowd(v *visit) string {
+	results := map[string]int{}
+	var others []*amqp.Sender
+	for _, more := range []int{1, 70} {
+		for range more {
+			c := v.connect("")
+			defer c.conn.Close()
+			others = append(others, v.produce(c, v.queue))
+		}
+		for _, name := range []string{"orders.secret", "orders.missing"} {
+			_, err := v.connect("").NewReceiver(v.within(patience), v.prefix+name, nil)
+			results[conditionOf(err)]++
+		}
+	}
+	for _, s := range others {
+		results[v.send(s, "m")]++
+	}
+	return fmt.Sprint(results)
+}
+
+func subscribesTwice(v *visit) string {
+	v.queue = v.topic
+	options := &amqp.ReceiverOptions{Name: "sub", SourceDurability: amqp.DurabilityUnsettledState, SourceExpiryPolicy: amqp.ExpiryPolicyNever, Credit: -1}
+	first := v.connect(v.topic)
+	v.consume(first, options)
+	v.send(v.produce(v.connect(""), v.topic), "kept")
+	r, refusal := v.connect(v.topic).NewReceiver(v.within(patience), v.topic, options)
+	first.conn.Close()
+	err := refusal
+	rig.Eventually(v, patience, func() bool {
+		if err != nil {
+			r, err = v.connect(v.topic).NewReceiver(v.within(patience), v.topic, options)
+		}
+		return err == nil
+	}, func() string { return err.Error() })
+	v.must(r.IssueCredit(1))
+	return fmt.Sprint(refusal != nil, " ", v.next(r).Value)
+}
