@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"unicode"
 
 	"qdrouter/internal/safetext"
 )
@@ -99,7 +100,14 @@ func checkEntity(e *Entity) []error {
 	case "listener":
 		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"))
 	case "connector":
-		return slices.Concat(checkOpenProperties(e), checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"))
+		return slices.Concat(checkOpenProperties(e), checkOpenName(e, "virtualHost", "inter-router"), checkOpenName(e, "containerId", "inter-router", "edge"),
+			checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"))
+	case "router.config.autoLink":
+		// Each attach has a new link name, so it would leave another durable subscription at a topic.
+		if e.Bool("durable") && e.Str("direction") == "in" && e.Str("capability") != "queue" {
+			return []error{attrErrorf(e.Type, "durable",
+				"durable needs 'capability: queue' with direction in: an autolink cannot resume a durable subscription. Use a link route for that")}
+		}
 	case "tokenIssuer":
 		return append(checkTokenIssuer(e), checkTokenFile(e, "fetchTokenFile")...)
 	case "broker":
@@ -137,6 +145,20 @@ func checkTracing(e *Entity) (errs []error) {
 
 // maxUIDFormat is the maximum length of a uidFormat (CFG S15).
 const maxUIDFormat = 7
+
+// maxOpenName is the maximum length of a connector's virtualHost and containerId, in bytes.
+const maxOpenName = 255
+
+// checkOpenName checks an attribute that a connector sends in its open, and that the given roles must not have (CFG L8a).
+func checkOpenName(e *Entity, attr string, notFor ...string) []error {
+	switch name, role := e.Str(attr), e.Str("role"); {
+	case name != "" && slices.Contains(notFor, role):
+		return []error{attrErrorf(e.Type, attr, "%s not allowed for role %s: remove it, or use role route-container for a broker", attr, role)}
+	case len(name) > maxOpenName || strings.ContainsFunc(name, unicode.IsControl):
+		return []error{attrErrorf(e.Type, attr, "Invalid value for '%s': it must have at most %d bytes and no control characters", attr, maxOpenName)}
+	}
+	return nil
+}
 
 // The keys and key prefixes that openProperties must not use (CFG L8).
 var (

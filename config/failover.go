@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -76,10 +77,16 @@ func checkFailoverURLs(e *Entity, attr string) []error {
 	return nil
 }
 
-// checkAlternateURLs checks the syntax of alternateUrls, and refuses an amqps URL on a connector without TLS (CFG L15a).
+// webSchemes are the schemes with which AMQP clients name a WebSocket.
+var webSchemes = []string{"ws", "wss", "amqpws", "amqpwss", "http", "https"}
+
+// checkAlternateURLs checks the syntax of alternateUrls, and refuses a URL whose transport the connector would not use (CFG L15a).
 func checkAlternateURLs(e *Entity) []error {
 	urls, _ := ParseFailoverURLs(e.Str("alternateUrls"))
 	for _, u := range urls {
+		if slices.Contains(webSchemes, strings.ToLower(u.Scheme)) {
+			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s in alternateUrls: a connector cannot use WebSocket. Give the host's AMQP port", u.Scheme, u.Host)}
+		}
 		if strings.EqualFold(u.Scheme, "amqps") && e.Str("sslProfile") == "" {
 			return []error{attrErrorf(e.Type, "alternateUrls", "amqps://%s requires the connector to have an sslProfile", u.Host)}
 		}

@@ -96,6 +96,11 @@ var routingTypes = []EntityType{
 				Description: "operational state of the link"},
 			{Name: "lastError", Type: String, Wire: "string", Nullable: true, Head: "lastErr",
 				Description: "error that the broker reported when it last refused or detached the link"},
+			{Name: "capability", Type: Enum, Enum: []string{"queue", "topic"}, Wire: "string", Nullable: true, Create: true, New: true,
+				Description: "kind of node to ask the broker for, as a terminus capability. If not set, Artemis creates a missing address as a topic"},
+			{Name: "durable", Type: Boolean, Wire: "boolean", Default: false, Create: true, New: true,
+				Description: "whether to ask for a durable terminus, with which RabbitMQ creates a durable queue for /queue/NAME. " +
+					"With direction in, it needs capability queue"},
 		},
 	},
 	{

@@ -198,7 +198,7 @@ var transportTypes = []EntityType{
 			{Name: "openProperties", Type: Properties, Create: true,
 				Description: "additional connection properties to send in the AMQP open"},
 			{Name: "alternateUrls", Type: String, Create: true, New: true,
-				Description: "comma-separated list of host[:port] to try when host is unreachable. Unlike advertised failover URLs, they apply from the first attempt"},
+				Description: "comma-separated list of host[:port] to try when host is unreachable or has not answered for 3 seconds. Unlike advertised failover URLs, they apply from the first attempt"},
 			{Name: "required", Type: Boolean, Default: false, Create: true, New: true,
 				Description: "whether readiness depends on this connection. If true, GET /readyz fails while it is down"},
 			{Name: "attempts", Type: Integer, Graph: true, New: true, Head: "attempts", Counter: true,
@@ -211,6 +211,12 @@ var transportTypes = []EntityType{
 				Description: "name of the brokerCluster whose routerPort created this connector"},
 			{Name: "saslTokenFile", Type: Path, Create: true, New: true,
 				Description: "file with the token to log in with, instead of a password. It is read for each login, and a new token in it renews the open connection"},
+			{Name: "virtualHost", Type: String, Create: true, New: true,
+				Description: "hostname to send in the AMQP open, which selects a virtual host of the peer: vhost:NAME for RabbitMQ. " +
+					"Defaults to the host that is connected to, which TLS always uses. Not for role inter-router"},
+			{Name: "containerId", Type: String, Create: true, New: true,
+				Description: "container id to send in the AMQP open, under which a broker keeps durable subscriptions. " +
+					"Defaults to the router's id. Not for roles inter-router and edge"},
 		},
 	},
 }

@@ -21,6 +21,8 @@ type AutoLink struct {
 	Connection      string // at most one of Connection and ContainerID
 	ContainerID     string
 	ExternalAddress string // the container's name for the address; "" = Address
+	Capability      string // of the container's terminus; "" = none
+	Durable         bool   // the container's terminus is to be durable
 	Fallback        bool
 	Waypoint        bool // it belongs to an embedded queue, and ignores external containers of the same id
 
@@ -211,7 +213,10 @@ func (al *autoLink) perform(steps []step) {
 
 func (x *autoConn) retryDue() { x.al.perform(x.al.attempts.retryDue(x.conn.Number())) }
 
-// attach attaches a link to the container (RT A3).
+// durableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
+const durableConfiguration = 1
+
+// attach attaches a link to the container (RT A3, A3a).
 func (x *autoConn) attach(class router.SessionClass) {
 	al := x.al
 	address := al.ExternalAddress
@@ -221,12 +226,20 @@ func (x *autoConn) attach(class router.SessionClass) {
 	source := &amqp.Source{Durable: amqp.Some(uint32(0)), ExpiryPolicy: amqp.ExpiryLinkDetach, Timeout: amqp.Some(uint32(0))}
 	target := &amqp.Target{Durable: amqp.Some(uint32(0)), ExpiryPolicy: amqp.ExpiryLinkDetach, Timeout: amqp.Some(uint32(0))}
 	a := &amqp.Attach{Name: "qdlink." + router.RandomName(), Source: source, Target: target}
+	var capabilities amqp.Raw
+	if al.Capability != "" {
+		capabilities = amqp.AppendValue(nil, []amqp.Symbol{amqp.Symbol(al.Capability)})
+	}
+	var durable uint32
+	if al.Durable {
+		durable = durableConfiguration
+	}
 	if al.Direction == "in" {
 		a.Role = amqp.RoleReceiver
-		source.Address = amqp.Some(address)
+		source.Address, source.Capabilities, source.Durable.V = amqp.Some(address), capabilities, durable
 	} else {
 		a.Role = amqp.RoleSender
-		target.Address = amqp.Some(address)
+		target.Address, target.Capabilities, target.Durable.V = amqp.Some(address), capabilities, durable
 	}
 	if al.Waypoint {
 		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.Waypoint)

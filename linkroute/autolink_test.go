@@ -127,6 +127,31 @@ func TestAutoLinkPhases(t *testing.T) {
 	})
 }
 
+// TestAutoLinkTerminus: capability and durability apply to the container's terminus only (RT A3a).
+func TestAutoLinkTerminus(t *testing.T) {
+	bubble(t, func(g *rig) {
+		s := NewAutoLinks(g.r)
+		b := g.container("broker", "B", take)
+		for _, tt := range []struct {
+			AutoLink
+			want string
+		}{
+			{AutoLink{Direction: "in"}, "source [] 0, target [] 0"},
+			{AutoLink{Direction: "in", Capability: "topic"}, "source [topic] 0, target [] 0"},
+			{AutoLink{Direction: "in", Capability: "queue", Durable: true}, "source [queue] 1, target [] 0"},
+			{AutoLink{Direction: "out", Capability: "queue", Durable: true}, "source [] 0, target [queue] 1"},
+		} {
+			tt.Address, tt.Connection = "q", "broker"
+			g.add(s, tt.AutoLink)
+			from, to := b.last().attach.Source, b.last().attach.Target
+			got := fmt.Sprintf("source %v %d, target %v %d", from.Capabilities.Symbols(), from.Durable.V, to.Capabilities.Symbols(), to.Durable.V)
+			if got != tt.want {
+				t.Errorf("%+v: %s, want %s", tt.AutoLink, got, tt.want)
+			}
+		}
+	})
+}
+
 // TestAutoLinkAttach: the attach that the container receives (RT A3).
 func TestAutoLinkAttach(t *testing.T) {
 	bubble(t, func(g *rig) {

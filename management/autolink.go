@@ -38,6 +38,8 @@ var autoLinkColumns = columns[linkroute.AutoLink]{
 	"operStatus": func(al *linkroute.AutoLink) any { return al.Status },
 	"lastError":  func(al *linkroute.AutoLink) any { return orNull(al.LastError) },
 	"fallback":   func(al *linkroute.AutoLink) any { return al.Fallback },
+	"capability": func(al *linkroute.AutoLink) any { return orNull(al.Capability) },
+	"durable":    func(al *linkroute.AutoLink) any { return al.Durable },
 }
 
 func autoLinkRows(a *Agent, _ viewer) table {
@@ -105,6 +107,8 @@ func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
 		Connection:      e.Str("connection"),
 		ContainerID:     e.Str("containerId"),
 		ExternalAddress: e.Str("externalAddress"),
+		Capability:      e.Str("capability"),
+		Durable:         e.Bool("durable"),
 		Fallback:        e.Bool("fallback"),
 	}
 	if e.Has("phase") {

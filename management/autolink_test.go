@@ -44,7 +44,7 @@ func TestAutoLink(t *testing.T) {
 	if want := map[string]any{
 		"name": "al", "identity": "1", "type": "org.apache.qpid.dispatch.router.config.autoLink", "address": "q", "addr": "q",
 		"direction": "in", "dir": "in", "phase": int32(1), "connection": "c", "containerId": nil, "externalAddress": nil,
-		"externalAddr": nil, "linkRef": nil, "operStatus": "inactive", "lastError": nil, "fallback": false,
+		"externalAddr": nil, "linkRef": nil, "operStatus": "inactive", "lastError": nil, "fallback": false, "capability": nil, "durable": false,
 	}; len(got) != len(want) {
 		t.Errorf("columns %v", got)
 	} else {
@@ -54,8 +54,8 @@ func TestAutoLink(t *testing.T) {
 		asMap(t, b.want(t, 201, "", attrs("addr", "q", "dir", "out", "externalAddr", "e", "containerId", "C"), create...)))
 	checkSubset(t, map[string]any{"phase": int32(7), "fallback": true},
 		asMap(t, b.want(t, 201, "", attrs("address", "q", "direction", "out", "phase", int64(7), "fallback", "yes"), create...)))
-	checkSubset(t, map[string]any{"phase": int32(0), "fallback": true},
-		asMap(t, b.want(t, 201, "", attrs("address", "q", "direction", "in", "fallback", true), create...)))
+	checkSubset(t, map[string]any{"phase": int32(0), "fallback": true, "capability": "queue", "durable": true},
+		asMap(t, b.want(t, 201, "", attrs("address", "q", "direction", "in", "fallback", true, "capability", "queue", "durable", true), create...)))
 	for _, tt := range []struct {
 		rule, want string
 		body       any
@@ -68,6 +68,8 @@ func TestAutoLink(t *testing.T) {
 		{"bad direction", "Invalid value for 'direction'", attrs("address", "q", "direction", "up")},
 		{"both spellings", "'dir'", attrs("address", "q", "direction", "in", "dir", "in")},
 		{"phase too high", "autoLink phase must be between 0 and 9", attrs("address", "q", "direction", "in", "phase", int32(10))},
+		{"bad capability", "capability", attrs("address", "q", "direction", "in", "capability", "qeue")},
+		{"durable subscription", "durable needs", attrs("address", "q", "direction", "in", "capability", "topic", "durable", true)},
 		{"phase below", "autoLink phase must be between 0 and 9", attrs("address", "q", "direction", "in", "phase", int32(-1))},
 	} {
 		t.Run(tt.rule, func(t *testing.T) {
@@ -82,7 +84,7 @@ func TestAutoLink(t *testing.T) {
 	checkSubset(t, map[string]any{"operStatus": "active", "linkRef": "42", "lastError": "gone"}, asMap(t, b.want(t, 200, "OK", nil, read...)))
 	heading, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.config.autoLink"))
 	if len(rows) != 4 || !slices.Equal(heading, []string{"name", "identity", "type", "address", "addr", "direction", "dir", "phase", "connection",
-		"containerId", "externalAddress", "externalAddr", "linkRef", "operStatus", "lastError", "fallback"}) {
+		"containerId", "externalAddress", "externalAddr", "linkRef", "operStatus", "lastError", "fallback", "capability", "durable"}) {
 		t.Errorf("%d rows of %q", len(rows), heading)
 	}
 	b.want(t, 400, "No name or identity provided", nil, "operation=DELETE", "type=router.config.autoLink")
@@ -133,4 +135,14 @@ func TestAutoLinksOfTheFile(t *testing.T) {
 	reload("", "autoLink address=q connection=c direction=out deleted", "autoLink address=q connection=c direction=out phase=1 deleted",
 		"autoLink al deleted", "autoLink address=new direction=in deleted")
 	want("mine")
+}
+
+func TestReloadChangesAnAutoLinksTerminus(t *testing.T) {
+	const conf = standaloneConf + "autoLink {\n address: q\n direction: in\n"
+	b := newFixture(t, conf+"}\n")
+	b.LoadObjects()
+	_, err := b.Reload(parseFile(t, conf+" capability: queue\n durable: yes\n}\n"))
+	if list := b.autoLinks.list; err != nil || len(list) != 1 || list[0].Capability != "queue" || !list[0].Durable {
+		t.Errorf("autolinks %+v, error %v; want one to a durable queue", list, err)
+	}
 }

@@ -131,7 +131,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	}
 	c.fixedWindow = o.MaxSessionFrames != 0
 	c.out.eng = amqp.NewConn(amqp.ConnConfig{
-		ContainerID:         r.opts.ID,
+		ContainerID:         cmp.Or(o.ContainerID, r.opts.ID),
 		Hostname:            o.Hostname,
 		MaxFrameSize:        max(o.MaxFrameSize, 512),
 		ChannelMax:          uint16(c.o.MaxSessions - 1),

@@ -143,6 +143,8 @@ type ConnOptions struct {
 	Hostname string // sent in our open; connectors only (CFG L8)
 	Broker   string // name of the embedded broker, if the peer is one
 
+	ContainerID string // sent in our open instead of the router's id; not between routers
+
 	MaxFrameSize     uint32 // bytes, at least 512
 	MaxSessions      uint32 // 1..32768
 	MaxSessionFrames uint32 // incoming window of each session in frames; 0 = unlimited (RT E9)

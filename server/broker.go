@@ -141,7 +141,7 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		done:        make(chan struct{}),
 		failover:    newFailover(target{scheme: defaultScheme, host: "in-process", port: name}),
 		status:      statusInitializing,
-		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
+		dial: func(ctx context.Context, id uint64, _ target, _ func() error, opened func(*amqp.Open, func() string)) error {
 			if !s.awaitReplicas(ctx, name, b) {
 				return nil
 			}

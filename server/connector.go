@@ -33,10 +33,11 @@ const (
 // maxConnectionMsg is the maximum length of connectionMsg in bytes (CFG 3.3).
 const maxConnectionMsg = 299
 
-// A dialFunc makes one connection attempt to t and returns when the connection has ended, with nil after an orderly close. It calls
-// opened once the peer's open is accepted; text describes the connection for the log. When ctx ends, it sends a close frame and
-// waits briefly for the reply.
-type dialFunc func(ctx context.Context, id uint64, t target, opened func(o *amqp.Open, text func() string)) error
+// A dialFunc makes one connection attempt to t and returns when the connection has ended, with nil after an orderly close. If the
+// connector can have several targets, it calls claim before it sends its open, and returns claim's error. It calls opened once the
+// peer's open is accepted; text describes the connection for the log. When ctx ends, it sends a close frame and waits briefly for the
+// reply.
+type dialFunc func(ctx context.Context, id uint64, t target, claim func() error, opened func(o *amqp.Open, text func() string)) error
 
 // A connector keeps one connection alive.
 type connector struct {
@@ -103,7 +104,7 @@ func (c *connector) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			c.setStatus(statusClosing, "")
+			c.setStatus(statusClosing)
 			return
 		case <-c.quit:
 			return
@@ -119,18 +120,51 @@ func (c *connector) run(ctx context.Context) {
 // attempt makes one connection, serves it until it ends, and returns the delay before the next attempt. It updates the connector's
 // status, and logs and records a failure.
 func (c *connector) attempt(ctx context.Context) time.Duration {
-	id := c.nextID() // each attempt has its own connection id (CFG L14)
 	c.mu.Lock()
-	t := c.failover.startAttempt()
+	first, alternates := c.failover.startAttempt(), c.failover.alternates()
 	c.status = statusConnecting
 	if c.downSince.IsZero() {
 		c.downSince = time.Now()
 	}
+	c.mu.Unlock()
+
+	result := raceTargets(ctx, first, alternates, c.dialTarget, c.reportFailure)
+
+	c.mu.Lock()
+	c.status = statusConnecting
+	c.failover.brief = time.Since(c.openedAt) < briefConnection
+	if c.failover.opened && !c.failover.brief {
+		c.streak = failureStreak{}
+		c.downSince = time.Now()
+	}
+	c.mu.Unlock()
+
+	if result.err != nil && ctx.Err() == nil {
+		c.reportFailure(result)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.failover.endAttempt(result.err != nil)
+}
+
+// dialTarget connects to t. If claim succeeds, it makes t the current target and serves the connection until it ends.
+func (c *connector) dialTarget(ctx context.Context, t target, claim func() error) dialResult {
+	c.mu.Lock()
+	id := c.nextID() // each attempt has its own connection id (CFG L14)
 	c.attempts++
 	c.mu.Unlock()
 
 	c.logf(logging.Server, logging.Trace, "[C%d] Connecting to %s", id, t.hostPort())
-	err := c.dial(ctx, id, t, func(open *amqp.Open, text func() string) {
+	choose := func() error {
+		if err := claim(); err != nil {
+			return err
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.failover.moveTo(t)
+		return nil
+	}
+	err := c.dial(ctx, id, t, choose, func(open *amqp.Open, text func() string) {
 		list, sent := readFailoverList(open.Properties)
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -139,59 +173,53 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 		c.status = statusSuccess
 		c.msg = truncateConnectionMsg(fmt.Sprintf("[C%d] %s", id, text()))
 	})
-	c.mu.Lock()
-	c.failover.brief = time.Since(c.openedAt) < briefConnection
-	if c.failover.opened && !c.failover.brief {
-		c.streak = failureStreak{}
-		c.downSince = time.Now()
-	}
-	c.mu.Unlock()
-
-	if err != nil && ctx.Err() == nil {
-		text := fmt.Sprintf("[C%d] Connection to %s failed: %s", id, c.hostPort, failureText(err))
-		setup, isSetup := errors.AsType[*security.SetupError](err)
-		c.mu.Lock()
-		shouldLog, after := c.streak.add(failureText(err))
-		c.mu.Unlock()
-		if shouldLog && isSetup {
-			c.logf(logging.Server, logging.Error, "%s for connection [C%d] to %s: %v", setup.What(), id, c.hostPort, setup.Err)
-		}
-		switch {
-		case !shouldLog:
-			c.logf(logging.Server, logging.Debug, "%s", text)
-		case after == 0:
-			c.logf(logging.Server, logging.Info, "%s", text)
-		default:
-			c.logf(logging.Server, logging.Info, "%s (still failing after %d attempts)", text, after)
-		}
-		c.setStatus(statusConnecting, text)
-		if !transport.Stopped(err) {
-			c.recordFailure(id, transport.FailureReason(err))
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.status = statusConnecting
-	return c.failover.endAttempt(err != nil)
+	return dialResult{id, t, err}
 }
 
-// setStatus sets connectionStatus and, unless msg is empty, connectionMsg.
-func (c *connector) setStatus(status, msg string) {
+// reportFailure logs, counts and records a failure under the name of its target.
+func (c *connector) reportFailure(r dialResult) {
+	why, counts := transport.FailureReason(r.err), !transport.Stopped(r.err)
+	where, lastError := c.hostPort, why
+	c.mu.Lock()
+	if r.to != c.failover.targets[0] {
+		where = r.to.hostPort()
+		lastError = "alternate " + where + ": " + why // the tools show it beside the connector's host
+	}
+	text := fmt.Sprintf("[C%d] Connection to %s failed: %s", r.id, where, failureText(r.err))
+	shouldLog, after := c.streak.add(failureText(r.err))
+	c.mu.Unlock()
+
+	if setup, ok := errors.AsType[*security.SetupError](r.err); ok && shouldLog {
+		c.logf(logging.Server, logging.Error, "%s for connection [C%d] to %s: %v", setup.What(), r.id, where, setup.Err)
+	}
+	switch {
+	case !shouldLog:
+		c.logf(logging.Server, logging.Debug, "%s", text)
+	case after == 0:
+		c.logf(logging.Server, logging.Info, "%s", text)
+	default:
+		c.logf(logging.Server, logging.Info, "%s (still failing after %d attempts)", text, after)
+	}
+	if counts {
+		c.noteFailure(router.Failure{What: router.ConnectorFailed, Reason: why, Where: where, ConnectionID: r.id})
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.status != statusSuccess { // else it describes the connection to another target
+		c.msg = truncateConnectionMsg(text)
+	}
+	if counts {
+		c.failures++
+		c.lastError = safetext.Redact(lastError)
+	}
+}
+
+// setStatus sets connectionStatus.
+func (c *connector) setStatus(status string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.status = status
-	if msg != "" {
-		c.msg = truncateConnectionMsg(msg)
-	}
-}
-
-// recordFailure counts a failure of the connection id and records its reason with the router.
-func (c *connector) recordFailure(id uint64, why string) {
-	c.noteFailure(router.Failure{What: router.ConnectorFailed, Reason: why, Where: c.hostPort, ConnectionID: id})
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.failures++
-	c.lastError = safetext.Redact(why)
 }
 
 // connected reports whether the connector has an open connection.
@@ -239,7 +267,7 @@ func failureText(err error) string {
 func (s *Server) newConnector(e *config.Entity) *connector {
 	identity, name := config.Identity(e, nil)
 	o := connOptions(e)
-	o.Host = hostPort(e)
+	o.Host, o.ContainerID = hostPort(e), e.Str("containerId")
 	network := dialNetwork(e.Str("protocolFamily"))
 	profile := s.profiles.resolver(e.Str("sslProfile"))
 	where := newFailover(configuredTargets(e)...)
@@ -262,7 +290,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		done:        make(chan struct{}),
 		failover:    where,
 		status:      statusInitializing,
-		dial: func(ctx context.Context, id uint64, t target, opened func(*amqp.Open, func() string)) error {
+		dial: func(ctx context.Context, id uint64, t target, claim func() error, opened func(*amqp.Open, func() string)) error {
 			password, _, missing := e.Password()
 			options := o
 			var err error
@@ -290,6 +318,9 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			settings := connectorSecurity(e, password, options.OwnToken)
 			settings.Host = t.host
 			mechanisms := security.ClientMechanisms(settings)
+			if secure != nil && len(secure.Certificates) == 0 && settings.Token == "" {
+				mechanisms = passwordsFirst(mechanisms)
+			}
 			if missing != nil { // do not fall back to a mechanism without a password, such as ANONYMOUS
 				mechanisms = slices.DeleteFunc(mechanisms, func(m sasl.ClientMechanism) bool { return !security.TakesPassword(m.Name()) })
 			}
@@ -300,14 +331,29 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 				TLS:        secure,
 				User:       settings.Username,
 				Limit:      defaultHandshakeTimeout,
+				BeforeOpen: claim,
 			}
-			err = out.Serve(ctx, nc, id, cmp.Or(t.vhost, t.host), opened)
+			err = out.Serve(ctx, nc, id, cmp.Or(e.Str("virtualHost"), t.vhost, t.host), opened)
 			if refusal, ok := errors.AsType[*amqp.Error](err); ok && missing != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess {
 				err = &amqp.Error{Condition: refusal.Condition, Description: refusal.Description + ": " + missing.Error()}
 			}
 			return err
 		},
 	}
+}
+
+// passwordsFirst moves the mechanisms that take a password to the front. Brokers offer EXTERNAL to a client without a certificate too,
+// and then refuse it (CFG M11).
+func passwordsFirst(mechanisms []sasl.ClientMechanism) []sasl.ClientMechanism {
+	var first, rest []sasl.ClientMechanism
+	for _, m := range mechanisms {
+		if security.TakesPassword(m.Name()) {
+			first = append(first, m)
+		} else {
+			rest = append(rest, m)
+		}
+	}
+	return append(first, rest...)
 }
 
 // CreateConnector adds a connector and logs the warnings about its settings. In a running server it starts the connector and

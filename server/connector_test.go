@@ -51,7 +51,7 @@ func scriptedConnector(t *testing.T, log *[]string, script ...attempt) *connecto
 				note(module+": "+format, args...)
 			}
 		},
-		dial: func(ctx context.Context, id uint64, to target, opened func(*amqp.Open, func() string)) error {
+		dial: func(ctx context.Context, id uint64, to target, _ func() error, opened func(*amqp.Open, func() string)) error {
 			note("C%d to %s", id, to.hostPort())
 			if int(id) > len(script) {
 				<-ctx.Done()
@@ -106,6 +106,7 @@ func TestConnectorTimes(t *testing.T) {
 			"1h1m18s SERVER: [C6] Connection to c:1 failed: proton:io Connection refused - disconnected c:1",
 			"1h1m19s C7 to c:1",
 			"1h1m20s C8 to d:5672",
+			"1h1m23s C9 to c:1", // d does not answer (CFG L15b)
 		}
 		if got := strings.Join(log, "\n"); got != strings.Join(want, "\n") {
 			t.Errorf("got\n%s\nwant\n%s", got, strings.Join(want, "\n"))

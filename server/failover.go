@@ -98,6 +98,18 @@ func (f *failover) startAttempt() target {
 	return f.target()
 }
 
+// alternates returns the targets other than the current one, in the order in which they follow it.
+func (f *failover) alternates() []target {
+	return slices.Concat(f.targets[f.next+1:], f.targets[:f.next])
+}
+
+// moveTo makes t, which is one of the targets, that of the current attempt.
+func (f *failover) moveTo(t target) {
+	if t != f.target() { // a target may be configured twice
+		f.next = slices.Index(f.targets, t)
+	}
+}
+
 // handleOpen records the peer's open, and resets the current target's failure count. sent reports that the peer sent a failover
 // list. That list, even an empty one, replaces all targets except the configured ones and the current one, and resets all failure
 // counts.

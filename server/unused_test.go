@@ -176,6 +176,8 @@ var connectorCases = map[string]attributeCase{
 		return strings.Contains(fmt.Sprint(x.r.notReadyReasons()), "connector "+trialName)
 	}},
 	"allowRedirect": {value: true},
+	"virtualHost":   {value: "vhost:team", applied: func(x *socketTrial) bool { return x.open().Hostname.V == "vhost:team" }},
+	"containerId":   {value: "site", applied: func(x *socketTrial) bool { return x.open().ContainerID == "site" }},
 }
 
 // Every attribute that a listener or connector can be given, for every role, either has its effect or is reported by

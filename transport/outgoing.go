@@ -23,6 +23,8 @@ type Outgoing struct {
 	TLS        *tls.Config // nil without TLS
 	// Limit bounds the time from the connected socket to the peer's open.
 	Limit time.Duration
+	// BeforeOpen, if not nil, is called between the handshakes and the router's open. Its error ends the connection.
+	BeforeOpen func() error
 }
 
 // Serve runs the connected socket nc as connection number id until it ends. hostname is sent in the open frame. opened is called
@@ -72,6 +74,11 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		return err
 	}
 	stop()
+	if out.BeforeOpen != nil {
+		if err := out.BeforeOpen(); err != nil {
+			return err
+		}
+	}
 	if o.Role.OfRouters() {
 		socket.LimitUnsent(nc)
 	}
