@@ -396,7 +396,8 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	if routed := s.routeBridge(q, w); routed != nil {
 		return routed
 	}
-	if w.address == "" || (len(s.targets) == 0 && !w.dynamic && q.Uplink == nil) {
+	mayLeave := q.Uplink != nil || (q.EdgeClient && q.Said == router.SaidNothing)
+	if w.address == "" || (len(s.targets) == 0 && !w.dynamic && !mayLeave) {
 		return nil
 	}
 	full := q.Name.String()
@@ -409,7 +410,7 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
 	}
-	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full) // RT L20
+	beyond := mayLeave && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full) // RT L20
 	switch {
 	case beyond && q.Said == router.SaidNothing:
 		return &router.RoutedLink{Ask: full}

@@ -185,8 +185,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		s.noteBrokerless(l, at, reply, r.keepsNoTerminus(l, at))
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
-		reply.OfferedCapabilities = directoryCapability
-		r.offerDirectory(l.conn)
+		reply.OfferedCapabilities = r.acceptTracking(s, a)
 	}
 	l.l.Attach(reply)
 	s.recordTermini(l, a)

@@ -116,6 +116,9 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 // runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
 // same writes. It loops because running the batch can add events, which the core must see only after that work.
 func (c *connReader) runBatch() {
+	if slices.ContainsFunc(c.b.events, c.mayDetachProxy) && c.b.hasWork() {
+		c.b.run()
+	}
 	for {
 		if len(c.b.events) > 0 {
 			inTurns := c.b.hasLostManyLinks()
@@ -135,6 +138,12 @@ func (c *connReader) runBatch() {
 			return
 		}
 	}
+}
+
+// mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its deliveries must then precede the event, which
+// may detach the proxy link that they came from (EDGE 3.10).
+func (c *connReader) mayDetachProxy(ev event) bool {
+	return c.r.opts.Mode == Edge && (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil && c.o.Role != RoleEdge
 }
 
 // notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that

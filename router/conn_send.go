@@ -48,6 +48,8 @@ type lockedConn struct {
 	socketProgressAt  int64                         // when unackedBytes was last seen to change
 	displaced         bool                          // a live client has lost its id to another connection
 	closingCleanly    bool                          // set while links close because the peer closed them without an error
+	closingUnseen     bool                          // set while a link closes whose unsettled deliveries have reached no consumer
+	edgeSettlesFirst  bool                          // the peer is an edge router that follows EDGE 3.10
 	writeDone         chan struct{}                 // see endOfWrite
 
 	interceptors interceptors

@@ -10,6 +10,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // An edge router takes no part in the routing protocol. One of its connections to interior routers is active (the uplink), and the
@@ -38,12 +39,17 @@ type edge struct {
 	routes  map[address.Key]*routeProxy
 	stale   staleReachability
 
+	learned       edgeproto.Routes         // the network's link routes; they outlast the uplink
+	checks        map[addressSide]*rpcCall // the lookups of confirm; nil while the clients are being detached
+	answeredPlain edgeproto.Question       // set while a link is bound for which a lookup has found no link route
+
 	directory *edgeDirectory // nil unless the active interior router has a queue directory
 }
 
 // startEdge creates the state of an edge router.
 func (r *core) startEdge() {
 	r.edge = &edge{r: r, proxies: make(map[*addressEntry]*addressProxy), routes: make(map[address.Key]*routeProxy), refusals: uplinkRefusals{reasons: make(map[string]string)}}
+	r.edge.checks = make(map[addressSide]*rpcCall)
 	r.uplinkAddress = r.ensureAddress(address.Beyond, Closest, -1)
 	r.uplinkAddress.pinned = true
 	r.maxHops.Store(unknownRadius)
@@ -128,11 +134,16 @@ func (e *edge) activate() {
 	e.require(downlink)
 	tracking := e.attachService(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *serviceLink, a *amqp.Attach) {
 		e.startDirectory(a)
+		e.startLearning(a)
 		p.startReceiving(a, lookupCredit, func(msg []byte) {
 			if key, reachable, ok := decodeTrackingUpdate(msg); ok {
 				e.setReachable(key, reachable)
 			} else if m, err := amqp.DecodeMessage(msg); err == nil && p.link.conn == e.active() {
-				e.receiveUpdate(m.Body)
+				if report, ok := decodeRouteReport(m.Body); ok {
+					e.learnRoutes(report)
+				} else {
+					e.receiveUpdate(m.Body)
+				}
 			}
 		})
 	})
@@ -167,6 +178,7 @@ func (e *edge) require(p *serviceLink) {
 // deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
 func (e *edge) deactivate() {
 	e.r.uplink.Store(nil)
+	e.learned.UplinkLost()
 	e.r.joined.Store(false)
 	e.r.cutOff.Store(nil)
 	if e.heartbeatTimer != nil {
@@ -192,6 +204,7 @@ type serviceLink struct {
 	name       string
 	link       *Link
 	onAttached func(*serviceLink, *amqp.Attach) // called when the interior router has attached its end
+	onDetached func()                           // may be nil
 	required   bool                             // see edge.require
 }
 
@@ -222,7 +235,7 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	target.Durable, target.Timeout = source.Durable, source.Timeout
 	a := &amqp.Attach{Name: ownLinkPrefix + RandomName(), Role: role, Source: source, Target: target}
 	if source.Address.V == edgeTracking {
-		a.DesiredCapabilities = directoryCapability
+		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
 	}
 	link, err := (&Core{e.r}).Attach(e.active(), class, a, owner)
 	if err != nil {
@@ -231,6 +244,9 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	}
 	return link
 }
+
+// trackingCapabilities name what an edge router asks for on its tracking link.
+var trackingCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{capDirectory, capLinkRoutes}))
 
 // ownLinkPrefix starts the names of the links that a router attaches for itself, as in 1.19.
 const ownLinkPrefix = "qdlink."
@@ -268,6 +284,9 @@ func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.name, "anonymous"), why)
 	p.e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
 	p.link.Detach(closed, nil)
+	if p.onDetached != nil {
+		p.onDetached()
+	}
 	if p.required {
 		p.e.handleRefusal(c, why)
 	}

@@ -27,6 +27,7 @@ const lookupCredit = 32
 
 // startEdgeServices registers the endpoints for address tracking and address lookup.
 func (r *core) startEdgeServices() {
+	r.routeKeys = map[address.Key]struct{}{}
 	r.addEndpoint(edgeTracking, &endpoint{
 		admits: func(l *link) bool { return l.out != nil && l.conn.o.Role == RoleEdge },
 		attached: func(r *core, l *link) {
@@ -62,8 +63,10 @@ func (r *core) startEdgeServices() {
 type addressTracking struct {
 	senders        map[*Conn]*trackedAddress // the edge routers that send to the address
 	receivers      map[*Conn]int             // the number of receivers of each edge router, usually one
+	soleEdge       *Conn                     // the edge router that has all destinations of the address, if there is one
 	hasDestination bool
-	soleEdge       *Conn // the edge router that has all destinations of the address, if there is one
+
+	sendersConfirmed, receiversConfirmed bool // at an edge router: see edge.confirm
 }
 
 // A trackedAddress is the reachability of one address, as reported to one edge router.
@@ -87,6 +90,7 @@ type edgeTracker struct {
 	pending []*trackedAddress
 
 	records pendingRecords // nil unless the edge router has asked for the queue directory
+	routes  *routeFeed     // nil unless it gets the link routes
 }
 
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
@@ -178,13 +182,14 @@ func (r *core) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	}
 }
 
-// sendTrackingUpdates sends the pending queue directory records and then the pending updates, as far as there is credit.
+// sendTrackingUpdates sends the pending link routes, queue directory records and updates, as far as there is credit.
 func (r *core) sendTrackingUpdates(t *edgeTracker) {
-	if t.out == nil || len(t.pending)+len(t.records) == 0 {
+	if t.out == nil || (len(t.pending)+len(t.records) == 0 && !t.routes.due()) {
 		return
 	}
 	b := r.newBatch()
-	free := r.sendRecordsToEdge(t, r.freeCredit(t.out), b) // first, so that a queue is known before its waypoint
+	free := r.sendRoutesToEdge(t, r.freeCredit(t.out), b)
+	free = r.sendRecordsToEdge(t, free, b) // before the updates, so that a queue is known before its waypoint
 	n := 0
 	for ; n < len(t.pending) && free > 0; n++ {
 		f := t.pending[n]

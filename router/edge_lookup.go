@@ -4,10 +4,11 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/edgeproto"
 )
 
-// A link of a local client may match a link route elsewhere in the network, so the edge router asks the interior router before it
-// answers the attach (IR 6.6).
+// A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
+// router asks the interior router before it answers the attach (IR 6.6).
 
 // Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
 const (
@@ -22,6 +23,7 @@ type pendingAttach struct {
 	l         *link
 	attach    *amqp.Attach
 	permit    permit
+	question  edgeproto.Question
 	cancelled bool
 }
 
@@ -36,16 +38,27 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 
 // startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
 func (e *edge) startLookup(l *link, a *amqp.Attach, p permit, address string) {
-	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p}
+	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
 	l.own = &Link{r: e.r, owner: x, link: l}
-	e.lookups.call(&rpcCall{timeout: max(lookupTimeout, e.lookups.stallTimeout), onReply: x.resume, encode: func(replyTo, id string) []byte {
-		q := lookupRequest{replyTo: replyTo, id: id, address: address, sends: l.in != nil}
-		return q.encode()
-	}})
+	e.lookups.call(e.newLookup(x.question, max(lookupTimeout, e.lookups.stallTimeout), x.resume))
+}
+
+// newLookup returns the request that asks q. Its answer is remembered.
+func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply func(*amqp.Message)) *rpcCall {
+	return &rpcCall{timeout: timeout, encode: func(replyTo, id string) []byte {
+		request := lookupRequest{replyTo: replyTo, id: id, address: q.Address, sends: q.Sends}
+		return request.encode()
+	}, onReply: func(m *amqp.Message) {
+		if m != nil {
+			known, _ := decodeLookupReply(m)
+			e.learned.Answered(q, known)
+		}
+		onReply(m)
+	}}
 }
 
 // resume continues the attach with m, the reply to the lookup. It refuses the link if a link route matches but has no destination.
-// If m is nil, the link is handled as if there were no interior router.
+// If m is nil, the link is handled as if there were no uplink.
 func (x *pendingAttach) resume(m *amqp.Message) {
 	if x.cancelled {
 		return
@@ -61,10 +74,16 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 		said = SaidRouted
 	}
 	switch {
+	case m == nil && r.edge.refusesUnanswered(r.edge.judge(x.question), x.attach):
+		r.refuseAttach(l, x.attach, errRouteCutOff, "")
 	case known && !served:
 		r.refuseAttach(l, x.attach, errNoRoute, "")
 	case !r.routeLink(l, x.attach, x.permit, said):
+		if m != nil {
+			r.edge.answeredPlain = x.question
+		}
 		r.attachEndpoint(l, x.attach, x.permit)
+		r.edge.answeredPlain = edgeproto.Question{}
 	}
 	r.scheduleFlush(l.conn)
 }

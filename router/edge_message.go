@@ -3,6 +3,7 @@ package router
 import (
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // The messages between an edge router and an interior router (IR 6.4, 6.6, 6.7).
@@ -104,4 +105,38 @@ func decodeLookupReply(m *amqp.Message) (known, served bool) {
 	known, _ = body[0].(bool)
 	served, _ = body[1].(bool)
 	return known, known && served
+}
+
+// A routeReport tells an edge router about link routes (EDGE 2.11).
+type routeReport struct {
+	states   map[address.Key]edgeproto.RouteState
+	more     bool // the next report continues this one
+	complete bool // no route is withheld
+}
+
+func (x *routeReport) encode() []byte {
+	states := make(amqp.Map, 0, len(x.states))
+	for key, state := range x.states {
+		states = append(states, amqp.MapEntry{Key: string(key), Value: uint32(state)})
+	}
+	m := amqp.Message{BodyKind: amqp.BodyValue, Body: amqp.List{capLinkRoutes, states, x.more, x.complete}}
+	return m.Append(nil)
+}
+
+// decodeRouteReport decodes the body of a message. ok is false if it is not a report.
+func decodeRouteReport(body any) (x routeReport, ok bool) {
+	l, _ := body.(amqp.List)
+	if len(l) < 4 || l[0] != any(capLinkRoutes) {
+		return x, false
+	}
+	states, ok := l[1].(amqp.Map)
+	x.more, _ = l[2].(bool)
+	x.complete, _ = l[3].(bool)
+	x.states = make(map[address.Key]edgeproto.RouteState, len(states))
+	for _, e := range states {
+		key, _ := e.Key.(string)
+		state, _ := e.Value.(uint32)
+		x.states[address.Key(key)] = edgeproto.RouteState(state)
+	}
+	return x, ok
 }

@@ -49,8 +49,8 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 		p.receiver.p, p.sender.p = p, p
 		e.proxies[a] = p
 	}
-	p.receiver.perform(p.receiver.Want(consumers))
-	p.sender.perform(p.sender.Want(producers || p.awaitBacklog()))
+	p.receiver.perform(p.receiver.Want(p.receiver.mayServe(consumers)))
+	p.sender.perform(p.sender.Want(p.sender.mayServe(producers) || p.awaitBacklog()))
 	if !consumers && e.stale.addresses[a] { // without a local consumer, a doubtful destination is the best there is
 		delete(e.stale.addresses, a)
 		p.updateBinding()
@@ -58,6 +58,16 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 	if p.receiver.Idle() && p.sender.Idle() && e.proxies[a] == p {
 		delete(e.proxies, a)
 	}
+}
+
+// mayServe reports whether the link is needed and may be attached (EDGE 2.13). A confirmation ends with the need.
+func (l *proxyLink) mayServe(needed bool) bool {
+	s := addressSide{l.p.a, l == &l.p.sender}
+	if !needed {
+		*s.confirmed() = false
+		return false
+	}
+	return l.p.e.confirm(s) || l.Wanted()
 }
 
 // backlogPollInterval is how often a proxy sender without producers is checked for unsent messages.
@@ -118,7 +128,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 		if l == &l.p.sender {
 			l.p.reachable = false
 		}
-		link.Detach(true, nil)
+		link.Detach(!l.p.leavesSeenMessages(link), nil) // EDGE 3.10
 		l.perform(l.Removed())
 	case edgeproto.Wait:
 		l.p.e.r.after(l.Backoff(), func() {
@@ -127,6 +137,15 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 			}
 		})
 	}
+}
+
+// leavesSeenMessages reports whether the proxy's link has unsettled deliveries that consumers took along when they moved to a queue.
+func (p *addressProxy) leavesSeenMessages(l *Link) bool {
+	if l.in == nil || p.e.directory == nil || p.e.r.queues.lookup(p.a.key.Text()) == nil {
+		return false
+	}
+	defer l.conn.lock().unlock()
+	return l.in.first != nil
 }
 
 // attach attaches the link at the interior router.

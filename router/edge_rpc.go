@@ -14,6 +14,7 @@ type rpcClient struct {
 	to      string
 	out     *outLink
 	replyTo string
+	refused bool // the interior router has detached one of the links
 	// lastID is the correlation id of the latest request.
 	lastID  uint64
 	waiting []*rpcCall
@@ -40,13 +41,20 @@ func (x *rpcClient) start(e *edge, to string) {
 	e.attachService(CoreSession, amqp.RoleSender, "", to, func(p *serviceLink, _ *amqp.Attach) {
 		x.out = p.link.out
 		p.startSending(x.sendWaiting)
-	})
+	}).onDetached = x.handleRefusal
 	e.attachServiceTermini(CoreSession, amqp.RoleReceiver, &amqp.Source{Dynamic: true}, &amqp.Target{}, func(p *serviceLink, a *amqp.Attach) {
 		p.name = "replies of " + to
 		x.replyTo = a.Source.Address.V
 		p.startReceiving(a, 100, x.handleReply)
 		x.sendWaiting()
-	})
+	}).onDetached = x.handleRefusal
+}
+
+// handleRefusal fails the lookups that wait, because they would never be answered.
+func (x *rpcClient) handleRefusal() {
+	if x.refused = true; x.to == edgeLookup {
+		x.failWaiting()
+	}
 }
 
 // ready reports whether both links are attached.

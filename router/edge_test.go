@@ -518,7 +518,10 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		r := s.edge.r
 		r.SetLinkRouting(lookupRouting{})
 		s.connect(0).ends[1].deaf = true
-		r.callCore(func(r *core) { r.edge.lookups.stallTimeout = lookupTimeout + 4*line })
+		r.callCore(func(r *core) {
+			r.edge.learned.Unlisted() // as with an older interior router
+			r.edge.lookups.stallTimeout = lookupTimeout + 4*line
+		})
 		client := s.edge.peer(nil)
 		var ends []*end
 		attach := func(n int) {

@@ -37,6 +37,9 @@ type LinkQuery struct {
 	// Uplink is the connection on which an edge router can ask its interior router about link routes, or nil.
 	Uplink *Conn
 	Said   Said // the interior router's answer
+
+	// EdgeClient says that the peer is a client of an edge router, which can answer RoutedLink.Ask even without an Uplink.
+	EdgeClient bool
 }
 
 // Said is an interior router's answer to the address lookup for a link that was attached at an edge router (IR 6.6).
@@ -70,7 +73,7 @@ type RoutedLink struct {
 
 // SetLinkRouting enables link routing. It must be called before the first connection.
 func (r *Router) SetLinkRouting(l LinkRouting) {
-	r.callCore(func(r *core) { r.routing, r.query.Reachable = l, r.reachableRouter })
+	r.callCore(func(r *core) { r.routing, r.query.Reachable = r.edge.withLearnedRoutes(l), r.reachableRouter })
 }
 
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
@@ -89,6 +92,7 @@ type RouteHold struct {
 func (k *Core) HoldRoute(key address.Key) *RouteHold {
 	h := &RouteHold{r: k.r, addr: k.r.ensureAddress(key, LinkBalanced, -1)}
 	h.addr.refs++
+	k.r.reportRoute(h.addr)
 	return h
 }
 
@@ -108,6 +112,7 @@ func (h *RouteHold) Serve(connections int) {
 func (h *RouteHold) Release() {
 	h.Serve(0)
 	h.addr.refs--
+	h.r.reportRoute(h.addr)
 	h.r.dropIfUnused(h.addr)
 }
 
@@ -131,5 +136,6 @@ func (r *core) nextHop(id string) *Conn {
 func (r *core) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
 	if a.key.Class().LinkRoute() && r.routing != nil {
 		r.routing.Learned(a.key, n.id, n.index, serves)
+		r.reportRoute(a)
 	}
 }

@@ -213,9 +213,11 @@ func (d *queueDirectory) matchesTemplateRoute(sends bool, name string) bool {
 		return false
 	}
 	key, ok := routing.Matches(sends, name)
-	if !ok {
-		return false
-	}
+	return ok && d.isTemplateRoute(key)
+}
+
+// isTemplateRoute reports whether the link route with a key is that of a template.
+func (d *queueDirectory) isTemplateRoute(key address.Key) bool {
 	_, pattern, _ := key.Route()
 	prefix, ok := queuelink.PrefixOf(pattern)
 	return ok && d.names.IsTemplateRoute(prefix)

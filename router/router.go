@@ -110,8 +110,9 @@ type core struct {
 	reply           attachReplyBuffer
 	// entrySeq numbers the address entries in order of creation.
 	entrySeq       uint64
-	droppedEntries int         // entries removed since the table's map was allocated
-	routing        LinkRouting // nil without link routes
+	droppedEntries int                      // entries removed since the table's map was allocated
+	routing        LinkRouting              // nil without link routes
+	routeKeys      map[address.Key]struct{} // the link routes that an interior router reports to its edge routers
 	query          LinkQuery
 	strays         strayScan
 	edge           *edge // nil unless this is an edge router

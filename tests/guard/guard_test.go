@@ -38,7 +38,7 @@ var rules = []rule{
 	{folder: "router/internal/annotation", imports: []string{"address", "amqp"}, pure: true},
 	{folder: "router/internal/budget", pure: true},
 	{folder: "router/internal/control", imports: []string{"amqp", "router/internal/annotation", "router/linkstate"}, pure: true},
-	{folder: "router/internal/edgeproto", pure: true},
+	{folder: "router/internal/edgeproto", imports: []string{"address"}, pure: true},
 	{folder: "router/internal/frametext", imports: []string{"amqp"}, pure: true},
 	{folder: "router/internal/bindstate", pure: true},
 	{folder: "router/internal/slowconsumer", pure: true},

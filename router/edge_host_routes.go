@@ -1,0 +1,115 @@
+package router
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/edgeproto"
+)
+
+// An interior router reports the link routes that it knows to its edge routers, on their tracking links (EDGE 2.11).
+
+// Capabilities of the tracking link.
+const (
+	capLinkRoutes   amqp.Symbol = "qd.link-routes"           // the edge router asks for the link routes, or the interior router offers them
+	capSettlesFirst amqp.Symbol = "qd.settles-before-detach" // the edge router follows EDGE 3.10
+)
+
+// A routeFeed is the state of the reports to one edge router.
+type routeFeed struct {
+	pending  map[address.Key]struct{} // the routes whose state it has not been sent; nil if no report is due
+	complete bool                     // it may use every address, so no route is withheld
+}
+
+// acceptTracking subscribes the edge router at c to what the attach of its tracking link asks for. It returns the capabilities to offer.
+func (r *core) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
+	c.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
+	r.offerDirectory(c.Conn)
+	peer := c.remote.Load()
+	if !a.DesiredCapabilities.HasSymbol(capLinkRoutes) || peer.tenant != "" {
+		return directoryCapability
+	}
+	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: peer.rights == nil || peer.rights.usesAll(c.o.User)}
+	c.reportedToEdge.routes = f
+	for key := range r.routeKeys {
+		if c.mayLearnRoute(key) {
+			f.pending[key] = struct{}{}
+		}
+	}
+	return trackingCapabilities
+}
+
+// usesAll reports whether a user may send to and receive from any address.
+func (r *Rights) usesAll(user string) bool {
+	return r.receivesAllAfter("", user) && (&Rights{Sources: r.Targets}).receivesAllAfter("", user)
+}
+
+// mayLearnRoute reports whether the policy of the edge router at c allows the prefix or pattern of a link route, taken as an address.
+func (c *Conn) mayLearnRoute(key address.Key) bool {
+	if c.reportedToEdge.routes.complete {
+		return true
+	}
+	rights := c.remote.Load().rights
+	sends, pattern, _ := key.Route()
+	list := rights.Sources
+	if sends {
+		list = rights.Targets
+	}
+	return list.Has(key.Text(), c.o.User) || list.Has(string(pattern), c.o.User) || list.Has(key.Text()+".#", c.o.User)
+}
+
+// reportRoute schedules a report to the edge routers if the link route with the address a has appeared or disappeared.
+func (r *core) reportRoute(a *addressEntry) {
+	_, existed := r.routeKeys[a.key]
+	switch exists := a.refs > 0 || len(a.remotes) > 0; {
+	case r.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
+		return
+	case exists:
+		r.routeKeys[a.key] = struct{}{}
+	default:
+		delete(r.routeKeys, a.key)
+	}
+	for c := range r.open.routers {
+		t := &c.reportedToEdge
+		if t.routes == nil || !c.mayLearnRoute(a.key) {
+			continue
+		}
+		if t.routes.pending == nil {
+			t.routes.pending = map[address.Key]struct{}{}
+			r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
+		}
+		t.routes.pending[a.key] = struct{}{}
+	}
+}
+
+// due reports whether a report waits to be sent. f may be nil.
+func (f *routeFeed) due() bool { return f != nil && f.pending != nil }
+
+// sendRoutesToEdge sends the pending routes in at most free messages, and returns how many more messages may be sent.
+func (r *core) sendRoutesToEdge(t *edgeTracker, free int, b *batch) int {
+	for f := t.routes; free > 0 && f.due(); free-- {
+		report, size := routeReport{states: map[address.Key]edgeproto.RouteState{}, complete: f.complete}, 0
+		for key := range f.pending {
+			delete(f.pending, key)
+			report.states[key] = r.routeState(key)
+			if size += len(key); size > updateSize {
+				break
+			}
+		}
+		if report.more = len(f.pending) > 0; !report.more {
+			f.pending = nil
+		}
+		b.sendOwn(t.out, report.encode())
+	}
+	return free
+}
+
+func (r *core) routeState(key address.Key) edgeproto.RouteState {
+	if _, exists := r.routeKeys[key]; !exists {
+		return edgeproto.RouteRemoved
+	}
+	if r.queues.isTemplateRoute(key) {
+		return edgeproto.RouteOfTemplate
+	}
+	return edgeproto.RouteExists
+}

@@ -1,0 +1,159 @@
+package edgeproto
+
+import (
+	"slices"
+
+	"qdrouter/address"
+)
+
+// A Question asks whether a client's link is link-routed.
+type Question struct {
+	Address string
+	Sends   bool // the client is a sender
+}
+
+// A Verdict is what an edge router can say about a Question without a lookup (EDGE 2.12).
+type Verdict uint8
+
+// The verdicts.
+const (
+	Unknown   Verdict = iota
+	Plain             // the interior router has no link route for it
+	WasPlain          // it had none when the uplink was lost
+	Routed            // the interior router has a link route for it
+	WasRouted         // it had one, and has not said otherwise since
+	Missing           // it had one on an earlier uplink, and may not have learned it again yet
+)
+
+// RouteState is what an interior router reports about a link route. The values are sent on the wire.
+type RouteState uint32
+
+// The states of a link route. An unknown value counts as RouteOfTemplate.
+const (
+	RouteRemoved    RouteState = iota
+	RouteExists                // it takes every link that it matches
+	RouteOfTemplate            // it takes only some, so a lookup must decide
+)
+
+// maxAnswerBytes bounds the memory of remembered answers, each of which counts as its address and answerOverhead. Beyond it, new
+// answers are not remembered.
+const (
+	maxAnswerBytes = 4 << 20
+	answerOverhead = 64
+)
+
+// Routes is an edge router's knowledge of the network's link routes. The zero value knows nothing.
+type Routes struct {
+	routes   map[address.Key]route
+	in, out  address.Patterns[[]address.Key] // several keys may spell one pattern
+	complete bool                            // the last list had all of the interior router's routes
+	current  bool                            // that list is from the active uplink
+
+	answers     map[Question]struct{} // for which the last lookup found a link route
+	answerBytes int
+}
+
+type route struct {
+	state RouteState
+	stale bool // the active uplink has not reported it
+}
+
+func (t *Routes) tree(sends bool) *address.Patterns[[]address.Key] {
+	if sends {
+		return &t.in
+	}
+	return &t.out
+}
+
+// Set records a report from the active uplink. It ignores a key that is not a link route's.
+func (t *Routes) Set(key address.Key, state RouteState) {
+	sends, pattern, ok := key.Route()
+	if !ok {
+		return
+	}
+	tree := t.tree(sends)
+	keys, _ := tree.Get(pattern)
+	keys = slices.DeleteFunc(keys, func(k address.Key) bool { return k == key })
+	delete(t.routes, key)
+	if state != RouteRemoved {
+		if t.routes == nil {
+			t.routes = map[address.Key]route{}
+		}
+		t.routes[key] = route{state: state}
+		keys = slices.Insert(keys, 0, key) // ahead of stale ones
+	}
+	if len(keys) == 0 {
+		tree.Remove(pattern)
+	} else {
+		tree.Set(pattern, keys)
+	}
+}
+
+// Listed records that the active uplink has reported all the routes that it will. complete is false if it withholds any.
+func (t *Routes) Listed(complete bool) {
+	t.current, t.complete = true, complete
+	if complete {
+		t.answers, t.answerBytes = nil, 0
+	}
+}
+
+// Unlisted records that the active uplink reports no routes.
+func (t *Routes) Unlisted() { t.complete = false }
+
+// Current reports whether Listed has been called for the active uplink.
+func (t *Routes) Current() bool { return t.current }
+
+// UplinkLost marks all routes as stale.
+func (t *Routes) UplinkLost() {
+	t.current = false
+	for key, r := range t.routes {
+		t.routes[key] = route{r.state, true}
+	}
+}
+
+// DropStale removes the routes that the active uplink has not reported.
+func (t *Routes) DropStale() {
+	for key, r := range t.routes {
+		if r.stale {
+			t.Set(key, RouteRemoved)
+		}
+	}
+}
+
+// Answered records the answer to a lookup.
+func (t *Routes) Answered(q Question, routed bool) {
+	size := len(q.Address) + answerOverhead
+	switch _, has := t.answers[q]; {
+	case has && !routed:
+		delete(t.answers, q)
+		t.answerBytes -= size
+	case !has && routed && t.answerBytes+size <= maxAnswerBytes:
+		if t.answers == nil {
+			t.answers = map[Question]struct{}{}
+		}
+		t.answers[q] = struct{}{}
+		t.answerBytes += size
+	}
+}
+
+// Judge returns the verdict on q, and the key of the best matching route, if any.
+func (t *Routes) Judge(q Question) (Verdict, address.Key) {
+	var key address.Key
+	if keys, ok := t.tree(q.Sends).Match(q.Address); ok {
+		key = keys[0]
+	}
+	_, answered := t.answers[q]
+	switch r := t.routes[key]; {
+	case key == "" && t.complete && t.current:
+		return Plain, key
+	case key == "" && t.complete:
+		return WasPlain, key
+	case r.state == RouteExists && !r.stale:
+		return Routed, key
+	case r.state == RouteExists && t.current:
+		return Missing, key
+	case r.state == RouteExists, answered:
+		return WasRouted, key
+	}
+	return Unknown, key
+}
