@@ -52,7 +52,7 @@ var routingTypes = []EntityType{
 				Description: "prefix to add to the address when a link is routed to the broker"},
 			{Name: "delExternalPrefix", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "prefix to remove from the address when a link is routed to the broker"},
-			{Name: "subscriptionNames", Type: Enum, Enum: []string{"edge", "client"}, Wire: "string", Default: "edge", Create: true,
+			{Name: "subscriptionNames", Type: Enum, Enum: []string{"edge", "client"}, Wire: "string", Default: "edge", Create: true, New: true,
 				Description: "how the broker's router names a new durable subscription of an edge router's client. edge: by link name, client id " +
 					"and edge router; client: by link name and client id, so that the client can move to another router"},
 			{Name: "containerId", Type: String, Wire: "string", Nullable: true, Create: true,

@@ -133,25 +133,11 @@ func (e *edge) detachMisrouted(s addressSide) {
 
 func (e *edge) detachInTurns(s addressSide, links []*link) {
 	for i, l := range links {
-		switch {
-		case i == linksPerTurn:
+		if i == linksPerTurn {
 			e.r.postCall(func(*core) { e.detachInTurns(s, links[i:]) })
 			return
-		case l.removed:
-			continue
 		}
-		e.r.withConnLocked(l.conn, func(c *lockedConn, work *batch) {
-			if c.dead || l.l.Session.Ended() {
-				return
-			}
-			if l.in != nil {
-				l.l.TellAnswer = true // the reader then ends a message that is in progress
-			} else {
-				c.closeOut(l.out, work)
-			}
-			l.l.Detach(true, errStray)
-		})
-		e.r.unbindLink(l, "Link detached", errStray)
+		e.r.tellToReattach(l, func() bool { return !l.removed && !l.l.Session.Ended() })
 	}
 	e.endCheck(s)
 }

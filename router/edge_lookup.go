@@ -40,8 +40,10 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 func (e *edge) startLookup(l *link, a *amqp.Attach, p permit, address string) {
 	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
 	l.own = &Link{r: e.r, owner: x, link: l}
-	e.lookups.call(e.newLookup(x.question, max(lookupTimeout, e.lookups.stallTimeout), x.resume))
+	e.lookups.call(e.newLookup(x.question, e.lookupPatience(), x.resume))
 }
+
+func (e *edge) lookupPatience() time.Duration { return max(lookupTimeout, e.lookups.stallTimeout) }
 
 // newLookup returns the request that asks q. Its answer is remembered.
 func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply func(*amqp.Message)) *rpcCall {
@@ -51,7 +53,9 @@ func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply fu
 	}, onReply: func(m *amqp.Message) {
 		if m != nil {
 			known, _ := decodeLookupReply(m)
-			e.learned.Answered(q, known)
+			if e.learned.Answered(q, known); known {
+				e.r.hadLinkRoute.Store(true)
+			}
 		}
 		onReply(m)
 	}}

@@ -96,7 +96,9 @@ func (e *edge) expireStaleRoutes() {
 // learnRoutes applies a report from the active interior router.
 func (e *edge) learnRoutes(report routeReport) {
 	for key, state := range report.states {
-		e.learned.Set(key, state)
+		if e.learned.Set(key, state); state == edgeproto.RouteExists {
+			e.r.hadLinkRoute.Store(true)
+		}
 	}
 	if report.more {
 		return

@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // An anonymous sender gets the far half of a routed link for each link-routed address that it sends to (RT L41). Its messages then keep
@@ -39,7 +40,7 @@ func (m *message) mayTakeLinkRoute() bool {
 		(m.to == nil || !m.to.deliverable()) && (r.hadLinkRoute.Load() || r.linkRoutes.Load() > 0)
 }
 
-// routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core.
+// routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core, and for a lookup.
 func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	in := m.in
 	to, _, _ := s.To(m.payload)
@@ -57,7 +58,7 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	c.unlock()
 	var refusal *amqp.Error
 	if t == nil {
-		c.r.callCore(func(r *core) { t, refusal = r.attachRoutedTarget(key, c.round) })
+		t, refusal = c.openRoutedTarget(key)
 	}
 	switch {
 	case t != nil:
@@ -81,9 +82,40 @@ func destinationKind(annotations amqp.Raw) amqp.Symbol {
 	return ""
 }
 
-// attachRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise. The
-// sender's reader waits in the given round.
-func (r *core) attachRoutedTarget(key targetKey, round uint32) (*routedTarget, *amqp.Error) {
+// openRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise.
+func (c *connReader) openRoutedTarget(key targetKey) (t *routedTarget, refusal *amqp.Error) {
+	var reply chan *amqp.Message
+	c.r.callCore(func(r *core) {
+		t, refusal = r.attachRoutedTarget(key, c.round, SaidNothing, func(q edgeproto.Question) {
+			// Other clients would pay a round trip for each plain address.
+			if e := r.edge; c.routesCoordinator.Load() || e.judge(q) == edgeproto.WasRouted {
+				reply = make(chan *amqp.Message, 1)
+				e.lookups.call(e.newLookup(q, e.lookupPatience(), func(m *amqp.Message) { reply <- m }))
+			}
+		})
+	})
+	if reply == nil {
+		return t, refusal
+	}
+	var m *amqp.Message
+	select {
+	case m = <-reply:
+	case <-c.r.coreDone:
+	}
+	if m == nil {
+		return nil, errRouteCutOff
+	}
+	switch known, served := decodeLookupReply(m); {
+	case served:
+		c.r.callCore(func(r *core) { t, refusal = r.attachRoutedTarget(key, c.round, SaidRouted, nil) })
+	case known:
+		refusal = errNoRoute
+	}
+	return t, refusal
+}
+
+// attachRoutedTarget is the core's part of openRoutedTarget, whose reader is in the given round. It calls ask if only a lookup can decide.
+func (r *core) attachRoutedTarget(key targetKey, round uint32, said Said, ask func(edgeproto.Question)) (*routedTarget, *amqp.Error) {
 	in, c := key.in, key.in.conn
 	a := &amqp.Attach{Name: "anonymous." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(key.to)}}
 	if key.kind != "" {
@@ -95,8 +127,12 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32) (*routedTarget, *
 		r.skipsTemplateRoute(&in.link, a, p) {
 		return nil, nil
 	}
-	d, a := r.queryRoute(c, a, p.name, SaidNothing)
-	if d == nil || d.Ask != "" {
+	d, a := r.queryRoute(c, a, p.name, said)
+	switch {
+	case d == nil:
+		return nil, nil
+	case d.Ask != "":
+		ask(edgeproto.Question{Address: d.Ask, Sends: true})
 		return nil, nil
 	}
 	to, refusal := r.destinationOf(d)

@@ -133,9 +133,16 @@ func (a *addressEntry) strayCandidates() []*link {
 // detachStray detaches l with errStray. It spares a link that the router attached, a link that is about to move to a queue, a
 // fallback receiver, and a receiver that has had deliveries.
 func (r *core) detachStray(l *link) {
+	r.tellToReattach(l, func() bool {
+		return !r.movesToQueue(l) && l.own == nil && !l.closed && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
+	})
+}
+
+// tellToReattach detaches l with errStray if applies says so. It calls that with the link's connection locked.
+func (r *core) tellToReattach(l *link, applies func() bool) {
 	b := r.newBatch()
 	s := l.conn.lock()
-	stray := !r.movesToQueue(l) && l.own == nil && !l.closed && !s.dead && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
+	stray := !s.dead && applies()
 	if stray {
 		if l.in != nil {
 			l.l.TellAnswer = true // the reader owns any partly received message, and aborts it when the peer answers

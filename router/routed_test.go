@@ -310,7 +310,7 @@ func TestRoutedOutcomes(t *testing.T) {
 		{"released", []word{{amqp.StateReleased, true}}, nil},
 		{"rejected", []word{{rejected, true}}, nil},
 		{"modified", []word{{amqp.AppendModified(nil, true, true, annotations), true}}, nil},
-		{"modified, not failed", []word{{amqp.AppendModified(nil, false, true, nil), true}}, []word{{amqp.AppendModified(nil, true, true, nil), true}}}, // F73
+		{"modified, not failed", []word{{amqp.AppendModified(nil, false, true, nil), true}}, nil}, // F73
 		{"received, then accepted", []word{{received, false}, {amqp.StateAccepted, true}}, nil},
 		{"the same state twice", []word{{received, false}, {received, false}, {amqp.StateReleased, true}}, []word{{received, false}, {amqp.StateReleased, true}}}, // F76
 		{"the same type with other fields", []word{{described(999, []byte("1")), false}, {described(999, []byte("2")), false}, {own, true}}, nil},

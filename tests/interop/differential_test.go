@@ -22,8 +22,7 @@ type comparison struct {
 		Kill(testing.TB)
 		Start(testing.TB)
 	}
-	prefix      string   // of a queue's address
-	urls        []string // by path
+	prefix      string // of a queue's address
 	configs     []string
 	routers     []*rig.Router
 	jms, proton *rig.Process
@@ -57,24 +56,21 @@ func newComparison(t *testing.T, kind string) *comparison {
 		return section(kind, "name: "+strings.Replace(role, "normal", "clients", 1), "role: "+role, "host: 127.0.0.1", fmt.Sprint("port: ", port), "saslMechanisms: ANONYMOUS")
 	}
 	between, uplink := freeport.Get(t), freeport.Get(t)
-	c.urls = []string{fmt.Sprint("amqp://127.0.0.1:", c.broker.Port())}
 	for _, config := range []string{
 		section("router", "mode: interior", "id: A") + socket("listener", "inter-router", between) +
 			socket("connector", "route-container", c.broker.Port()) + routes("connection: route-container"),
 		section("router", "mode: interior", "id: B") + socket("connector", "inter-router", between) + socket("listener", "edge", uplink) + routes(""),
 		section("router", "mode: edge", "id: E") + socket("connector", "edge", uplink),
 	} {
-		port := freeport.Get(t)
-		config = socket("listener", "normal", port) + config
-		c.urls, c.configs = append(c.urls, fmt.Sprint("amqp://127.0.0.1:", port)), append(c.configs, config)
-		c.routers = append(c.routers, rig.StartText(t, config))
+		config += socket("listener", "normal", 0)
+		c.configs, c.routers = append(c.configs, config), append(c.routers, rig.StartText(t, config))
 	}
 	return c
 }
 
 func (c *comparison) visit(t *testing.T, program any, path int) *visit {
 	name := queueOf(program, path)
-	return &visit{T: t, comparison: c, url: c.urls[path], queue: c.prefix + name, topic: topicPrefix + "news." + name}
+	return &visit{T: t, comparison: c, path: path, queue: c.prefix + name, topic: topicPrefix + "news." + name}
 }
 
 // Through link routes, a program gets what the broker would give it.

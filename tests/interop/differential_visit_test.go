@@ -20,7 +20,16 @@ import (
 type visit struct {
 	*testing.T
 	*comparison
-	url, queue, topic string
+	path         int
+	queue, topic string
+}
+
+func (v *visit) url() string {
+	port := v.broker.Port()
+	if v.path > 0 {
+		port = v.routers[v.path-1].Port(v, "clients")
+	}
+	return fmt.Sprint("amqp://127.0.0.1:", port)
 }
 
 // commands runs commands of Client.java, in which Q and T stand for the queue and the topic, and returns the replies.
@@ -28,7 +37,7 @@ func (v *visit) commands(client *rig.Process, lines ...string) string {
 	var replies []string
 	for _, line := range lines {
 		command, args, _ := strings.Cut(strings.NewReplacer("Q", v.queue, "T", v.topic).Replace(line), " ")
-		replies = append(replies, client.Must(v, command, v.url, args))
+		replies = append(replies, client.Must(v, command, v.url(), args))
 	}
 	return fmt.Sprint(replies)
 }
@@ -54,7 +63,7 @@ type connection struct {
 
 func (v *visit) connect(container string) connection {
 	v.Helper()
-	conn, err := amqp.Dial(v.within(patience), v.url, &amqp.ConnOptions{SASLType: amqp.SASLTypeAnonymous(), ContainerID: container})
+	conn, err := amqp.Dial(v.within(patience), v.url(), &amqp.ConnOptions{SASLType: amqp.SASLTypeAnonymous(), ContainerID: container})
 	v.must(err)
 	v.Cleanup(func() { conn.Close() })
 	s, err := conn.NewSession(v.within(patience), nil)

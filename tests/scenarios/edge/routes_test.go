@@ -253,3 +253,18 @@ func TestSeenMessageIsNotReleasedByANewQueue(t *testing.T) {
 		seen.ExpectOutcome(amqp.CodeModified)
 	})
 }
+
+// RT L41.
+func TestAnonymousMessagesTakeLinkRoutes(t *testing.T) {
+	t.Parallel()
+	for name, address := range map[string]string{"reported": routed, "looked up before": unlisted} {
+		Simulated(t, name, func(t *Simulation) {
+			n := start(t, true)
+			if address == unlisted {
+				n.session().Sender(Named, address).ExpectAttached()
+			}
+			n.session().Sender(Anonymous, address).Put(Durable("sent"))
+			n.broker.ExpectQueued(address, "sent")
+		})
+	}
+}
