@@ -52,9 +52,6 @@ var routingTypes = []EntityType{
 				Description: "prefix to add to the address when a link is routed to the broker"},
 			{Name: "delExternalPrefix", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "prefix to remove from the address when a link is routed to the broker"},
-			{Name: "subscriptionNames", Type: Enum, Enum: []string{"edge", "client"}, Wire: "string", Default: "edge", Create: true, New: true,
-				Description: "how the broker's router names a new durable subscription of an edge router's client. edge: by link name, client id " +
-					"and edge router; client: by link name and client id, so that the client can move to another router"},
 			{Name: "containerId", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "container id of the broker"},
 			{Name: "connection", Type: String, Wire: "string", Nullable: true, Create: true,
@@ -65,6 +62,9 @@ var routingTypes = []EntityType{
 				Description: "link direction, as seen from the router. in: links from senders; out: links to receivers"},
 			{Name: "operStatus", Type: Enum, Enum: []string{"inactive", "active"}, Wire: "string",
 				Description: "active if a broker is connected, otherwise inactive"},
+			{Name: "subscriptionNames", Type: Enum, Enum: []string{"edge", "client"}, Wire: "string", Default: "edge", Create: true, New: true,
+				Description: "how the broker's router names a new durable subscription of an edge router's client. edge: by link name, client id " +
+					"and edge router; client: by link name and client id, so that the client can move to another router"},
 		},
 	},
 	{

@@ -41,6 +41,32 @@ func TestModifiedPassesALinkRouteUnchanged(t *testing.T) {
 	})
 }
 
+// RT L34a.
+func TestBrokerDecidesWhatAConsumerLeaves(t *testing.T) {
+	for _, tt := range []struct {
+		name             string
+		leave            func(*peer, *link)
+		want, atRabbitMQ string
+	}{
+		{"detach", func(_ *peer, k *link) { k.l.Detach(true, nil) }, "[]", "[]"},
+		{"detach of an earlier router", func(_ *peer, k *link) { k.l.Detach(true, &amqp.Error{Condition: "qd:routed-link-lost"}) }, "[modified]", "[modified]"},
+		{"end", func(_ *peer, k *link) { k.l.Session.End(nil) }, "[]", "[modified]"},
+		{"crash", func(p *peer, _ *link) { p.die() }, "[modified]", "[modified]"},
+	} {
+		for product, want := range map[string]string{"unknown": tt.want, "RabbitMQ": tt.atRabbitMQ} {
+			runSite(t, tt.name+" at "+product, product, take, func(s *site) {
+				client := s.client()
+				k, far := client.attach(amqp.RoleReceiver, "q", 1), s.broker.lastLink()
+				far.send("m")
+				s.run()
+				tt.leave(client, k)
+				s.run()
+				s.expect("the outcomes, and the detach", fmt.Sprint(far.said, far.detach != nil), want+" true")
+			})
+		}
+	}
+}
+
 // RT L38.
 func TestOversizedMessageHarmsNoOther(t *testing.T) {
 	const tooLong = string(amqp.ErrCondMessageSizeExceeded)

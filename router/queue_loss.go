@@ -31,7 +31,7 @@ const (
 // locked.
 func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := st.out; {
-	case out.onLoss == ignoreOnLoss && out.closed:
+	case out.closed && (out.onLoss == ignoreOnLoss || (out.pair != nil && out.pair.toConsumer)):
 		return
 	case out.pair != nil && out.pair.toCoordinator:
 		if outcome = stateCommandUnsent; sent {

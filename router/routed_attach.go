@@ -172,7 +172,7 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	}
 	written := targetAddress(x.attach)
 	if near.out != nil {
-		p.in, p.out = far.in, near.out
+		p.in, p.out, p.toConsumer = far.in, near.out, true
 		written = sourceAddress(x.attach)
 	}
 	if written != "" {
@@ -341,7 +341,7 @@ func (h *chainHalf) Lost(bool) {
 	switch {
 	case o.lost || o.detachSent:
 	case h == &x.near:
-		o.sendDetach(!x.survives, errLinkLost)
+		o.sendDetach(!x.survives, h.link.errorOfLoss())
 	default:
 		h.link.conn.lock()
 		err := h.link.sess.reasonOfLoss(x.answered)
@@ -406,9 +406,12 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 			if l.out.queue.n == 0 {
 				s.routedQueueEmptied(l.out, b)
 			}
-		} else {
-			l.l.Detach(closed, err)
+			return
 		}
+		if l.in != nil {
+			l.in.failUnsettled(err)
+		}
+		l.l.Detach(closed, err)
 	})
 	s.unlock()
 	b.finish()

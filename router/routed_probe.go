@@ -49,13 +49,6 @@ func (p *probe) Detached(closed bool, err *amqp.Error) {
 // Lost implements LinkOwner.
 func (p *probe) Lost(bool) { p.done(nil, cmp.Or(p.link.EndError(), errLinkLost)) }
 
-// product returns the name that the peer gives its software.
-func (c *Conn) product() string {
-	v, _ := c.remote.Load().properties.Get(amqp.Symbol("product"))
-	name, _ := v.(string)
-	return name
-}
-
 // addressTrials keep a broker that refuses a link by ending its session from ending other clients' links. While clients have to share
 // sessions, each new address is first tried in a session of its own, one at a time (RT L39).
 type addressTrials struct {
@@ -112,7 +105,7 @@ func (x *linkChain) tryAddress(to *Conn, onward *amqp.Attach, next func()) {
 }
 
 func (c *Conn) needsTrials() bool {
-	if !c.servesClients() || !(c.trials.endsSessions || c.product() == "RabbitMQ") {
+	if !c.servesClients() || !(c.trials.endsSessions || c.traits().refusesBySession) {
 		return false
 	}
 	defer c.unlock()

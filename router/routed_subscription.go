@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"strings"
 
 	"qdrouter/amqp"
@@ -62,15 +61,12 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	default:
 		known = []string{name, legacy}
 	}
-	if !slices.Contains(findsSubscriptions, to.product()) {
+	if !to.traits().findsSubscriptions {
 		known = nil
 	}
 	onward.Name = name
 	x.holdSubscription(to, name, func() { x.findSubscription(to, onward, known, next) })
 }
-
-// findsSubscriptions has the products that are tested to answer a receiver without a source, and to keep the subscription.
-var findsSubscriptions = []string{"apache-activemq-artemis"}
 
 // holdSubscription calls next when the chain is the only one with a name on a connection, or refuses the link.
 func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {

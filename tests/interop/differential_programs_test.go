@@ -34,8 +34,10 @@ var programs = []struct {
 	{"Proton", "", "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
 	{"Proton transactions", "artemis", "[3 5 5 5]", inProton("send Q 3 rollback", "send Q 5 commit", "move Q Q-2 5 commit", "browse Q-2")},
 	{"go-amqp outcomes", "", "0 0 ", returnsMessage},
-	{"go-amqp workers that close their link", "", "[0 ", func(v *visit) string { return leavesWithPrefetch(v, true) }},
-	{"go-amqp workers that close their connection", "", "[0 ", func(v *visit) string { return leavesWithPrefetch(v, false) }},
+	{"go-amqp workers that close their link", "", "[0 0 0]", leavesWithPrefetch(func(v *visit, _ connection, r *amqp.Receiver) { v.must(r.Close(v.within(patience))) })},
+	{"go-amqp workers that close their connection", "", "[0 ", leavesWithPrefetch(func(*visit, connection, *amqp.Receiver) {})},
+	// Artemis counts a direct client's crash only sometimes.
+	{"go-amqp workers that crash", "rabbitmq", "[0 1 2]", leavesWithPrefetch(func(_ *visit, c connection, _ *amqp.Receiver) { c.socket.Close() })},
 	{"go-amqp settle modes", "", "ok", asksForSettleModes},
 	{"go-amqp size limit", "rabbitmq", "size", func(v *visit) string {
 		s := v.produce(v.connect(""), v.queue)
@@ -68,19 +70,20 @@ func returnsMessage(v *visit) string {
 	return fmt.Sprint(counts)
 }
 
-// leavesWithPrefetch returns the delivery counts of a message that each worker holds when it leaves.
-func leavesWithPrefetch(v *visit, closesLink bool) string {
-	v.fill(1)
-	var counts []uint32
-	for range 3 {
-		c := v.connect("")
-		r := v.consume(c, nil)
-		if counts = append(counts, deliveryCount(v.next(r))); closesLink {
-			v.must(r.Close(v.within(patience)))
+// leavesWithPrefetch returns a program that reports the delivery counts of a message which each worker holds when it leaves.
+func leavesWithPrefetch(leave func(*visit, connection, *amqp.Receiver)) func(*visit) string {
+	return func(v *visit) string {
+		v.fill(1)
+		var counts []uint32
+		for range 3 {
+			c := v.connect("")
+			r := v.consume(c, nil)
+			counts = append(counts, deliveryCount(v.next(r)))
+			leave(v, c, r)
+			c.conn.Close()
 		}
-		c.conn.Close()
+		return fmt.Sprint(counts)
 	}
-	return fmt.Sprint(counts)
 }
 
 func asksForSettleModes(v *visit) string {

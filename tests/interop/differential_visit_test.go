@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -24,12 +25,12 @@ type visit struct {
 	queue, topic string
 }
 
-func (v *visit) url() string {
+func (v *visit) hostPort() string {
 	port := v.broker.Port()
 	if v.path > 0 {
 		port = v.routers[v.path-1].Port(v, "clients")
 	}
-	return fmt.Sprint("amqp://127.0.0.1:", port)
+	return fmt.Sprint("127.0.0.1:", port)
 }
 
 // commands runs commands of Client.java, in which Q and T stand for the queue and the topic, and returns the replies.
@@ -37,7 +38,7 @@ func (v *visit) commands(client *rig.Process, lines ...string) string {
 	var replies []string
 	for _, line := range lines {
 		command, args, _ := strings.Cut(strings.NewReplacer("Q", v.queue, "T", v.topic).Replace(line), " ")
-		replies = append(replies, client.Must(v, command, v.url(), args))
+		replies = append(replies, client.Must(v, command, "amqp://"+v.hostPort(), args))
 	}
 	return fmt.Sprint(replies)
 }
@@ -58,17 +59,20 @@ func (v *visit) within(limit time.Duration) context.Context {
 // A connection is one of go-amqp, with a session.
 type connection struct {
 	*amqp.Session
-	conn *amqp.Conn
+	conn   *amqp.Conn
+	socket net.Conn
 }
 
 func (v *visit) connect(container string) connection {
 	v.Helper()
-	conn, err := amqp.Dial(v.within(patience), v.url(), &amqp.ConnOptions{SASLType: amqp.SASLTypeAnonymous(), ContainerID: container})
+	socket, err := net.Dial("tcp", v.hostPort())
+	v.must(err)
+	conn, err := amqp.NewConn(v.within(patience), socket, &amqp.ConnOptions{SASLType: amqp.SASLTypeAnonymous(), ContainerID: container})
 	v.must(err)
 	v.Cleanup(func() { conn.Close() })
 	s, err := conn.NewSession(v.within(patience), nil)
 	v.must(err)
-	return connection{s, conn}
+	return connection{s, conn, socket}
 }
 
 // awaitRoutes waits until the broker answers a receiver. No router grants the mode unsettled by itself.

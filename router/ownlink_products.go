@@ -1,0 +1,22 @@
+package router
+
+import "qdrouter/amqp"
+
+// brokerTraits are what tests have shown about an external broker product.
+type brokerTraits struct {
+	findsSubscriptions bool // it answers a receiver without a source, and keeps the subscription (RT L40)
+	refusesBySession   bool // it refuses a link by ending the session (RT L39)
+	failsAtDisconnect  bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
+}
+
+var brokerProducts = map[string]brokerTraits{
+	"apache-activemq-artemis": {findsSubscriptions: true},
+	"RabbitMQ":                {refusesBySession: true, failsAtDisconnect: true},
+}
+
+// traits returns those of the product that the peer names in its open.
+func (c *Conn) traits() brokerTraits {
+	v, _ := c.remote.Load().properties.Get(amqp.Symbol("product"))
+	name, _ := v.(string)
+	return brokerProducts[name]
+}
