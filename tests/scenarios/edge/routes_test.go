@@ -137,15 +137,15 @@ func TestAttachDuringAnOutage(t *testing.T) {
 func TestAttachNeedsNoLookup(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		n := start(t, false)
-		const roundTrip = time.Second
-		t.Network.Delay(simnet.Between("E", "H"), roundTrip/2)
-		for address, want := range map[string]int{"local": 0, routed: 1} {
-			began := time.Now()
-			n.session().Sender(Named, address).ExpectAttached()
-			if got := int(time.Since(began) / roundTrip); got != want {
-				t.Errorf("the attach to %s took %d round trips, want %d", address, got, want)
+		lookup := amqp.AppendValue([]byte("opcode"), uint32(1))
+		t.Network.Observe(func(segment []byte) {
+			if bytes.Contains(segment, lookup) {
+				t.Errorf("the edge router has made a lookup: %q", segment)
 			}
+		})
+		n := start(t, false)
+		for _, address := range []string{"local", routed} {
+			n.session().Sender(Named, address).ExpectAttached()
 		}
 	})
 }
