@@ -217,6 +217,9 @@ func (l *Link) Attach(a *Attach) {
 // Detach sends our detach. The link is removed from the session once both ends have detached.
 func (l *Link) Detach(closed bool, err *Error) {
 	s := l.Session
+	if !l.localAttached && !l.remoteAttached && !l.localDetached.Swap(true) { // the peer never learns of it
+		delete(s.names, linkName{l.Name, l.Role})
+	}
 	if l.localDetached.Load() || !l.localAttached || s.Ended() {
 		return
 	}

@@ -71,6 +71,18 @@ func TestLinksOfAnAnonymousSender(t *testing.T) {
 			s.expect("the far link has ended", far.detach != nil, "true")
 		})
 	}
+	runSite(t, "are bounded while they wait", "", takeWithoutCredit, func(s *site) {
+		client := s.client()
+		var k *link
+		for i := range 1025 {
+			if i%128 == 0 {
+				k = client.sender("")
+			}
+			k.transfer(&amqp.OutDelivery{}, messageTo(fmt.Sprint("q.", i), "m"))
+		}
+		s.run()
+		s.expect("the last outcome", k.said, "[amqp:resource-limit-exceeded]")
+	})
 	runSite(t, "are bounded", "", take, func(s *site) {
 		k, attached := s.client().sender(""), 0
 		for i := range 600 {

@@ -99,3 +99,20 @@ func TestEdgeClientFindsItsSubscription(t *testing.T) {
 		})
 	}
 }
+
+// RT L26.
+func TestAcquisitionBeforeTheFarHalfIsRefused(t *testing.T) {
+	runSite(t, "behind a detaching subscriber", "", take, func(s *site) {
+		first, second := s.client(), s.client()
+		first.attach(amqp.RoleReceiver, "q", 0, durableSubscriber)
+		s.peers = []*peer{first, second} // the broker is slow
+		first.die()
+		k := second.attach(amqp.RoleReceiver, "q", 0, durableSubscriber)
+		k.l.FlowProperties = new(amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("txn-id"), Value: []byte("x")}})))
+		k.l.Grant(1)
+		s.run()
+		s.peers = append(s.peers, s.broker, s.second)
+		s.run()
+		s.expect("the detach", k.failure(), string(amqp.ErrCondNotImplemented))
+	})
+}

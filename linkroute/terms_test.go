@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 )
@@ -99,17 +100,19 @@ func TestOversizedMessageHarmsNoOther(t *testing.T) {
 
 // RT L33 and L39. The broker has channels for only a few sessions.
 func TestRefusalThatEndsASessionHarmsNoOtherClient(t *testing.T) {
+	refused := "q.secret"
 	accept := func(k *link) {
-		if k.attach.Target.Address.V == "q.secret" {
+		if k.attach.Target.Address.V == refused {
 			k.l.Session.End(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "no permission"})
-		} else {
+		} else if k.attach.Target.Address.V != "q.slow" {
 			take(k)
 		}
 	}
 	for _, product := range []string{"RabbitMQ", "unknown"} {
 		runSite(t, product, product, accept, func(s *site) {
+			refused = "q.secret"
 			expectRefusal := func() {
-				s.expect("the refusal", s.client().sender("q.secret").failure(), string(amqp.ErrCondUnauthorizedAccess))
+				s.expect("the refusal", s.client().sender(refused).failure(), string(amqp.ErrCondUnauthorizedAccess))
 			}
 			if product == "unknown" {
 				expectRefusal()
@@ -119,10 +122,37 @@ func TestRefusalThatEndsASessionHarmsNoOtherClient(t *testing.T) {
 				others = append(others, s.client().sender(fmt.Sprint("q.", i%5)))
 			}
 			expectRefusal()
+			anonymous := s.client().sender("")
+			for _, to := range []string{refused, "q.anonymous"} {
+				anonymous.transfer(&amqp.OutDelivery{}, messageTo(to, "m"))
+			}
+			s.run()
+			s.expect("the anonymous messages", fmt.Sprint(anonymous.said, s.broker.received()), "[amqp:unauthorized-access] [m]")
+			s.client().sender("q.slow")
+			others = append(others, s.client().sender("q.later"))
+			time.Sleep(11 * time.Second)
+			s.run()
+			refused = "q.1" // it has been deleted
 			expectRefusal()
 			for i, k := range others {
 				s.expect(fmt.Sprint("the detach and credit of client ", i), fmt.Sprint(k.detach, k.l.Credit()), "<nil> 100")
 			}
 		})
 	}
+}
+
+// RT L39. An auto-delete queue would end with the trial's link.
+func TestTrialStaysUntilItsReceiverIsAttached(t *testing.T) {
+	runSite(t, "RabbitMQ", "RabbitMQ", take, func(s *site) {
+		for range 20 {
+			s.client().sender("q")
+		}
+		first := len(s.broker.links)
+		s.broker.accept = func(k *link) {
+			s.expect("the trial's detach", s.broker.links[first].detach, "<nil>")
+			take(k)
+		}
+		s.client().attach(amqp.RoleReceiver, "q", 0)
+		s.expect("new links, and the trial's end", fmt.Sprint(len(s.broker.links)-first, s.broker.links[first].detach != nil), "2 true")
+	})
 }

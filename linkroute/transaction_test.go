@@ -1,6 +1,8 @@
 package linkroute
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp"
@@ -60,6 +62,11 @@ func TestExternalCommitIsWholeOrFails(t *testing.T) {
 	settle := func(state amqp.Raw) func(*site, *link) {
 		return func(s *site, _ *link) { s.broker.links[0].settle(state) }
 	}
+	grantAndSettle := func(s *site, _ *link) {
+		s.broker.lastLink().l.Grant(1)
+		s.run()
+		s.broker.lastLink().settle(enlisted)
+	}
 	for _, tt := range []struct {
 		name, target, to string
 		answer           func(*link)        // to the attaches after the coordinator's
@@ -67,8 +74,9 @@ func TestExternalCommitIsWholeOrFails(t *testing.T) {
 		commits          bool
 	}{
 		{"link route", "q", "", take, nil, true},
-		{"anonymous", "", "q", take, nil, true},
-		{"anonymous without credit", "", "q", takeWithoutCredit, func(s *site, _ *link) { s.broker.lastLink().l.Grant(1) }, true},
+		{"anonymous", "", "q", take, grantAndSettle, true},
+		{"anonymous and unanswered", "", "q", take, func(s *site, _ *link) { s.broker.lastLink().l.Detach(true, nil) }, false},
+		{"anonymous without credit", "", "q", takeWithoutCredit, grantAndSettle, true},
 		{"anonymous and refused", "", "q", refuse, nil, false},
 		{"anonymous without a broker", "", "down", take, nil, false},
 		{"too long", "q", "", takeUpTo(1), nil, false},
@@ -82,26 +90,35 @@ func TestExternalCommitIsWholeOrFails(t *testing.T) {
 			s.run()
 			settle(enlisted)(s, k)
 		}, true},
-		{"autolink whose sender settles", "jobs", "", take, func(_ *site, k *link) { k.l.Session.Dispose(amqp.RoleSender, k.ids[0], k.ids[0], true, nil) }, true},
+		{"autolink whose sender settles", "jobs", "", take, func(s *site, k *link) {
+			k.l.Session.Dispose(amqp.RoleSender, k.ids[0], k.ids[0], true, nil)
+			s.run()
+			settle(amqp.StateReleased)(s, k)
+		}, false},
 		{"autolink that releases", "jobs", "", take, settle(amqp.StateReleased), false},
 		{"autolink that ends", "jobs", "", take, func(s *site, _ *link) { s.broker.links[0].l.Detach(true, nil) }, false},
 		{"second broker", "q2", "", take, nil, false},
 		{"second broker, anonymous", "", "q2", take, nil, false},
 		{"second broker, autolink", "jobs2", "", take, nil, false},
 	} {
-		runSite(t, tt.name, "", take, func(s *site) {
-			x := s.declare()
-			s.broker.accept = tt.answer
-			x.client.attach(amqp.RoleReceiver, "service", 1)
-			k := x.client.sender(tt.target)
-			k.transfer(&amqp.OutDelivery{State: queuelink.State("x", nil)}, messageTo(tt.to, "m"))
-			if x.commit(); tt.later != nil {
-				s.expect("early commands", x.far.bodies, "[]")
-				tt.later(s, k)
-			}
-			x.expectCommit(s, tt.commits)
-			s.expect("messages at the second broker", s.second.received(), "[]")
-		})
+		for _, form := range []struct {
+			settled bool
+			size    int
+		}{{false, 1}, {true, 1}, {true, 300_000}} {
+			runSite(t, fmt.Sprint(tt.name, form), "", take, func(s *site) {
+				x := s.declare()
+				s.broker.accept = tt.answer
+				x.client.attach(amqp.RoleReceiver, "service", 1)
+				k := x.client.sender(tt.target)
+				k.transfer(&amqp.OutDelivery{State: queuelink.State("x", nil), Settled: form.settled}, messageTo(tt.to, strings.Repeat("m", form.size)))
+				if x.commit(); tt.later != nil {
+					s.expect("early commands", x.far.bodies, "[]")
+					tt.later(s, k)
+				}
+				x.expectCommit(s, tt.commits)
+				s.expect("messages at the second broker", s.second.received(), "[]")
+			})
+		}
 	}
 }
 
@@ -127,4 +144,16 @@ func TestAcknowledgementReachesOnlyTheCoordinatorsBroker(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCommitFailsAfterALinkEndsWithUnansweredWork(t *testing.T) {
+	runSite(t, "named", "", take, func(s *site) {
+		x := s.declare()
+		x.client.sender("q").transfer(&amqp.OutDelivery{State: queuelink.State("x", nil)}, dataSection("m"))
+		s.run()
+		s.broker.lastLink().l.Detach(true, nil)
+		s.run()
+		x.commit()
+		x.expectCommit(s, false)
+	})
 }

@@ -137,7 +137,7 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p permit) {
 				return
 			}
 			l.out.requestedSource = queueSourceOptions(a.Source)
-			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key), r.refusalAtWaypoint(a.Source, v.key))
+			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key), r.checkAtWaypoint(l.out, a.Source, v.key))
 		}
 	}
 	var at *addressEntry

@@ -19,7 +19,7 @@ func (r *core) refusalAtWaypoint(s *amqp.Source, key address.Key) *amqp.Error {
 	}
 	var request string
 	switch cfg := r.configFor(key.Text()); {
-	case cfg == nil || cfg.IngressPhase == cfg.EgressPhase || r.mayBeEmbedded(key):
+	case cfg == nil || cfg.IngressPhase == cfg.EgressPhase:
 		return nil
 	case selector != "":
 		request = "a selector"
@@ -33,11 +33,21 @@ func (r *core) refusalAtWaypoint(s *amqp.Source, key address.Key) *amqp.Error {
 		request, key.Text())}
 }
 
-// mayBeEmbedded reports whether a waypoint may yet turn out to be an embedded queue or topic, which would adopt its links: the router
-// still waits for its first neighbour, and has no autolink for the address.
-func (r *core) mayBeEmbedded(key address.Key) bool {
-	if a := r.table[key]; a != nil && a.refs > 0 {
-		return false
+// checkAtWaypoint returns refusalAtWaypoint, unless the address may yet turn out to be an embedded queue or topic, which would adopt the link:
+// the router has no neighbour, and no autolink for the address. The refusal then waits for the link's first message.
+func (r *core) checkAtWaypoint(out *outLink, s *amqp.Source, key address.Key) *amqp.Error {
+	refusal := r.refusalAtWaypoint(s, key)
+	if a := r.table[key]; r.opts.Mode == Standalone || len(r.open.routers) > 0 || (a != nil && a.refs > 0) {
+		return refusal
 	}
-	return r.join.isolated || (r.join.holdsSubscribers && len(r.open.routers) == 0)
+	out.lateRefusal = refusal
+	return nil
+}
+
+// refuseLate ends a link that checkAtWaypoint has let through, unless a queue has adopted it.
+func (c *lockedConn) refuseLate(out *outLink, b *batch) {
+	if out.direct == nil && !out.closed {
+		c.closeOut(out, b)
+		c.r.postCall(func(r *core) { r.detachReceiver(out, out.lateRefusal) })
+	}
 }

@@ -15,10 +15,10 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 	}
 	copying := amqp.Source{DistributionMode: "copy"}
 	for _, tt := range []struct {
-		name, address      string
-		source             amqp.Source
-		isolated, autoLink bool
-		refused            string
+		name, address               string
+		source                      amqp.Source
+		isolated, autoLink, message bool
+		refused                     string
 	}{
 		{name: "consumer", address: "way"},
 		{name: "selector", address: "way", source: selecting("k = 1"), refused: "a selector"},
@@ -30,12 +30,16 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 		{name: "selector at an ordinary address", address: "plain", source: selecting("k = 1")},
 		{name: "browser at an ordinary address", address: "other", source: copying},
 		{name: "before the first neighbour", address: "way", source: copying, isolated: true},
+		{name: "before the first neighbour, then a message", address: "way", source: copying, isolated: true, message: true, refused: "browsing"},
 		{name: "before the first neighbour, with an autolink", address: "way", source: copying, isolated: true, autoLink: true, refused: "browsing"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			g := newRig(t, nil, AddressConfig{Prefix: "way", Distribution: Balanced, EgressPhase: 1},
+			g := newRig(t, func(o *Options) {
+				if tt.isolated {
+					o.Mode = Edge
+				}
+			}, AddressConfig{Prefix: "way", Distribution: Balanced, EgressPhase: 1},
 				AddressConfig{Prefix: "news", Distribution: Multicast, EgressPhase: 1}, AddressConfig{Prefix: "plain", Distribution: Balanced})
-			g.r.callCore(func(r *core) { r.join.isolated = tt.isolated })
 			if tt.autoLink {
 				var hold *AddressHold
 				g.r.InCore(func(k *Core) { hold = k.HoldAddress(tt.address, 1, false) })
@@ -44,6 +48,15 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 			tt.source.Address = amqp.Some(tt.address)
 			e := g.peer(nil).attach(amqp.RoleReceiver, amqp.Attach{Source: &tt.source, Target: &amqp.Target{}})
 			g.run()
+			if tt.message {
+				e.grant(1)
+				broker := g.peer(nil).attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{},
+					Target: &amqp.Target{Address: tt.source.Address, Capabilities: amqp.AppendSymbol(nil, "qd.waypoint")}})
+				g.run()
+				m := broker.send("m")
+				g.run()
+				wantDispositions(t, []*sent{m}, "released settled")
+			}
 			got := ""
 			if e.detach != nil {
 				got, _, _ = strings.Cut(e.detach.Error.Description, " is not supported")

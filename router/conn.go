@@ -63,6 +63,7 @@ type Conn struct {
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
 	anonymous   anonymousBindings     // owned by the core
+	openTargets int                   // the routedTargets of its senders that have not ended; owned by the core
 	subscribers map[string]*linkChain // the routed durable subscribers that lead to this connection, by name; owned by the core
 	trials      addressTrials         // owned by the core
 

@@ -344,7 +344,7 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 		buffer = c.assignBrokerLink(m, b)
 	}
 	if m.state != nil && c.transactions != nil {
-		c.refuseSecondBroker(m)
+		c.admitExternalWork(m)
 	}
 	if m.settled {
 		in.counts.countPresettled(m.hasConsumer(), b.second)

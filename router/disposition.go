@@ -200,6 +200,9 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 // handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71). If it is settled, the delivery
 // is unregistered and its credit returned. The settlement of a message that is still arriving is deferred.
 func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
+	if settled && e.out.isAwaited(d) {
+		return
+	}
 	if d.arriving != nil && settled {
 		d.arriving.senderSettled, d.arriving.state = true, state // acted on when the message is complete (RT F67)
 		return

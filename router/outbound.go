@@ -16,6 +16,8 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 	if o.via != nil {
 		o.via.arrived++
+	} else if o.out.lateRefusal != nil {
+		c.refuseLate(o.out, b)
 	}
 	if o.state != nil && o.out.closed {
 		c.noteLateWork(o.out, o.state)
@@ -191,6 +193,9 @@ func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled boo
 	if settled {
 		out.counts.DroppedPresettled++
 		c.r.droppedLate.Add(1)
+		if out.pair != nil && !out.pair.toConsumer {
+			out.reportDrop(outcome)
+		}
 		return
 	}
 	if st != nil && sameRaw(outcome, amqp.StateReleased) {

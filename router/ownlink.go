@@ -52,6 +52,17 @@ func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, erro
 func (r *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	snd := c.lock()
 	defer snd.unlock()
+	own, err := r.prepareLink(snd, choose, a, owner)
+	if err == nil {
+		own.l.Attach(a)
+		r.scheduleFlush(c)
+	}
+	return own, err
+}
+
+// prepareLink returns a link whose attach a has not been sent yet.
+func (r *core) prepareLink(snd *lockedConn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
+	c := snd.Conn
 	if snd.dead || !c.HasOpened() || snd.eng.CloseSent() || snd.eng.CloseReceived() {
 		return nil, errConnGone
 	}
@@ -72,8 +83,6 @@ func (r *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error)
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
 	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
 	own.external = c.servesClients()
-	own.l.Attach(a)
-	r.scheduleFlush(c)
 	return own, nil
 }
 

@@ -1,6 +1,8 @@
 package router
 
 import (
+	"cmp"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -58,8 +60,7 @@ func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool
 	if it.copy != nil || it.settled { // otherwise the receiver has settled it
 		c.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
 	}
-	why, _ := amqp.DecodeRejected(outcome)
-	if it.settled {
+	if why, _ := amqp.DecodeRejected(outcome); it.settled {
 		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
 	}
 	if out.pair == nil {
@@ -70,10 +71,19 @@ func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool
 	if !it.started {
 		b.refundRoutedCredit(out.pair.in)
 	}
-	if it.settled { // only a detach can tell its sender
-		c.r.postCall(func(r *core) { r.detachSender(out.pair.in, why) })
-	}
 	return true
+}
+
+// reportDrop detaches the sender of a presettled message that a routed link has dropped, because nothing else can tell it. outcome is what
+// an unsettled message would get. A named sender whose far half has ended gets that half's detach instead.
+func (out *outLink) reportDrop(outcome amqp.Raw) {
+	why, _ := amqp.DecodeRejected(outcome)
+	if why == nil && out.pair.anonymous {
+		why = cmp.Or(out.peerError, errLinkLost)
+	}
+	if why != nil {
+		out.conn.r.postCall(func(r *core) { r.detachSender(out.pair.in, why) })
+	}
 }
 
 // detachSender detaches a routed or anonymous sender with an error, unless the link has ended.

@@ -286,7 +286,7 @@ func (c *connReader) newStream(l *leg, p *partialDelivery) *stream {
 			l.out = own
 		}
 	}
-	s := &stream{out: l.out, source: l.m.in.sess, multicast: l.a != nil && l.a.dist == Multicast, settled: p.settled}
+	s := &stream{out: l.out, source: l.m.in.sess, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled}
 	p.copies = append(p.copies, s)
 	return s
 }
@@ -368,7 +368,7 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	s := c.lock()
 	was := d.arriving
 	d.arriving = nil
-	senderEnd := was.senderSettled || p.settled
+	senderEnd := (was.senderSettled || p.settled) && !s.isAwaited(d)
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
 		s.endBySender(d, was.state, c.b)
 		if p.settled { // a later frame made it presettled

@@ -2,6 +2,8 @@ package router
 
 import (
 	"cmp"
+	"fmt"
+	"hash/maphash"
 	"time"
 
 	"qdrouter/address"
@@ -17,6 +19,7 @@ import (
 type routedTarget struct {
 	key    targetKey
 	link   *Link
+	ended  bool
 	linger *Timer // runs from the end of the sender's link until the broker answers the detach
 
 	usedIn uint32 // the latest round of the sender's reader that has chosen it; guarded by the sender's connection
@@ -29,9 +32,13 @@ type targetKey struct {
 }
 
 const (
-	maxRoutedTargets = 256              // of one connection, beyond which the idle ones are closed
-	targetLinger     = 60 * time.Second // for which the messages of a sender that has left wait for the broker's credit
+	keptRoutedTargets = 256              // of one connection, beyond which the idle ones are closed
+	maxRoutedTargets  = 1024             // with those that are closing
+	targetLinger      = 60 * time.Second // for which the messages of a sender that has left wait for the broker's credit
 )
+
+var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+	Description: fmt.Sprintf("the connection's anonymous messages are waiting for %d link-routed addresses", maxRoutedTargets)}
 
 // mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous message, and there may be a link route.
 func (m *message) mayTakeLinkRoute() bool {
@@ -47,7 +54,9 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	if in.notRoutedAt != c.b.second || len(in.notRouted) >= maxAnonymous {
 		in.notRouted, in.notRoutedAt = nil, c.b.second
 	}
-	if in.notRouted[string(to)] || isDynamicAddress(to) {
+	enlisted := isTransactional(m.state) && c.routesCoordinator.Load()
+	question := maphash.Bytes(idSeed, to) + uint64(oneIf(enlisted))
+	if in.notRouted[question] || isDynamicAddress(to) {
 		return
 	}
 	key := targetKey{in, string(to), destinationKind(m.sections.Value(m.payload))}
@@ -58,7 +67,7 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	c.unlock()
 	var refusal *amqp.Error
 	if t == nil {
-		t, refusal = c.openRoutedTarget(key)
+		t, refusal = c.openRoutedTarget(key, enlisted)
 	}
 	switch {
 	case t != nil:
@@ -66,9 +75,9 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	case refusal != nil:
 		m.refusal = amqp.AppendRejected(nil, refusal)
 	case in.notRouted == nil:
-		in.notRouted = map[string]bool{key.to: true}
+		in.notRouted = map[uint64]bool{question: true}
 	default:
-		in.notRouted[key.to] = true
+		in.notRouted[question] = true
 	}
 }
 
@@ -83,15 +92,20 @@ func destinationKind(annotations amqp.Raw) amqp.Symbol {
 }
 
 // openRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise.
-func (c *connReader) openRoutedTarget(key targetKey) (t *routedTarget, refusal *amqp.Error) {
+// Only the work of an external transaction, which needs the uplink anyway, waits for a lookup.
+func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTarget, refusal *amqp.Error) {
 	var reply chan *amqp.Message
 	c.r.callCore(func(r *core) {
-		t, refusal = r.attachRoutedTarget(key, c.round, SaidNothing, func(q edgeproto.Question) {
-			// Other clients would pay a round trip for each plain address.
-			if e := r.edge; c.routesCoordinator.Load() || e.judge(q) == edgeproto.WasRouted {
-				reply = make(chan *amqp.Message, 1)
-				e.lookups.call(e.newLookup(q, e.lookupPatience(), func(m *amqp.Message) { reply <- m }))
+		t, refusal = r.attachRoutedTarget(key, c.round, func(q edgeproto.Question) bool {
+			e, answer := r.edge, make(chan *amqp.Message, 1)
+			known := e.judge(q) == edgeproto.WasRouted
+			if known || enlisted { // the answer also corrects what is known
+				e.lookups.call(e.newLookup(q, e.lookupPatience(), func(m *amqp.Message) { answer <- m }))
 			}
+			if enlisted && !known {
+				reply = answer
+			}
+			return known
 		})
 	})
 	if reply == nil {
@@ -105,17 +119,15 @@ func (c *connReader) openRoutedTarget(key targetKey) (t *routedTarget, refusal *
 	if m == nil {
 		return nil, errRouteCutOff
 	}
-	switch known, served := decodeLookupReply(m); {
-	case served:
-		c.r.callCore(func(r *core) { t, refusal = r.attachRoutedTarget(key, c.round, SaidRouted, nil) })
-	case known:
-		refusal = errNoRoute
-	}
+	known, _ := decodeLookupReply(m)
+	c.r.callCore(func(r *core) {
+		t, refusal = r.attachRoutedTarget(key, c.round, func(edgeproto.Question) bool { return known })
+	})
 	return t, refusal
 }
 
-// attachRoutedTarget is the core's part of openRoutedTarget, whose reader is in the given round. It calls ask if only a lookup can decide.
-func (r *core) attachRoutedTarget(key targetKey, round uint32, said Said, ask func(edgeproto.Question)) (*routedTarget, *amqp.Error) {
+// attachRoutedTarget is the core's part of openRoutedTarget, whose reader is in the given round. isRouted stands in for a lookup.
+func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edgeproto.Question) bool) (*routedTarget, *amqp.Error) {
 	in, c := key.in, key.in.conn
 	a := &amqp.Attach{Name: "anonymous." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(key.to)}}
 	if key.kind != "" {
@@ -127,12 +139,11 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, said Said, ask fu
 		r.skipsTemplateRoute(&in.link, a, p) {
 		return nil, nil
 	}
-	d, a := r.queryRoute(c, a, p.name, said)
-	switch {
-	case d == nil:
-		return nil, nil
-	case d.Ask != "":
-		ask(edgeproto.Question{Address: d.Ask, Sends: true})
+	d, a := r.queryRoute(c, a, p.name, SaidNothing)
+	if d != nil && d.Ask != "" && isRouted(edgeproto.Question{Address: d.Ask, Sends: true}) {
+		d, a = r.queryRoute(c, a, p.name, SaidRouted)
+	}
+	if d == nil || d.Ask != "" {
 		return nil, nil
 	}
 	to, refusal := r.destinationOf(d)
@@ -143,24 +154,51 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, said Said, ask fu
 		return nil, refusal
 	}
 	r.markOrigin(c, a, d)
+	passTerms(d.Attach, a)
 	t := &routedTarget{key: key, usedIn: round}
-	var err error
-	if t.link, err = (&Core{r}).attachInSession(to, func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, d.Attach, t); err != nil {
-		return nil, refusalOfAttach(err)
+	if refusal := t.open(r, to, d.Attach); refusal != nil {
+		return nil, refusal
 	}
+	return t, nil
+}
+
+// open creates the target's link, on which messages wait until the broker has answered a.
+func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
+	in, c := t.key.in, t.key.in.conn
+	if c.openTargets >= keptRoutedTargets { // the messages of this round are not in any load yet
+		r.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
+	}
+	if c.openTargets >= maxRoutedTargets {
+		return errTooManyTargets
+	}
+	l, err := r.prepareLink(to.lock(), func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, a, t)
+	if to.unlock(); err != nil {
+		return refusalOfAttach(err)
+	}
+	t.link = l
+	c.openTargets++
 	in.sess.routed.Store(true)
-	r.pairLink(t.link, &linkPair{in: in, out: t.link.out, anonymous: true, owningAddr: string(address.MobileKey('0', key.to))}, true)
+	r.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)
 	s := c.lock()
 	if s.routedTargets == nil {
 		s.routedTargets = map[targetKey]*routedTarget{}
 	}
-	s.routedTargets[key] = t
-	crowded := len(s.routedTargets) > maxRoutedTargets
+	s.routedTargets[t.key] = t
 	s.unlock()
-	if crowded { // the messages of this round are not in any load yet
-		r.closeTargets(c, func(t *routedTarget) bool { return t.usedIn != round && t.link.out.load.Load() == 0 })
-	}
-	return t, nil
+	r.tryAddress(to, a, func() bool { return t.ended }, func(refusal *amqp.Error) {
+		r.withConnLocked(to, func(s *lockedConn, _ *batch) {
+			if s.dead || l.sess.s.Ended() || l.closed {
+				refusal = cmp.Or(refusal, errLinkLost)
+			}
+			if l.peerError = refusal; refusal == nil {
+				l.l.Attach(a)
+			}
+		})
+		if refusal != nil && !t.ended {
+			t.Detached(true, refusal)
+		}
+	})
+	return nil
 }
 
 // isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
@@ -216,12 +254,13 @@ func (t *routedTarget) Detached(closed bool, err *amqp.Error) {
 }
 
 // Lost implements LinkOwner.
-func (t *routedTarget) Lost(bool) { t.end(nil) }
+func (t *routedTarget) Lost(bool) { t.end(t.link.noteLoss(t.link.up)) }
 
 // end forgets the target, so that the next message attaches another. If presettled messages are lost, it detaches their sender.
 func (t *routedTarget) end(err *amqp.Error) {
 	r, in, out := t.link.r, t.key.in, t.link.out
-	if t.linger != nil {
+	in.conn.openTargets -= oneIf(!t.ended)
+	if t.ended = true; t.linger != nil {
 		t.linger.Stop()
 	}
 	if s := in.conn.lock(); s.routedTargets[t.key] == t {

@@ -19,6 +19,7 @@ type linkChain struct {
 	answered     bool // the router's attach has been sent to the near peer
 	refused      bool // that attach had no terminus, so the far end's detach will follow
 	survives     bool
+	trial        *trial            // may be nil
 	subscription *subscriptionHold // nil unless it is a durable subscriber's
 }
 
@@ -70,7 +71,13 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done boo
 	r.markOrigin(c, near, d)
 	passTerms(d.Attach, near)
 	x.nameSubscription(to, d, func() {
-		x.tryAddress(to, d.Attach, func() { x.attachFar(to, d.Attach) })
+		x.trial = r.tryAddress(to, d.Attach, x.hasPeerLeft, func(refusal *amqp.Error) {
+			if refusal != nil || x.hasPeerLeft() {
+				x.giveUp(refusal)
+			} else {
+				x.attachFar(to, d.Attach)
+			}
+		})
 	})
 	return true
 }
@@ -110,6 +117,7 @@ func (x *linkChain) giveUp(refusal *amqp.Error) {
 		x.r.noteRefused(l, x.attach, refusal, "")
 		x.r.dropLink(l)
 	}
+	x.trial.end()
 	x.releaseSubscription()
 }
 
@@ -146,10 +154,6 @@ const routedCopies = 2
 
 // attachFar attaches the far half and pairs it with the near one, or refuses the link.
 func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
-	if x.hasPeerLeft() {
-		x.giveUp(nil)
-		return
-	}
 	near := x.near.link
 	sess := near.sess
 	near.conn.lock()
@@ -243,6 +247,7 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 // taken over by the router instead.
 func (h *chainHalf) Attached(a *amqp.Attach) {
 	x := h.chain
+	x.trial.end()
 	x.far.link.noteTerms(a)
 	x.far.link.putInService()
 	if x.near.lost || x.near.detachSent {
@@ -343,15 +348,22 @@ func (h *chainHalf) Lost(bool) {
 	case h == &x.near:
 		o.sendDetach(!x.survives, h.link.errorOfLoss())
 	default:
-		h.link.conn.lock()
-		err := h.link.sess.reasonOfLoss(x.answered)
-		h.link.conn.unlock()
+		x.trial.end()
+		err := h.link.noteLoss(x.answered)
 		if !x.answered && err != errLinkLost {
-			h.link.conn.trials.noteEndedSession()
 			x.r.noteRefused(o.link.link, x.attach, err, "")
 		}
 		o.sendDetach(true, err)
 	}
+}
+
+// noteLoss returns reasonOfLoss for a far half, and notes a broker that has refused it by ending the session.
+func (l *Link) noteLoss(answered bool) *amqp.Error {
+	defer l.conn.lock().unlock()
+	if !answered && l.sess.endError != nil {
+		l.conn.trials.endsSessions, l.conn.trials.accepted = true, nil
+	}
+	return l.sess.reasonOfLoss(answered)
 }
 
 // reasonOfLoss returns the error for a routed link that has ended with its far session. RabbitMQ refuses a link by ending its session. The
@@ -420,7 +432,7 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 
 // sendPendingDetach sends at once a detach that is waiting for the queue to empty.
 func (l *Link) sendPendingDetach() {
-	if l.out == nil {
+	if l.out == nil || l.pair == nil {
 		return
 	}
 	l.conn.lock()

@@ -11,7 +11,7 @@ import (
 )
 
 // A commit at an external broker is whole or fails (RT L42). Work on a routed link that shares the coordinator's connection stays in order with
-// the commit; see routed_commit.go. This file watches all other work, at each router on the way to the coordinator.
+// the commit; see routed_commit.go. This file watches the outcomes of all work, at each router on the way to the coordinator.
 
 const secondBroker = "a transaction can use only the broker to which $coordinator is routed, and only through that connection"
 
@@ -26,6 +26,7 @@ type externalTransactions struct {
 type externalTransaction struct {
 	id          string
 	coordinator *linkPair
+	ambiguous   bool            // the broker of another tenant has declared the same id
 	sends       map[sendID]bool // those without an outcome; true = the commit waits for it
 	awaited     int             // the number of the latter
 }
@@ -51,6 +52,10 @@ func (c *lockedConn) noteDeclared(d *delivery, id string) {
 		return
 	}
 	all := &c.ensureTransactions().external
+	if t := all.open[hashID(id)]; t != nil && t.coordinator.out.conn != d.in.pair.out.conn {
+		t.ambiguous = true
+		return
+	}
 	c.transactions.foreign.take(id) // some brokers reuse their ids
 	all.forget(hashID(id))
 	if all.open == nil {
@@ -100,7 +105,7 @@ func (c *lockedConn) externalOf(state amqp.Raw) *externalTransaction {
 // excludes reports whether a link that the router has attached cannot end at the coordinator's connection. Two paths through other routers
 // may meet again. t may be nil.
 func (t *externalTransaction) excludes(far *link) bool {
-	return t != nil && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
+	return t != nil && !t.ambiguous && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
 // routedLink returns the far half of the routed link that carries a message, or nil.
@@ -111,11 +116,35 @@ func (m *message) routedLink() *outLink {
 	return m.routed
 }
 
-// refuseSecondBroker refuses transactional work on a routed link that leads away from its coordinator.
-func (c *lockedConn) refuseSecondBroker(m *message) {
-	if out := m.routedLink(); out != nil && m.refusal == nil && c.externalOf(m.state).excludes(&out.link) {
+// admitExternalWork refuses transactional work on a routed link that leads away from its coordinator. Work whose outcome the commit awaits
+// travels unsettled.
+func (c *lockedConn) admitExternalWork(m *message) {
+	switch t, out := c.externalOf(m.state), m.routedLink(); {
+	case t == nil || m.refusal != nil || m.via != nil:
+	case out != nil && t.excludes(&out.link):
 		m.refusal = rejectSecondBroker
+	case m.settled && m.awaitedBy(t):
+		m.settled = false
 	}
+}
+
+// awaitedBy reports whether the discharge of t must wait for the message's outcome. An ordinary consumer may settle only after the commit, and
+// a router's orphans get no outcome.
+func (m *message) awaitedBy(t *externalTransaction) bool {
+	if out := m.routedLink(); out != nil {
+		return out.pair.anonymous || out.conn != t.coordinator.out.conn
+	}
+	return m.in.conn.servesClients() && m.leadsToBroker()
+}
+
+// isAwaited reports whether a discharge needs a delivery's outcome. Its sender's settlement is then ignored.
+func (c *lockedConn) isAwaited(d *delivery) bool {
+	if c.transactions == nil {
+		return false
+	}
+	send := sendID{d.in.sess, d.id}
+	t := c.transactions.external.work[send]
+	return t != nil && t.sends[send]
 }
 
 // refusesAcknowledgement reports whether a transactional state would go to a second broker. It then fails the transaction, or detaches the
@@ -143,8 +172,7 @@ func (c *connReader) trackExternalWork(m *message, legs []leg) {
 	if !c.routesCoordinator.Load() || m.via != nil {
 		return
 	}
-	routed := m.routedLink()
-	if routed == nil && m.refusal == nil && m.isVolatile() && !m.leadsToBroker(legs) {
+	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !m.leadsToBroker() {
 		return
 	}
 	s := c.lock()
@@ -153,25 +181,24 @@ func (c *connReader) trackExternalWork(m *message, legs []leg) {
 	case t == nil:
 	case len(legs) == 0:
 		s.failForeign(t.id, failureOfSend(m.routingFailure().outcome))
-	case m.d != nil && (routed == nil || routed.conn != t.coordinator.out.conn):
+	case m.d != nil:
 		if t.sends == nil {
 			t.sends = map[sendID]bool{}
 		}
-		// An ordinary consumer may settle only after the commit, and a router's orphans get no outcome.
-		send, awaited := sendID{m.in.sess, m.id}, routed != nil || (c.servesClients() && m.leadsToBroker(legs))
+		send, awaited := sendID{m.in.sess, m.id}, m.awaitedBy(t)
 		s.transactions.external.work[send], t.sends[send] = t, awaited
 		t.awaited += oneIf(awaited)
 	}
 }
 
 // leadsToBroker reports whether a message that is not link-routed goes to a waypoint or to an autolink.
-func (m *message) leadsToBroker(legs []leg) bool {
+func (m *message) leadsToBroker() bool {
 	c := m.in.conn
 	name := address.NameOf(m.address())
 	if m.in.anonymous {
 		name = c.remote.Load().tenant.Qualify(name)
 	}
-	return c.r.isWaypoint(name.String()) || slices.ContainsFunc(legs, func(l leg) bool { return l.out != nil && l.out.external })
+	return c.r.isWaypoint(name.String()) || (m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
 }
 
 func failureOfSend(outcome amqp.Raw) string {

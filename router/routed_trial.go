@@ -1,0 +1,113 @@
+package router
+
+import (
+	"fmt"
+	"hash/maphash"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// addressTrials keep a broker that refuses a link by ending its session from ending other clients' links. While clients have to share
+// sessions, each attach is first tried in a session of its own, one at a time (RT L39).
+type addressTrials struct {
+	endsSessions bool            // the broker has refused a link in that way
+	accepted     map[uint64]bool // by trialKey
+	expiresAt    int64           // of accepted
+	waiting      []*trial        // the first one is running
+}
+
+const (
+	trialValidity = 2 * time.Second  // a queue may be deleted at any time
+	trialLimit    = 10 * time.Second // after which the next trial starts
+)
+
+// A trial is the probe of one attach.
+type trial struct {
+	r         *core
+	to        *Conn
+	attach    amqp.Attach
+	abandoned func() bool
+	decide    func(refusal *amqp.Error)
+	probe     probe
+	limit     *Timer
+}
+
+func trialKey(a *amqp.Attach) uint64 {
+	var filter amqp.Raw
+	if a.Source != nil {
+		filter = a.Source.Filter
+	}
+	return maphash.String(idSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), terminusOf(a).address))
+}
+
+func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {
+	all := &c.trials
+	if !c.servesClients() || !(all.endsSessions || c.traits().refusesBySession) || terminusOf(a).address == "" ||
+		(r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
+		return false
+	}
+	defer c.unlock()
+	return c.lock().sharesRoutedSessions()
+}
+
+// tryAddress calls decide once, with the broker's refusal or nil. The caller ends the returned trial when a receiver's own link has been
+// answered, because the broker may delete a queue whose last consumer leaves.
+func (r *core) tryAddress(to *Conn, a *amqp.Attach, abandoned func() bool, decide func(*amqp.Error)) *trial {
+	if !r.needsTrial(to, a) {
+		decide(nil)
+		return nil
+	}
+	t := &trial{r: r, to: to, attach: *a, abandoned: abandoned, decide: decide}
+	if to.trials.waiting = append(to.trials.waiting, t); len(to.trials.waiting) == 1 {
+		t.start()
+	}
+	return t
+}
+
+func (t *trial) start() {
+	t.limit = t.r.after(trialLimit, t.yield)
+	t.probe = probe{closes: true, attached: t.pass, done: func(_ *amqp.Attach, refusal *amqp.Error) {
+		if t.yield(); t.probe.answer == nil {
+			t.decide(refusal)
+		}
+	}}
+	if t.abandoned() || !t.r.needsTrial(t.to, &t.attach) {
+		t.probe.done(nil, nil)
+		return
+	}
+	t.attach.Name = "trial." + RandomName()
+	t.probe.start(t.r, t.to, (*lockedConn).loneSession, t.attach)
+}
+
+func (t *trial) pass() {
+	all := &t.to.trials
+	if now := t.r.now(); all.accepted == nil || now >= all.expiresAt {
+		all.accepted, all.expiresAt = map[uint64]bool{}, now+int64(trialValidity)
+	}
+	all.accepted[trialKey(&t.attach)] = true
+	if t.decide(nil); t.attach.Role == amqp.RoleSender {
+		t.end()
+	}
+}
+
+// end detaches the link of a trial that has passed. t may be nil.
+func (t *trial) end() {
+	if t != nil && t.probe.answer != nil {
+		t.probe.detach()
+	}
+}
+
+// yield lets the next trial start, unless t has done so before.
+func (t *trial) yield() {
+	all := &t.to.trials
+	if len(all.waiting) == 0 || all.waiting[0] != t {
+		return
+	}
+	t.limit.Stop()
+	t.end()
+	if all.waiting[0], all.waiting = nil, all.waiting[1:]; len(all.waiting) > 0 {
+		next := all.waiting[0]
+		t.r.postCall(func(*core) { next.start() })
+	}
+}
