@@ -56,21 +56,19 @@ func TestLinksOfAnAnonymousSender(t *testing.T) {
 			s.expect("the capabilities", s.broker.lastLink().attach.Target.Capabilities.Symbols(), kind)
 		}
 	})
-	for wait, want := range map[time.Duration]string{time.Second: "[1 2]", 2 * time.Minute: "[]"} {
-		runSite(t, fmt.Sprint("outlast it by ", wait), "", takeWithoutCredit, func(s *site) {
-			k := s.client().sender("")
-			k.transfer(&amqp.OutDelivery{Settled: true}, messageTo("q", "1"))
-			k.transfer(&amqp.OutDelivery{Settled: true}, messageTo("q", "2"))
-			k.l.Detach(true, nil)
-			s.run()
-			time.Sleep(wait)
-			far := s.broker.lastLink()
-			far.l.Grant(10)
-			s.run()
-			s.expect("the messages", far.bodies, want)
-			s.expect("the far link has ended", far.detach != nil, "true")
-		})
-	}
+	runSite(t, "outlast it", "", takeWithoutCredit, func(s *site) {
+		k := s.client().sender("")
+		k.transfer(&amqp.OutDelivery{Settled: true}, messageTo("q", "1"))
+		k.transfer(&amqp.OutDelivery{Settled: true}, messageTo("q", "2"))
+		k.l.Detach(true, nil)
+		s.run()
+		time.Sleep(time.Hour)
+		far := s.broker.lastLink()
+		far.l.Grant(10)
+		s.run()
+		s.expect("the messages", far.bodies, "[1 2]")
+		s.expect("the far link has ended", far.detach != nil, "true")
+	})
 	runSite(t, "are bounded while they wait", "", takeWithoutCredit, func(s *site) {
 		client := s.client()
 		var k *link

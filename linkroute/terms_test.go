@@ -156,3 +156,15 @@ func TestTrialStaysUntilItsReceiverIsAttached(t *testing.T) {
 		s.expect("new links, and the trial's end", fmt.Sprint(len(s.broker.links)-first, s.broker.links[first].detach != nil), "2 true")
 	})
 }
+
+// RT L9a.
+func TestNoLocalIsRefusedAtArtemis(t *testing.T) {
+	runSite(t, "unless it is durable", artemis, take, func(s *site) {
+		noLocal := func(a *amqp.Attach) {
+			filter := amqp.Described{Descriptor: amqp.Symbol("apache.org:no-local-filter:list"), Value: amqp.List{}}
+			a.Source.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("no-local"), Value: filter}})
+		}
+		s.expect("a subscriber", s.client().attach(amqp.RoleReceiver, "q", 0, noLocal).failure(), string(amqp.ErrCondNotImplemented))
+		s.expect("a durable one", s.client().attach(amqp.RoleReceiver, "q", 0, noLocal, durableSubscriber).failure(), "")
+	})
+}

@@ -82,6 +82,7 @@ func TestExternalCommitIsWholeOrFails(t *testing.T) {
 		{"too long", "q", "", takeUpTo(1), nil, false},
 		{"no consumer", "", "other", take, nil, false},
 		{"a consumer that waits for the commit", "service", "", take, nil, true},
+		{"a requester that has left", "", "amqp:/_$temp.gone", take, nil, false},
 		{"no subscriber", "", "all", take, nil, true},
 		{"no autolink", "", "stopped", take, nil, false},
 		{"autolink", "jobs", "", take, settle(enlisted), true},
@@ -146,14 +147,21 @@ func TestAcknowledgementReachesOnlyTheCoordinatorsBroker(t *testing.T) {
 	}
 }
 
-func TestCommitFailsAfterALinkEndsWithUnansweredWork(t *testing.T) {
-	runSite(t, "named", "", take, func(s *site) {
-		x := s.declare()
-		x.client.sender("q").transfer(&amqp.OutDelivery{State: queuelink.State("x", nil)}, dataSection("m"))
-		s.run()
-		s.broker.lastLink().l.Detach(true, nil)
-		s.run()
-		x.commit()
-		x.expectCommit(s, false)
-	})
+func TestCommitAfterALinkEndsWithUnansweredWork(t *testing.T) {
+	for _, target := range []string{"q", ""} {
+		for _, byClient := range []bool{false, true} {
+			runSite(t, fmt.Sprint(target, " by the client ", byClient), "", take, func(s *site) {
+				x := s.declare()
+				k := x.client.sender(target)
+				k.transfer(&amqp.OutDelivery{State: queuelink.State("x", nil)}, messageTo("q", "m"))
+				if s.run(); !byClient {
+					k = s.broker.lastLink()
+				}
+				k.l.Detach(true, nil)
+				s.run()
+				x.commit()
+				x.expectCommit(s, byClient)
+			})
+		}
+	}
 }

@@ -62,10 +62,11 @@ type Conn struct {
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
-	anonymous   anonymousBindings     // owned by the core
-	openTargets int                   // the routedTargets of its senders that have not ended; owned by the core
-	subscribers map[string]*linkChain // the routed durable subscribers that lead to this connection, by name; owned by the core
-	trials      addressTrials         // owned by the core
+	anonymous      anonymousBindings     // owned by the core
+	openTargets    int                   // the routedTargets of its senders that have not ended; owned by the core
+	closingTargets int                   // the closing routedTargets that lead to it; owned by the core
+	subscribers    map[string]*linkChain // the routed durable subscribers that lead to this connection, by name; owned by the core
+	trials         addressTrials         // owned by the core
 
 	commitsOvertake   atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
 	coordinates       atomic.Bool // the router has attached a link to the peer's coordinator

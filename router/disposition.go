@@ -321,7 +321,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state
-				s.s.Dispose(amqp.RoleReceiver, id, id, false, c.fitState(r.state)) // RT F57
+				if !isSizeRefusal(r.state) {
+					s.s.Dispose(amqp.RoleReceiver, id, id, false, c.fitState(r.state)) // RT F57
+				}
 				report = false
 			} else {
 				k := d.in

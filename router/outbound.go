@@ -378,7 +378,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 			}
 			return // LinkFlow calls sendQueued again
 		}
-		if head.stream != nil && len(head.stream.chunks) == 0 && !head.stream.ended && !head.stream.aborted {
+		if head.stream != nil && head.stream.awaitsChunks() {
 			return // wait for more of the message
 		}
 		if out.pair == nil {
@@ -422,7 +422,7 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 		if out.l.Credit() == 0 {
 			return false
 		}
-		if it.stream != nil && len(it.stream.chunks) == 0 && !it.stream.ended {
+		if it.stream != nil && it.stream.awaitsChunks() {
 			return false
 		}
 	}

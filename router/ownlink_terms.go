@@ -30,6 +30,21 @@ func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	return nil
 }
 
+// maxHeldStream is twice RabbitMQ's default size limit.
+const maxHeldStream = 32 << 20
+
+// holdsStream reports whether a stream to a broker that stores aborted messages still waits, after the piece o.
+func (c *lockedConn) holdsStream(o *outTransfer) bool {
+	return !o.last && o.stream.size <= maxHeldStream && c.r.budget.HalfFree(o.size())
+}
+
+// isSizeRefusal reports whether an outcome must wait for the message's last frame, because go-amqp would miss it before. Policy's
+// refusal cannot wait, because it ends the connection.
+func isSizeRefusal(outcome amqp.Raw) bool {
+	e, _ := amqp.DecodeRejected(outcome)
+	return e != nil && e.Condition == amqp.ErrCondMessageSizeExceeded && e.Description != errOversized.Description
+}
+
 // lacksCoordinator reports whether a state names a transaction that the link's external broker cannot have declared.
 func (l *link) lacksCoordinator(state amqp.Raw) bool {
 	if !l.external || l.conn.coordinates.Load() || !l.conn.r.hadCoordinator.Load() || !isTransactional(state) {
@@ -96,10 +111,26 @@ func (r *core) detachSender(in *inLink, err *amqp.Error) {
 }
 
 // passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's attach (RT L10).
-func passTerms(onward, a *amqp.Attach) {
+func passTerms(to *Conn, onward, a *amqp.Attach) {
 	onward.SndSettleMode = amqp.Some(a.SndSettleMode.Or(amqp.SndSettleModeMixed))
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
-	onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V)
+	if onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V); to.traits().refusesBySession {
+		onward.MaxMessageSize.V = 0 // a longer message would end the session
+	}
+}
+
+var errNoLocal = &amqp.Error{Condition: amqp.ErrCondNotImplemented,
+	Description: "no-local is not supported through a link route: the broker would withhold the messages of all the router's clients. Use a selector"}
+
+// checkFilters returns the refusal of an attach whose filters the peer would misapply, or nil. A durable subscription would lose its backlog
+// with the filter, so it is let through (RT L9a).
+func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
+	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.traits().noLocalByConnection {
+		if _, _, noLocal, _ := queuelink.TopicFilters(a.Source.Filter); noLocal {
+			return errNoLocal
+		}
+	}
+	return nil
 }
 
 // answerTerms sets the terms of the reply to the peer's attach a: the settle modes on which the far end agrees with the peer, and the lower of

@@ -31,14 +31,10 @@ const (
 // locked.
 func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := st.out; {
-	case out.closed && (out.onLoss == ignoreOnLoss || (out.pair != nil && out.pair.toConsumer)):
+	case out.onLoss == ignoreOnLoss && out.closed:
 		return
-	case out.pair != nil && out.pair.toCoordinator:
-		if outcome = stateCommandUnsent; sent {
-			outcome = stateCommandInDoubt
-		}
-	case out.pair != nil && out.pair.anonymous:
-		outcome = out.anonymousLoss(sent)
+	case out.pair != nil:
+		outcome = out.routedLoss(sent)
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
 	case isTransactional(st.state): // the commit tells whether the broker has it
 		outcome = st.state

@@ -18,7 +18,7 @@ type linkPair struct {
 	out           *outLink
 	owningAddr    string // as management shows it (RT 6.1)
 	toCoordinator bool   // the link leads to a transaction coordinator
-	toConsumer    bool   // out is the near half; the broker decides about the deliveries that it leaves (RT L34a)
+	toConsumer    bool   // out is the near half
 	anonymous     bool   // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
 
 	heldCommands []*heldCommand // guarded by the in-link's connection
@@ -35,6 +35,7 @@ type linkPair struct {
 	drainedCredit    uint32       // credit that the sender has drained; it is reported to the receiver once the queue is empty
 	backlog          int          // bytes in the out-link's queue
 	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
+	unsent           uint64       // unsettled anonymous messages that it has given up
 	leftInOrder      bool         // the out-link has ended without a failure of its peer
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
 	awaited          *enlistment  // for which its latest message to a coordinator had to wait

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"hash/maphash"
-	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -17,10 +16,10 @@ import (
 
 // A routedTarget is such a far half. The core owns it.
 type routedTarget struct {
-	key    targetKey
-	link   *Link
-	ended  bool
-	linger *Timer // runs from the end of the sender's link until the broker answers the detach
+	key     targetKey
+	link    *Link
+	ended   bool
+	closing bool // its detach follows its messages
 
 	usedIn uint32 // the latest round of the sender's reader that has chosen it; guarded by the sender's connection
 }
@@ -32,9 +31,9 @@ type targetKey struct {
 }
 
 const (
-	keptRoutedTargets = 256              // of one connection, beyond which the idle ones are closed
-	maxRoutedTargets  = 1024             // with those that are closing
-	targetLinger      = 60 * time.Second // for which the messages of a sender that has left wait for the broker's credit
+	keptRoutedTargets = 256  // of one connection, beyond which the idle ones are closed
+	maxRoutedTargets  = 1024 // with those that are closing
+	maxClosingTargets = 4096 // to one connection, whose messages outlast their senders
 )
 
 var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
@@ -154,7 +153,7 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edg
 		return nil, refusal
 	}
 	r.markOrigin(c, a, d)
-	passTerms(d.Attach, a)
+	passTerms(to, d.Attach, a)
 	t := &routedTarget{key: key, usedIn: round}
 	if refusal := t.open(r, to, d.Attach); refusal != nil {
 		return nil, refusal
@@ -231,10 +230,12 @@ func (r *core) closeTargets(c *Conn, selected func(*routedTarget) bool) {
 	}
 	s.unlock()
 	for _, t := range closing {
-		t.link.detachAfterQueue(true, nil)
-		t.linger = r.after(targetLinger, func() {
-			t.Detached(true, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the broker gave no credit for them"})
-		})
+		to := t.link.conn
+		if t.closing, to.closingTargets = true, to.closingTargets+1; to.closingTargets > maxClosingTargets {
+			t.Detached(true, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "too many closed senders wait for the broker's credit"})
+		} else {
+			t.link.detachAfterQueue(true, nil)
+		}
 	}
 }
 
@@ -259,29 +260,24 @@ func (t *routedTarget) Lost(bool) { t.end(t.link.noteLoss(t.link.up)) }
 // end forgets the target, so that the next message attaches another. If presettled messages are lost, it detaches their sender.
 func (t *routedTarget) end(err *amqp.Error) {
 	r, in, out := t.link.r, t.key.in, t.link.out
-	in.conn.openTargets -= oneIf(!t.ended)
-	if t.ended = true; t.linger != nil {
-		t.linger.Stop()
+	if t.ended {
+		return
 	}
+	t.ended = true
+	in.conn.openTargets--
+	out.conn.closingTargets -= oneIf(t.closing)
 	if s := in.conn.lock(); s.routedTargets[t.key] == t {
 		delete(s.routedTargets, t.key)
 	}
 	in.conn.unlock()
 	out.conn.lock()
 	dropped, why := out.counts.DroppedPresettled, cmp.Or(err, out.sess.reasonOfLoss(false))
+	if in.removed { // it gets no outcomes
+		dropped += out.pair.unsent
+	}
 	out.conn.unlock()
 	if dropped > 0 {
 		r.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
 		r.detachSender(in, why)
 	}
-}
-
-// anonymousLoss returns the outcome of an anonymous message whose routed link has ended. Its sender sees no detach, and go-amqp takes released
-// and modified for success. The link's connection must be locked.
-func (out *outLink) anonymousLoss(sent bool) amqp.Raw {
-	why := cmp.Or(out.peerError, out.sess.reasonOfLoss(false))
-	if sent {
-		return rejection(queuelink.SendInDoubt, "the broker may or may not have the message: "+why.Error())
-	}
-	return amqp.AppendRejected(nil, why)
 }

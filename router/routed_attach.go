@@ -63,13 +63,16 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done boo
 	x.near = chainHalf{chain: x, link: &Link{r: r, owner: &x.near, link: l}}
 	x.far = chainHalf{chain: x, lost: true}
 	to, refusal := r.destinationOf(d)
+	if refusal == nil {
+		refusal = to.checkFilters(near)
+	}
 	if refusal != nil {
 		x.giveUp(refusal)
 		return true
 	}
 	l.own = x.near.link
 	r.markOrigin(c, near, d)
-	passTerms(d.Attach, near)
+	passTerms(to, d.Attach, near)
 	x.nameSubscription(to, d, func() {
 		x.trial = r.tryAddress(to, d.Attach, x.hasPeerLeft, func(refusal *amqp.Error) {
 			if refusal != nil || x.hasPeerLeft() {

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -215,9 +214,3 @@ var (
 	stateCommandUnsent  = rejection(queuelink.Rollback, "the link to the coordinator was lost before this request was sent")
 	stateCommandInDoubt = rejection(queuelink.InDoubt, "the link to the coordinator was lost before its answer, so a commit may have taken effect")
 )
-
-// awaitsDetach reports whether the client would take the outcome for a rollback. The detach that follows fails its request instead.
-func (c *lockedConn) awaitsDetach(d *delivery, state amqp.Raw) bool {
-	p := d.in.pair
-	return p != nil && p.toCoordinator && bytes.Equal(state, stateCommandInDoubt) && queuelink.FailsByDetach(c.remote.Load().properties)
-}

@@ -437,7 +437,7 @@ func TestRoutedCommitWaits(t *testing.T) {
 			wantBodies(t, farOther, "another")
 			if how == "detach" {
 				far.close()
-				wantDispositions(t, []*sent{published}, "released settled")
+				wantDispositions(t, []*sent{published}) // RT L34
 			} else {
 				far.l.Choked = false
 				far.grant(1)

@@ -21,6 +21,7 @@ type stream struct {
 	position  uint32 // in the link's queue, while the stream is queued
 	ended     bool   // the last chunk has arrived
 	aborted   bool
+	held      bool // it waits for its last chunk, and causes no backpressure; see holdsStream
 	dead      bool // this copy was abandoned; later chunks are dropped
 }
 
@@ -68,7 +69,9 @@ func (k *chunk) free() {
 // backlog. That may reopen the sender's session window.
 func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
-	c.chargeQueued(s.out, -n)
+	if c.chargeQueued(s.out, -n); s.held {
+		return
+	}
 	if s.out.pair != nil {
 		c.addRoutedBacklog(s.out, -n, b)
 		return
@@ -116,6 +119,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
+		s.held = out.external && c.traits().storesAborted
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {
@@ -134,7 +138,11 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		return
 	}
 	s.ended, s.size = o.last, s.size+o.size()
-	if c.sendUnbuffered(out, o, b) {
+	if s.held && !c.holdsStream(o) {
+		s.held = false
+		c.countStreamBytes(s, s.buffered, b)
+	}
+	if !s.held && c.sendUnbuffered(out, o, b) {
 		return
 	}
 	free := c.exemptsStream(out, s)
@@ -154,15 +162,25 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		}
 		s.buffered += len(p)
 		c.chargeQueued(out, len(p))
-		if out.pair != nil {
-			c.addRoutedBacklog(out, len(p), b)
-		} else if !free {
-			s.counted += len(p)
-			s.source.streamBacklog.Add(int64(len(p)))
+		if !s.held && (out.pair != nil || !free) {
+			c.countStreamBytes(s, len(p), b)
 		}
 	}
 	c.sendQueued(out, b)
 }
+
+// countStreamBytes makes the newest n buffered bytes of a stream cause backpressure.
+func (c *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
+	if s.out.pair != nil {
+		c.addRoutedBacklog(s.out, n, b)
+		return
+	}
+	s.counted += n
+	s.source.streamBacklog.Add(int64(n))
+}
+
+// awaitsChunks reports whether nothing of the stream can be sent until more of it arrives.
+func (s *stream) awaitsChunks() bool { return (s.held || len(s.chunks) == 0) && !s.ended && !s.aborted }
 
 // sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
 // nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent. After the last piece it completes the

@@ -167,12 +167,12 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 }
 
 // trackExternalWork fails the external transaction, if any, of a message without a destination, and otherwise watches for its outcome.
-// No broker stores the messages of a multicast or dynamic address, so those are outside the transaction.
+// A multicast needs no subscriber.
 func (c *connReader) trackExternalWork(m *message, legs []leg) {
 	if !c.routesCoordinator.Load() || m.via != nil {
 		return
 	}
-	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !m.leadsToBroker() {
+	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !isDynamicAddress([]byte(m.address())) && !m.leadsToBroker() {
 		return
 	}
 	s := c.lock()

@@ -43,6 +43,17 @@ var programs = []struct {
 		s := v.produce(v.connect(""), v.queue)
 		return fmt.Sprintln(v.send(s, strings.Repeat("x", rig.Rabbit4MessageSize)), v.send(s, "short"), v.take(1))
 	}},
+	{"go-amqp size limit of an anonymous sender", "rabbitmq", "size", func(v *visit) string {
+		s := v.produce(v.connect(""), "")
+		to := &amqp.MessageProperties{To: &v.queue}
+		long := s.Send(v.within(patience), &amqp.Message{Properties: to, Value: strings.Repeat("x", 4*rig.Rabbit4MessageSize)}, nil)
+		v.fill(1)
+		return fmt.Sprintln(conditionOf(long), v.take(1))
+	}},
+	{"go-amqp message for which the broker detaches", "rabbitmq", "amqp:unauthorized-access", func(v *visit) string {
+		forged := &amqp.Message{Properties: &amqp.MessageProperties{UserID: []byte("another")}, Value: "m"}
+		return conditionOf(v.produce(v.connect(""), v.queue).Send(v.within(patience), forged, nil))
+	}},
 	{"go-amqp refusals among many clients", "rabbitmq", "amqp:unauthorized-access", isRefusedInACrowd},
 	{"go-amqp subscriber that returns early", "artemis", "true kept", subscribesTwice},
 }
