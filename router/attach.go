@@ -19,6 +19,7 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	switch k := l.Owner.(type) { // the reply to the router's own attach
 	case *inLink:
 		k.skipped.Store(a.InitialDeliveryCount.V)
+		k.attachTrip.Add(e.in.b.now)
 		if k.own != nil {
 			e.in.b.post(attachedEvent(k.own, a))
 		} else {

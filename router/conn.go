@@ -94,6 +94,7 @@ type remotePeer struct {
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
 	sponsor           string // see Conn.sponsor
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
+	dispatch          bool   // the peer is a router of Qpid Dispatch
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
 	instance          string // see queuelink.Subscriber
 }
@@ -284,6 +285,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		peer.properties, _ = v.(amqp.Map)
 	}
 	if c.o.Role.OfRouters() {
+		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {
 			key, ok := p.Key.(amqp.Symbol)
 			if !ok {

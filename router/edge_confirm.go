@@ -104,8 +104,9 @@ func (e *edge) endCheck(s addressSide) {
 }
 
 // reviewClients applies newly learned routes to the attached clients. A proxy link that the interior router had attached before it
-// reported a route is an ordinary link, and RT L37 applies to it. The first report on an uplink says nothing about that order.
-func (e *edge) reviewClients(first bool) {
+// reported a route is an ordinary link, and RT L37 applies to it. all overrides that, for a route that has returned with its
+// broker, and for the first report on an uplink, which says nothing about that order.
+func (e *edge) reviewClients(all bool) {
 	for s, lookup := range e.checks {
 		if lookup != nil && e.judge(s.question()) == edgeproto.Plain {
 			lookup.finish(nil)
@@ -114,7 +115,7 @@ func (e *edge) reviewClients(first bool) {
 	for a, p := range e.proxies {
 		for _, l := range [...]*proxyLink{&p.receiver, &p.sender} {
 			s := addressSide{a, l == &p.sender}
-			if _, busy := e.checks[s]; !busy && (first || !l.Present()) && e.judge(s.question()) == edgeproto.Routed {
+			if _, busy := e.checks[s]; !busy && (all || !l.Present()) && e.judge(s.question()) == edgeproto.Routed {
 				e.detachMisrouted(s)
 			}
 		}

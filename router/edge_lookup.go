@@ -78,7 +78,7 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 		said = SaidRouted
 	}
 	switch {
-	case m == nil && r.edge.refusesUnanswered(r.edge.judge(x.question), x.attach):
+	case (m == nil || r.edge.learned.Doubts(x.question)) && r.edge.refusesUnanswered(r.edge.judge(x.question), x.attach):
 		r.refuseAttach(l, x.attach, errRouteCutOff, "")
 	case known && !served:
 		r.refuseAttach(l, x.attach, errNoRoute, "")

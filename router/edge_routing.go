@@ -95,18 +95,16 @@ func (e *edge) expireStaleRoutes() {
 
 // learnRoutes applies a report from the active interior router.
 func (e *edge) learnRoutes(report routeReport) {
+	returned := false
 	for key, state := range report.states {
-		if e.learned.Set(key, state); state == edgeproto.RouteExists {
+		if returned = e.learned.Set(key, state) || returned; state == edgeproto.RouteExists {
 			e.r.hadLinkRoute.Store(true)
 		}
 	}
-	if report.more {
-		return
-	}
-	first := !e.learned.Current()
+	first := !report.more && !e.learned.Current()
 	if first {
 		e.learned.Listed(report.complete)
 		e.expireStaleRoutes()
 	}
-	e.reviewClients(first)
+	e.reviewClients(first || returned)
 }

@@ -360,8 +360,12 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		c.offerCredit(out, b)
 		complete = out.direct.exhausted() && !out.pausesProducer()
 	}
-	if out.l.Drain && !out.drainAnswered && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) && (complete || credit == 0) {
-		c.answerDrain(out, b.now)
+	if out.l.Drain && !out.drainAnswered && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) {
+		if out.drainsHere() {
+			c.answerDrainWhenQuiet(out, b.now)
+		} else if complete || credit == 0 {
+			c.answerDrain(out, b.now)
+		}
 	}
 	if out.queue.n == 0 {
 		if out.pair != nil {

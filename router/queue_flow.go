@@ -114,11 +114,13 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	if !d.consumer && !d.relay {
 		backlog = uint32(max(waiting-credit, 0))
 	}
-	drain := out.l.Drain && d.consumer
+	drain := out.l.Drain && d.consumer && !out.drainsHere()
 	for _, x := range d.links {
 		limit := x.arrived + room - backlog
 		if x.paused.Load() {
 			limit = x.arrived
+		} else if amqp.Serial(limit).Before(amqp.Serial(x.mostOffered)) && d.consumer && !out.closed && x.in.leadsToDispatch() {
+			limit = x.mostOffered
 		} else if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
 			limit = was // a shard that has drained its share gets no more
 		}

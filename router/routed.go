@@ -151,7 +151,7 @@ func (c *lockedConn) passCredit(out *outLink, b *batch) {
 	credit := out.creditFor(in)
 	n := credit - min(credit, passed)
 	out.pair.creditLimit += amqp.Serial(n)
-	drain := out.l.Drain
+	drain := out.l.Drain && !out.drainsHere()
 	if was := out.pair.drain.Swap(drain); n > 0 || drain || was {
 		b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventFlow, in: in, n: n})
 	}
@@ -210,7 +210,7 @@ func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	}
 	switch w.kind {
 	case linkEventChoke:
-		in.l.Choked = in.pair.choked.Load()
+		in.l.Choked = in.pair.choked.Load() && !in.leadsToDispatch()
 		in.l.FlowDue()
 	case linkEventFlow:
 		in.l.Draining, in.l.FlowProperties = in.pair.drain.Load(), in.pair.acquisition.Load()

@@ -62,7 +62,7 @@ func (l *Link) errorOfLoss() *amqp.Error {
 // credit, so that they do not come again.
 func (in *inLink) failUnsettled(err *amqp.Error) {
 	switch {
-	case in.first == nil || in.pair == nil || !in.pair.toConsumer || in.conn.o.Role.OfRouters():
+	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.o.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
 	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.traits().failsAtDisconnect:
 		in.l.Choked = true

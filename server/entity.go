@@ -27,6 +27,10 @@ const (
 // brokerFrameSize is the default maxFrameSize of a listener of role broker.
 const brokerFrameSize = 64 << 10
 
+// containerFrameSize is the default maxFrameSize of role route-container. With less than its own, Artemis answers a drain in the middle of a
+// message, and stalls.
+const containerFrameSize = 128 << 10
+
 // hostPort formats an entity's address for log lines.
 func hostPort(e *config.Entity) string { return e.Str("host") + ":" + e.Str("port") }
 
@@ -49,6 +53,8 @@ func connOptions(e *config.Entity) router.ConnOptions {
 	}
 	if e.Str("role") == "broker" && !e.IsGiven("maxFrameSize") {
 		o.MaxFrameSize = brokerFrameSize
+	} else if role == router.RoleRouteContainer && !e.IsGiven("maxFrameSize") && o.MaxSessionFrames == 0 {
+		o.MaxFrameSize = containerFrameSize
 	}
 	if o.MaxSessions == 0 || o.MaxSessions > maxSessions {
 		o.MaxSessions = maxSessions

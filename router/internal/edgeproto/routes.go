@@ -42,14 +42,17 @@ const (
 	answerOverhead = 64
 )
 
+const maxRemoved = 4096
+
 // Routes is an edge router's knowledge of the network's link routes. The zero value knows nothing.
 type Routes struct {
 	routes   map[address.Key]route
 	in, out  address.Patterns[[]address.Key] // several keys may spell one pattern
+	removed  map[address.Key]bool            // up to maxRemoved routes that may return
 	complete bool                            // the last list had all of the interior router's routes
 	current  bool                            // that list is from the active uplink
 
-	answers     map[Question]struct{} // for which the last lookup found a link route
+	answers     map[Question]bool // for which a lookup has found a link route; true = stale
 	answerBytes int
 }
 
@@ -65,28 +68,33 @@ func (t *Routes) tree(sends bool) *address.Patterns[[]address.Key] {
 	return &t.out
 }
 
-// Set records a report from the active uplink. It ignores a key that is not a link route's.
-func (t *Routes) Set(key address.Key, state RouteState) {
+// Set records a report from the active uplink. It ignores a key that is not a link route's. It reports whether a removed route has returned.
+func (t *Routes) Set(key address.Key, state RouteState) (returned bool) {
 	sends, pattern, ok := key.Route()
 	if !ok {
-		return
+		return false
+	}
+	if t.routes == nil {
+		t.routes, t.removed = map[address.Key]route{}, map[address.Key]bool{}
 	}
 	tree := t.tree(sends)
 	keys, _ := tree.Get(pattern)
 	keys = slices.DeleteFunc(keys, func(k address.Key) bool { return k == key })
 	delete(t.routes, key)
 	if state != RouteRemoved {
-		if t.routes == nil {
-			t.routes = map[address.Key]route{}
-		}
+		returned = t.removed[key]
+		delete(t.removed, key)
 		t.routes[key] = route{state: state}
 		keys = slices.Insert(keys, 0, key) // ahead of stale ones
+	} else if len(t.removed) < maxRemoved {
+		t.removed[key] = true
 	}
 	if len(keys) == 0 {
 		tree.Remove(pattern)
 	} else {
 		tree.Set(pattern, keys)
 	}
+	return returned
 }
 
 // Listed records that the active uplink has reported all the routes that it will. complete is false if it withholds any.
@@ -106,13 +114,15 @@ func (t *Routes) Current() bool { return t.current }
 // UplinkLost marks all routes as stale.
 func (t *Routes) UplinkLost() {
 	t.current = false
+	t.markAnswers(true)
 	for key, r := range t.routes {
 		t.routes[key] = route{r.state, true}
 	}
 }
 
-// DropStale removes the routes that the active uplink has not reported.
+// DropStale removes the routes that the active uplink has not reported, and believes its answers from now on.
 func (t *Routes) DropStale() {
+	t.markAnswers(false)
 	for key, r := range t.routes {
 		if r.stale {
 			t.Set(key, RouteRemoved)
@@ -120,18 +130,29 @@ func (t *Routes) DropStale() {
 	}
 }
 
-// Answered records the answer to a lookup.
+// Doubts reports whether only an earlier uplink has found a route for q, which the active one may not have learned yet.
+func (t *Routes) Doubts(q Question) bool { return t.answers[q] }
+
+func (t *Routes) markAnswers(stale bool) {
+	for q := range t.answers {
+		t.answers[q] = stale
+	}
+}
+
+// Answered records the answer to a lookup, unless it is negative and doubted.
 func (t *Routes) Answered(q Question, routed bool) {
 	size := len(q.Address) + answerOverhead
-	switch _, has := t.answers[q]; {
-	case has && !routed:
+	switch stale, has := t.answers[q]; {
+	case has && routed:
+		t.answers[q] = false
+	case has && !stale:
 		delete(t.answers, q)
 		t.answerBytes -= size
 	case !has && routed && t.answerBytes+size <= maxAnswerBytes:
 		if t.answers == nil {
-			t.answers = map[Question]struct{}{}
+			t.answers = map[Question]bool{}
 		}
-		t.answers[q] = struct{}{}
+		t.answers[q] = false
 		t.answerBytes += size
 	}
 }

@@ -32,11 +32,11 @@ func TestVerdicts(t *testing.T) {
 		},
 	}
 	for want, histories := range map[Verdict][]string{
-		Unknown:   {"", "some", "template all", "template all lost", "all lost older", "yes no", "full yes", "route all lost older expired"},
+		Unknown:   {"", "some", "template all", "template all lost", "all lost older", "yes no", "yes lost expired no", "yes lost yes no", "full yes", "route all lost older expired"},
 		Plain:     {"all", "outward all", "invalid all", "route all removed", "route all lost all expired", "yes all"},
 		WasPlain:  {"all lost"},
 		Routed:    {"route all", "route some", "route respelt all removed", "route all lost route all expired", "route all lost respelt all"},
-		WasRouted: {"route all lost", "route all lost older", "yes lost", "some yes"},
+		WasRouted: {"route all lost", "route all lost older", "yes lost", "yes lost no", "some yes"},
 		Missing:   {"route all lost all"},
 	} {
 		for _, history := range histories {

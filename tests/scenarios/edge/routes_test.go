@@ -95,6 +95,7 @@ func TestAttachDuringAnOutage(t *testing.T) {
 			n.edge.ExpectQueued(unlisted, "earlier")
 			return n.cut()
 		}, refused},
+		{"the broker is away", routed, false, nil, func(n *network) func() { defer time.Sleep(5 * time.Second); return n.CutOff(n.broker) }, corrected},
 		{"the hub has restarted alone", routed, false, nil, func(n *network) func() {
 			heal := n.CutOff(n.far)
 			KillAndWait(n.hub)

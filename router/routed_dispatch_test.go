@@ -1,0 +1,47 @@
+package router
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// IR 9.10.
+func TestDrainEndsBesideDispatch(t *testing.T) {
+	for i, side := range []string{"consumer", "sender"} {
+		t.Run(side, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g, client, container := routed(t)
+				c := []*peer{client, container}[i].c
+				older := *c.remote.Load()
+				older.properties = amqp.Map{{Key: amqp.Symbol("version"), Value: "1.19.0"}}
+				older.dispatch = older.isDispatch()
+				c.remote.Store(&older)
+
+				near, far := routedReceiver(t, client, container, 0)
+				near.l.Draining = true
+				near.grant(3)
+				for _, body := range []string{"a", "b"} {
+					time.Sleep(drainQuiet * 3 / 4)
+					far.send(body)
+					g.run()
+				}
+				time.Sleep(3 * drainQuiet)
+				far.send("late")
+				g.run()
+				if wantBodies(t, near, "a", "b"); near.l.CreditOut() != 0 {
+					t.Error("the drain has no answer")
+				}
+				near.l.Draining = false
+				near.grant(2)
+				wantBodies(t, near, "a", "b", "late")
+				if far.l.Credit() != 1 || slices.ContainsFunc(far.flows, func(f amqp.Flow) bool { return f.Drain }) {
+					t.Errorf("the sender has %d credit after the flows %+v, want 1 and no drain", far.l.Credit(), far.flows)
+				}
+			})
+		})
+	}
+}
