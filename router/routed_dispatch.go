@@ -47,8 +47,7 @@ type quietDrain struct {
 func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	credit, q := out.l.Credit(), out.quiet
 	switch {
-	case credit == 0 && out.leadsToDispatch(): // the deliveries have answered it
-	case credit == 0, q != nil && *q == quietDrain{out.l.DeliveryCount(), credit, true}:
+	case credit == 0 && !out.leadsToDispatch(), q != nil && *q == quietDrain{out.l.DeliveryCount(), credit, true}:
 		if out.pair != nil {
 			out.pair.creditLimit += amqp.Serial(credit)
 		}
