@@ -80,7 +80,8 @@ func (p *addressProxy) awaitBacklog() bool {
 		return false
 	}
 	s := p.sender.link.conn.lock()
-	queued := p.sender.link.out.queue.len() > 0
+	out := p.sender.link.out
+	queued := out.queue.len() > 0 || (out.first != nil && p.e.r.hadCoordinator.Load()) // a commit may need their outcomes
 	s.unlock()
 	if queued && !p.flushing {
 		p.flushing = true

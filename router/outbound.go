@@ -317,7 +317,10 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 			s.dead = true // later chunks are dropped
 			c.dropChunks(s, b)
 		}
-		n++
+		if n++; out.pair != nil {
+			c.addRoutedBacklog(out, -len(it.data), b)
+			c.delist(out, it.enlisted)
+		}
 		c.releaseQueued(out, it)
 		out.counts.Undelivered--
 		if it.settled {
@@ -379,6 +382,8 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		if credit == 0 && !head.started {
 			if out.direct != nil && out.direct.consumer {
 				c.watchForStall(out, b.now+stallAfter)
+			} else if out.drainsHere() {
+				c.returnSurplus(out, b)
 			}
 			return // LinkFlow calls sendQueued again
 		}

@@ -113,6 +113,9 @@ func (r *core) detachSender(in *inLink, err *amqp.Error) {
 // passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's attach (RT L10).
 func passTerms(to *Conn, onward, a *amqp.Attach) {
 	onward.SndSettleMode = amqp.Some(a.SndSettleMode.Or(amqp.SndSettleModeMixed))
+	if to.remote.Load().dispatch { // it would settle messages that may have to return
+		onward.SndSettleMode.V = amqp.SndSettleModeMixed
+	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
 	if onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V); to.traits().refusesBySession {
 		onward.MaxMessageSize.V = 0 // a longer message would end the session

@@ -420,6 +420,8 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 			l.out.pair.pendingDetach = &amqp.Detach{Closed: closed, Error: err}
 			if l.out.queue.n == 0 {
 				s.routedQueueEmptied(l.out, b)
+			} else if l.out.drainsHere() {
+				s.sendQueued(l.out, b)
 			}
 			return
 		}

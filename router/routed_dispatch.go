@@ -13,8 +13,9 @@ import (
 
 // A drain is answered after drainQuiet plus twice the round trip to the sender, which counts up to maxDrainTrip.
 const (
-	drainQuiet   = 100 * time.Millisecond
-	maxDrainTrip = 2 * time.Second
+	drainQuiet      = 100 * time.Millisecond
+	maxDrainTrip    = 2 * time.Second
+	maxDrainPeriods = 3 // after which it is answered although messages keep arriving
 )
 
 // isDispatch reports whether the open of another router is that of Qpid Dispatch.
@@ -35,36 +36,66 @@ func (out *outLink) drainsHere() bool {
 	return d != nil && d.consumer && (out.leadsToDispatch() || slices.ContainsFunc(d.links, func(x *brokerLink) bool { return x.in.leadsToDispatch() }))
 }
 
-// A quietDrain is the state of a link at the start of a quiet period.
-type quietDrain struct {
-	count   amqp.Serial
-	credit  uint32
-	elapsed bool
+// A quietPeriod has the state of a link at its start.
+type quietPeriod struct {
+	count, limit amqp.Serial
+	number       int // among the periods with that limit
+	elapsed      bool
 }
 
-// answerDrainWhenQuiet answers a drain that ends at the link, once neither a delivery nor credit has arrived for the quiet period. The sender
-// keeps its credit, and later messages wait for the consumer's next.
-func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
-	credit, q := out.l.Credit(), out.quiet
+// isQuiet reports whether neither a delivery nor credit has passed for the quiet period, or no credit for maxDrainPeriods. Otherwise it has
+// sendQueued called again.
+func (c *lockedConn) isQuiet(out *outLink) bool {
+	last, count := out.quiet, out.l.DeliveryCount()
+	next := quietPeriod{count: count, limit: count + amqp.Serial(out.l.Credit()), number: 1}
 	switch {
-	case credit == 0 && !out.leadsToDispatch(), q != nil && *q == quietDrain{out.l.DeliveryCount(), credit, true}:
+	case last == nil:
+	case !last.elapsed:
+		return false
+	case last.limit != next.limit:
+	case last.count == count || last.number == maxDrainPeriods:
+		out.quiet = nil
+		return true
+	default:
+		next.number += last.number
+	}
+	q, wait := new(next), drainQuiet+2*out.roundTrip()
+	out.quiet = q
+	c.r.postCall(func(r *core) {
+		r.after(wait, func() {
+			r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
+				if q.elapsed = true; !out.closed {
+					c.sendQueued(out, b)
+				}
+			})
+		})
+	})
+	return false
+}
+
+// answerDrainWhenQuiet answers a drain that ends at the link. The sender keeps its credit; see returnSurplus.
+func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
+	if credit := out.l.Credit(); (credit == 0 && !out.leadsToDispatch()) || c.isQuiet(out) {
 		if out.pair != nil {
 			out.pair.creditLimit += amqp.Serial(credit)
 		}
 		c.answerDrain(out, now)
-	case q == nil || q.elapsed:
-		q, wait := &quietDrain{count: out.l.DeliveryCount(), credit: credit}, drainQuiet+2*out.roundTrip()
-		out.quiet = q
-		c.r.postCall(func(r *core) {
-			r.after(wait, func() {
-				r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
-					if q.elapsed = true; !out.closed {
-						c.sendQueued(out, b)
-					}
-				})
-			})
-		})
 	}
+}
+
+// returnSurplus releases the messages that wait in a routed link after its drain, so that other consumers get them. While the sender has
+// credit they would come again, and use up their delivery attempts.
+func (c *lockedConn) returnSurplus(out *outLink, b *batch) {
+	p := out.pair
+	if p.pendingDetach != nil {
+		c.routedQueueEmptied(out, b)
+		return
+	}
+	unwanted := func(it *queuedDelivery) bool { return !it.settled && (it.stream == nil || it.stream.ended) }
+	if int(p.creditLimit.Diff(out.l.DeliveryCount())) > out.queue.len() || !unwanted(out.queue.at(0)) || !c.isQuiet(out) {
+		return
+	}
+	p.creditLimit -= amqp.Serial(c.removeQueuedIf(out, b, unwanted))
 }
 
 // roundTrip returns the longest time in which a sender behind the link has answered its attach.

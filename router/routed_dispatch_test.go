@@ -41,6 +41,25 @@ func TestDrainEndsBesideDispatch(t *testing.T) {
 				if far.l.Credit() != 1 || slices.ContainsFunc(far.flows, func(f amqp.Flow) bool { return f.Drain }) {
 					t.Errorf("the sender has %d credit after the flows %+v, want 1 and no drain", far.l.Credit(), far.flows)
 				}
+
+				near.l.Draining = true
+				near.grant(10)
+				var last *sent
+				for range 11 { // the link is never quiet
+					time.Sleep(drainQuiet * 3 / 4)
+					last = far.send("steady")
+					g.run()
+				}
+				time.Sleep(2 * drainQuiet)
+				g.run()
+				wantDispositions(t, []*sent{last}, "released settled")
+
+				near.grant(2)
+				time.Sleep(2 * drainQuiet)
+				far.send("stale")
+				if far.close(); near.detach == nil {
+					t.Error("a waiting message has delayed the detach")
+				}
 			})
 		})
 	}

@@ -26,9 +26,14 @@ type externalTransactions struct {
 type externalTransaction struct {
 	id          string
 	coordinator *linkPair
-	ambiguous   bool            // the broker of another tenant has declared the same id
-	sends       map[sendID]bool // those without an outcome; true = the commit waits for it
-	awaited     int             // the number of the latter
+	ambiguous   bool                   // the broker of another tenant has declared the same id
+	sends       map[sendID]watchedSend // those without an outcome
+	awaited     int                    // the number of those for which the commit waits
+}
+
+type watchedSend struct {
+	awaited bool
+	apart   bool // it is routed on another connection than the commit, so no later router can fail the commit for it
 }
 
 // A sendID names an incoming delivery, also after its link has ended.
@@ -144,7 +149,7 @@ func (c *lockedConn) isAwaited(d *delivery) bool {
 	}
 	send := sendID{d.in.sess, d.id}
 	t := c.transactions.external.work[send]
-	return t != nil && t.sends[send]
+	return t != nil && t.sends[send].awaited
 }
 
 // refusesAcknowledgement reports whether a transactional state would go to a second broker. It then fails the transaction, or detaches the
@@ -183,10 +188,10 @@ func (c *connReader) trackExternalWork(m *message, legs []leg) {
 		s.failForeign(t.id, failureOfSend(m.routingFailure().outcome))
 	case m.d != nil:
 		if t.sends == nil {
-			t.sends = map[sendID]bool{}
+			t.sends = map[sendID]watchedSend{}
 		}
-		send, awaited := sendID{m.in.sess, m.id}, m.awaitedBy(t)
-		s.transactions.external.work[send], t.sends[send] = t, awaited
+		send, awaited, out := sendID{m.in.sess, m.id}, m.awaitedBy(t), m.routedLink()
+		s.transactions.external.work[send], t.sends[send] = t, watchedSend{awaited, out != nil && out.conn != t.coordinator.out.conn}
 		t.awaited += oneIf(awaited)
 	}
 }
@@ -222,6 +227,10 @@ func (c *lockedConn) noteExternalOutcome(r *inDisposition, b *batch) {
 		return
 	}
 	for id := r.first; id != r.last+1; id++ {
+		send := sendID{r.sess, id}
+		if t := c.transactions.external.work[send]; t != nil && r.state == nil && t.sends[send].apart {
+			c.failForeign(t.id, secondBroker)
+		}
 		c.endExternalWork(r.sess, id, failure, b)
 	}
 }
@@ -233,7 +242,7 @@ func (c *lockedConn) endExternalWork(sess *session, id amqp.Serial, failure stri
 		return
 	}
 	t := c.transactions.external.work[send]
-	t.awaited -= oneIf(t.sends[send])
+	t.awaited -= oneIf(t.sends[send].awaited)
 	delete(t.sends, send)
 	delete(c.transactions.external.work, send)
 	if failure != "" {

@@ -43,16 +43,19 @@ func (w *externalCommits) start() {
 	w.second = Interior(w.t, "B2", QueueSection("second"))
 	waypoint := Section("address", Attributes{"prefix": "linked", "waypoint": true})
 	sections := []string{waypoint, Section("autoLink", Attributes{"address": "linked", "direction": "out", "connection": "B"})}
-	for _, b := range []*Router{broker, w.second} {
-		sections = append(sections, Section("connector", Attributes{"name": b.ID, "role": "route-container", "port": b.Listen(Attributes{"role": "broker"})}))
+	connector := func(b *Router) string {
+		return Section("connector", Attributes{"name": b.ID, "role": "route-container", "port": b.Listen(Attributes{"role": "broker"})})
 	}
-	for _, route := range [][2]string{{"$coordinator", "B"}, {"routed", "B"}, {"second", "B2"}} {
-		sections = append(sections, Section("linkRoute", Attributes{"prefix": route[0], "direction": "in", "connection": route[1]}))
+	route := func(prefix string, b *Router) string {
+		return Section("linkRoute", Attributes{"prefix": prefix, "direction": "in", "connection": b.ID})
 	}
-	far := Interior(w.t, "F", sections...)
+	far := Interior(w.t, "F", append(sections, connector(broker), route("$coordinator", broker), route("routed", broker))...)
 	hub := Interior(w.t, "H", waypoint).Join(far)
+	fork := Interior(w.t, "G").Join(hub)
+	beside := Pick(w.random, far, fork)
+	beside.Sections = append(beside.Sections, connector(w.second), route("second", w.second))
 	w.chain = []*Router{broker, far, hub, Edge(w.t, "E", waypoint).Join(hub)}
-	Start(append(w.chain, w.second)...)
+	Start(append(w.chain, fork, w.second)...)
 }
 
 func (w *externalCommits) transact(round int) {
@@ -73,6 +76,10 @@ func (w *externalCommits) transact(round int) {
 	for _, l := range senders {
 		presettled := w.random.IntN(3) == 0
 		l.Buffer(Durable(fmt.Sprint(round)), x.Enlist, func(d *Delivery) { d.Presettled = presettled })
+		if w.random.IntN(3) == 0 {
+			l.Detach()
+			story += ", closed"
+		}
 		story += fmt.Sprint(", ", l.Kind, " to ", l.Address, " presettled ", presettled)
 	}
 	commit := x.Controller.Buffer(Command(amqp.CodeDischarge, x.ID, false))
