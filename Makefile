@@ -258,7 +258,7 @@ ifdef SEED
 else
 	$(SIMULATE) -run '^Test(LargeNetwork|ListenersAgree)$$' -sim.routers 200 -sim.scripts 300
 	$(SIMULATE) -run '^Test(Topic|Wildcards)AtRandomBrokers$$' -sim.time 1m
-	$(SIMULATE) -run '^Test(HostileTenant|AddressesReachOnlyAllowedNames|LimitedSender)$$' -sim.time 2m
+	$(SIMULATE) -run '^Test(HostileTenant|HostileEdge|AddressesReachOnlyAllowedNames|LimitedSender)$$' -sim.time 2m
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
 endif
 

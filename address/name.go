@@ -12,12 +12,13 @@ type Name struct{ text string }
 // ErrNotUTF8 refuses an address that is not a valid AMQP string. Stores and management could not keep it apart from other names.
 const ErrNotUTF8 = Fault("the address is not valid UTF-8")
 
-// Parse returns the name of an address that a peer has written.
+// Parse returns the name of an address that a peer has written. With [ErrTooLong] the name is valid too, because an earlier release
+// may have stored a queue under it.
 func Parse(written string) (Name, error) {
 	if !utf8.ValidString(written) {
 		return Name{}, ErrNotUTF8
 	}
-	return NameOf(written), nil
+	return NameOf(written), CheckSize(written)
 }
 
 // NameOf is [Parse] for text that cannot be refused, such as the name of a stored queue.

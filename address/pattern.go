@@ -12,13 +12,15 @@ const separators = "./"
 type Pattern string
 
 // ParsePattern returns the pattern for a configured prefix or pattern, exactly one of which must be set. The prefix P means P/# (RT
-// F8).
+// F8). One that costs nothing may be past the limits, because the waypoint of a stored queue needs it.
 func ParsePattern(prefix, pattern string) (Pattern, error) {
 	switch {
 	case prefix == "" && pattern == "":
 		return "", ErrNeither
 	case prefix != "" && pattern != "":
 		return "", ErrBoth
+	case CheckSize(prefix+pattern) != nil && Pattern(prefix+pattern).Cost() > 0:
+		return "", ErrTooLong
 	case prefix != "" && Trim(prefix) == "":
 		return "", ErrPrefixTokens
 	case prefix != "":
@@ -59,7 +61,7 @@ func SortKey(address string) string { return joinTokens(splitTokens(address)) + 
 // KeyPrefix returns the part of a [SortKey] that the pattern's tokens before its first wildcard determine.
 func (p Pattern) KeyPrefix() string {
 	tokens := splitTokens(string(p))
-	if i := slices.IndexFunc(tokens, func(t string) bool { return t == "*" || t == "#" }); i >= 0 {
+	if i := slices.IndexFunc(tokens, isWildcard); i >= 0 {
 		tokens = tokens[:i]
 	}
 	return joinTokens(tokens)
@@ -71,20 +73,13 @@ func joinTokens(tokens []string) string { return strings.Join(append(tokens, "")
 // normalPattern puts wildcards into their normal order: "#.*" becomes "*.#" and "#.#" becomes
 // "#" (RT F11).
 func normalPattern(tokens []string) []string {
-	out := append([]string(nil), tokens...)
-	for i := 0; i < len(out); {
-		if out[i] != "#" || i+1 == len(out) {
-			i++
-			continue
-		}
-		switch out[i+1] {
-		case "#":
-			out = append(out[:i], out[i+1:]...)
-		case "*":
-			out[i], out[i+1] = "*", "#"
-			i = 0
-		default:
-			i++
+	out := make([]string, 0, len(tokens))
+	for _, t := range tokens {
+		switch last := len(out) - 1; {
+		case last < 0 || out[last] != "#" || !isWildcard(t):
+			out = append(out, t)
+		case t == "*":
+			out = append(out[:last], "*", "#")
 		}
 	}
 	return out
@@ -174,11 +169,19 @@ func (n *patternNode[T]) remove(tokens []string) (empty bool) {
 			delete(n.exact, tokens[0])
 		}
 	}
-	return !n.set && n.star == nil && n.hash == nil && len(n.exact) == 0
+	return !n.set && n.isLeaf()
 }
+
+func (n *patternNode[T]) isLeaf() bool { return n.star == nil && n.hash == nil && len(n.exact) == 0 }
 
 // Match returns the value of the best pattern for an address.
 func (p *Patterns[T]) Match(address string) (v T, ok bool) { return p.MatchFunc(address, nil) }
+
+// MatchBounded is [Patterns.MatchFunc] in the steps that [Pattern.Cost] states, for patterns that peers can add. An address of more than
+// [MaxWords] matches no pattern that has words after a '#'.
+func (p *Patterns[T]) MatchBounded(address string, accept func(T) bool) (v T, ok bool) {
+	return p.search(&patternSearch[T]{accept: accept, tooLong: hasTooManyWords(address)}, address)
+}
 
 // MatchFunc is [Patterns.Match] among the patterns whose value accept returns true for. A nil function accepts all.
 func (p *Patterns[T]) MatchFunc(address string, accept func(T) bool) (v T, ok bool) {
@@ -191,7 +194,16 @@ func (p *Patterns[T]) MatchPattern(other Pattern) (v T, ok bool) {
 }
 
 func (p *Patterns[T]) search(m *patternSearch[T], text string) (v T, ok bool) {
-	n := m.find(&p.root, strings.TrimLeft(text, separators))
+	if p.root.isLeaf() && !p.root.set {
+		return v, false
+	}
+	tokens := make([]string, 0, 16)
+	for rest := strings.TrimLeft(text, separators); rest != ""; {
+		var token string
+		token, rest = cutToken(rest)
+		tokens = append(tokens, token)
+	}
+	n := m.find(&p.root, tokens)
 	if n == nil {
 		return v, false
 	}
@@ -208,27 +220,28 @@ func cutToken(text string) (token, rest string) {
 	return text, ""
 }
 
-// patternSearch is the state of one search. For each '#' node, failed records the longest remainder, in bytes, that did not match.
+// patternSearch is the state of one search. For each '#' node, failed records the longest remainder, in tokens, that did not match.
 // Such a node is reached again for every possible length of an earlier '#'. Without this memo, a long address and a pattern with
 // several '#' would take exponential time.
 type patternSearch[T any] struct {
 	failed    map[*patternNode[T]]int
 	accept    func(T) bool
+	tooLong   bool
 	ofPattern bool // the address is a pattern, whose '#' only another '#' matches
 }
 
 // find returns the node of the best pattern below n for left, the rest of the address, or nil.
-func (m *patternSearch[T]) find(n *patternNode[T], left string) *patternNode[T] {
-	if left == "" {
+func (m *patternSearch[T]) find(n *patternNode[T], left []string) *patternNode[T] {
+	if len(left) == 0 {
 		if n.set && (m.accept == nil || m.accept(n.value)) {
 			return n
 		}
 		if n.hash != nil {
-			return m.find(n.hash, "")
+			return m.find(n.hash, nil)
 		}
 		return nil
 	}
-	token, rest := cutToken(left)
+	token, rest := left[0], left[1:]
 	if next := n.exact[token]; next != nil {
 		if found := m.find(next, rest); found != nil {
 			return found
@@ -242,13 +255,16 @@ func (m *patternSearch[T]) find(n *patternNode[T], left string) *patternNode[T] 
 	if n.hash == nil {
 		return nil
 	}
+	if m.tooLong || n.hash.isLeaf() {
+		return m.find(n.hash, nil)
+	}
 	// Remainders of at most the recorded length have failed already.
 	tried, again := m.failed[n.hash]
-	for rest = left; !again || len(rest) > tried; _, rest = cutToken(rest) {
+	for rest = left; !again || len(rest) > tried; rest = rest[1:] {
 		if found := m.find(n.hash, rest); found != nil {
 			return found
 		}
-		if rest == "" {
+		if len(rest) == 0 {
 			break
 		}
 	}

@@ -42,6 +42,15 @@ func (s Space) Qualify(name Name) Name {
 	return Name{s.Full(name.text)}
 }
 
+// Parse is [Parse] for a client of the tenant, and also returns the network-wide form. The limits apply to both.
+func (s Space) Parse(written string) (name, full Name, err error) {
+	name, err = Parse(written)
+	if full = s.Qualify(name); err == nil && s != "" {
+		err = CheckSize(full.text)
+	}
+	return name, full, err
+}
+
 // Full is [Space.Qualify] for the result of [Plain].
 func (s Space) Full(plain string) string {
 	if s == "" || IsGlobal(plain) {

@@ -340,7 +340,7 @@ func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action
 		dynamic, properties, capabilities = a.Source.Dynamic, a.Source.DynamicNodeProperties, a.Source.Capabilities
 	}
 	at, forClient := c.brokerAddress(k, a)
-	name, err := c.parseName(at.Queue)
+	name, err := c.parseName(k, at.Queue)
 	switch {
 	case err != nil:
 		return nil, err

@@ -277,7 +277,7 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 			return nil, e
 		}
 	}
-	name, refusal := c.parseName(string(to))
+	name, refusal := c.parseName(k, string(to))
 	if refusal != nil {
 		return nil, refusal
 	}

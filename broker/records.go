@@ -29,7 +29,7 @@ func checkName(d *queue.Definition) *amqp.Error {
 	if isRecord(d) || isAnchor(d) || (d.Subscription.Topic != "" && !d.Subscription.Declared) {
 		return nil
 	}
-	if _, err := address.Parse(d.Name); err != nil {
+	if _, err := address.Parse(d.Name); err == address.ErrNotUTF8 {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: fmt.Sprintf("cannot create %q: %v", d.Name, err)}
 	}
 	if prefix := queuelink.ReservedPrefix(d.Name); prefix != "" {

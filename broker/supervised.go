@@ -34,12 +34,13 @@ func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 }
 
 // parseName returns the broker's name for an address that the peer has written, which includes the connection's tenant.
-func (c *conn) parseName(written string) (address.Name, *amqp.Error) {
-	name, err := address.Parse(written)
-	if err != nil {
-		return name, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
+// It may be past the limits only if a queue has it.
+func (c *conn) parseName(k *core, written string) (address.Name, *amqp.Error) {
+	_, name, err := c.tenant.Parse(written)
+	if err != nil && (err != address.ErrTooLong || k.lookup(name) == nil) {
+		return address.Name{}, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return c.tenant.Qualify(name), nil
+	return name, nil
 }
 
 // nextLinkID allocates a management identity for a link. It returns 0 if the connection has no supervisor.

@@ -131,6 +131,8 @@ var policyTypes = []EntityType{
 				Description: "maximum rate of each user's new connections to this router. Further ones wait for up to 3 seconds, and beyond that are refused. 0 means no limit"},
 			{Name: "maxAttachesPerSecond", Type: Integer, Default: int64(0), Create: true, New: true,
 				Description: "maximum rate at which each user attaches links at this router. Further attaches wait. It does not apply to edge routers. 0 means no limit"},
+			{Name: "hostedAddresses", Type: String, Create: true, New: true,
+				Description: "comma-separated list of the queues, topics and link-routed addresses that an edge router may host for the network, with the same syntax as sources. If not set, a queue or topic must be among both sources and targets"},
 		},
 	},
 	{

@@ -113,24 +113,12 @@ func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	}
 }
 
-// tenantProperty is the link property that tells the next router which tenant a coordinator link belongs to. Unlike other termini,
-// a coordinator has no address that could carry the tenant (RT E36).
-const tenantProperty amqp.Symbol = "qd.tenant"
-
-func linkProperties(a *amqp.Attach) amqp.Map {
-	v, _ := a.Properties.Value()
-	m, _ := v.(amqp.Map)
-	return m
-}
-
 // tenantOfCoordinator returns the tenant that another router has named for a coordinator link, or "".
 func tenantOfCoordinator(q *router.LinkQuery) address.Space {
 	if q.Attach.Coordinator == nil || !q.FromRouter {
 		return ""
 	}
-	v, _ := linkProperties(q.Attach).Get(tenantProperty)
-	tenant, _ := v.(string)
-	return address.Space(tenant)
+	return address.Space(queuelink.ParseTenant(q.Attach.Properties))
 }
 
 // withTenant names the tenant in the onward attach of a coordinator link if that goes to a router, and removes what a
@@ -139,15 +127,11 @@ func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Att
 	if next.Coordinator == nil {
 		return next
 	}
-	tenant := cmp.Or(q.Tenant, tenantOfCoordinator(q))
-	all := linkProperties(next)
-	kept := slices.DeleteFunc(slices.Clone(all), func(e amqp.MapEntry) bool { return e.Key == any(tenantProperty) })
-	if tenant != "" && toRouter {
-		kept = append(kept, amqp.MapEntry{Key: tenantProperty, Value: string(tenant)})
-	} else if len(kept) == len(all) {
-		return next
+	var tenant address.Space
+	if toRouter {
+		tenant = cmp.Or(q.Tenant, tenantOfCoordinator(q))
 	}
-	next.Properties = amqp.AppendValue(nil, kept)
+	next.Properties = queuelink.WithTenant(next.Properties, string(tenant))
 	return next
 }
 

@@ -24,6 +24,8 @@ type LinkRoute struct {
 	AddExternalPrefix string // RT L14
 	DelExternalPrefix string
 
+	Owner string // of a connection-scoped route: the user or tenant whose patterns share address.MaxCost; "" = no limit
+
 	NamesByClient bool // subscriptionNames is client (RT L40)
 
 	// If these are set, the route serves only the named replication bridge of the named embedded broker.
@@ -46,12 +48,13 @@ type LinkRoutes struct {
 	list    router.Roster[*linkRoute]           // the configured routes
 	byConn  map[uint64][]*linkRoute             // the connection-scoped routes
 	bridges map[bridgeLink]*linkRoute
+	costs   patternCosts
 }
 
 // NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
 	s := &LinkRoutes{r: r, resumable: resumable, targets: make(map[address.Key]*routeTarget), byConn: make(map[uint64][]*linkRoute),
-		bridges: make(map[bridgeLink]*linkRoute)}
+		bridges: make(map[bridgeLink]*linkRoute), costs: patternCosts{}}
 	r.SetLinkRouting(routing{s})
 	return s
 }
@@ -103,7 +106,7 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 }
 
 // AddFor creates a link route that leads to one connection of any role, and lasts until that connection closes (RT 3.6). It uses
-// only Name, Pattern and Direction of cfg.
+// only Name, Pattern, Direction and Owner of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Pattern == "" {
 		return cfg, ErrNoPattern
@@ -118,6 +121,10 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 	}
 	cfg.Pattern = string(pattern)
 	s.r.InCore(func(k *router.Core) {
+		if !s.costs.take(cfg.Owner, pattern) {
+			err = address.ErrTooCostly
+			return
+		}
 		lr := s.add(k, cfg, address.RouteKey(d == in, pattern))
 		lr.watch = &router.Watch{
 			Number: connection,
@@ -171,6 +178,7 @@ func (s *LinkRoutes) deactivate(lr *linkRoute) {
 		return
 	}
 	sp := lr.target
+	s.costs.release(lr.Owner, address.Pattern(lr.Pattern))
 	if lr.NamesByClient {
 		sp.namingByClient--
 	}
@@ -371,7 +379,7 @@ func (s routing) Serves(sends bool, address string, reachable func(string) bool)
 	if len(s.targets) == 0 {
 		return false, false
 	}
-	spaces, known := s.trees[d].Match(address)
+	spaces, known := s.trees[d].MatchBounded(address, nil)
 	return known, slices.ContainsFunc(spaces, func(sp *routeTarget) bool {
 		return len(sp.conns) > 0 || slices.ContainsFunc(sp.remotes, func(r remoteRouter) bool { return reachable(r.id) })
 	})
@@ -383,7 +391,7 @@ func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
 	if sends {
 		d = in
 	}
-	if spaces, _ := s.trees[d].Match(name); len(spaces) > 0 {
+	if spaces, _ := s.trees[d].MatchBounded(name, nil); len(spaces) > 0 {
 		return spaces[0].key, true
 	}
 	return "", false
@@ -404,9 +412,9 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	if a.Coordinator != nil {
 		full = q.Tenant.Full(coordinator)
 	}
-	spaces, ok := s.trees[w.direction].Match(full)
+	spaces, ok := s.trees[w.direction].MatchBounded(full, nil)
 	if tenant := tenantOfCoordinator(q); tenant != "" {
-		if own, has := s.trees[w.direction].Match(tenant.Full(coordinator)); has {
+		if own, has := s.trees[w.direction].MatchBounded(tenant.Full(coordinator), nil); has {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
 	}

@@ -339,6 +339,9 @@ func (a *Agent) serve(r queuedRequest) {
 	if strings.EqualFold(req.text("operation"), opForward) {
 		refusal = a.unseal(&req)
 	}
+	if refusal == nil && req.requester != nil {
+		refusal = checkNameSizes(&req)
+	}
 	p := &pendingRequest{Request: req, origin: r.origin, refusal: refusal, settle: r.settle, memory: memory.handOver()}
 	if refusal == nil {
 		p.hops = a.nextHopsOf(&req)

@@ -23,6 +23,9 @@ const (
 	forwardTimeout      = time.Minute
 	// maxForwardedBytes bounds a forwarded request and its reply. A router takes at most 8 MiB in one message for its agent.
 	maxForwardedBytes = 7 << 20
+	// maxLargeForwarded bounds the bytes of the waiting requests that exceed smallForwarded. One user may have maxForwardedBytes of them.
+	maxLargeForwarded = 2 * maxForwardedBytes
+	smallForwarded    = 2 << 10
 	// pathCheckInterval is how often a waiting request checks the other router. It fails if that is unreachable twice in a row.
 	pathCheckInterval = time.Second
 	// maxReplyHead bounds the sections before the body of another router's reply, which are decoded.
@@ -36,8 +39,11 @@ type forwardedRequests struct {
 
 	mu      sync.Mutex
 	answers map[string]chan *router.Request // by correlation id
-	byUser  map[string]int
+	byUser  map[string]forwardedLoad
+	bytes   int // of all large requests
 }
+
+type forwardedLoad struct{ requests, bytes int }
 
 // passOn forwards a request if another router must answer it, and reports whether it did. If the request can be neither
 // forwarded nor answered here, it sets p.refusal.
@@ -126,7 +132,7 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 		if a.startupConfig.Router().Str("mode") == "edge" {
 			own = access.EdgeAgent(a.routerID)
 		}
-		f.answers, f.byUser = map[string]chan *router.Request{}, map[string]int{}
+		f.answers, f.byUser = map[string]chan *router.Request{}, map[string]forwardedLoad{}
 		f.replyTo = "amqp:/" + strings.TrimSuffix(own, access.Agent) + name
 		f.unsubscribe = a.core.Subscribe(name, true, f.receive)
 	}
@@ -138,9 +144,14 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 	if _, err := amqp.WalkMessage(message, amqp.DepthAll, true); err != nil { // the other router would reject it without a reply
 		return badRequest("The request is for router %s, and its values are nested too deeply to be forwarded", e.router)
 	}
-	answer := f.add(id, user)
+	size := len(message)
+	if size <= smallForwarded {
+		size = 0
+	}
+	answer := f.add(id, user, size)
 	if answer == nil {
-		return unavailable("Too many requests wait for other routers: the limit is %d for a user, and %d in all", maxForwardedPerUser, maxForwarded)
+		return unavailable("Too many requests wait for other routers: the limit is %d for a user, and %d in all, or %d and %d bytes",
+			maxForwardedPerUser, maxForwarded, maxForwardedBytes, maxLargeForwarded)
 	}
 	a.debugf("Forwarding %s for %s to router %s", describeRequest(req.text("operation"), req), describeRequester(req), e.router)
 	a.core.Send(agent, message)
@@ -148,7 +159,7 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 	destroys := slices.Contains([]string{opDelete, "PURGE"}, strings.ToUpper(req.text("operation")))
 	replyTo := &Request{ReplyTo: req.ReplyTo, CorrelationID: req.CorrelationID, send: req.send}
 	a.goroutines.Go(func() {
-		defer f.remove(id, user)
+		defer f.remove(id, user, size)
 		reply, why := a.awaitAnswer(answer, e.router)
 		var resp Response
 		switch {
@@ -225,23 +236,25 @@ func (r *Response) nameRouter(id string) {
 }
 
 // add registers a request, and returns the channel for its answer. It returns nil at a limit.
-func (f *forwardedRequests) add(id, user string) chan *router.Request {
+func (f *forwardedRequests) add(id, user string, size int) chan *router.Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.answers) >= maxForwarded || f.byUser[user] >= maxForwardedPerUser {
+	own := f.byUser[user]
+	if len(f.answers) >= maxForwarded || own.requests >= maxForwardedPerUser || f.bytes+size > maxLargeForwarded || own.bytes+size > maxForwardedBytes {
 		return nil
 	}
-	f.byUser[user]++
+	f.byUser[user], f.bytes = forwardedLoad{own.requests + 1, own.bytes + size}, f.bytes+size
 	f.answers[id] = make(chan *router.Request, 1)
 	return f.answers[id]
 }
 
 // remove undoes add, and drops an answer that has come too late.
-func (f *forwardedRequests) remove(id, user string) {
+func (f *forwardedRequests) remove(id, user string, size int) {
 	f.mu.Lock()
 	answer := f.answers[id]
 	delete(f.answers, id)
-	if f.byUser[user]--; f.byUser[user] == 0 {
+	own := f.byUser[user]
+	if f.byUser[user], f.bytes = (forwardedLoad{own.requests - 1, own.bytes - size}), f.bytes-size; own.requests == 1 {
 		delete(f.byUser, user)
 	}
 	f.mu.Unlock()

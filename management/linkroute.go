@@ -154,6 +154,7 @@ func createConnectionLinkRoute(a *Agent, k *entityKind, req *Request) (any, erro
 	if wanted.Name == "" {
 		wanted.Name = scalarText(body["name"])
 	}
+	wanted.Owner = a.ownerOfPatterns(req)
 	made, err := a.linkRoutes.AddFor(req.From.Connection, wanted)
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))

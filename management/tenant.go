@@ -16,9 +16,6 @@ import (
 // This file confines a tenant to its own address space (MG 9). A type or operation that is not listed here is refused,
 // so a new one is closed to tenants until it gets a rule.
 
-// maxTenantEntities bounds the queues, and the address configurations, that a tenant may have when it creates another.
-const maxTenantEntities = 1000
-
 // A tenantRule says which entities of a type belong to a tenant, and how it may change them.
 type tenantRule struct {
 	owned   ownership
@@ -77,7 +74,7 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return a.refuse(op, req, forbiddenToTenant(req, strings.TrimSpace(op+" "+shortTypeName(cmp.Or(req.text("type"), req.text("entityType"))))))
 	}
 	if op == opCreate || op == opUpdate {
-		if e := checkTenantTexts(req, op); e != nil {
+		if e := checkTenantTexts(req); e != nil {
 			return a.refuse(op, req, e)
 		}
 	}
@@ -93,9 +90,8 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		view.coreRows = func(a *Agent, from viewer) table { return own(k.queriedRows(a, from)) }
 		return a.handleCore(&view, op, req)
 	case opCreate:
-		rows := k.rows(a, viewer{Asker: req.From, space: tenantSpace(req)})
-		if rows.Len() >= maxTenantEntities && own(rows).Len() >= maxTenantEntities {
-			return a.refuse(op, req, &Error{StatusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)})
+		if e := a.checkTenantRoom(k, req, own, 1); e != nil {
+			return a.refuse(op, req, e)
 		}
 		return a.handleCore(k, op, req)
 	}
@@ -110,6 +106,13 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return successResponse(StatusOK, columnMap(k, rows, row))
+	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && attributeText(req, "waypoint") != "":
+		// Every router would then keep the name, as after a CREATE.
+		if e := a.checkTenantRoom(k, req, own, 0); e != nil {
+			return a.refuse(op, req, e)
+		}
+	case k.Name == "subscription" && a.isInFile(scalarText(rows.Value(row, "broker")), scalarText(rows.Value(row, "name"))):
+		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
 	case op == opDelete && isQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
@@ -215,22 +218,6 @@ func checkBody(req *Request, check func(name string, value any) *Error) *Error {
 		}
 	}
 	return nil
-}
-
-// maxTenantText bounds each text that a tenant has the router keep in an entity, in bytes.
-const maxTenantText = 4096
-
-func checkTenantTexts(req *Request, op string) *Error {
-	check := func(name string, value any) *Error {
-		if size := len(scalarText(value)); size > maxTenantText {
-			return badRequest("The %.100s has %d bytes, and a tenant's limit is %d", name, size, maxTenantText)
-		}
-		return nil
-	}
-	if op == opCreate {
-		return cmp.Or(check("name", req.text("name")), checkBody(req, check))
-	}
-	return checkBody(req, check)
 }
 
 // checkOwnAttributes returns a check that the given attributes of the body lie in the tenant's space.

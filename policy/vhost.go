@@ -134,6 +134,9 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 	if g.Has("clientIds") {
 		made.rights.ClientIDs = address.NewList(g.List("clientIds"))
 	}
+	if g.Has("hostedAddresses") {
+		made.rights.Hosted = address.NewList(g.List("hostedAddresses"))
+	}
 	if g.Has("managementScope") {
 		made.rights.ManagementScope = amqp.Some(access.Scope(slices.Index(access.ScopeNames, g.Choice("managementScope"))))
 	}

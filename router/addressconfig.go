@@ -22,7 +22,7 @@ func (a *AddressConfig) Waypoint() bool { return a.IngressPhase == 0 && a.Egress
 // configFor returns the best matching address configuration, or nil (RT F4).
 func (r *Router) configFor(text string) *AddressConfig {
 	r.configMu.RLock()
-	cfg, _ := r.patterns.Match(text)
+	cfg, _ := r.patterns.MatchBounded(text, nil)
 	r.configMu.RUnlock()
 	return cfg
 }

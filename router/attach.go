@@ -68,6 +68,10 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
 	switch {
 	case refusal != nil:
 		r.refuseAttach(l, a, refusal, "")
+	case p.tooLong && !isBrokerLink && (t.dynamic || r.queues.lookup(p.name.String()) == nil):
+		r.refuseAttach(l, a, invalidAddress(address.ErrTooLong), "")
+	case !l.conn.vouchFor(a, p.name):
+		r.refuseAttach(l, a, errForeignIdentity, "")
 	case capability != "":
 		r.attachRouter(l, a, capability)
 	case isBrokerLink:

@@ -2,10 +2,9 @@ package router
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
-	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -107,6 +106,7 @@ type idDownlink struct {
 // acceptIDLink submits another router's claim to the table, or passes it on towards the registrar. A refusal is not recorded as a failure,
 // because the client's router knows whether it is one.
 func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
+	vouched := l.conn.vouchFor(a, address.Name{})
 	claim, host, ok := queuelink.ParseIDClaim(a.Properties)
 	x := &idDownlink{r: r}
 	x.link = &Link{r: r, owner: x, link: l}
@@ -118,7 +118,7 @@ func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
 	switch {
 	case !ok || len(claim.Tenant)+len(claim.ID) > maxUniqueID || len(claim.Token) > maxIDToken:
 		x.end(&amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link states no valid claim for a client id"})
-	case !l.conn.vouchForClaim(&claim):
+	case !vouched:
 		x.end(errUnauthorized)
 	case r.isOwnHost(host):
 		x.claim = idClaim{IDClaim: claim, answer: x.answerFromTable}
@@ -128,20 +128,6 @@ func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
 			x.end(errNoRoute)
 		}
 	}
-}
-
-// vouchForClaim reports whether the policy of an edge router's connection allows a claim. A restricted edge router can neither act for
-// another user nor make its client the older one.
-func (c *Conn) vouchForClaim(claim *queuelink.IDClaim) bool {
-	rights := c.remote.Load().rights
-	if sponsor := c.sponsor(); sponsor != "" {
-		if claim.Tenant != "" && !rights.receivesAllAfter(claim.Tenant, c.o.User) {
-			return false
-		}
-		claim.User = fmt.Sprintf("\x00%x", sha256.Sum256([]byte(sponsor+"\x00"+claim.User)))
-		claim.Since = time.Now().UnixMilli()
-	}
-	return rights.permitsClientID(claim.ID, c.o.User)
 }
 
 // answerFromTable is the answer of the link's claim. A challenged holder keeps the id without a link until its router can have replied.

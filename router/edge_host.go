@@ -245,11 +245,10 @@ func (r *core) handleLookup(q *Request) {
 	c := r.open.all[q.Connection]
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
-	if r.routing != nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, name)) {
+	if r.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, name)) {
 		known, served = r.routing.Serves(x.sends, name, r.reachableRouter) // EDGE 2.10
 	}
-	r.Send(x.replyTo, x.encodeReply(known, served))
-	q.Settle(amqp.StateAccepted)
+	r.answer(q, x.replyTo, x.encodeReply(known, served))
 }
 
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))

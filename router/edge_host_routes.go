@@ -41,7 +41,7 @@ func (r *core) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
 
 // usesAll reports whether a user may send to and receive from any address.
 func (r *Rights) usesAll(user string) bool {
-	return r.receivesAllAfter("", user) && (&Rights{Sources: r.Targets}).receivesAllAfter("", user)
+	return hasAllAfter(r.Sources, "", user) && hasAllAfter(r.Targets, "", user)
 }
 
 // mayLearnRoute reports whether the policy of the edge router at c allows the prefix or pattern of a link route, taken as an address.

@@ -22,6 +22,8 @@ type permit struct {
 
 	// name is the network-wide form of the address that was checked; see requestedAddress.
 	name address.Name
+	// tooLong says that it is past the limits, so only a queue that already has it may take the link.
+	tooLong bool
 
 	// routable is false if no link route may take the link. A receiver without a source may then look only at embedded brokers, where
 	// permitTopic checks the topic that it finds.
@@ -47,8 +49,12 @@ func (c *Conn) principal() principal {
 var (
 	errTooManyLinks = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "link disallowed by local policy"}
 	errUnauthorized = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "link disallowed by local policy"}
-	errNotUTF8      = &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: address.ErrNotUTF8.Error()}
 )
+
+// invalidAddress returns the refusal for an error of [address.Parse].
+func invalidAddress(err error) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
+}
 
 // A denial describes an attach that the gate refuses, for the peer and for the operator.
 type denial struct {
@@ -141,20 +147,23 @@ func requestedAddress(a *amqp.Attach) string {
 	return t.address
 }
 
+// maxStoredName is the longest name that fits into a frame to an embedded broker.
+const maxStoredName = 64 << 10
+
 // permitAttach parses the address of an attach and applies the principal's rights. links is how many the peer already has in that
 // direction.
 func (who *principal) permitAttach(a *amqp.Attach, links int) permit {
 	written := requestedAddress(a)
-	name, err := address.Parse(written)
-	if err != nil {
-		return permit{denied: &denial{err: errNotUTF8}}
+	name, full, err := who.tenant.Parse(written)
+	if err != nil && (err != address.ErrTooLong || len(written) > maxStoredName) {
+		return permit{denied: &denial{err: invalidAddress(err)}}
 	}
 	if name.IsZero() && written != "" { // a link route would make it an anonymous link
 		return permit{denied: &denial{err: errNoRoute}}
 	}
 	t := terminusOf(a)
 	_, isBrokerLink := queuelink.ParseAddress(t.address)
-	p := permit{name: who.tenant.Qualify(name), routable: true}
+	p := permit{name: full, routable: err == nil, tooLong: err != nil}
 	if who.rights != nil {
 		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), who.checkTerminus(a, written, name))
 		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name))

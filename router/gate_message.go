@@ -46,11 +46,10 @@ func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 // permitTarget returns the network-wide name of the address to which the peer sends an anonymous message or asks for a reply, or the
 // reason why it may not (CFG P21). A tenant's targets may list the address with the tenant prefix.
 func (who *principal) permitTarget(written string) (address.Name, *amqp.Error) {
-	name, err := address.Parse(written)
+	name, full, err := who.tenant.Parse(written)
 	if err != nil {
-		return name, errNotUTF8
+		return address.Name{}, invalidAddress(err)
 	}
-	full := who.tenant.Qualify(name)
 	if who.hasToken && !who.isRouter && name.String() == bearer.Node { // a consumer of that address would get the token
 		return full, bearer.ErrUsage
 	}

@@ -149,6 +149,9 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 			}
 			a.Properties, a.DesiredCapabilities = queuelink.WithoutSubscriber(queuelink.WithoutBinding(a.Properties)), nil
 		}
+		if !s.eng.CarriesWhole(a) && queuelink.ParseUser(a.Properties) != "" { // it would escape that user's quotas
+			return nil, errAttachSize
+		}
 		chosen, err = s.brokerSession(near)
 		return chosen, err
 	}, a, owner)

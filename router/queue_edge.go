@@ -151,8 +151,7 @@ func (r *core) receiveRecords(q *Request) bool {
 		r.queues.applyEdgeUpdate(m.Body, c)
 	}
 	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
-	r.Send(reply.replyTo, reply.encodeReply(true, true))
-	q.Settle(amqp.StateAccepted)
+	r.answer(q, reply.replyTo, reply.encodeReply(true, true))
 	return true
 }
 

@@ -1,8 +1,6 @@
 package router
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"math"
 
 	"qdrouter/amqp"
@@ -17,10 +15,6 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Add
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
 	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
 		b.fail(errNoRoute)
-		return
-	}
-	if l.conn.o.Role == RoleEdge && r.opts.Mode == Interior && !b.vouchForEdge() {
-		b.fail(errUnauthorized)
 		return
 	}
 	if l.out != nil && l.conn.sponsor() != "" && queuelink.IsOwned(to.Queue) && !b.hasCreatorBeside() {
@@ -38,7 +32,6 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Add
 		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
-		b.vouchForSubscriber()
 	}
 	if q := r.queues.lookup(to.Queue); q != nil {
 		b.Template = q.Template
@@ -49,22 +42,6 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Add
 		next.DesiredCapabilities = queuelink.ResumeCapabilities
 	}
 	b.attachBrokerLink(to.Host, next)
-}
-
-// vouchForEdge reports whether the pending attach of an edge router names no other router, whose consumers a broker would then displace.
-// A restricted edge router chooses its own id too, so that gets a suffix for its user and group.
-func (b *queueBinding) vouchForEdge() bool {
-	a, c := b.pendingAttach, b.client.conn
-	named, ok := queuelink.ParseBinding(a.Properties)
-	if ok && named.Router != c.ContainerID() {
-		return false
-	}
-	if ok && c.sponsor() != "" {
-		sum := sha256.Sum256([]byte(c.sponsor()))
-		named.Router = queuelink.Identifier(fmt.Sprintf("%s %x", named.Router, sum[:8]))
-		a.Properties = named.AddTo(a.Properties)
-	}
-	return true
 }
 
 // hasCreatorBeside reports whether the relay's connection also has the link that has created its temporary node (QUEUE 8.6).

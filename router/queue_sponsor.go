@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"qdrouter/address"
@@ -25,65 +24,10 @@ func (c *Conn) sponsorOf(p *remotePeer) string {
 		return ""
 	}
 	may := p.rights.Permissions(p.tenant)
-	if may.Change && may.Scope == access.Network && p.rights.receivesAllAfter("", c.o.User) {
+	if may.Change && may.Scope == access.Network && hasAllAfter(p.rights.Sources, "", c.o.User) {
 		return ""
 	}
 	return c.o.User + " in " + p.rights.Group
-}
-
-// anyWord is a word that no policy spells out, so that only a wildcard matches it.
-var anyWord = "\x00" + RandomName()
-
-// receivesAllAfter reports whether the sources have every name that continues a text. A pattern may require a number of words, so it
-// tests continuations of several lengths.
-func (r *Rights) receivesAllAfter(text, user string) bool {
-	return !slices.ContainsFunc([]int{0, 1, 2, 3, 32}, func(more int) bool {
-		return !r.Sources.Has(text+anyWord+strings.Repeat("/"+anyWord, more), user)
-	})
-}
-
-// receivesTemplate reports whether the sources have the names that a template's prefix matches. The prefix is in normal form, which does
-// not say how its words were separated: it is enough that the sources have them with dots, or with slashes.
-func (r *Rights) receivesTemplate(prefix, user string) bool {
-	words := strings.Split(prefix, ".")
-	if i := slices.Index(words, "#"); i >= 0 {
-		words = words[:i]
-	}
-	if len(words) == 0 {
-		return r.receivesAllAfter("", user)
-	}
-	for i, word := range words {
-		if word == "*" {
-			words[i] = anyWord
-		}
-	}
-	return slices.ContainsFunc([]string{".", "/"}, func(separator string) bool {
-		name := strings.Join(words, separator)
-		return r.Sources.Has(name, user) && r.receivesAllAfter(name+"/", user) && r.receivesAllAfter(name+".", user) &&
-			(!queuelink.IsOpenPrefix(name) || r.receivesAllAfter(name, user))
-	})
-}
-
-// mayHost reports whether policy lets an edge router announce a record. A queue's host receives the messages sent to
-// the queue, so the name must be among the edge router's sources.
-func (c *Conn) mayHost(rec queuelink.Record) bool {
-	rights := c.remote.Load().rights
-	switch {
-	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.Starting:
-		return true
-	case isTemporaryNode(rec.Name):
-		return c.sponsor() == ""
-	case rec.Kind.OfTemplate():
-		return rights.receivesTemplate(rec.Name, c.o.User)
-	}
-	if who := (principal{user: c.o.User}); !who.allowsDeclaredWildcard(rights.Sources, rec.Name) {
-		topic, _, _ := queuelink.SplitDeclared(rec.Name)
-		head, _ := address.Pattern(topic).Head()
-		if !rights.receivesTemplate(queuelink.TemplatePrefix(head), c.o.User) { // otherwise it may host all those topics
-			return false
-		}
-	}
-	return rights.Sources.Has(rec.Name, c.o.User)
 }
 
 // isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
@@ -93,13 +37,6 @@ func isBareWildcard(name string) bool {
 		name = subscription
 	}
 	return queuelink.IsWildcard(name)
-}
-
-// mayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
-// of a temporary node states the host that has created it.
-func (c *Conn) mayHaveLinks(host queuelink.Host, name string) bool {
-	creator, _, _ := queuelink.ParseTemporaryName(name)
-	return name == "" || name == queuelink.AnyTopic || creator == host || c.mayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
 }
 
 // applyEdgeUpdate applies the records that an edge router has sent.
@@ -135,17 +72,19 @@ func (d *queueDirectory) edgeRecordHandler(c *Conn) func(rec queuelink.Record, a
 		case sponsor != "" && (len(rec.Host) > directory.MaxSponsoredHostBytes || safetext.Escape(id+":"+broker) != id+":"+broker):
 			reason = fmt.Sprintf("the id of an edge router under a policy and the name of its broker must be printable UTF-8, and take at most %d bytes "+
 				"when percent-encoded", directory.MaxSponsoredHostBytes)
+		case sponsor != "" && address.CheckSize(rec.Name) != nil:
+			reason = address.ErrTooLong.Error()
 		case sponsor != "" && named && !key.Template && isBareWildcard(rec.Name):
 			reason, name = "a restricted edge router may host a wildcard only with its template", rec.Name
 		case !c.mayHost(rec):
-			reason, name = "an edge router may host only queues that are among the sources of "+rights.Group, rec.Name
+			reason, name = "an edge router may host only the hostedAddresses, or else the names among the sources and also the targets, of "+rights.Group, rec.Name
 			if key.Template {
-				reason += ": for a template, the sources must have its prefix and every name that continues it, as PREFIX* does"
+				reason += ": for a template, the targets and the sources must have its prefix and every name that continues it, as PREFIX* does"
 			}
 		case held != nil:
 		case sponsor != "" && !allowance.Take(rec):
 			reason = fmt.Sprintf("an edge router under a policy may have %d brokers and %d queues, topics and templates, and all edge routers of "+
-				"its user may have %d brokers and %d names that take %d MiB", directory.MaxSponsoredBrokers, directory.MaxSponsoredNames,
+				"its user may have %d brokers and %d names that take %d MiB, where wildcards count for more", directory.MaxSponsoredBrokers, directory.MaxSponsoredNames,
 				directory.MaxBrokersOfSponsor, directory.MaxNamesOfSponsor, directory.MaxSponsoredNameBytes>>20)
 		}
 		switch {
@@ -271,8 +210,10 @@ func (d *queueDirectory) isOnlineUnsponsored(host queuelink.Host) bool {
 
 // checkNamesakes calls checkNamesake for the edge routers with an id.
 func (d *queueDirectory) checkNamesakes(id string) {
-	for _, c := range d.r.open.connsByContainer[id] {
-		d.checkNamesake(c)
+	for c := range d.r.open.routers {
+		if c.ContainerID() == id {
+			d.checkNamesake(c)
+		}
 	}
 }
 

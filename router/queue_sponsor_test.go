@@ -25,7 +25,7 @@ func TestSourcesThatHaveEveryName(t *testing.T) {
 		{sourceList("*"), true}, {sourcePatterns("#"), true}, {sourcePatterns("* *.*.#"), true},
 		{sourceList("site/*"), false}, {sourcePatterns("*.*.*"), false}, {sourcePatterns("*.*.#"), false}, {sourcePatterns("* *.* *.*.* *.*.*.*"), false},
 	} {
-		if got := c.rights.receivesAllAfter("", "alice"); got != c.want {
+		if got := hasAllAfter(c.rights.Sources, "", "alice"); got != c.want {
 			t.Errorf("case %d: %v, want %v", i, got, c.want)
 		}
 	}
@@ -49,7 +49,7 @@ func TestSourcesThatHaveATemplate(t *testing.T) {
 	} {
 		for want, prefixes := range map[bool]string{true: c.allowed, false: c.refused} {
 			for prefix := range strings.FieldsSeq(prefixes) {
-				if got := c.rights.receivesTemplate(queuelink.TemplatePrefix(prefix), "alice"); got != want {
+				if got := hasTemplate(c.rights.Sources, queuelink.TemplatePrefix(prefix), "alice"); got != want {
 					t.Errorf("%q among %q: %v, want %v", prefix, prefixes, got, want)
 				}
 			}

@@ -114,6 +114,9 @@ var errReplyTo = &amqp.Error{
 // the address is among its targets. Otherwise it goes to the requester's own receiver and to no other consumer.
 func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.Error) {
 	c := q.conn
+	if err := address.CheckSize(to); err != nil {
+		return nil, invalidAddress(err)
+	}
 	if c == nil || !c.remote.Load().restricted() {
 		return nil, nil
 	}
@@ -131,6 +134,21 @@ func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.E
 		}
 	}
 	return func(reply []byte) { c.r.sendVia(to, name, reply, only) }, nil
+}
+
+// answer sends a reply of one of the router's own services, and settles the request.
+func (r *Router) answer(q *Request, to string, reply []byte) {
+	send, refusal := q.ReplyPath(to)
+	switch {
+	case refusal != nil:
+		q.Settle(amqp.AppendRejected(nil, refusal))
+		return
+	case send == nil:
+		r.Send(to, reply)
+	default: // a rate limit does not count these requests, so even its targets get no reply
+		r.sendVia(to, q.conn.remote.Load().tenant.Qualify(address.NameOf(to)), reply, q.conn)
+	}
+	q.Settle(amqp.StateAccepted)
 }
 
 // consumerOn returns a consumer of the address on the connection, or nil.

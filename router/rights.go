@@ -22,6 +22,9 @@ type Rights struct {
 	// those without one; nil = any.
 	ClientIDs *address.List
 
+	// Hosted are the names that an edge router may host; nil = those that are among both Sources and Targets.
+	Hosted *address.List
+
 	MaxSenders, MaxReceivers int    // concurrent links that the peer may attach; 0 = no limit (CFG P18)
 	MaxMessageSize           uint64 // bytes; 0 = no limit (CFG P22)
 

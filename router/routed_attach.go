@@ -93,6 +93,10 @@ func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said)
 	d := r.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
+	if d != nil && !d.Conn.mayServeRoute(a, name) {
+		r.queues.noteEdgeFailure(d.Conn, LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
+		return nil, a
+	}
 	return d, near
 }
 

@@ -1,10 +1,6 @@
 package router
 
 import (
-	"crypto/sha256"
-	"fmt"
-	"time"
-
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
@@ -40,26 +36,6 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 		return properties
 	}
 	return s.AddTo(properties)
-}
-
-// vouchForSubscriber keeps the [queuelink.Subscriber] in a relay's pending attach within the policy of the router that has sent it. A
-// restricted edge router can neither act for the network's users nor state a future time.
-func (b *queueBinding) vouchForSubscriber() {
-	a, c := b.pendingAttach, b.client.conn
-	who, stated := c.principal(), queuelink.ParseSubscriber(a.Properties)
-	s := stated
-	if who.rights != nil && s.Grant >= 0 {
-		if own := who.grant(b.name); own < 0 || own > s.Grant {
-			s.Grant = own
-		}
-	}
-	if c.sponsor() != "" && s.Since != 0 {
-		sum := sha256.Sum256([]byte(c.sponsor()))
-		s.Since, s.Sponsor = min(s.Since, time.Now().UnixNano()), fmt.Sprintf("%x", sum[:16])
-	}
-	if s != stated {
-		a.Properties = s.AddTo(a.Properties)
-	}
 }
 
 // refusalOfWildcard returns why a subscriber's pending attach must not create a subscription, or nil. A broker of an earlier release would

@@ -191,7 +191,7 @@ func (l *list) set(key Key, e *Entry) bool {
 }
 
 func (l *list) count(key Key, e *Entry, n int) {
-	l.nameBytes += n * len(key.Name)
+	l.nameBytes += n * key.charge()
 	if e.Topic && e.serves() {
 		l.topics += n
 	} else if e.Topic && e.Role == Standby {

@@ -155,7 +155,7 @@ func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
 	} else if s.heard[key] &^= kindsOfRecords[rec.Kind]; s.heard[key] == 0 {
 		delete(s.heard, key)
 	}
-	s.bytes += (len(s.heard) - before) * len(key.Name)
+	s.bytes += (len(s.heard) - before) * key.charge()
 	s.noteChange(key, p)
 }
 

@@ -3,6 +3,7 @@ package directory
 import (
 	"strings"
 
+	"qdrouter/address"
 	"qdrouter/internal/queuelink"
 )
 
@@ -136,10 +137,18 @@ func (a *Allowance) Take(rec queuelink.Record) bool {
 	if !named {
 		return true
 	}
-	if a.names >= MaxSponsoredNames || a.all.names >= MaxNamesOfSponsor || a.all.bytes+len(key.Name) > MaxSponsoredNameBytes {
+	if a.names >= MaxSponsoredNames || a.all.names >= MaxNamesOfSponsor || a.all.bytes+key.charge() > MaxSponsoredNameBytes {
 		return false
 	}
 	a.names++
-	a.all.add(usage{0, 1, len(key.Name)})
+	a.all.add(usage{0, 1, key.charge()})
 	return true
+}
+
+// charge returns what a name counts towards [MaxSponsoredNameBytes]. Every lookup has to match the wildcards of templates.
+func (k Key) charge() int {
+	if k.Template {
+		return len(k.Name) + address.Pattern(k.Name).Cost()*(MaxSponsoredNameBytes/address.MaxCost)
+	}
+	return len(k.Name)
 }

@@ -1,8 +1,6 @@
 package queuelink
 
 import (
-	"slices"
-
 	"qdrouter/amqp"
 )
 
@@ -80,7 +78,7 @@ func cutProperty(properties amqp.Raw, key amqp.Symbol) (fields amqp.List, rest a
 		return nil, properties
 	}
 	fields, _ = v.(amqp.List)
-	if all = slices.DeleteFunc(all, func(e amqp.MapEntry) bool { return e.Key == any(key) }); len(all) == 0 {
+	if all = otherProperties(properties, key); len(all) == 0 {
 		return fields, nil
 	}
 	return fields, amqp.AppendValue(nil, all)

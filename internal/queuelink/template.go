@@ -130,12 +130,12 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 
 // matchWords prefers for a wildcard the prefixes that match all its topics: "a" wins "a.#.b" from "a.*.b".
 func (t *Templates[T]) matchWords(name string) (alike []string, ok bool) {
-	if strings.Contains(name, "#") {
+	if strings.Contains(name, "#") && address.CheckSize(name) == nil {
 		if alike, ok = t.words.MatchPattern(address.Pattern(name)); ok {
 			return alike, true
 		}
 	}
-	return t.words.Match(name)
+	return t.words.MatchBounded(name, nil)
 }
 
 // Any reports whether f returns true for a template that matches a name without decoration.
@@ -144,7 +144,7 @@ func (t *Templates[T]) Any(name string, f func(T) bool) bool {
 		return false
 	}
 	accept := func(prefix string) bool { return f(t.values[prefix]) }
-	_, ok := t.words.MatchFunc(name, func(alike []string) bool { return slices.ContainsFunc(alike, accept) })
+	_, ok := t.words.MatchBounded(name, func(alike []string) bool { return slices.ContainsFunc(alike, accept) })
 	return ok || t.matchOpen(name, accept) != ""
 }
 

@@ -96,3 +96,35 @@ func ParseUser(properties amqp.Raw) string {
 	user, _ := Lookup(properties, propertyUser).Text()
 	return string(user[:min(len(user), maxUser)])
 }
+
+// propertyTenant is the link property with which a router names the tenant of a routed link to a coordinator, which has no address that
+// could carry it (RT E36).
+const propertyTenant amqp.Symbol = "qd.tenant"
+
+// Sponsored returns the properties of a restricted edge router's broker link with a user that no other peer has. sponsor names that
+// router's own user. The stated tenant stays only if allowed says so.
+func Sponsored(properties amqp.Raw, sponsor string, allowed func(tenant string) bool) amqp.Raw {
+	stated, suffix := ParseUser(properties), " behind "+sponsor
+	if quoted := TenantOf(stated); quoted != "" {
+		if tenant, err := strconv.Unquote(quoted); err == nil && allowed(tenant) {
+			stated, suffix = strings.TrimSuffix(stated, " of "+quoted), suffix+" of "+quoted
+		}
+	}
+	return withProperty(properties, propertyUser, shorten(stated, maxUser-len(suffix))+suffix)
+}
+
+// WithTenant returns the properties of a link to a coordinator with a tenant, or without any if that is "".
+func WithTenant(properties amqp.Raw, tenant string) amqp.Raw {
+	if tenant == "" {
+		_, rest := cutProperty(properties, propertyTenant)
+		return rest
+	}
+	return withProperty(properties, propertyTenant, tenant)
+}
+
+// ParseTenant reads the result of [WithTenant].
+func ParseTenant(properties amqp.Raw) string {
+	v, _ := propertyMap(properties).Get(propertyTenant)
+	tenant, _ := v.(string)
+	return tenant
+}

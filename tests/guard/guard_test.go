@@ -69,7 +69,7 @@ var rules = []rule{
 	{folder: "internal/ratelimit", imports: []string{"amqp", "internal/intercept", "internal/queuelink"}},
 	{folder: "internal/brokerconn", imports: []string{"internal/intercept", "internal/ratelimit", "address", "amqp", "internal/queuelink"}},
 	{folder: "internal/queuelink", imports: []string{"address", "amqp", "broker/selector"}},
-	{folder: "internal/directory", imports: []string{"internal/queuelink"}, pure: true},
+	{folder: "internal/directory", imports: []string{"address", "internal/queuelink"}, pure: true},
 	{folder: "router", imports: []string{"internal/bearer", "internal/intercept", "internal/ratelimit", "router/internal/annotation", "router/internal/budget", "router/internal/control",
 		"router/internal/bindstate", "router/internal/edgeproto", "router/internal/frametext", "router/internal/slowconsumer",
 		"address", "amqp", "internal/brokerconn", "internal/directory", "internal/queuelink", "router/linkstate", "internal/access", "internal/bufpool", "internal/tuning"}},

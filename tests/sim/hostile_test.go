@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/testsize"
 	. "qdrouter/tests/internal/client"
@@ -69,7 +70,7 @@ type hostile struct {
 var hostileMoves = []func(*hostile){
 	(*hostile).trespass, (*hostile).trespass, (*hostile).floodAttaches, (*hostile).fillQueues, (*hostile).annotate, (*hostile).publishCostly,
 	(*hostile).holdTransaction, (*hostile).createQueues, (*hostile).stallConnections, (*hostile).createTemporaries,
-	(*hostile).updateQueues, (*hostile).expireIntoMemory,
+	(*hostile).updateQueues, (*hostile).expireIntoMemory, (*hostile).useLargestNames,
 }
 
 func (h *hostile) misbehave() {
@@ -128,6 +129,25 @@ func (h *hostile) trespass() {
 		if l := s.FindSubscription(name, options...); !l.Refused() {
 			h.report(history.ForeignMessage, h.history.Now(), "has found the subscription %q to %q", name, l.Answer.Source.Address.V)
 		}
+	}
+}
+
+// largestName continues a prefix to the most bytes and words that a name may have.
+func largestName(prefix string) string {
+	name := prefix + strings.Repeat(".a", address.MaxWords-len(address.Pattern(prefix).Tokens()))
+	return name + strings.Repeat("a", address.MaxBytes-len(name))
+}
+
+// useLargestNames has its largest names matched against its costliest patterns.
+func (h *hostile) useLargestNames() {
+	manager := h.s.Conn.Session().AgentAt("_local/$management")
+	for i := range 3 { // the last exceeds the limit
+		manager.Create("router.config.address", fmt.Sprint("costly", i), Attributes{"pattern": fmt.Sprint(hostileTenant, "/", strings.Repeat("#.a.", 63), i)})
+	}
+	for _, prefix := range []string{"q", "t", "t.#", "plain"} {
+		name := strings.TrimPrefix(largestName(hostileTenant+"/"+prefix), hostileTenant+"/")
+		h.s.Receiver(name)
+		pour(h.s.Sender(Pick(h.random, SenderKinds...), name), hostileMessage(10), 5)
 	}
 }
 

@@ -608,3 +608,41 @@ func TestMoveFromAnUnlistedTopicIsRefused(t *testing.T) {
 		site.Agent(t).Await("topic", "payroll", Attributes{"subscriptionCount": 1})
 	})
 }
+
+// QUEUE 2.10: a site hosts a name from which it may only receive if hostedAddresses says so, and not otherwise.
+func TestReceivingGivesNoRightToHost(t *testing.T) {
+	t.Parallel()
+	for hosted, want := range map[string][]string{"": {"genuine"}, `, "hostedAddresses": "jobs"`: {"genuine", "from the site"}} {
+		Simulated(t, fmt.Sprint(len(want)), func(t *Simulation) {
+			hub, _ := RestrictingHub(t, QueueSection("jobs"))
+			site := Edge(t, "E", QueueSection("jobs"))
+			site.ConnectTo(hub.Group("receivers", "edge", `"sources": "jobs, _$qd.*, E", "targets": "_$qd.*"`+hosted))
+			direct := site.Listen(Attributes{"role": "broker"})
+			Start(hub)
+			hub.Publish("jobs", "genuine")
+			consumer := hub.Connect(t).Receiver("jobs")
+			consumer.Grant(10)
+			Start(site)
+			Dial(t, direct).Session().Sender(Named, "jobs").Put(Text("from the site"))
+			time.Sleep(10 * time.Second)
+			consumer.ExpectOnly(want...)
+		})
+	}
+}
+
+// QUEUE 2.10.
+func TestEdgeThatPrecedesItsNamesakeIsHeldBack(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		home, twin := Interior(t, "A", StoreSection(t), QueueSection("orders")).Join(hub), Edge(t, "E", StoreSection(t), QueueSection("local"))
+		twin.Settings = Attributes{"id": "A"}
+		twin.ConnectTo(hub.Listen(Attributes{"role": "edge"}))
+		Start(hub, twin)
+		time.Sleep(15 * time.Second)
+		Start(home)
+		time.Sleep(15 * time.Second)
+		hub.Publish("orders", "m")
+		home.ExpectQueued("orders", "m")
+	})
+}

@@ -1,0 +1,87 @@
+package management
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// This file bounds the names and patterns that requests have the router keep (docs/limits.md).
+
+const (
+	maxTenantEntities = 1000 // of one type, when a tenant adds another
+	maxTenantText     = 4096 // bytes of each text in its CREATE or UPDATE
+)
+
+// addressAttributes hold a name or pattern in every type that has them.
+var addressAttributes = []string{"prefix", "pattern", "address", "addr", "topic", "deadLetterAddress", "expiryAddress", "alternateAddress", "nextHopAddress", "bindingKey"}
+
+// checkNameSizes refuses a client's CREATE or UPDATE with a name or pattern that is past the limits. An existing entity may have such a name.
+func checkNameSizes(req *Request) *Error {
+	op, kind := strings.ToUpper(req.text("operation")), shortTypeName(cmp.Or(req.text("type"), attributeText(req, "type")))
+	if op != opCreate && op != opUpdate {
+		return nil
+	}
+	named := op == opCreate && (isQueueOrTopic(kind) || kind == "subscription")
+	check := func(attribute string, value any) *Error {
+		if err := address.CheckSize(scalarText(value)); err != nil && (slices.Contains(addressAttributes, attribute) || (named && attribute == "name")) {
+			return badRequest("The %s is too long: %v", attribute, err)
+		}
+		return nil
+	}
+	return cmp.Or(check("name", req.text("name")), checkBody(req, check))
+}
+
+// attributeText returns the last value of an attribute in the request's body, or "".
+func attributeText(req *Request, attribute string) (text string) {
+	body, _ := req.Body.(amqp.Map)
+	for _, entry := range body {
+		if name, _ := keyText(entry.Key); name == attribute {
+			text = scalarText(fromAMQP(entry.Value))
+		}
+	}
+	return text
+}
+
+func checkTenantTexts(req *Request) *Error {
+	check := func(name string, value any) *Error {
+		if size := len(scalarText(value)); size > maxTenantText {
+			return badRequest("The %.100s has %d bytes, and a tenant's limit is %d", name, size, maxTenantText)
+		}
+		return nil
+	}
+	return cmp.Or(check("name", req.text("name")), checkBody(req, check))
+}
+
+// checkTenantRoom refuses a request after which a tenant would have too many entities of a type, or too costly patterns. own selects its
+// rows, to which the request adds some.
+func (a *Agent) checkTenantRoom(k *entityKind, req *Request, own func(table) table, added int) *Error {
+	rows := k.rows(a, viewer{Asker: req.From, space: tenantSpace(req)})
+	if rows.Len()+added > maxTenantEntities && own(rows).Len()+added > maxTenantEntities {
+		return &Error{StatusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)}
+	}
+	cost := address.Pattern(attributeText(req, "prefix") + attributeText(req, "pattern")).Cost()
+	if cost == 0 || k.Name != "router.config.address" {
+		return nil
+	}
+	rows = own(rows)
+	for i := range rows.Len() {
+		cost += address.Pattern(scalarText(rows.Value(i, "prefix")) + scalarText(rows.Value(i, "pattern"))).Cost()
+	}
+	if cost > address.MaxCost {
+		return &Error{StatusForbidden, fmt.Sprint("For a tenant, ", address.ErrTooCostly)}
+	}
+	return nil
+}
+
+// ownerOfPatterns returns the tenant or group whose connection-scoped link routes share a limit, or "" for a requester without a policy.
+func (a *Agent) ownerOfPatterns(req *Request) string {
+	if rights := a.core.RightsOf(req.From.Connection); tenantSpace(req) == "" && rights != nil {
+		return rights.Group
+	}
+	return tenantSpace(req)
+}
