@@ -139,6 +139,10 @@ func checkMembers(e *Entity) error {
 
 func isLoopback(address string) bool {
 	host, _ := splitAddress(address)
+	return isLoopbackHost(host)
+}
+
+func isLoopbackHost(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || (err == nil && ip.IsLoopback())
 }

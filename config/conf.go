@@ -33,7 +33,7 @@ var hashKeys = map[string]bool{"pattern": true, "bindingKey": true, "hostname": 
 
 // jsonKeys are the keys, in camel case, whose values are JSON (CFG B9). 1.19 recognizes only this spelling, and accepts JSON under
 // open-properties with a warning (CFG B11).
-var jsonKeys = map[string]bool{"groups": true, "openProperties": true}
+var jsonKeys = map[string]bool{"groups": true, "openProperties": true, "requiredClaims": true}
 
 // A confReader parses the conf format line by line. It continues after an error, so that all errors are reported.
 type confReader struct {

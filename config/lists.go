@@ -7,7 +7,7 @@ import (
 
 // listSeparators holds the separator of each string attribute whose value is a list of items.
 var listSeparators = map[string]string{
-	"saslMechanisms": " ", "protocols": " ", "ciphers": ":",
+	"saslMechanisms": " ", "protocols": " ", "issuerAliases": " ", "ciphers": ":", "audience": ",",
 	"members": ",", "failoverUrls": ",", "alternateUrls": ",", "messageLoggingComponents": ",", "enable": ",", "aliases": ",", "bridgeRouter": ",",
 }
 

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,9 +17,18 @@ func checkTokenIssuer(e *Entity) (errs []error) {
 	if strings.ContainsAny(e.Str("name"), ":,") {
 		refuse("name", "it must not contain a colon or comma, because it becomes part of user and group names")
 	}
-	for _, attr := range []string{"issuer", "audience", "userClaim", "userPrefix", "jwksUrl", "jwksFile"} {
+	for _, attr := range []string{"issuer", "audience", "audienceClaim", "userClaim", "userPrefix", "jwksUrl", "jwksFile"} {
 		if e.Has(attr) && e.Str(attr) == "" {
 			refuse(attr, "it is empty")
+		}
+	}
+	if e.Int("maxLifetimeSeconds") < 0 {
+		refuse("maxLifetimeSeconds", "it is negative")
+	}
+	required := e.Map("requiredClaims")
+	for _, claim := range slices.Sorted(maps.Keys(required)) {
+		if claim == "" || !isClaimValue(required[claim]) {
+			refuse("requiredClaims", "the claim '%s' needs a name, and a value or a list of values; write a nested claim with dots", claim)
 		}
 	}
 	if e.Has("jwksFile") {
@@ -37,6 +47,15 @@ func checkTokenIssuer(e *Entity) (errs []error) {
 		refuse(attr, "the keys cannot be fetched from '%s': it must be an https URL, or an http URL on loopback, without a password", safetext.RedactURL(e.Str(attr)))
 	}
 	return errs
+}
+
+// isClaimValue reports whether a value is a scalar or a list of scalars, and nothing in it is empty.
+func isClaimValue(value any) bool {
+	items, isList := value.([]any)
+	if !isList {
+		items = []any{value}
+	}
+	return len(items) > 0 && !slices.ContainsFunc(items, func(item any) bool { text, _ := toString(item); return text == "" })
 }
 
 // checkTokenFile refuses a token in place of the name of its file, which management would show.
@@ -73,52 +92,4 @@ func (g *VhostGroup) IsSelectedByName() bool {
 // groupIssuers returns the tokenIssuer sections whose tokens select groups.
 func (c *Config) groupIssuers() []*Entity {
 	return slices.DeleteFunc(slices.Clone(c.Of("tokenIssuer")), func(e *Entity) bool { return e.Str("groupsClaim") == "" })
-}
-
-// tokenWarnings returns the ways in which tokens probably give other rights than the author intended.
-func (c *Config) tokenWarnings() (problems []*Problem) {
-	note := func(e *Entity, attr, format string, args ...any) {
-		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
-	}
-	forClients, choosesVhost := map[string]bool{}, false
-	for _, e := range c.Of("listener") {
-		if name := e.Str("tokenIssuer"); name != "" && e.Str("role") != "inter-router" {
-			forClients[name], choosesVhost = true, choosesVhost || e.Str("policyVhost") == ""
-		}
-	}
-	for _, e := range c.Of("listener") {
-		if e.Str("role") == "inter-router" && forClients[e.Str("tokenIssuer")] {
-			note(e, "tokenIssuer", "any client with a token can join as a router, to which no policy applies: use a tokenIssuer with an audience for routers only")
-		}
-	}
-	issuers := c.groupIssuers()
-	if !c.Policy().Bool("enableVhostPolicy") {
-		for _, e := range issuers {
-			note(e, "groupsClaim", "it is ignored, and every token has all rights, unless enableVhostPolicy of the policy section is yes")
-		}
-		return problems
-	}
-	vhostOf := map[string]string{}
-	for _, e := range c.Of("vhost") {
-		for _, g := range e.VhostGroups() {
-			for _, item := range g.List("tokenGroups") {
-				name, _, _ := strings.Cut(item, ":")
-				if !slices.ContainsFunc(issuers, func(e *Entity) bool { return e.Str("name") == name }) {
-					note(e, "groups", "'%s' tokenGroups: '%s' matches no token, because there is no tokenIssuer '%s' with a groupsClaim", g.Name, item, name)
-				}
-			}
-			switch other := vhostOf[g.Name]; {
-			case !g.IsSelectedByName() || len(issuers) == 0:
-			case len(g.List("users")) > 0 && !slices.Contains(g.List("users"), "*"):
-				note(e, "groups", "'%s' admits not only its users, but also every token with a group of that name: set tokenGroups, which may be empty", g.Name)
-			case len(issuers) > 1:
-				note(e, "groups", "'%s' admits the group of that name from every tokenIssuer: set tokenGroups to choose", g.Name)
-			case other != "" && choosesVhost:
-				note(e, "groups", "'%s' admits the same tokens as the group of that name in vhost '%s': set tokenGroups to separate them", g.Name, other)
-			default:
-				vhostOf[g.Name] = e.Str("hostname")
-			}
-		}
-	}
-	return problems
 }

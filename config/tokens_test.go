@@ -12,7 +12,15 @@ func TestTokenSettings(t *testing.T) {
 	vhost := func(name, group string) string {
 		return `, ["vhost", {"hostname": "` + name + `", "groups": {"apps": {"remoteHosts": "*"` + group + `}}}]`
 	}
-	valid := issuer(`"issuer": "https://a", "groupsClaim": "g"`) + `, ["listener", {"tokenIssuer": "corp"}]`
+	listener := func(more string) string {
+		return `, ["listener", {"host": "::1", "authenticatePeer": true, "tokenIssuer": "corp"` + more + `}]`
+	}
+	const interior = `, ["router", {"mode": "interior"}]`
+	plain, grouped := issuer(`"issuer": "https://a"`), issuer(`"issuer": "https://a", "groupsClaim": "g"`)
+	requiring := func(claims string) string { return issuer(`"issuer": "https://a", "requiredClaims": ` + claims) }
+	public := plain + `, ["sslProfile", {"name": "s"}], ["listener", {"authenticatePeer": true, "tokenIssuer": "corp", "sslProfile": "s"`
+	fixed := grouped + `, ["policy", {"enableVhostPolicy": true}]`
+	valid := grouped + listener("")
 	policy := valid + `, ["policy", {"enableVhostPolicy": true}]`
 	for _, c := range [][2]string{
 		{issuer(`"issuer": "http://[::1]:8080/realm"`), ""},
@@ -33,6 +41,25 @@ func TestTokenSettings(t *testing.T) {
 		{policy + vhost("a", `, "tokenGroup": "corp:ops"`), "is unknown"},
 		{policy + vhost("a", "") + vhost("b", ""), "admits the same tokens"},
 		{policy + vhost("a", `, "users": "root"`), "not only its users"},
+		{requiring(`{"sub": ["a", 1], "ok": true}`) + interior + listener(`, "role": "inter-router"`), ""},
+		{requiring(`{}`) + interior + listener(`, "role": "inter-router"`), "set requiredClaims"},
+		{plain + interior + listener(`, "role": "edge"`), "set requiredClaims"},
+		{requiring(`{"sub": []}`), "the claim 'sub' needs"},
+		{requiring(`{"sub": null}`), "the claim 'sub' needs"},
+		{requiring(`{"a": {"b": "c"}}`), "nested claim with dots"},
+		{requiring(`"sub"`), "must be a map"},
+		{issuer(`"issuer": "https://a", "maxLifetimeSeconds": -1`), "maxLifetimeSeconds"},
+		{issuer(`"issuer": "https://a", "tokenType": "refresh"`), "at+jwt"},
+		{`["tokenIssuer", {"name": "corp", "issuer": "https://a", "audience": ["a", "b"], "issuerAliases": ["c"]}]`, ""},
+		{public + `, "requireSsl": true}]`, ""},
+		{public + `}]`, "without TLS"},
+		{`["connector", {"saslTokenFile": "t"}]`, ""},
+		{`["connector", {"saslTokenFile": "t", "host": "hub.example.com"}]`, "without TLS"},
+		{plain + `, ["listener", {"host": "localhost", "tokenIssuer": "corp"}]`, "without a token"},
+		{fixed + vhost("a", "") + listener(`, "policyVhost": "a", "multiTenant": true`), "other tenants"},
+		{fixed + vhost("a", `, "tokenGroups": "corp:a"`) + listener(`, "policyVhost": "a", "multiTenant": true`), ""},
+		{fixed + vhost("a", "") + vhost("b", "") + listener(`, "policyVhost": "a"`), ""},
+		{fixed + vhost("a", "") + vhost("b", "") + listener(`, "policyVhost": "a"`) + listener(`, "port": "1", "policyVhost": "b"`), "admits the same tokens"},
 		{valid, "every token has all rights"},
 		{valid + `, ["router", {"mode": "interior"}], ["listener", {"port": "1", "role": "inter-router", "tokenIssuer": "corp"}]`, "join as a router"},
 	} {

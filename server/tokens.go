@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -71,6 +72,12 @@ func (s agentServer) SetTokenIssuer(e *config.Entity) {
 		Name: name, Audience: e.Str("audience"), UserClaim: e.Str("userClaim"), GroupsClaim: e.Str("groupsClaim"),
 		KeySource:      issuer.KeySource{Issuer: e.Str("issuer"), URL: e.Str("jwksUrl"), File: e.Str("jwksFile")},
 		FetchTokenFile: e.Str("fetchTokenFile"), Dial: s.network().Dial,
+		IssuerAliases: strings.Fields(e.Str("issuerAliases")), AudienceClaim: e.Str("audienceClaim"), Type: issuer.TokenType(e.Str("tokenType")),
+		RequiredClaims: e.Map("requiredClaims"), MaxLifetimeSeconds: e.Int("maxLifetimeSeconds"),
+		NoteOmittedGroups: func(user string) {
+			s.logf(logging.Policy, logging.Warning, "The token of user '%s' selects no group, because the provider of tokenIssuer '%s' has left out its "+
+				"groups: let the provider issue fewer groups, or use roles as the groupsClaim", user, name)
+		},
 		Note: func(err error) {
 			if err != nil {
 				s.logf(logging.ConnMgr, logging.Warning, "Cannot load the keys of tokenIssuer '%s': %v", name, err)

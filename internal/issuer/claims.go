@@ -1,8 +1,12 @@
 package issuer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -26,11 +30,15 @@ func (i *Issuer) isForeign(payload []byte) bool {
 	var c struct {
 		Issuer string `json:"iss"`
 	}
-	return json.Unmarshal(payload, &c) == nil && c.Issuer != i.Issuer
+	return json.Unmarshal(payload, &c) == nil && !i.hasName(c.Issuer)
+}
+
+func (i *Issuer) hasName(iss string) bool {
+	return iss == i.Issuer || slices.Contains(i.IssuerAliases, iss)
 }
 
 // identify checks the claims of a token whose signature is valid.
-func (i *Issuer) identify(payload []byte) (bearer.Identity, error) {
+func (i *Issuer) identify(headerType string, payload []byte) (bearer.Identity, error) {
 	var registered jwt.Claims
 	var all map[string]any
 	if json.Unmarshal(payload, &registered) != nil || json.Unmarshal(payload, &all) != nil {
@@ -38,10 +46,12 @@ func (i *Issuer) identify(payload []byte) (bearer.Identity, error) {
 	}
 	user, userErr := i.userOf(all)
 	groups, groupsErr := i.groupsOf(all)
-	for _, err := range []error{i.checkRegistered(&registered), userErr, groupsErr} {
-		if err != nil {
-			return bearer.Identity{User: user}, err
-		}
+	err := cmp.Or(i.checkRegistered(&registered), i.checkAudience(all), i.Type.check(headerType, all), i.checkRequired(all), userErr, groupsErr)
+	if err != nil {
+		return bearer.Identity{User: user}, err
+	}
+	if groups == nil && i.omitsGroups(all) {
+		i.omissions.Do(func() { i.NoteOmittedGroups(user) })
 	}
 	return bearer.Identity{User: user, Issuer: i.Name, Groups: groups, Expires: registered.Expiry.Time()}, nil
 }
@@ -49,10 +59,8 @@ func (i *Issuer) identify(payload []byte) (bearer.Identity, error) {
 func (i *Issuer) checkRegistered(c *jwt.Claims) error {
 	now := time.Now()
 	switch latest := now.Add(clockSkew); {
-	case c.Issuer != i.Issuer:
+	case !i.hasName(c.Issuer):
 		return fmt.Errorf("the token has a wrong issuer: %s instead of %s", quote(c.Issuer), quote(i.Issuer))
-	case !c.Audience.Contains(i.Audience):
-		return fmt.Errorf("the token has a wrong audience: %s instead of %s", quote(strings.Join(c.Audience, ", ")), quote(i.Audience))
 	case c.Expiry == nil:
 		return errors.New("the token has no expiry time (exp)")
 	case !now.Before(c.Expiry.Time()):
@@ -61,6 +69,33 @@ func (i *Issuer) checkRegistered(c *jwt.Claims) error {
 		return fmt.Errorf("the token is not valid yet: its start time (nbf) %s is in the future", formatDate(c.NotBefore))
 	case c.IssuedAt.Time().After(latest):
 		return fmt.Errorf("the token is not valid yet: its issue time (iat) %s is in the future", formatDate(c.IssuedAt))
+	case i.MaxLifetimeSeconds > 0 && c.Expiry.Time().Sub(cmp.Or(c.IssuedAt.Time(), latest)).Seconds() > float64(i.MaxLifetimeSeconds):
+		return fmt.Errorf("the token's lifetime is too long: it is valid until %s, and maxLifetimeSeconds is %d", formatDate(c.Expiry), i.MaxLifetimeSeconds)
+	}
+	return nil
+}
+
+// checkAudience accepts each comma-separated item of the audience. It also accepts the whole text, because one value may contain commas.
+func (i *Issuer) checkAudience(claims map[string]any) error {
+	name := cmp.Or(i.AudienceClaim, "aud")
+	have := valuesOf(claims, name)
+	if slices.Contains(have, i.Audience) {
+		return nil
+	}
+	for item := range strings.SplitSeq(i.Audience, ",") {
+		if item = strings.TrimSpace(item); item != "" && slices.Contains(have, item) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the token has a wrong audience: %s instead of %s in its claim '%s'", quote(strings.Join(have, ", ")), quote(i.Audience), name)
+}
+
+func (i *Issuer) checkRequired(claims map[string]any) error {
+	for _, name := range slices.Sorted(maps.Keys(i.RequiredClaims)) {
+		have := valuesOf(claims, name)
+		if !slices.ContainsFunc(scalarTexts(i.RequiredClaims[name]), func(want string) bool { return slices.Contains(have, want) }) {
+			return fmt.Errorf("the token lacks a required claim: '%s' is %s, which requiredClaims does not list", name, quote(strings.Join(have, ", ")))
+		}
 	}
 	return nil
 }
@@ -90,9 +125,7 @@ func (i *Issuer) groupsOf(claims map[string]any) (groups []string, err error) {
 	switch value := lookUp(claims, i.GroupsClaim).(type) {
 	case nil:
 	case string:
-		if groups = []string{value}; i.GroupsClaim == "scope" || i.GroupsClaim == "scp" { // RFC 8693 §4.2
-			groups = strings.Fields(value)
-		}
+		groups = valuesOf(claims, i.GroupsClaim)
 	case []any:
 		for _, item := range value {
 			name, ok := item.(string)
@@ -105,6 +138,39 @@ func (i *Issuer) groupsOf(claims map[string]any) (groups []string, err error) {
 		return nil, invalid
 	}
 	return groups, nil
+}
+
+// omitsGroups reports whether a token has a marker in place of its groups, as Entra ID sets for a user with many (OpenID Connect Core §5.6.2).
+func (i *Issuer) omitsGroups(claims map[string]any) bool {
+	return lookUp(claims, "_claim_names."+i.GroupsClaim) != nil || (i.GroupsClaim == "groups" && claims["hasgroups"] == true)
+}
+
+// valuesOf returns the values of a claim as text.
+func valuesOf(claims map[string]any, name string) []string {
+	value := lookUp(claims, name)
+	if text, ok := value.(string); ok && (name == "scope" || name == "scp") { // RFC 8693 §4.2
+		return strings.Fields(text)
+	}
+	return scalarTexts(value)
+}
+
+// scalarTexts returns a scalar, or the scalars of a list, as text.
+func scalarTexts(value any) (texts []string) {
+	items, isList := value.([]any)
+	if !isList {
+		items = []any{value}
+	}
+	for _, item := range items {
+		switch item := item.(type) {
+		case string, bool, int64:
+			texts = append(texts, fmt.Sprint(item))
+		case float64:
+			if -1<<53 < item && item < 1<<53 { // a larger number may have been rounded to another
+				texts = append(texts, strconv.FormatFloat(item, 'f', -1, 64))
+			}
+		}
+	}
+	return texts
 }
 
 // lookUp returns the claim with a name, or nil. Dots lead into nested objects, whose own names may contain dots, as in

@@ -12,8 +12,10 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-jose/go-jose/v4"
+	"golang.org/x/time/rate"
 
 	"qdrouter/amqp/sasl"
 	"qdrouter/internal/bearer"
@@ -26,11 +28,19 @@ type Settings struct {
 	UserClaim, UserPrefix, GroupsClaim string
 	KeySource
 
+	IssuerAliases      []string // further values of iss
+	AudienceClaim      string   // "" = aud
+	Type               TokenType
+	RequiredClaims     map[string]any // for each claim, a scalar or a list of alternatives
+	MaxLifetimeSeconds int64          // 0 = no limit
+
 	FetchTokenFile string                                                      // authorizes the fetches; "" = none
 	TLS            func(host string) (*tls.Config, error)                      // nil = the system's CAs
 	Dial           func(ctx context.Context, address string) (net.Conn, error) // to host:port
 	// Note is called when the keys cannot be loaded, and with nil when they can again.
 	Note func(error)
+	// NoteOmittedGroups is called, at most once a minute, for a valid token from which the provider has left out the groups.
+	NoteOmittedGroups func(user string)
 }
 
 // A KeySource says where the keys are. Without a URL or file, they are found by OpenID Connect discovery.
@@ -39,13 +49,14 @@ type KeySource struct{ Issuer, URL, File string }
 // An Issuer verifies tokens. It is safe for concurrent use.
 type Issuer struct {
 	Settings
-	keys *keyCache
+	keys      *keyCache
+	omissions rate.Sometimes
 }
 
 // New returns an issuer, which loads its keys in the background until Close. Meanwhile it uses those of previous, if that is not nil
 // and has the same source.
 func New(s Settings, previous *Issuer) *Issuer {
-	i := &Issuer{Settings: s}
+	i := &Issuer{Settings: s, omissions: rate.Sometimes{Interval: time.Minute}}
 	var known keyState
 	if previous != nil && previous.KeySource == s.KeySource {
 		known = previous.keys.current()
@@ -61,9 +72,6 @@ func (i *Issuer) Close() { i.keys.close() }
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
-
-// tokenTypes are the values of the header typ that an access token can have (RFC 8725 §3.11).
-var tokenTypes = []string{"", "jwt", "at+jwt", "jose"}
 
 // maxHeaderNesting bounds the lists and objects of a header, which go-jose decodes recursively before it checks the signature.
 const maxHeaderNesting = 32
@@ -83,7 +91,7 @@ func (i *Issuer) Verify(ctx context.Context, token string) (bearer.Identity, err
 	if err != nil {
 		return bearer.Identity{}, err
 	}
-	return i.identify(payload)
+	return i.identify(headerType(signed), payload)
 }
 
 func parse(token string) (*jose.JSONWebSignature, error) {
@@ -102,8 +110,7 @@ func parse(token string) (*jose.JSONWebSignature, error) {
 	if err != nil { // its text may quote the token
 		return nil, errMalformed
 	}
-	kind, _ := signed.Signatures[0].Header.ExtraHeaders[jose.HeaderType].(string)
-	if !slices.Contains(tokenTypes, strings.TrimPrefix(strings.ToLower(kind), "application/")) {
+	if kind := headerType(signed); !slices.Contains(headerTypes, kind) {
 		return nil, fmt.Errorf("the token's type %s is not that of an access token", quote(kind))
 	}
 	return signed, nil

@@ -287,3 +287,61 @@ func TestNestedHeaderIsNotDecoded(t *testing.T) {
 		}
 	}
 }
+
+// SEC 8.3, 8.9.
+func TestTokenTypes(t *testing.T) {
+	type claims = issuertest.Claims
+	for _, c := range []struct {
+		typ        string
+		claims     claims
+		acceptedBy string
+	}{
+		{`"JWT"`, nil, "access id any"},
+		{`"JWS"`, nil, "access id any"},
+		{`5`, nil, ""},
+		{`"logout+jwt"`, nil, ""},
+		{`"application/AT+JWT"`, nil, "access at+jwt any"},
+		{`"JWT"`, claims{"typ": "Bearer"}, "access any"},
+		{`"JWT"`, claims{"typ": "ID"}, "id any"},
+		{`null`, claims{"token_use": "id"}, "id any"},
+		{`"JWT"`, claims{"typ": "Refresh"}, ""},
+		{`"JWT"`, claims{"events": claims{"http://schemas.openid.net/event/backchannel-logout": claims{}}}, ""},
+		{`"at+jwt"`, claims{"cnf": claims{"jkt": "AAAA"}}, "any"},
+	} {
+		signed, err := parse(base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"ES256","typ":`+c.typ+"}")) + ".e30.AAAA")
+		var got []string
+		for _, setting := range []string{"access", "at+jwt", "id", "any"} {
+			if err == nil && TokenType(setting).check(headerType(signed), c.claims) == nil {
+				got = append(got, setting)
+			}
+		}
+		if strings.Join(got, " ") != c.acceptedBy {
+			t.Errorf("typ %s with %v is accepted by %q, want %q", c.typ, c.claims, got, c.acceptedBy)
+		}
+	}
+}
+
+// SEC 8.4.
+func TestOmittedGroupsAreReported(t *testing.T) {
+	key := issuertest.NewKey("a")
+	for _, marker := range []issuertest.Claims{nil, {"hasgroups": true}, {"_claim_names": issuertest.Claims{"groups": "src1"}}} {
+		s, notes := withFile(t, key), 0
+		s.GroupsClaim, s.NoteOmittedGroups = "groups", func(string) { notes++ }
+		i := open(t, s, nil)
+		for range 2 {
+			if _, err := i.Verify(t.Context(), key.Token("alice", time.Hour, marker)); err != nil || notes != len(marker) {
+				t.Errorf("%v: error %v and %d notes, want none and %d", marker, err, notes, len(marker))
+			}
+		}
+	}
+}
+
+// SEC 8.2.
+func TestUnusableKeyNamesTheReason(t *testing.T) {
+	set := string(issuertest.KeySet(issuertest.NewKey("a")))
+	for member, want := range map[string]string{`"x5t": "AAAAAAAAAAAAAAAAAAAAAAAAAAA="`: "<nil>", `"use": "enc"`: "key 1: its use", `"x5c": ["!"]`: "x5c"} {
+		if _, err := parseKeys("keys", []byte(strings.Replace(set, `"kty"`, member+`, "kty"`, 1))); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v, want %s", member, err, want)
+		}
+	}
+}

@@ -211,27 +211,44 @@ func parseKeys(origin string, data []byte) (keys []jose.JSONWebKey, err error) {
 	if len(set.Keys) > maxKeys {
 		return nil, fmt.Errorf("%s: it has more than %d keys", origin, maxKeys)
 	}
-	for _, encoded := range set.Keys {
-		if key, ok := signatureKey(encoded); ok {
+	var skipped string
+	for n, encoded := range set.Keys {
+		if key, err := signatureKey(encoded); err == nil {
 			keys = append(keys, key)
+		} else {
+			skipped += fmt.Sprintf("; key %d: %v", n+1, err)
 		}
 	}
 	if keys == nil {
-		return nil, fmt.Errorf("%s: %w", origin, errNoKeys)
+		return nil, fmt.Errorf("%s: %w%s", origin, errNoKeys, safetext.Truncate(skipped, maxErrorText/2))
 	}
 	return keys, nil
 }
 
-func signatureKey(encoded []byte) (key jose.JSONWebKey, ok bool) {
+// signatureKey returns the public part of a key, or why it cannot verify tokens.
+func signatureKey(encoded []byte) (key jose.JSONWebKey, err error) {
+	var members map[string]json.RawMessage
 	var purpose struct {
 		Operations []string `json:"key_ops"`
 	}
-	if key.UnmarshalJSON(encoded) != nil || json.Unmarshal(encoded, &purpose) != nil {
-		return key, false
+	if json.Unmarshal(encoded, &members) != nil || json.Unmarshal(encoded, &purpose) != nil {
+		return key, errors.New("it is not a JSON Web Key")
 	}
-	key = key.Public() // invalid for a symmetric key
-	if public, isRSA := key.Key.(*rsa.PublicKey); !key.Valid() || (isRSA && public.N.BitLen() < minRSABits) {
-		return key, false
+	// The thumbprints are not used, and go-jose refuses the padded ones of some providers.
+	delete(members, "x5t")
+	delete(members, "x5t#S256")
+	encoded, _ = json.Marshal(members) // they have just been decoded
+	if err := key.UnmarshalJSON(encoded); err != nil {
+		return key, err
 	}
-	return key, key.Use != "enc" && (purpose.Operations == nil || slices.Contains(purpose.Operations, "verify"))
+	key = key.Public()
+	switch public, isRSA := key.Key.(*rsa.PublicKey); {
+	case !key.Valid():
+		return key, errors.New("it has no public key")
+	case isRSA && public.N.BitLen() < minRSABits:
+		return key, fmt.Errorf("it has %d bits", public.N.BitLen())
+	case key.Use == "enc" || (purpose.Operations != nil && !slices.Contains(purpose.Operations, "verify")):
+		return key, errors.New("its use or key_ops excludes signatures")
+	}
+	return key, nil
 }
