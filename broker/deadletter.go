@@ -98,6 +98,7 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	if m.Annotations != nil {
 		annotations = mergeAnnotations(m.Annotations, annotations)
 	}
+	unmarkCarrier(m)
 	rewritePayload(m, annotations)
 	m.Annotations, m.Expires = nil, 0
 }

@@ -177,6 +177,10 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		n.schedule(k)
 		return
 	}
+	if n.wouldMultiply(k, m, to) {
+		n.failDiscard(k, seq, m.Durable, c, to, errNotCarrier)
+		return
+	}
 	var target *node
 	err := n.admitDeadLetterQueue(k, name)
 	if err == nil {
@@ -247,11 +251,7 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 			return false
 		}
 		name = d.ExpiryAddress
-		if n := k.lookupConfigured(name); n != nil {
-			d = n.q.Definition
-		} else if t, ok := k.templates.Match(address.Plain(name)); ok {
-			d = &t.Definition
-		} else {
+		if d = k.definitionAt(name); d == nil {
 			return false
 		}
 	}

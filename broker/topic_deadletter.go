@@ -6,7 +6,6 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
 
 // A dead-letter or expiry address may be a topic. No publisher can wait, so each subscription that has space gets its copy (QUEUE 7.14).
@@ -18,8 +17,7 @@ var (
 
 // discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
 func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
-	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); n.subscription != nil &&
-		queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue) != nil {
+	if n.subscription != nil && annotationText(m.Payload, DeadLetterQueue) != "" {
 		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
 		return
 	}
@@ -64,6 +62,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 // counts as undeliverable unless they all get it. original is the payload that it has in n.
 func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
+	k.markCarrier(letter, annotationText(original, DeadLetterQueue), matched)
 	copies := topic.newPublication(k, letter, matched)
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
 	var failure *amqp.Error

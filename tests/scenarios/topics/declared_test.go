@@ -111,6 +111,40 @@ func TestDeadLettersDoNotMultiply(t *testing.T) {
 	})
 }
 
+func TestRetryLoopThroughATopicDoesNotMultiply(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		back      string // where the topic's messages expire to
+		monitored bool
+		copies    int
+	}{
+		"both subscriptions expire":        {"work", false, 2},
+		"through a queue":                  {"delay", false, 2},
+		"one has a consumer":               {"work", true, 1},
+		"through a queue, with a consumer": {"delay", true, 1},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, Section("queue", Attributes{"name": "work", "deadLetterAddress": "retry"}),
+				Section("queue", Attributes{"name": "delay", "defaultTtl": 200, "expiryAddress": "work"}),
+				Section("topic", Attributes{"name": "retry", "defaultTtl": 200, "expiryAddress": c.back}),
+				Section("subscription", Attributes{"name": "retry::monitor"}), Section("subscription", Attributes{"name": "retry::wait"}))
+			Start(r)
+			r.Publish("work", "job")
+			s, manager := r.Connect(t), r.Agent(t)
+			if c.monitored {
+				s.Receiver("retry::monitor").AcceptAll()
+			}
+			worker := s.Receiver("work")
+			for round := range 5 {
+				worker.Fetch("job").Settle(StateRejected)
+				time.Sleep(5 * time.Second)
+				manager.Await("queue", "work", Attributes{"msgDepth": c.copies})
+				manager.Await("queue", "retry::monitor", Attributes{"msgTotalEnqueues": round + 1})
+			}
+		})
+	}
+}
+
 func TestDeadLettersOfACostlyTopicKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
