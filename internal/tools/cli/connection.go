@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 
@@ -15,8 +16,9 @@ import (
 
 // A Connection holds the options that select the router, the credentials and the agent to query (MG 11.1, 11.3).
 type Connection struct {
-	Router     string // -r; the flag is added by TargetFlags
-	EdgeRouter string // -d
+	Router     string    // -r; the flag is added by TargetFlags
+	EdgeRouter string    // -d
+	Warnings   io.Writer // nil = none are printed
 
 	bus              string
 	timeout          Seconds

@@ -69,6 +69,7 @@ func (c *Connection) resolve() (resolved *Connection, skipped string, err error)
 	}
 	if named || sameRouter(cmp.Or(profile["bus"], defaultBus), bus) {
 		merged.complete(profile)
+		c.warnIfWritable(path)
 	} else if len(profile) > 0 {
 		skipped += fmt.Sprintf("\nThe profile %s was not used, because it is for another router. To use it here, name it with --profile.", path)
 	}
@@ -79,6 +80,13 @@ func (c *Connection) resolve() (resolved *Connection, skipped string, err error)
 		}
 	})
 	return resolved, skipped, nil
+}
+
+// warnIfWritable warns about a profile through which any user could send the credentials to another router.
+func (c *Connection) warnIfWritable(path string) {
+	if info, err := os.Stat(path); err == nil && c.Warnings != nil && info.Mode().IsRegular() && info.Mode()&0o002 != 0 {
+		fmt.Fprintf(c.Warnings, "Warning: any user can change the profile %s: remove that permission with chmod o-w\n", path)
+	}
 }
 
 // sameRouter reports whether two URLs have the same host and port.
@@ -201,6 +209,13 @@ func (s settings) setLine(flags *pflag.FlagSet, line, dir string) error {
 		return errors.New("the URL cannot contain a login: use sasl-username and sasl-password-file")
 	}
 	if _, isFile := f.Annotations[fileAnnotation]; isFile && !filepath.IsAbs(value) {
+		if rest, inHome := strings.CutPrefix(value, "~/"); inHome {
+			home, err := os.UserHomeDir()
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			dir, value = home, rest
+		}
 		value = filepath.Join(dir, value)
 	}
 	return s.set(f, value)

@@ -112,3 +112,24 @@ func TestLoginRepeatsOptionsWithoutPasswords(t *testing.T) {
 		}
 	}
 }
+
+func TestProfilePathsInTheHomeDirectory(t *testing.T) {
+	useProfile(t, "token-file: ~/token\n")
+	t.Setenv("HOME", "/home/ann")
+	if c, _, err := connectionOf(t, "").resolve(); err != nil || c.tokenFile != "/home/ann/token" {
+		t.Errorf("got %+v, %v; want the token file /home/ann/token", c, err)
+	}
+}
+
+func TestWorldWritableProfileGetsAWarning(t *testing.T) {
+	useProfile(t, "bus: a:1\n")
+	for mode, want := range map[os.FileMode]bool{0o664: false, 0o666: true} {
+		os.Chmod("qdrouter/profile", mode)
+		var warnings strings.Builder
+		c := connectionOf(t, "")
+		c.Warnings = &warnings
+		if _, _, err := c.resolve(); err != nil || (warnings.Len() > 0) != want {
+			t.Errorf("mode %v: error %v, warnings %q", mode, err, &warnings)
+		}
+	}
+}

@@ -59,6 +59,7 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 		Values:    connection.Values(),
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			connection.Warnings = s.Err
 			t := &clusterTool{streams: s, force: *force, numeric: *numeric}
 			if err := checkBackupFlags(flags, args); err != nil {
 				return err

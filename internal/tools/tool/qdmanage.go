@@ -66,6 +66,7 @@ func Qdmanage(version string) *cli.Command {
 			{Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			connection.Warnings = s.Err
 			if len(args) > 0 && slices.Contains(manage.MessageOperations, strings.ToLower(args[0])) {
 				messages.Stdin, messages.Properties, messages.Bus, messages.Login = options.Stdin, options.Properties, connection.Bus(), connection.Login()
 				if flags.Changed("body") {

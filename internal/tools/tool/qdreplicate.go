@@ -35,6 +35,7 @@ func Qdreplicate(version string) *cli.Command {
 		Values:    connection.Values(),
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			connection.Warnings = s.Err
 			if *promote != "" && *resume != "" {
 				return cli.UsageError("--promote cannot be combined with --resume")
 			}

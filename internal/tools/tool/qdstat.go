@@ -65,6 +65,7 @@ func Qdstat(version string) *cli.Command {
 			{Title: "Connection Options", Intro: cli.ConnectionHelp, Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, _ []string, s cli.Streams) error {
+			connection.Warnings = s.Err
 			switch {
 			case options.JSON && options.CSV:
 				return cli.UsageError("argument --json: not allowed with argument --csv")
