@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/bearer"
 	"qdrouter/logging"
 	"qdrouter/transport"
 	"qdrouter/web"
@@ -32,6 +33,9 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 	}
 	if o.MultiTenant || in.RequireAuth {
 		o.Authorizer = c
+	}
+	if e.Str("tokenIssuer") != "" {
+		o.ExtraHeaderBytes = bearer.MaxToken
 	}
 	site = web.New(o)
 	return site, func() {

@@ -50,7 +50,8 @@ func TestConsoleLoginWithAToken(t *testing.T) {
 	scraper := &consoleUser{t, browser(t, nil), "http://" + r.Addr("metrics").String()}
 	for header, want := range map[string]string{
 		"bearer " + good: "status 200", "Bearer " + forged: "status 401", "Bearer": "status 401",
-		"Basic " + base64.StdEncoding.EncodeToString([]byte(":"+good)): "status 200",
+		"Bearer " + key.Token("ann", time.Hour, issuertest.Claims{"padding": strings.Repeat("x", 11000)}): "status 200",
+		"Basic " + base64.StdEncoding.EncodeToString([]byte(":"+good)):                                    "status 200",
 	} {
 		wantTexts(t, scraper.answer("/metrics/detailed?family=connection", "", "Authorization", header), want)
 	}

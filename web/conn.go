@@ -21,6 +21,8 @@ type conn struct {
 	client Client
 	ended  sync.Once
 
+	extraHeader int // see Options.ExtraHeaderBytes
+
 	parsing   atomic.Bool // this connection holds Monitor.parseSlot
 	inHandler atomic.Bool // a handler is running, so input is not a request header
 
@@ -84,7 +86,7 @@ func (c *conn) read(p []byte) (int, error) {
 	return n, nil
 }
 
-// bufferHeader reads up to the empty line that ends a header, or beyond maxHeaderTotal. Passing on half a header would make
+// bufferHeader reads up to the empty line that ends a header, or beyond its limit. Passing on half a header would make
 // net/http hold twenty times as much memory until the rest arrives.
 func (c *conn) bufferHeader() error {
 	piece := make([]byte, 1<<10)
@@ -95,7 +97,7 @@ func (c *conn) bufferHeader() error {
 				return nil
 			}
 		}
-		if len(c.unread) > maxHeaderTotal {
+		if len(c.unread) > maxHeaderTotal+c.extraHeader {
 			c.headerLeft = len(c.unread)
 			return nil
 		}

@@ -42,6 +42,8 @@ type Options struct {
 	Authorizer Authorizer
 	// MultiTenant limits /metrics to the router's totals, without the addresses and queues of any tenant.
 	MultiTenant bool
+	// ExtraHeaderBytes raises the limit on a request's header, for a listener that accepts tokens.
+	ExtraHeaderBytes int
 }
 
 // An Authorizer returns the management rights of a request's client. If it refuses the client, it writes the answer.
@@ -116,7 +118,7 @@ func New(o Options) *Site {
 		ReadTimeout:    headerTimeout, // request bodies are small
 		WriteTimeout:   writeTimeout,
 		IdleTimeout:    idleTimeout,
-		MaxHeaderBytes: maxHeader,
+		MaxHeaderBytes: maxHeader + o.ExtraHeaderBytes,
 		ErrorLog:       o.ErrorLog,
 		ConnState:      func(nc net.Conn, state http.ConnState) { nc.(*conn).inHandler.Store(state == http.StateActive) },
 		ConnContext:    func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
@@ -130,7 +132,7 @@ func New(o Options) *Site {
 
 // Take serves an accepted connection.
 func (s *Site) Take(nc net.Conn, c Client) {
-	conn := &conn{tcp: nc, site: s, client: c}
+	conn := &conn{tcp: nc, site: s, client: c, extraHeader: s.o.ExtraHeaderBytes}
 	select {
 	case s.conns.conns <- conn:
 	case <-s.conns.closed:
