@@ -90,6 +90,34 @@ func TestInvalidTokensAreRefused(t *testing.T) {
 	}
 }
 
+// SEC 8.3, 8.9.
+func TestConditionsOfAnIssuer(t *testing.T) {
+	t.Parallel()
+	type claims = issuertest.Claims
+	const audience = "audience: " + issuertest.Audience + "\n"
+	pod := func(namespace string) claims { return claims{"kubernetes.io": claims{"namespace": namespace}} }
+	for _, c := range []struct {
+		settings          string
+		accepted, refused claims
+	}{
+		{"audience: a, b", claims{"aud": "b"}, nil},
+		{"audience: CN=a,O=b,", claims{"aud": "CN=a,O=b,"}, claims{"aud": ""}},
+		{"audience: app1\naudienceClaim: client_id", claims{"aud": nil, "client_id": "app1"}, claims{"aud": "app1", "client_id": "app2"}},
+		{audience + `requiredClaims: {"kubernetes.io.namespace": ["mesh", "edge"]}`, pod("edge"), pod("shop")},
+		{audience + "requiredClaims: {\nscope: join\nversion: 2\n}", claims{"scope": "read join", "version": 2}, claims{"scope": "join"}},
+		{audience + `requiredClaims: {"roles": "router", "ok": true}`, claims{"roles": []string{"a", "router"}, "ok": true}, claims{"roles": "routers", "ok": true}},
+		{audience, claims{"typ": "Bearer"}, claims{"typ": "ID"}},
+		{audience + "tokenType: id", claims{"token_use": "id"}, claims{"token_use": "access"}},
+		{audience + "issuerAliases: a, b", claims{"iss": "b"}, claims{"iss": "c"}},
+		{audience + "maxLifetimeSeconds: 3600", nil, claims{"iat": time.Now().Unix() - 600}},
+		{audience + "maxLifetimeSeconds: 4000", claims{"iat": time.Now().Unix()}, claims{"exp": 1 << 50}},
+	} {
+		r := start(t, strings.Replace(corpKey.Section(t, "corp"), audience, c.settings+"\n", 1)+listenerForTokens)
+		r.expectOutcomes(fmt.Sprint(c.settings, c.accepted), corpKey.Token("alice", time.Hour, c.accepted), amqp.SASLCodeOK)
+		r.expectOutcomes(fmt.Sprint(c.settings, c.refused), corpKey.Token("alice", time.Hour, c.refused), amqp.SASLCodeAuth)
+	}
+}
+
 // SEC 8.1, 8.4: a password user shares the listener, and a token of the same name does not get its rights.
 func TestTokenUserIsNoPasswordUser(t *testing.T) {
 	users := filepath.Join(t.TempDir(), "users")
