@@ -18,6 +18,7 @@ const (
 type List struct {
 	written   *itemSet // the items as the configuration writes them
 	canonical *itemSet // the items without what a Name lacks; the same set if none has that
+	explicit  *itemSet // the canonical items that contain "::", or match everything
 	patterns  bool     // the items are patterns
 }
 
@@ -29,6 +30,8 @@ type itemSet struct {
 
 	// Plain patterns, patterns that precede the user's name, and patterns that follow it.
 	patterns, beforeUser, afterUser Patterns[struct{}]
+	// Those of the last two without "#". They leave no doubt about which words are the name.
+	fixedBeforeUser, fixedAfterUser Patterns[struct{}]
 }
 
 // A prefixItem matches the addresses that start with text.
@@ -67,17 +70,17 @@ func isSeparator(c byte) bool { return c == '.' || c == '/' }
 
 // NewList returns a list of addresses (CFG P19). A trailing "*" matches any suffix, and UserToken may appear anywhere. Items that
 // CheckItem rejects are skipped.
-func NewList(items []string) *List { return newList(items, newItemSet) }
+func NewList(items []string) *List { return newList(items, "*", newItemSet) }
 
 // NewPatternList returns a list of patterns (CFG P20), which may start or end with UserToken. Items that CheckPatternItem rejects
 // are skipped.
 func NewPatternList(items []string) *List {
-	l := newList(items, newPatternSet)
+	l := newList(items, "#", newPatternSet)
 	l.patterns = true
 	return l
 }
 
-func newList(items []string, compile func([]string) *itemSet) *List {
+func newList(items []string, everything string, compile func([]string) *itemSet) *List {
 	canonical := make([]string, len(items))
 	for i, item := range items {
 		canonical[i] = Plain(item)
@@ -86,6 +89,7 @@ func newList(items []string, compile func([]string) *itemSet) *List {
 	if l.canonical = l.written; !slices.Equal(items, canonical) {
 		l.canonical = compile(canonical)
 	}
+	l.explicit = compile(slices.DeleteFunc(canonical, func(item string) bool { return item != everything && !strings.Contains(item, "::") }))
 	return l
 }
 
@@ -121,13 +125,17 @@ func newPatternSet(items []string) *itemSet {
 			continue
 		}
 		before, behind, owned := strings.Cut(item, UserToken)
-		switch {
-		case !owned:
+		if !owned {
 			l.patterns.Add(Pattern(item), struct{}{})
-		case before == "":
-			l.afterUser.Add(Pattern(behind), struct{}{})
-		default:
-			l.beforeUser.Add(Pattern(before), struct{}{})
+			continue
+		}
+		rest, all, fixed := Pattern(before), &l.beforeUser, &l.fixedBeforeUser
+		if before == "" {
+			rest, all, fixed = Pattern(behind), &l.afterUser, &l.fixedAfterUser
+		}
+		all.Add(rest, struct{}{})
+		if !slices.Contains(rest.Tokens(), "#") {
+			fixed.Add(rest, struct{}{})
 		}
 	}
 	return l
@@ -148,6 +156,11 @@ func (l *List) Has(address, user string) bool { return l.Allows(address, NameOf(
 // HasText reports whether an item matches a text that is not an address, such as a client id.
 func (l *List) HasText(text, user string) bool {
 	return l != nil && l.written != nil && text != "" && l.written.match(text, user)
+}
+
+// HasSubscription reports whether a name matches an item that is meant for declared subscriptions: one with "::", or one for all addresses.
+func (l *List) HasSubscription(name, user string) bool {
+	return l != nil && l.explicit != nil && l.explicit.match(name, user)
 }
 
 func (l *itemSet) match(address, user string) bool {
@@ -188,7 +201,20 @@ func (a *userItem) match(address, user string) bool {
 	if rest, ok = strings.CutPrefix(rest, user); !ok {
 		return false
 	}
-	return rest == a.after || (a.wildcard && strings.HasPrefix(rest, a.after))
+	return (rest == a.after || (a.wildcard && strings.HasPrefix(rest, a.after))) && a.appliesTo(user)
+}
+
+// appliesTo reports false if the item would give a user the addresses of a name with fewer words, as "${user}.*" would give "a.b" those of "a".
+func (a *userItem) appliesTo(user string) bool {
+	return !a.wildcard || a.after == "" || !isSeparator(a.after[0]) || strings.Index(user+a.after, a.after) == len(user)
+}
+
+// userPatterns returns the patterns that may precede and follow a user's name. Together with "#", a name must be one word.
+func (l *itemSet) userPatterns(user string) (before, after *Patterns[struct{}]) {
+	if strings.ContainsAny(user, separators) {
+		return &l.fixedBeforeUser, &l.fixedAfterUser
+	}
+	return &l.beforeUser, &l.afterUser
 }
 
 func (l *itemSet) matchPatterns(address, user string) bool {
@@ -198,13 +224,14 @@ func (l *itemSet) matchPatterns(address, user string) bool {
 	if user == "" {
 		return false
 	}
+	before, after := l.userPatterns(user)
 	if rest, ok := strings.CutPrefix(address, user); ok && (rest == "" || isSeparator(rest[0])) {
-		if _, ok := l.afterUser.Match(rest); ok {
+		if _, ok := after.Match(rest); ok {
 			return true
 		}
 	}
 	if rest, ok := strings.CutSuffix(address, user); ok && rest != "" && isSeparator(rest[len(rest)-1]) {
-		if _, ok := l.beforeUser.Match(rest); ok {
+		if _, ok := before.Match(rest); ok {
 			return true
 		}
 	}

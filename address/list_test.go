@@ -32,6 +32,11 @@ func TestList(t *testing.T) {
 		{"q.${user}", "q.joe", "jo", false},
 		{"q.${user}.in", "q.joe.in", "joe", true},
 		{"q.${user}.*", "q.joe.x", "joe", true},
+		{"q.${user}.*", "q.joe.eu.x", "joe.eu", false}, // that is joe's
+		{"${user}.in.*", "joe.in.in.x", "joe.in", false},
+		{"${user}/*", "joe/eu/x", "joe/eu", false},
+		{"${user}/*", "joe@example.com/x", "joe@example.com", true},
+		{"q.${user}", "q.joe.eu", "joe.eu", true},
 		{"q.${user}", "q.joes", "joe*", false}, // a user name is not a pattern
 		{"${user}*", "secret", "", false},      // an empty user name matches nothing
 		{"${user}${user}", "joejoe", "joe", false},
@@ -95,6 +100,9 @@ func TestPatternList(t *testing.T) {
 		{"${user}", "joe", "joe", true},
 		{"${user}.#", "joe/x", "joe", true},
 		{"${user}.#", "joes/x", "joe", false},
+		{"${user}.#", "joe.eu.x", "joe.eu", false}, // that is joe's
+		{"${user}.#", "joe/eu.x", "joe/eu", false},
+		{"#.${user}", "x.eu.joe", "eu.joe", false},
 		{"${user}/in", "C=DE/in", "C=DE", true},
 		{"${user}/in", "a.b/in", "a.b", true}, // a name may have separators in it
 		{"*/${user}", "in/a.b", "a.b", true},

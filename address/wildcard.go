@@ -46,11 +46,12 @@ func (l *List) Covers(p Pattern, user string) (exact int, ok bool) {
 		return exact, ok
 	}
 	for _, item := range set.userItems {
-		if prefix := item.before + user + item.after; item.wildcard && strings.HasPrefix(head, prefix) {
+		if prefix := item.before + user + item.after; item.wildcard && strings.HasPrefix(head, prefix) && item.appliesTo(user) {
 			allow(len(prefix))
 		}
 	}
-	if rest, found := strings.CutPrefix(text, user); found && rest != "" && isSeparator(rest[0]) && set.afterUser.contain(rest) {
+	_, after := set.userPatterns(user)
+	if rest, found := strings.CutPrefix(text, user); found && rest != "" && isSeparator(rest[0]) && after.contain(rest) {
 		allow(len(user))
 	}
 	rest, found := strings.CutSuffix(text, user)

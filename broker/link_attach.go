@@ -262,7 +262,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if bound.Leaving {
 		l.n, err = s.c.findForLeaving(k, a, &bound, from.Queue)
 	} else if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, "", &bound); err == nil && !src.Dynamic {
-		err = cmp.Or(l.n.checkKind(a, forClient), s.c.checkOwner(k, l.n, a, forClient))
+		err = cmp.Or(l.n.checkKind(a, forClient), s.c.checkOwner(k, l.n, a, forClient), s.c.checkDeclared(l.n, a))
 	}
 	if err != nil {
 		return err

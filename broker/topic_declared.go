@@ -105,6 +105,14 @@ func selectorSize(text string) int64 {
 	return 0
 }
 
+// checkDeclared returns why policy refuses a direct client's receiver at n, if that is a declared subscription.
+func (c *conn) checkDeclared(n *node, a *amqp.Attach) *amqp.Error {
+	if c.supervisor == nil || !n.q.Definition.Subscription.Declared {
+		return nil
+	}
+	return c.supervisor.AttachDeclared(a)
+}
+
 // errUndeclared refuses a receiver that asks for a queue of the form TOPIC::NAME, if that is only a template's topic n. For other receivers it
 // is a topic like any other name under the template.
 func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {

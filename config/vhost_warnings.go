@@ -27,12 +27,14 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 		return append(problems, c.tenantWarnings(nil)...)
 	}
 	vhosts, byName := newVhostsFor(c.Entities), map[string]*Entity{}
+	subscriptions := c.Of("subscription")
 	for _, e := range all {
 		if vhosts.Add(e) == nil {
 			byName[e.Str("hostname")] = e
 		}
 		for _, g := range e.VhostGroups() {
-			for _, text := range g.ineffectiveSettings(e.Bool("allowUnknownUser"), claims) {
+			ineffective := g.ineffectiveSettings(e.Bool("allowUnknownUser"), claims)
+			for _, text := range slices.Concat(ineffective, g.userItemWarnings(claims), g.subscriptionWarnings(e.Str("hostname"), subscriptions)) {
 				note(e, "groups", "'%s' %s", g.Name, text)
 			}
 		}

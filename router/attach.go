@@ -49,6 +49,9 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 
 // handleAttach refuses, routes or serves a link that a peer attached.
 func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
+	if p.denied == nil {
+		p.denied = r.checkDeclared(l, p.name.String())
+	}
 	if p.denied != nil {
 		r.refuseAttach(l, a, p.denied.err, p.denied.setting)
 		return

@@ -88,10 +88,15 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 		v.links[roleIndex(a.Role)].Add(1)
 		return nil
 	}
+	return v.refuse(a, d)
+}
+
+// refuse records the denial of a link, and returns its error.
+func (v *Visitor) refuse(a *amqp.Attach, d *denial) *amqp.Error {
 	reason := d.err.Error()
 	if d.setting != "" {
 		v.r.logDeniedLink(&v.o, v.admission.Vhost, v.admission.Denials, a.Role, d)
-		reason += ": " + d.setting + " of " + who.rights.Group
+		reason += ": " + d.setting + " of " + v.admission.Rights.Group
 	}
 	v.r.NoteFailure(Failure{
 		What: LinkRefused, Reason: reason, Where: v.o.Listener, ConnectionID: v.o.ID, Host: v.o.Host, Container: v.container, User: v.o.User,

@@ -116,6 +116,7 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) permit {
 		}
 	}
 	p := who.permitAttach(a, others)
+	l.lacksDeclared = p.denied == nil && who.lacksDeclared(a)
 	if d := p.denied; d != nil && d.setting == "sources" && c.resumesSubscription(a) {
 		p.denied, p.routable = nil, false
 	}

@@ -136,7 +136,8 @@ func (d *queueDirectory) adoptLinks(name string) (count int) {
 		d.reportBypass(name, links)
 	}
 	for _, l := range links {
-		if !l.adoptable || l.binding != nil {
+		denied := l.lacksDeclared && d.isDeclaredBeyond(l.conn, name) // reconcile detaches it
+		if !(l.adoptable || denied) || l.binding != nil {
 			continue
 		}
 		count++

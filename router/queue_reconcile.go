@@ -13,6 +13,12 @@ import (
 
 // reconcile updates the binding to match the directory. Package bindstate decides how.
 func (b *queueBinding) reconcile() {
+	if !b.isClosed() {
+		if d := b.r.checkDeclared(b.client, b.name); d != nil {
+			b.fail(d.err)
+			return
+		}
+	}
 	q, facts := b.observe()
 	switch action := b.Decide(facts); action {
 	case bindstate.Keep:

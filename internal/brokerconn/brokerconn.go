@@ -41,6 +41,8 @@ type Supervisor interface {
 	Restricted() bool
 	// WildcardGrant returns what the policy of an admitted client says about a wildcard, which includes its tenant.
 	WildcardGrant(name string) queuelink.Grant
+	// AttachDeclared applies policy to a link that the guard has allowed, and whose address is a declared subscription.
+	AttachDeclared(*amqp.Attach) *amqp.Error
 	// NextLinkID returns the management identity of a new link.
 	NextLinkID() uint64
 	// IsStopping reports whether the router is shutting down, which ends the connection.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/selector"
 )
@@ -38,4 +39,10 @@ func NotDeclared(address string) *amqp.Error {
 func CheckSelector(text string) error {
 	_, err := selector.Parse(text)
 	return err
+}
+
+// LacksDeclared reports whether sources that match a name still refuse it if it is a declared subscription to one topic (QUEUE 7.13).
+func LacksDeclared(sources *address.List, name, user string) bool {
+	topic, _, ok := SplitDeclared(name)
+	return ok && !IsWildcard(topic) && !sources.HasSubscription(name, user)
 }

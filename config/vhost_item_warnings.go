@@ -1,0 +1,77 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the warnings about items of a group's lists that allow less, or more, than they seem to.
+
+// listOf compiles items of a group's attribute.
+func listOf(attr string, items ...string) *address.List {
+	if strings.HasSuffix(attr, "Pattern") {
+		return address.NewPatternList(items)
+	}
+	return address.NewList(items)
+}
+
+// userItemWarnings names the items in which one user's name can be taken for the start or end of another's (CFG P19, P20). claims says that
+// tokens select groups.
+func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
+	users := g.List("users")
+	anyName := g.Name == "$default" || slices.Contains(users, "*") || len(g.List("tokenGroups")) > 0 || (claims && g.IsSelectedByName())
+	for _, attr := range []string{"sources", "targets", "sourcePattern", "targetPattern", "clientIds"} {
+		for _, item := range g.List(attr) {
+			_, after, hasUser := strings.Cut(item, address.UserToken)
+			if !hasUser {
+				continue
+			}
+			list := listOf(attr, item)
+			excludes := func(user string) bool { return !list.HasText(strings.Replace(item, address.UserToken, user, 1), user) }
+			delimiter, open := strings.CutSuffix(after, "*")
+			if strings.HasSuffix(attr, "Pattern") {
+				delimiter, open = ".", false
+			}
+			longer := "a" + delimiter + "b"
+			switch i := slices.IndexFunc(users, excludes); {
+			case i >= 0:
+				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to the user '%s', whose name is not one word: list that user's addresses instead", attr, item, users[i]))
+			case anyName && excludes(longer):
+				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to a user whose name is not one word, such as '%s'", attr, item, longer))
+			case anyName && open:
+				texts = append(texts, fmt.Sprintf("%s: '%s' gives the user 'a' the addresses of the user '%s': put '.' or '/' after %s", attr, item, longer, address.UserToken))
+			}
+		}
+	}
+	return texts
+}
+
+// subscriptionWarnings names the sources that match one of the subscription sections, but do not open it (QUEUE 7.13). A tenant's sources
+// lack the name of its vhost.
+func (g *VhostGroup) subscriptionWarnings(vhost string, subscriptions []*Entity) (texts []string) {
+	for _, attr := range []string{"sources", "sourcePattern"} {
+		all := listOf(attr, g.List(attr)...)
+		for _, item := range g.List(attr) {
+			list := listOf(attr, item)
+			withholds := func(name string) bool {
+				users := []string{""}
+				if strings.Contains(item, address.UserToken) { // any word may be a user's name
+					users = append(address.Pattern(name).Tokens(), g.List("users")...)
+				}
+				return slices.ContainsFunc(users, func(user string) bool { return list.Has(name, user) && queuelink.LacksDeclared(all, name, user) })
+			}
+			for _, e := range subscriptions {
+				name := e.Str("name")
+				if own, ofTenant := strings.CutPrefix(name, vhost+"/"); withholds(name) || (ofTenant && withholds(own)) {
+					texts = append(texts, fmt.Sprintf("%s: '%s' does not open declared subscriptions, such as '%s': list those that the group consumes", attr, item, name))
+					break
+				}
+			}
+		}
+	}
+	return texts
+}

@@ -1,0 +1,33 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// CFG P19, P20, QUEUE 7.13.
+func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
+	for group, want := range map[string]string{
+		`"users": "*", "sources": "*, mail.${user}", "targetPattern": "${user}.*"`: "",
+		`"users": "a, b", "targetPattern": "${user}.#"`:                            "",
+		`"users": "a.b", "targets": "${user}/*"`:                                   "",
+		`"users": "a, a.b", "targetPattern": "${user}.#"`:                          "'${user}.#' does not apply to the user 'a.b'",
+		`"users": "*", "targetPattern": "#.${user}"`:                               "'#.${user}' does not apply",
+		`"users": "*", "clientIds": "${user}/*"`:                                   "such as 'a/b'",
+		`"users": "*", "targets": "${user}*"`:                                      "of the user 'ab'",
+		`"users": "a", "sourcePattern": "h/events.*"`:                              "'h/events.*' does not open",
+		`"users": "a", "sources": "events.*"`:                                      "'events.*' does not open",
+		`"users": "events", "sources": "${user}.*"`:                                "'${user}.*' does not open",
+		`"users": "a", "sources": "events.*, events.eu::billing"`:                  "",
+	} {
+		cfg, err := Parse("test.json", FormatJSON, []byte(`[["policy", {"enableVhostPolicy": true}], ["topic", {"name": "h/events.eu"}],
+			["subscription", {"name": "h/events.eu::billing"}], ["vhost", {"hostname": "h", "groups": {"g": {"remoteHosts": "*", `+group+`}}}]]`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := cfg.Unadmitted(); (len(got) == 0) != (want == "") || !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("%s: got %v, want %q", group, got, want)
+		}
+	}
+}
