@@ -108,7 +108,7 @@ var policyTypes = []EntityType{
 			{Name: "allowFallbackLinks", Type: Boolean, Default: true, Create: true,
 				Description: "whether links may use the fallback capability"},
 			{Name: "sources", Type: String, Create: true,
-				Description: "comma-separated list of the addresses that users may receive from. A trailing * matches any suffix, and ${user} is replaced by the user name"},
+				Description: "comma-separated list of the addresses that users may receive from. A trailing * matches any suffix, and ${user} is replaced by the user name. A declared subscription needs an item with ::"},
 			{Name: "targets", Type: String, Create: true,
 				Description: "comma-separated list of the addresses that users may send to, with the same syntax as sources"},
 			{Name: "sourcePattern", Type: String, Create: true,
