@@ -150,7 +150,7 @@ func TestMemoryOfOutput(t *testing.T) {
 	p.w.fullAfter(0)
 	for i := 0; !p.done && i < 5000; i++ {
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: "l", Handle: 100, Role: amqp.RoleReceiver,
-			Source: &amqp.Source{Address: amqp.Some(strings.Repeat("x", 10000))}})
+			Source: &amqp.Source{Address: amqp.Some(strings.Repeat("x", 4000))}})
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		p.pump()
 		g.awaitCore()

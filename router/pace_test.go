@@ -52,7 +52,7 @@ func TestUnansweredAttachesSlowOnlyTheirUser(t *testing.T) {
 		},
 		"anonymous messages to new queues": func(p *peer, i uint32) {
 			transfer := &amqp.Transfer{Handle: 0, DeliveryID: amqp.Some(i), DeliveryTag: []byte{1}}
-			p.eng.Out = amqp.AppendTransferFrame(p.eng.Out, 0, transfer, addressed(p.ownQueue(fmt.Sprint(i, long)), ""))
+			p.eng.Out = amqp.AppendTransferFrame(p.eng.Out, 0, transfer, addressed(p.ownQueue(fmt.Sprint(i, long[:4000])), ""))
 		},
 	}
 	for name, flood := range floods {
@@ -98,8 +98,8 @@ func TestAnsweredAttachesDoNotWait(t *testing.T) {
 		embeddedBroker(g)
 		p, start := g.peer(nil), time.Now()
 		anonymous := p.sender("")
-		for i := range 30 {
-			long := fmt.Sprint(i, strings.Repeat("x", 10000))
+		for i := range 75 {
+			long := fmt.Sprint(i, strings.Repeat("x", 4000))
 			p.receiver(long, 1)
 			p.receiver(p.ownQueue(long), 1)
 			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("_topo/0/B/" + long)}}) // refused

@@ -77,7 +77,7 @@ func (d *queueDirectory) edgeRecordHandler(c *Conn) func(rec queuelink.Record, a
 		case sponsor != "" && named && !key.Template && isBareWildcard(rec.Name):
 			reason, name = "a restricted edge router may host a wildcard only with its template", rec.Name
 		case !c.mayHost(rec):
-			reason, name = "an edge router may host only the hostedAddresses, or else the names among the sources and also the targets, of "+rights.Group, rec.Name
+			reason, name = "an edge router may host only queues that are among the sources and the targets, or else the hostedAddresses, of "+rights.Group, rec.Name
 			if key.Template {
 				reason += ": for a template, the targets and the sources must have its prefix and every name that continues it, as PREFIX* does"
 			}

@@ -76,8 +76,8 @@ func TestManagementIsChargedToMessageMemory(t *testing.T) {
 	r := start(t, section("router", "mode: standalone", "id: R", "messageMemory: 4M")+section("listener", "name: l", "host: 127.0.0.1", "port: 0"))
 	r.router.SetProtocolTrace(false) // tracing these frames would take most of the time
 	session, agent := r.session(ctx, t), r.managementAgent()
-	for i := range 10 {
-		must(session.NewReceiver(ctx, fmt.Sprint(i, strings.Repeat("a", 10_000)), nil))(t)
+	for i := range 25 {
+		must(session.NewReceiver(ctx, fmt.Sprint(i, strings.Repeat("a", 4000)), nil))(t)
 	}
 	if _, err := agent.Query(ctx, "router.link", slices.Repeat([]string{"owningAddr"}, 20), 0); err != nil {
 		t.Errorf("a reply of 2 MB: %v", err)

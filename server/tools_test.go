@@ -86,7 +86,7 @@ func TestLargeRequestsAndReplies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	prefix := strings.Repeat("long/", 2000)
+	prefix := strings.Repeat("long", 1000)
 	for _, operation := range []func() (any, error){
 		func() (any, error) {
 			return agent.Create(t.Context(), "org.apache.qpid.dispatch.router.config.address", "a", client.Map{{Key: "prefix", Value: prefix}})

@@ -289,14 +289,14 @@ func TestHandoverDoesNotRepeatNames(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		c, access := StartClusterAndAccess(t, Section("topicTemplate", Attributes{"prefix": "news"}))
-		s, name := access.Connect(t), "news."+strings.Repeat("n", 12_000)
+		s, name := access.Connect(t), "news."+strings.Repeat("n", 4000)
 		r := s.Receiver(name, Subscriber)
 		s.Sender(Named, name).Put(Numbered(1000)...)
 		leader := c.AwaitLeader()
 		member := leader.Process.(*SimProcess).Cluster("broker")
 		before := member.LogSize()
 		c.TransferFrom(leader)
-		if grown := member.LogSize() - before; grown > 4<<20 {
+		if grown := member.LogSize() - before; grown > 4<<20/3 {
 			t.Errorf("the Raft log has grown by %d bytes", grown)
 		}
 		r.Grant(1000)
