@@ -41,6 +41,8 @@ type testCluster struct {
 	queues   []queue.Definition
 	wrapConn func(net.Conn) net.Conn // if not nil, wraps each connection between members
 
+	misdirected sync.Map // by address: the address that it leads to instead
+
 	mu      sync.Mutex
 	cut     map[[2]string]bool
 	conns   map[net.Conn][2]string
@@ -226,6 +228,9 @@ func (f *testCluster) stop(id string) {
 }
 
 func (f *testCluster) dial(from, address string) (net.Conn, error) {
+	if other, ok := f.misdirected.Load(address); ok {
+		address = other.(string)
+	}
 	to := ""
 	for _, p := range f.peers {
 		if p.Address == address {

@@ -77,7 +77,7 @@ func (m *Member) trackLeader() {
 		leader := &self
 		if self.State != Active {
 			var err error
-			if leader, err = m.statusAt(m.addressOf(raft.ServerID(self.Leader), raft.ServerAddress(self.LeaderAt))); err != nil {
+			if leader, err = m.statusOf(m.peerOf(raft.ServerID(self.Leader), raft.ServerAddress(self.LeaderAt))); err != nil {
 				continue
 			}
 		}

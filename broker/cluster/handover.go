@@ -70,10 +70,10 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 	if err != nil {
 		return err
 	}
-	s, err := m.statusAt(p.Address)
+	s, err := m.statusOf(p)
 	for end := time.Now().Add(min(2*m.opt.ElectionTimeout, enqueueTimeout)); err == nil && s.State == Stalled && time.Now().Before(end); {
 		time.Sleep(m.opt.ElectionTimeout / 20) // one that has just started has not had a heartbeat yet
-		s, err = m.statusAt(p.Address)
+		s, err = m.statusOf(p)
 	}
 	switch {
 	case err != nil && isVoter(node, id):

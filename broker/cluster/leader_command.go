@@ -28,7 +28,7 @@ func (m *Member) askLeader(h hello) error {
 		if p.ID == m.opt.Member && m.raft.Load() == nil {
 			continue
 		}
-		if _, e := m.callPeer(m.ctx, p.Address, h); e == nil {
+		if _, e := m.callPeer(m.ctx, p, h); e == nil {
 			return nil
 		} else if r, said := e.(refusal); said && r.fromLeader {
 			return e // the other members would only answer that they are not the leader
@@ -45,7 +45,11 @@ var errUnfinished = fmt.Errorf("has not finished within %v, and continues: its l
 
 // isStillWorking reports whether a request has failed only because a member that is alive needs more time for it.
 func (m *Member) isStillWorking(p Peer, failure error) bool {
-	return errors.Is(failure, os.ErrDeadlineExceeded) && m.Probe(p.Address) == nil
+	if !errors.Is(failure, os.ErrDeadlineExceeded) {
+		return false
+	}
+	_, err := m.statusOf(p)
+	return err == nil
 }
 
 // A leaderCommand is a request that only the leader can execute.

@@ -10,7 +10,8 @@ import (
 // inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine its data and join as member id,
 // and waits for the answer. user is the operator who asked.
 func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
-	s, err := m.statusAt(address)
+	p := Peer{id, address}
+	s, err := m.statusOf(p)
 	if err != nil {
 		return fmt.Errorf("member %s must be running at %s: %w", id, address, err)
 	}
@@ -23,8 +24,8 @@ func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
 	if err := m.awaitCommit(node.Barrier(enqueueTimeout)); err != nil { // proves that a quorum has all entries without the invited member
 		return err
 	}
-	defer m.invited.add(Peer{id, address})()
-	_, err = m.callPeer(m.ctx, address, hello{Want: wantResync, About: id, Address: m.address(), User: user})
+	defer m.invited.add(p)()
+	_, err = m.callPeer(m.ctx, p, hello{Want: wantResync, About: id, Address: m.address(), User: user})
 	return err
 }
 
@@ -35,7 +36,7 @@ func (m *Member) checkAddress(id raft.ServerID, address raft.ServerAddress) erro
 	if err != nil || known == address {
 		return nil
 	}
-	if s, err := m.statusAt(string(known)); err == nil && s.Address == string(address) {
+	if s, err := m.statusOf(Peer{string(id), string(known)}); err == nil && s.Address == string(address) {
 		return nil // an alias of the same address
 	}
 	return fmt.Errorf("member %s is at %s, but the configuration of %s has it at %s: give it a new id and --remove the old one, or correct the files of the others",
@@ -64,7 +65,7 @@ func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 			return err
 		}
 		m.fsm.id.Store(&h.Cluster) // the remnants of its former cluster must not get its vote
-		if _, err := m.callPeer(m.ctx, h.Address, hello{Want: wantJoin, Address: m.address(), User: h.User}); err != nil {
+		if _, err := m.callPeer(m.ctx, Peer{h.Member, h.Address}, hello{Want: wantJoin, Address: m.address(), User: h.User}); err != nil {
 			return err
 		}
 		return m.startVoting(true)

@@ -62,10 +62,10 @@ func (o Operator) Transfer(id string) error {
 	if err != nil {
 		return err
 	}
-	if s, err := o.m.statusAt(p.Address); err == nil && s.Spread == nil { // it never hands over by itself, and may not know the request
+	if s, err := o.m.statusOf(p); err == nil && s.Spread == nil { // it never hands over by itself, and may not know the request
 		return nil
 	}
-	if _, err := o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStay, User: o.user}); err != nil {
+	if _, err := o.m.callPeer(o.m.ctx, p, hello{Want: wantStay, User: o.user}); err != nil {
 		return fmt.Errorf("member %s has become the leader, but may hand over again: repeat the request: %w", id, err)
 	}
 	return nil
@@ -81,7 +81,7 @@ func (o Operator) transfer(id string) error {
 	}
 	// Raft reports success when the former leader has stepped down, whoever wins the election.
 	for end := time.Now().Add(commitTimeout); time.Now().Before(end) && o.m.ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-		if s, err := o.m.statusAt(p.Address); err == nil && s.State == Active {
+		if s, err := o.m.statusOf(p); err == nil && s.State == Active {
 			return nil
 		}
 	}
@@ -121,10 +121,10 @@ func (o Operator) Stop(id string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := o.m.statusAt(p.Address); err != nil {
+	if _, err := o.m.statusOf(p); err != nil {
 		return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
 	}
-	if _, err = o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); o.m.isStillWorking(p, err) {
+	if _, err = o.m.callPeer(o.m.ctx, p, hello{Want: wantStop, User: o.user}); o.m.isStillWorking(p, err) {
 		return fmt.Errorf("member %s %w", id, errUnfinished)
 	}
 	return err
@@ -177,7 +177,7 @@ func (o Operator) stopOthers(peers []Peer) {
 			continue
 		}
 		asking.Go(func() {
-			if _, err := o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); err != nil {
+			if _, err := o.m.callPeer(o.m.ctx, p, hello{Want: wantStop, User: o.user}); err != nil {
 				o.m.opt.Logf("member %s is not known to have stopped: %v", p.ID, err)
 			}
 		})

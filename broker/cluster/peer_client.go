@@ -12,34 +12,40 @@ import (
 	"time"
 )
 
-// dialPeer connects to the member at address, sends h with this member's identity and versions filled in, and returns the
-// connection and the reply. An error reply or a version mismatch is returned as a refusal. It fails at once while the disk is hung.
+// dialPeer connects to the member p, sends h with this member's identity and versions filled in, and returns the connection and the
+// reply. An error reply, another member's reply or a version mismatch is returned as a refusal. It fails at once while the disk is hung.
 // Unless it returns an error, the caller must close the connection.
-func (m *Member) dialPeer(ctx context.Context, address string, h hello) (net.Conn, *reply, error) {
+func (m *Member) dialPeer(ctx context.Context, p Peer, h hello) (net.Conn, *reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if m.diskHung.Load() {
 		return nil, nil, m.errDiskHung()
 	}
-	c, err := m.opt.Dial(ctx, address)
+	c, err := m.opt.Dial(ctx, p.Address)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(expiredDeadline) })()
 	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
-	h.versionRange = m.versionRange()
+	h.To, h.versionRange = p.ID, m.versionRange()
 	r := new(reply)
 	err = exchangeHello(c, h, r)
+	if err == nil {
+		err = p.checkIs(r.author())
+	}
 	if err == nil && r.Error != "" {
 		err = refusal{why: r.Error, fromLeader: r.Leads, unlisted: r.Unlisted, committed: r.Committed}
 	}
 	if err == nil {
-		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
+		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+p.Address); mismatch != nil {
 			err = refusal{why: mismatch.Error()} // version 1 does not check
 		}
 	}
 	if err == nil && h.Want == wantStatus && r.Status == nil {
 		err = errNotAMember
+	}
+	if err == nil && h.Want == wantRaft && r.author() == "" { // Raft's answers to InstallSnapshot and TimeoutNow name no member either
+		_, err = m.callPeer(ctx, p, hello{Want: wantStatus})
 	}
 	if err != nil {
 		c.Close()
@@ -83,20 +89,20 @@ type refusal struct {
 func (r refusal) Error() string { return r.why }
 
 // callPeer is dialPeer for a single request: it closes the connection and returns the reply.
-func (m *Member) callPeer(ctx context.Context, address string, h hello) (*reply, error) {
-	c, r, err := m.dialPeer(ctx, address, h)
+func (m *Member) callPeer(ctx context.Context, p Peer, h hello) (*reply, error) {
+	c, r, err := m.dialPeer(ctx, p, h)
 	if err == nil {
 		c.Close()
 	}
 	return r, err
 }
 
-// statusAt requests the status of the member at address. Its timeout is well below handshakeTimeout, so that it can be used while
+// statusOf requests the status of the member p. Its timeout is well below handshakeTimeout, so that it can be used while
 // another member waits for this one's reply.
-func (m *Member) statusAt(address string) (*Status, error) {
+func (m *Member) statusOf(p Peer) (*Status, error) {
 	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
 	defer cancel()
-	r, err := m.callPeer(ctx, address, hello{Want: wantStatus})
+	r, err := m.callPeer(ctx, p, hello{Want: wantStatus})
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ type hello struct {
 	Name    string // configured cluster name
 	Cluster string // cluster id; "" = the caller has never been in a cluster
 	Member  string
+	To      string `json:",omitempty"` // the member that the caller means; "" = any
 	Want    string
 	About   string `json:",omitempty"` // member that the request applies to; "" = the caller
 	Address string `json:",omitempty"` // listening address of that member; of the leader for wantResync
@@ -39,6 +40,7 @@ const (
 
 // A reply answers a hello.
 type reply struct {
+	Member    string  `json:",omitempty"` // the replying member; "" up to release 0.3.0
 	Error     string  `json:",omitempty"`
 	Leads     bool    `json:",omitempty"` // the replying member is the leader, so its refusal is final
 	Status    *Status `json:",omitempty"`

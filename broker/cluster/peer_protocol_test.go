@@ -97,11 +97,13 @@ func TestRemoveOfANonMemberFails(t *testing.T) {
 	}
 }
 
-// startBesideScriptedPeer starts a member n2 that has founded a cluster with n1, and has no leader because n1 does not vote.
+// startBesideScriptedPeer starts a member n2 that has founded a cluster with n9, and has no leader because n9 does not vote.
 func startBesideScriptedPeer(t *testing.T, answer *atomic.Value) *Member {
 	t.Helper()
 	answer.Store(`{"Status":{"Member":"n9","State":"STARTING"}}`) // the lowest id founds the cluster
-	m := startMember(t, optionsWithPeer(t, t.TempDir(), scriptedPeer(t, answer)))
+	o := optionsWithPeer(t, t.TempDir(), scriptedPeer(t, answer))
+	o.Members[0].ID = "n9"
+	m := startMember(t, o)
 	t.Cleanup(func() { m.Close() })
 	eventually(t, "Raft", func() bool { return m.Status().Logged })
 	return m
@@ -111,7 +113,7 @@ func TestAMemberOfAnotherClusterIsNoPeer(t *testing.T) {
 	t.Parallel()
 	var answer atomic.Value
 	m := startBesideScriptedPeer(t, &answer)
-	answer.Store(`{"Status":{"Member":"n1","Cluster":"theirs","State":"ACTIVE","Intact":true,"Compacting":true}}`)
+	answer.Store(`{"Status":{"Member":"n9","Cluster":"theirs","State":"ACTIVE","Intact":true,"Compacting":true}}`)
 	if got := m.pollPeers(); len(got) != 0 {
 		t.Errorf("it has the peer %+v", got[0])
 	}

@@ -72,7 +72,7 @@ func (m *Member) servePeer(c net.Conn) {
 		return
 	}
 	if err := m.authorize(c, &h); err != nil {
-		r := reply{Error: err.Error()}
+		r := reply{Member: m.opt.Member, Error: err.Error()}
 		if errors.As(err, new(unlistedError)) {
 			m.logRefusal(c, err)
 			self := m.Status()
@@ -89,7 +89,7 @@ func (m *Member) servePeer(c net.Conn) {
 	if err != nil {
 		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
-	r.versionRange = m.versionRange()
+	r.Member, r.versionRange = m.opt.Member, m.versionRange()
 	if writeJSONLine(c, r) != nil || err != nil || h.Want != wantRaft {
 		c.Close()
 		return
@@ -109,6 +109,9 @@ func (m *Member) servePeer(c net.Conn) {
 func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
+	}
+	if err := (Peer{h.To, m.address()}).checkIs(m.opt.Member); err != nil {
+		return nil, err
 	}
 	if err := m.versionRange().checkPeer("member "+m.opt.Member, h.versionRange, "member "+h.Member); err != nil {
 		return nil, err

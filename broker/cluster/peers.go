@@ -34,17 +34,17 @@ func (m *Member) peers() []Peer {
 	}
 	var list []Peer
 	for _, s := range raftServers(node) {
-		list = append(list, Peer{string(s.ID), m.addressOf(s.ID, s.Address)})
+		list = append(list, m.peerOf(s.ID, s.Address))
 	}
 	return list
 }
 
-// addressOf returns a member's configured address or, if it has none, logged, its address in the Raft log.
-func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
+// peerOf returns a member with its configured address or, if it has none, with logged, its address in the Raft log.
+func (m *Member) peerOf(id raft.ServerID, logged raft.ServerAddress) Peer {
 	if configured, err := m.ServerAddr(id); err == nil {
-		return string(configured)
+		return Peer{string(id), string(configured)}
 	}
-	return string(logged)
+	return Peer{string(id), string(logged)}
 }
 
 func hasPeer(peers []Peer, id string) bool {
@@ -71,7 +71,7 @@ func (m *Member) pollAddresses() (list []*Status) {
 			continue
 		}
 		asking.Go(func() {
-			s, err := m.statusAt(p.Address)
+			s, err := m.statusOf(p)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -86,9 +86,9 @@ func (m *Member) pollAddresses() (list []*Status) {
 	return list
 }
 
-// Probe calls the member at an address, and returns the error if that has not answered within a second.
+// Probe calls whichever member is at an address, and returns the error if that has not answered within a second.
 func (m *Member) Probe(address string) error {
-	_, err := m.statusAt(address)
+	_, err := m.statusOf(Peer{Address: address})
 	return err
 }
 

@@ -80,7 +80,7 @@ func (m *Member) startRaft() error {
 	streams := m.raftConns.newLayer()
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		MaxRPCsInFlight: pipelineDepth,
-		Stream:          streams, ServerAddressProvider: m, MaxPool: maxPool, Timeout: rpcTimeout, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
+		Stream:          streams, MaxPool: maxPool, Timeout: rpcTimeout, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
 	node, err := raft.NewRaft(c, m.fsm, cache, disk, snapshotStore{m.fsm}, m.newTransport(streams.ctx, network))
 	if err != nil {
 		return errors.Join(err, network.Close())

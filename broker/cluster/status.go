@@ -104,7 +104,7 @@ func (m *Member) Status() Status {
 		s.Addresses = map[string]string{}
 		for _, member := range raftServers(node) {
 			s.Members = append(s.Members, string(member.ID))
-			s.Addresses[string(member.ID)] = m.addressOf(member.ID, member.Address)
+			s.Addresses[string(member.ID)] = m.peerOf(member.ID, member.Address).Address
 		}
 		if last := node.LastContact(); !last.IsZero() && s.Leader != s.Member {
 			s.Contact = time.Since(last)

@@ -57,7 +57,7 @@ func (s *raftConns) Addr() net.Addr { return hostPort(s.m.address()) }
 func (s *raftConns) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.m.netCtx, limit)
 	defer cancel()
-	c, _, err := s.m.dialPeer(ctx, string(a), hello{Want: wantRaft})
+	c, _, err := s.m.dialPeer(ctx, parseRaftTarget(a), hello{Want: wantRaft})
 	s.m.mu.Lock()
 	s.m.lastRefusal = nil
 	if errors.As(err, new(refusal)) {

@@ -44,25 +44,39 @@ func retryOnDisconnect(call func() error) error {
 	return err
 }
 
+// callMember makes one of Raft's calls, and returns an error if another member than id has answered.
+func callMember[Request any, Response raft.WithRPCHeader](t *redialer, call func(raft.ServerID, raft.ServerAddress, Request, Response) error,
+	id raft.ServerID, to raft.ServerAddress, req Request, resp Response) error {
+	p := t.m.peerOf(id, to)
+	if err := retryOnDisconnect(func() error { return call(id, p.raftTarget(), req, resp) }); err != nil {
+		return err
+	}
+	err := p.checkIs(string(resp.GetRPCHeader().ID))
+	if err != nil {
+		t.CloseStreams() // the connection is back in the pool
+	}
+	return err
+}
+
 // RequestVote implements raft.Transport.
 func (t *redialer) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return retryOnDisconnect(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return callMember(t, t.NetworkTransport.RequestVote, id, to, req, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *redialer) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return retryOnDisconnect(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return callMember(t, t.NetworkTransport.RequestPreVote, id, to, req, resp)
 }
 
 // TimeoutNow implements raft.Transport.
 func (t *redialer) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return retryOnDisconnect(func() error { return t.NetworkTransport.TimeoutNow(id, to, req, resp) })
+	return callMember(t, t.NetworkTransport.TimeoutNow, id, to, req, resp)
 }
 
 // AppendEntries implements raft.Transport. A failed replication returns only when the member answers heartbeats again, so raft counts
 // one failure for the whole absence.
 func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	err := retryOnDisconnect(func() error { return t.NetworkTransport.AppendEntries(id, to, req, resp) })
+	err := callMember(t, t.NetworkTransport.AppendEntries, id, to, req, resp)
 	t.m.followers.update(id, func(f *follower) {
 		if f.answered = time.Now(); err != nil {
 			f.answered = time.Time{}
@@ -80,7 +94,7 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	t.m.logThrottled(fmt.Sprint("snapshot ", id, req.LastLogIndex), "sending a snapshot of %d MiB to member %s", req.Size>>20, id)
 	t.m.followers.update(id, func(f *follower) { f.receiving, f.position, f.size = true, req.LastLogIndex, req.Size })
-	err := t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
+	err := t.NetworkTransport.InstallSnapshot(id, t.m.peerOf(id, to).raftTarget(), req, resp, data)
 	t.m.followers.update(id, func(f *follower) {
 		if f.receiving = false; err != nil || !resp.Success {
 			f.position = 0

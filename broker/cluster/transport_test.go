@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,14 +11,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// plainStreams connects Raft's transports without a handshake.
+type plainStreams struct{ net.Listener }
+
+func (plainStreams) Dial(target raft.ServerAddress, limit time.Duration) (net.Conn, error) {
+	return net.DialTimeout("tcp", parseRaftTarget(target).Address, limit)
+}
+
 // transportTo returns a leader's transport, and that of a follower whose requests the test answers.
 func transportTo(t *testing.T) (transport, *raft.NetworkTransport) {
 	var ends [2]*raft.NetworkTransport
 	for i := range ends {
-		var err error
-		ends[i], err = raft.NewTCPTransportWithConfig("127.0.0.1:0", nil, &raft.NetworkTransportConfig{
+		ends[i] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: plainStreams{listenLocally(t)},
 			MaxRPCsInFlight: pipelineDepth, Timeout: time.Minute, Logger: hclog.NewNullLogger()})
-		noError(t, err)
 		t.Cleanup(func() { ends[i].Close() })
 	}
 	return new(Member).newTransport(t.Context(), ends[0]), ends[1]

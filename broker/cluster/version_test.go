@@ -121,7 +121,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 		t.Errorf("a much newer member got %s, want the advice to upgrade n2", got)
 	}
 	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
-	if _, err := m.statusAt(peer); !strings.Contains(fmt.Sprint(err), "incompatible cluster protocol") {
+	if _, err := m.statusOf(Peer{"n1", peer}); !strings.Contains(fmt.Sprint(err), "incompatible cluster protocol") {
 		t.Errorf("connecting to a downgraded member: got %v, want an incompatible protocol error", err)
 	}
 }

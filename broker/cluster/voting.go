@@ -75,15 +75,15 @@ func (m *Member) requestPromotion(node *raft.Raft) {
 	if leader == "" || leader == id || (!m.joining.Load() && isVoter(node, id)) {
 		return
 	}
-	address := m.addressOf(leader, logged)
-	s, err := m.statusAt(address)
+	p := m.peerOf(leader, logged)
+	s, err := m.statusOf(p)
 	if err == nil && m.joining.Load() && m.hasCaughtUp(node, s) {
 		if err = m.setJoining(false); err != nil {
 			m.fail(err)
 		}
 	}
 	if err == nil && !m.joining.Load() && !isVoter(node, id) && s.Committed <= node.AppliedIndex()+maxPromotionLag {
-		_, err = m.callPeer(m.ctx, address, hello{Want: wantPromote, Address: m.address()})
+		_, err = m.callPeer(m.ctx, p, hello{Want: wantPromote, Address: m.address()})
 	}
 	if err != nil {
 		m.logThrottled("vote", "cannot become a voter yet: %v", err)

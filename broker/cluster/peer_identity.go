@@ -1,0 +1,38 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// An address can lead to another member than its own, as when a pod's IP address is reused. Raft credits an answer to the member that it
+// has dialled, so that one would count twice. The handshake therefore names the callee in both directions. Releases up to 0.3.0 name
+// themselves only in their status and in the headers of Raft's answers, which are checked too.
+
+// checkIs returns a refusal if the member that was reached is not p. An empty id on either side is unknown, and passes.
+func (p Peer) checkIs(reached string) error {
+	if p.ID == "" || reached == "" || reached == p.ID {
+		return nil
+	}
+	return refusal{why: fmt.Sprintf("the member at %s is %.64s, not %.64s", p.Address, reached, p.ID)}
+}
+
+// author returns the id of the member that has replied, or "" if the reply does not have it.
+func (r *reply) author() string {
+	if r.Member == "" && r.Status != nil {
+		return r.Status.Member
+	}
+	return r.Member
+}
+
+// raftTarget returns the address of p for Raft's network transport. It includes the id, because the transport dials and pools its
+// connections by address alone.
+func (p Peer) raftTarget() raft.ServerAddress { return raft.ServerAddress(p.Address + " " + p.ID) }
+
+// parseRaftTarget reads the result of [Peer.raftTarget].
+func parseRaftTarget(target raft.ServerAddress) Peer {
+	address, id, _ := strings.Cut(string(target), " ")
+	return Peer{id, address}
+}
