@@ -2,7 +2,7 @@ package queue
 
 import "math"
 
-// ID identifies a queue within its broker. It is never reused.
+// ID identifies a queue within its broker. It is not 0. A later queue may get the id of a deleted one.
 type ID uint32
 
 // Seq is the sequence number of a message in its queue, starting at 1. It is never reused, so a released message returns to its

@@ -89,8 +89,17 @@ func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	if s.names[d.Name] != nil {
 		return b, nil, fmt.Errorf("the queue %q already exists", d.Name)
 	}
-	q := s.add(s.lastID+1, d)
+	q := s.add(s.nextID(), d)
 	return append(b, Op{Kind: Declare, Queue: q.ID, Seq: 1, Definition: d}), q, nil
+}
+
+// nextID returns the next id that no queue has. After the highest id it starts again at 1, because the store uses 0 for shared payloads.
+func (s *State) nextID() ID {
+	s.lastID++
+	for s.lastID == 0 || s.queues[s.lastID] != nil {
+		s.lastID++
+	}
+	return s.lastID
 }
 
 // Delete proposes to delete the queue with its messages, and appends the operation to b unless the queue is already deleted. Its
@@ -111,7 +120,6 @@ func (s *State) add(id ID, d *Definition) *Queue {
 		s.queues, s.names = map[ID]*Queue{}, map[string]*Queue{}
 	}
 	s.queues[id], s.names[d.Name] = q, q
-	s.lastID = max(s.lastID, id)
 	s.sorted = nil
 	return q
 }
@@ -139,6 +147,7 @@ func (s *State) Apply(ops []Op) {
 				continue // the queue was deleted since
 			}
 			q = s.add(op.Queue, op.Definition)
+			s.lastID = max(s.lastID, q.ID)
 		}
 		switch op.Kind {
 		case Declare:
