@@ -46,6 +46,8 @@ var faults = []fault{
 	{name: "bit", inject: (*checkerSite).damageBit, alone: true},
 	{name: "slow-snapshot", inject: (*checkerSite).slowSnapshot, alone: true},
 	{name: "compaction", inject: (*checkerSite).compactStores},
+	{name: "swap", inject: (*checkerSite).swapAddresses, alone: true},
+	{name: "copy", inject: (*checkerSite).copyStore, alone: true},
 }
 
 // chosenFaults returns the faults that QDROUTER_FAULTS names, by default all, and whether the run starts with a rolling upgrade.
