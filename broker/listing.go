@@ -2,7 +2,6 @@ package broker
 
 import (
 	"cmp"
-	"crypto/rand"
 	"slices"
 	"strings"
 
@@ -10,12 +9,10 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/storeid"
 )
 
 // This file has what the broker contributes to its list in the queue directory (QUEUE 2.2).
-
-// identityName is the record whose origin is the random id of the store.
-const identityName = queuelink.InternalPrefix + "identity"
 
 // storeID returns the id of the store, or the host of a broker without one. It gives a store an id if it has none, and does not wait until
 // that is stored.
@@ -23,10 +20,10 @@ func (k *core) storeID() string {
 	if k.store == nil {
 		return string(k.host())
 	}
-	if k.records[identityName] == nil && !k.closed {
-		k.declareRecord(queue.Definition{Name: identityName, Durable: true, Feed: queue.Feed{Origin: rand.Text()}})
+	if k.records[storeid.Record] == nil && !k.closed {
+		k.declareRecord(queue.Definition{Name: storeid.Record, Durable: true, Feed: queue.Feed{Origin: storeid.New()}})
 	}
-	if n := k.records[identityName]; n != nil {
+	if n := k.records[storeid.Record]; n != nil {
 		return n.q.Definition.Feed.Origin
 	}
 	return "unknown-" + string(k.host()) // the store has failed

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/storeid"
 )
 
 // A senderRecord has the numbers of the messages that a sender's broker link has had enqueued (QUEUE 9.3). It outlives a link that is
@@ -169,7 +170,7 @@ func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, aske
 		case record != nil:
 			numbers = &record.enqueued
 		}
-		if properties := reply.Properties; asked.Store == k.storeID() {
+		if properties := reply.Properties; storeid.Related(asked.Store, k.storeID()) { // the router chooses whom to ask (QUEUE 2.14)
 			if reply.Properties = queuelink.WithEnqueued(properties, numbers); !el.TakesAnswer(reply) {
 				reply.Properties = queuelink.WithEnqueued(nil, &queuelink.UnknownNumbers)
 			}

@@ -64,6 +64,8 @@ var brokerTypes = []EntityType{
 				Description: "disk space used by all files in dataDir, in bytes, including journals, preallocated space and the Raft log"},
 			{Name: "storeLive", Type: Integer, Graph: true, Head: "live", Format: Octets,
 				Description: "space in use within queues.db, in bytes"},
+			{Name: "storeId", Type: String,
+				Description: "random id of the store. A copy of dataDir has the same id, and a restored backup a new one. Absent without a dataDir, and on a follower"},
 			{Name: "diskFree", Type: Integer, Graph: true, Format: Octets,
 				Description: "free space on the file system of dataDir, in bytes. The broker is full before this reaches 0, because it keeps a reserve. Absent without a dataDir"},
 			{Name: "commits", Type: Integer, Graph: true, Counter: true,

@@ -89,6 +89,10 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 		attrs["diskFree"] = i.Store.Free
 	}
 	attrs["commitLatencyP50"], attrs["commitLatencyP99"] = i.Store.LatencyP50.Microseconds(), i.Store.LatencyP99.Microseconds()
+	attrs["storeId"] = nil
+	if id := b.ListHeader().Store; id != "" {
+		attrs["storeId"] = id
+	}
 	attrs["corruptMessages"] = int64(i.Store.Damaged)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -68,6 +69,7 @@ type brokerLink struct {
 	// Also owned by the core, for resumption.
 	serial       uint64          // see queuelink.LinkID
 	store        queuelink.Store // the id is "" unless the link can be resumed; constant once the link is up
+	list         directory.ID    // of the host when the link came up
 	announced    bool            // its attach has announced claims
 	leaving      bool            // it was attached after the client had left
 	answer       *amqp.Attach    // the broker's, until the link is in service
@@ -253,7 +255,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	x.up, b.backoff = true, 0
 	b.refusedSince = time.Time{}
 	b.setStolen(false)
-	x.store = queuelink.ParseStore(a.Properties)
+	x.store, x.list = queuelink.ParseStore(a.Properties), b.r.queues.names.ListAt(x.host)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)

@@ -23,7 +23,7 @@ func (x *brokerLink) startClaims() {
 	k := &claimLink{x: x}
 	x.claiming = k
 	for _, lost := range b.lost {
-		if x.store.HasMessagesOf(lost.store) && !b.isBeingClaimed(lost) {
+		if x.hasMessagesOf(lost) && !b.isBeingClaimed(lost) {
 			k.lost = append(k.lost, lost)
 		}
 	}
@@ -229,7 +229,7 @@ func (b *queueBinding) reviewClaims() {
 		return
 	}
 	for _, x := range b.links {
-		if x.up && slices.ContainsFunc(b.lost, func(lost *brokerLink) bool { return x.store.HasMessagesOf(lost.store) && !b.isBeingClaimed(lost) }) {
+		if x.up && slices.ContainsFunc(b.lost, func(lost *brokerLink) bool { return x.hasMessagesOf(lost) && !b.isBeingClaimed(lost) }) {
 			x.abandon(errLinkLost) // which reviews the rest
 			return
 		}

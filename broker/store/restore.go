@@ -17,6 +17,7 @@ import (
 	"qdrouter/internal/backupfile"
 	"qdrouter/internal/diskio"
 	"qdrouter/internal/format"
+	"qdrouter/internal/storeid"
 )
 
 // Restore creates a store in dir, which must be empty or missing, from the backup file at path, and returns the backup's header and
@@ -211,10 +212,14 @@ func (b *builder) put(key, record []byte) error {
 }
 
 // putQueue adds a queue to the bucket "queues". A replication source gets a new origin: the store has been set back and
-// will use sequence numbers again, so the other site must resync instead of continuing.
+// will use sequence numbers again, so the other site must resync instead of continuing. The store gets a new id, because its
+// original may still exist.
 func (b *builder) putQueue(id queue.ID, q queueRecord) error {
 	if q.Definition.Role == queue.Log {
 		q.Definition.Feed.Origin = rand.Text()
+	}
+	if d := &q.Definition; d.Role == queue.Counting && d.Name == storeid.Record {
+		d.Feed.Origin = storeid.Derive(d.Feed.Origin)
 	}
 	return b.put(queueKey(id), frame(appendQueue(nil, id, &q)).record())
 }

@@ -127,7 +127,7 @@ func (d *Directory) hasFence(l *list) bool {
 
 // succeeds reports whether next is online, has the host or the store of the offline list l, and has all its names.
 func (d *Directory) succeeds(next, l *list) bool {
-	if next == l || next.Author != ByBroker || !(next.isRelatedTo(l) || d.listAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
+	if next == l || next.Author != ByBroker || !(next.isRelatedTo(l) || d.ListAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
 		return false
 	}
 	for key := range l.entries {

@@ -79,7 +79,7 @@ func (d *Directory) IsReachable(name queuelink.Host) bool {
 
 // IsOfEarlierRelease reports whether a host is reachable and announces no list.
 func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
-	return d.IsReachable(name) && d.listAt(name) == ""
+	return d.IsReachable(name) && d.ListAt(name) == ""
 }
 
 // maxMembers bounds the hosts that a cluster's list remembers.
@@ -95,11 +95,11 @@ func (l *list) noteMember(name queuelink.Host) {
 // FellowMembers returns the other hosts that this router has seen in the cluster of a host, whether or not they are online.
 func (d *Directory) FellowMembers(name queuelink.Host) (others []queuelink.Host) {
 	for _, l := range d.lists {
-		if l.Term == 0 || (d.listAt(name) != l.ID && !slices.Contains(l.members, name)) {
+		if l.Term == 0 || (d.ListAt(name) != l.ID && !slices.Contains(l.members, name)) {
 			continue
 		}
 		for _, h := range append([]queuelink.Host{l.Host}, l.members...) {
-			if h != name && !slices.Contains(others, h) && cmp.Or(d.listAt(h), l.ID) == l.ID {
+			if h != name && !slices.Contains(others, h) && cmp.Or(d.ListAt(h), l.ID) == l.ID {
 				others = append(others, h)
 			}
 		}
@@ -134,8 +134,8 @@ func (d *Directory) setRestricted(restricted bool) {
 	}
 }
 
-// listAt returns the ID of the list that a host announces, or "".
-func (d *Directory) listAt(name queuelink.Host) ID {
+// ListAt returns the ID of the list that a host announces, or "".
+func (d *Directory) ListAt(name queuelink.Host) ID {
 	if h := d.hosts[name]; h != nil {
 		return h.announcement.ID
 	}
@@ -194,6 +194,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		}
 	}
 	if l != nil && l.Author == ByBroker && d.isOnline(l.ID) {
+		d.noteCopies(l)
 		d.expirePredecessors(l)
 	}
 	if was && !h.current {

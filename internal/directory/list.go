@@ -136,6 +136,7 @@ type list struct {
 	expired      bool             // it is forgotten at this router only
 	uplinks      []string         // at an edge router: the interior routers that have had it
 	members      []queuelink.Host // of a cluster: the hosts that have announced it
+	copies       []ID             // see noteCopies
 	offlineSince int64
 	movedAt      int64 // when one of its topics was last handed over or promoted; 0 = never
 	wasOnline    bool  // since this router's start, until offlineSince

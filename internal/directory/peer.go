@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/storeid"
 )
 
 // This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered stream of items.
@@ -101,7 +102,7 @@ func (d *Directory) misses(id ID) bool {
 		return false
 	}
 	for _, l := range d.lists {
-		if l.Store == store {
+		if storeid.Related(l.Store, store) {
 			return false
 		}
 	}

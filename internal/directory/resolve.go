@@ -99,7 +99,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 	lists := d.holders[key]
 	var holders []Holder
 	for _, l := range lists {
-		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l, hostList: d.listAt(l.Host)}
+		h := Holder{Entry: l.entries[key], Host: l.Host, Online: d.serving[l.ID], list: l, hostList: d.ListAt(l.Host)}
 		if h.Role == deleted {
 			continue
 		}
@@ -138,11 +138,6 @@ func (d *Directory) rankHolders(holders []Holder) []Holder {
 	})
 	d.rankClaims(holders)
 	return holders
-}
-
-// isRelatedTo reports whether two lists are about one host or one store, as after a change of the disk or of the router's id.
-func (l *list) isRelatedTo(o *list) bool {
-	return l.Host == o.Host || (l.Store != "" && l.Store == o.Store)
 }
 
 // standsIn reports whether clients use h and ignore o.

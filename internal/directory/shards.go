@@ -58,7 +58,7 @@ func (d *Directory) Shards(n *Name) []Shard {
 func (d *Directory) shardName(l *list) string {
 	id := l.ID
 	if l.Author != ByBroker {
-		id = d.listAt(l.Host)
+		id = d.ListAt(l.Host)
 		for _, other := range d.lists {
 			if id == "" && other.Term != 0 && (other.Host == l.Host || slices.Contains(other.members, l.Host)) {
 				id = other.ID

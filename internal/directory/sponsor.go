@@ -21,7 +21,7 @@ func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 }
 
 // IsSponsored reports whether a host is a broker of a restricted edge router.
-func (d *Directory) IsSponsored(name queuelink.Host) bool { return d.listAt(name).isSponsored() }
+func (d *Directory) IsSponsored(name queuelink.Host) bool { return d.ListAt(name).isSponsored() }
 
 // SponsoredRecords returns the existing records by which a host announces sponsored lists.
 func (d *Directory) SponsoredRecords(name queuelink.Host) (records []queuelink.Record) {

@@ -113,7 +113,7 @@ func (s Store) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyStore, fields)
 }
 
-// maxLineages bounds the work of [Store.HasMessagesOf].
+// maxLineages bounds the work of [Store.SharesLineage].
 const maxLineages = 64
 
 // ParseStore reads the result of [Store.AddTo]. The id is "" if the link cannot be resumed.
@@ -126,8 +126,8 @@ func ParseStore(properties amqp.Raw) (s Store) {
 	return s
 }
 
-// HasMessagesOf reports whether a queue has the messages of another under the same numbers: it is the same queue, or a replica.
-func (s Store) HasMessagesOf(other Store) bool {
+// SharesLineage reports whether two queues are related by replication, and so have their messages under the same numbers.
+func (s Store) SharesLineage(other Store) bool {
 	for _, name := range s.Lineages {
 		for _, otherName := range other.Lineages {
 			if name == otherName {
@@ -135,7 +135,7 @@ func (s Store) HasMessagesOf(other Store) bool {
 			}
 		}
 	}
-	return s.ID != "" && s.ID == other.ID
+	return false
 }
 
 // ResumesAnother reports whether a sender's attach is that of an inquiry or of a link for claims.

@@ -52,19 +52,18 @@ func TestInvalidResumePropertiesAreAbsent(t *testing.T) {
 	}
 }
 
-func TestStoreHasMessagesOfItselfAndOfReplicas(t *testing.T) {
+func TestReplicasShareALineage(t *testing.T) {
 	for _, tt := range []struct {
 		a, b Store
 		want bool
 	}{
-		{Store{ID: "a"}, Store{ID: "a"}, true},
 		{Store{ID: "a"}, Store{ID: "b"}, false},
 		{Store{}, Store{}, false},
 		{Store{"a", []string{"x", "y"}}, Store{"b", []string{"z", "y"}}, true},
 		{Store{"a", []string{"x"}}, Store{"b", []string{"z"}}, false},
 	} {
-		if got := tt.a.HasMessagesOf(tt.b); got != tt.want {
-			t.Errorf("%v has the messages of %v: got %v, want %v", tt.a, tt.b, got, tt.want)
+		if got := tt.a.SharesLineage(tt.b); got != tt.want {
+			t.Errorf("%v shares a lineage with %v: got %v, want %v", tt.a, tt.b, got, tt.want)
 		}
 	}
 }

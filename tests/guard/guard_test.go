@@ -56,6 +56,7 @@ var rules = []rule{
 	{folder: "internal/rawpeer", imports: []string{"amqp"}},
 	{folder: "internal/diskio", imports: []string{"internal/tuning"}, modules: []string{"golang.org/x/sys"}, shared: true},
 	{folder: "internal/backupfile", shared: true},
+	{folder: "internal/storeid", shared: true},
 	{folder: "internal/boltpage", pure: true},
 	{folder: "internal/access", imports: []string{"address"}, pure: true},
 	{folder: "internal/bufpool"},

@@ -51,6 +51,7 @@ var routerChecks = []routerCheck{
 	{"certificates are valid for at least 30 days", false, (*healthCheck).checkCertificates},
 	{"brokers accept all autolinks", true, (*healthCheck).checkAutoLinks},
 	{"brokers have disk space and can write", false, (*healthCheck).checkDisks},
+	{"store ids are unique", false, (*healthCheck).checkStoreIDs},
 	{"brokers use less than 90% of their memory limit", false, (*healthCheck).checkBrokerMemory},
 	{"users and tenants use less than 75% of their quotas", false, (*healthCheck).checkQuotas},
 	{"no user is slowed by a rate limit", false, (*healthCheck).checkRateLimits},

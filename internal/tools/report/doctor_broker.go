@@ -28,6 +28,33 @@ func (x *healthCheck) checkDisks(s *routerState) error {
 	return nil
 }
 
+// checkStoreIDs reports two brokers with one store id, unless they are members of one cluster.
+func (x *healthCheck) checkStoreIDs(s *routerState) error {
+	describe := func(at *routerState, b row) (name, cluster string) {
+		return fmt.Sprintf("%s of router %s", b.text("name"), at.router), at.clusters.find("broker", b.text("name")).text("clusterID")
+	}
+	for b := range s.brokers.all() {
+		if b.text("storeId") == "" {
+			continue
+		}
+		name, cluster := describe(s, b)
+		for _, at := range x.net.routers {
+			for other := range at.brokers.all() {
+				otherName, otherCluster := describe(at, other)
+				if otherName <= name || other.text("storeId") == "" || (cluster != "" && cluster == otherCluster) {
+					continue
+				}
+				x.applies = true
+				if other.text("storeId") == b.text("storeId") {
+					x.fail(s.router, fmt.Sprintf("Brokers %s and %s have the same store id: one dataDir is a copy of the other", name, otherName),
+						step{advice: "stop the copy's clients, back it up with qdcluster --backup, and restore it with qdcluster store --restore"})
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // checkBrokerMemory reports embedded brokers that are about to refuse messages, links and queues for lack of memory.
 func (x *healthCheck) checkBrokerMemory(s *routerState) error {
 	for b := range s.brokers.all() {

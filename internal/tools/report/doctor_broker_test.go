@@ -28,6 +28,27 @@ func TestDoctorReportsFullAndFailedBrokers(t *testing.T) {
 	}
 }
 
+func TestDoctorReportsCopiedStores(t *testing.T) {
+	v, err := client.ParseJSON([]byte(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "interior", []]]},
+		"brokerCluster": {"attributeNames": ["name", "broker", "clusterID"], "results": [["c", "deposed", "id"], ["c", "leader", "id"]]},
+		"brokerMember": {"attributeNames": ["cluster", "status"], "results": [["c", "ACTIVE"]]},
+		"broker": {"attributeNames": ["name", "storeId"], "results": [
+			["original", "S"], ["copy", "S"], ["restored", "S.1"], ["memory", null], ["follower", null], ["deposed", "T"], ["leader", "T"]]}
+	}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &fakeRouter{tables: v.(client.Map)}
+	var out strings.Builder
+	healthy, err := Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out)
+	const want = "Brokers copy of router A and original of router A have the same store id"
+	if got := out.String(); err != nil || healthy || strings.Count(got, "FAIL") != 1 || !strings.Contains(got, want) {
+		t.Errorf("healthy: %v, %v\n%s", healthy, err, got)
+	}
+}
+
 func TestDoctorReportsQuotas(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},

@@ -1,0 +1,25 @@
+// Package storeid defines the id of a broker's store (QUEUE 2.14). A new store has a random id. One that is rebuilt from another, by a
+// restore or a salvage, has the id of their first ancestor, a dot and a random suffix.
+package storeid
+
+import (
+	"crypto/rand"
+	"strings"
+)
+
+// Record is the name of the broker's record whose origin is the id.
+const Record = "$qd.identity"
+
+// New returns the id of a new store.
+func New() string { return rand.Text() }
+
+// Derive returns the id of a store that is rebuilt from the store with this id.
+func Derive(id string) string { return ancestor(id) + "." + New() }
+
+// Related reports whether two stores are the same, or have a common ancestor. The id "" is related to none.
+func Related(a, b string) bool { return a != "" && ancestor(a) == ancestor(b) }
+
+func ancestor(id string) string {
+	first, _, _ := strings.Cut(id, ".")
+	return first
+}
