@@ -138,6 +138,7 @@ func (s *Store) readJournals(q queue.ID, seqs []queue.Seq, keep func(int, []byte
 				return err
 			}
 			keep(i, payload, err)
+			break // the older journal may have a deleted queue with this id
 		}
 	}
 	return nil

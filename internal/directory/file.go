@@ -22,12 +22,21 @@ type Snapshot [][]byte
 func (d *Directory) Save() (s Snapshot) {
 	for _, l := range d.lists {
 		s = append(append(s, appendBegin(nil, l, true)), l.encode()...)
-		s = append(s, appendItem(appendItem(nil, itemCommit, nil), itemLocal, appendTexts(appendFlag(nil, l.expired), l.uplinks)))
+		s = append(s, appendItem(appendItem(nil, itemCommit, nil), itemLocal, l.localFields()))
 	}
 	if s != nil && d.restricted {
 		s = append(s, appendItem(nil, itemRestricted, nil))
 	}
 	return s
+}
+
+// localFields encodes what only this router knows about a list. Release 0.3.0 ignores the copies.
+func (l *list) localFields() []byte {
+	b := appendTexts(appendFlag(nil, l.expired), l.uplinks)
+	for _, id := range l.copies {
+		b = appendText(b, string(id))
+	}
+	return b
 }
 
 // Bytes returns the state file.
@@ -71,6 +80,9 @@ func (d *Directory) Load(file []byte) error {
 		}
 		if kind == itemLocal && last != nil {
 			last.expired, last.uplinks = r.flag(), r.texts()
+			for len(r.b) > 0 {
+				last.copies = append(last.copies, ID(r.text()))
+			}
 			return nil
 		}
 		complete, err := collect(&u, kind, r)

@@ -16,7 +16,7 @@ func (d *Directory) noteCopies(l *list) {
 	reachable := func(name queuelink.Host) bool { return d.hosts[name].reachable } // d.serving lags while the hosts are updated
 	for _, o := range d.lists {
 		if o.Host != l.Host && storeid.Related(l.Store, o.Store) && slices.ContainsFunc(d.serving[o.ID], reachable) && !l.isCopyOf(o) {
-			l.copies = append(l.copies, o.ID)
+			l.copies, d.changes.Lists = append(l.copies, o.ID), true
 		}
 	}
 }

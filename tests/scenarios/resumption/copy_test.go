@@ -35,8 +35,8 @@ func restoreBackup(t testing.TB, from, to string) error {
 // startWithCopy starts an access router and the host A of the queue q. It configures the router id with a copy of A's store.
 func startWithCopy(t *Simulation, id string, copyStore copier) (access, original, copied *Router) {
 	access = Interior(t, "X")
-	original = Interior(t, "A", StoreSection(t), QueueSection("q")).Join(access)
-	copied = Interior(t, id, StoreSection(t), QueueSection("q")).Join(access)
+	original = Interior(t, "A", StoreSection(t), QueueSection("q"), TopicSection("t")).Join(access)
+	copied = Interior(t, id, StoreSection(t), QueueSection("q"), TopicSection("t")).Join(access)
 	dir := filepath.Join(t.Scratch, "copy")
 	copied.Process = &SimProcess{Data: dir} // a router starts with the data of its last run
 	Start(access, original)
@@ -152,4 +152,26 @@ func TestStoreRestoredAtAnotherHostLeavesSendsInDoubt(t *testing.T) {
 		access.Publish("q", "after")
 		access.Connect(t).Receiver("q").ExpectOnly("after")
 	})
+}
+
+// QUEUE 2.14: the copy lacks the later subscriptions, so it takes no publishes, even after a restart of the publisher's router.
+func TestCopiedStoreDoesNotTakeTheTopics(t *testing.T) {
+	t.Parallel()
+	for name, copyStore := range map[string]copier{"copied files": copyFiles, "restored": restoreBackup} {
+		Simulated(t, name, func(t *Simulation) {
+			access, original, copied := startWithCopy(t, "B", copyStore)
+			access.Archive("t")
+			Start(copied)
+			access.AwaitOnline(copied)
+			original.Process.Terminate(t)
+			access.Process.Terminate(t)
+			Start(access)
+			access.AwaitOnline(copied)
+			d := access.Connect(t).Sender(Anonymous, "t").Send(Durable("m"))
+			time.Sleep(20 * time.Second)
+			Start(original)
+			d.ExpectOutcome(amqp.CodeAccepted)
+			DialAs(t, access.Clients, "archive").Session().Receiver("t", DurableSubscriber("t")).Fetch("m")
+		})
+	}
 }
