@@ -98,8 +98,9 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	if m.Annotations != nil {
 		annotations = mergeAnnotations(m.Annotations, annotations)
 	}
-	unmarkCarrier(m)
+	path := n.extendPath(m)
 	rewritePayload(m, annotations)
+	setPath(m, path)
 	m.Annotations, m.Expires = nil, 0
 }
 

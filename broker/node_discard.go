@@ -178,7 +178,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	if n.wouldMultiply(k, m, to) {
-		n.failDiscard(k, seq, m.Durable, c, to, errNotCarrier)
+		n.failDiscard(k, seq, m.Durable, c, to, errRepeat)
 		return
 	}
 	var target *node

@@ -1,7 +1,11 @@
 package broker
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 	"slices"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -9,13 +13,21 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A loop through a topic would multiply a message by the number of subscriptions in each round. So when a dead letter is published as a
-// dead letter again, only one subscription, its carrier, may send it on towards a topic (QUEUE 7.14).
+// A loop through a topic would multiply a message by the number of subscriptions in each round. So a dead letter that returns to a topic
+// goes on only from the subscription that it has left before. The others get repeats (QUEUE 7.14).
 
-// deadLetterCarrier is the message annotation with the name of the carrier.
-const deadLetterCarrier = deadLetterPrefix + "carrier"
+// deadLetterPath is the message annotation with the topics that a dead letter has passed, each followed by the subscription that it has left.
+// After a return, it ends with returnMark and that subscription.
+const deadLetterPath = deadLetterPrefix + "path"
 
-var errNotCarrier = &amqp.Error{Description: "it is a copy of a repeated dead letter, which only one subscription sends on towards a topic, because they could multiply"}
+const (
+	returnMark    = "="
+	maxPathTopics = 8
+)
+
+var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}
+
+var errPathTooLong = &amqp.Error{Description: fmt.Sprintf("it has already passed %d topics as a dead letter", maxPathTopics)}
 
 // annotationText returns the text of a queued payload's message annotation, or "".
 func annotationText(payload []byte, key amqp.Symbol) string {
@@ -24,75 +36,75 @@ func annotationText(payload []byte, key amqp.Symbol) string {
 	return string(text)
 }
 
-// markCarrier chooses the carrier of a letter among the subscriptions that want it. origin is the queue that has dead-lettered the message
-// before, or "".
-func (k *core) markCarrier(letter *queue.Message, origin string, matched []*node) {
-	if origin == "" {
-		return
+// pathOf returns the path of a queued payload. A sender can set that annotation, but not the origin.
+func pathOf(payload []byte) []string {
+	if annotationText(payload, DeadLetterQueue) == "" {
+		return nil
 	}
-	leads := map[[2]string]bool{} // most subscriptions have the same addresses
-	candidates := slices.DeleteFunc(slices.Clone(matched), func(s *node) bool {
-		to := [2]string{s.q.Definition.DeadLetterAddress, s.q.Definition.ExpiryAddress}
-		if _, known := leads[to]; !known {
-			leads[to] = k.leadsToTopic(to[0], to[1])
-		}
-		return !leads[to]
-	})
-	if len(candidates) < 2 {
-		return
-	}
-	rank := func(s *node) int {
-		switch {
-		case !s.hasSpaceFor(letter):
-			return 0
-		case s.q.Definition.Name == origin:
-			return 3
-		case len(s.receivers) == 0: // a consumer would take the message out of the loop
-			return 2
-		}
-		return 1
-	}
-	carrier := slices.MaxFunc(candidates, func(a, b *node) int { return rank(a) - rank(b) })
-	rewritePayload(letter, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(deadLetterCarrier), Value: carrier.q.Definition.Name}}))
-	k.work += int(letter.Size >> 14)
+	return strings.Fields(annotationText(payload, deadLetterPath))
 }
 
-// unmarkCarrier removes the carrier of an earlier publication from a message.
-func unmarkCarrier(m *queue.Message) {
-	if annotationText(m.Payload, deadLetterCarrier) != "" {
-		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-		m.Payload = withoutAnnotations(m.Payload, &s, func(key []byte) bool { return string(key) == deadLetterCarrier })
+func setPath(m *queue.Message, path []string) {
+	if text := strings.Join(path, " "); text != annotationText(m.Payload, deadLetterPath) {
+		rewritePayload(m, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(deadLetterPath), Value: text}}))
 	}
 }
 
-// wouldMultiply reports whether a message of n must not move to an address, because another subscription is its carrier.
+// pathStep is how a path names n.
+func (n *node) pathStep() string {
+	sum := sha256.Sum256([]byte(n.q.Definition.Name))
+	return hex.EncodeToString(sum[:8])
+}
+
+// cutReturn returns a path without its mark of a return, and the subscription in that mark, or "".
+func cutReturn(path []string) (_ []string, subscription string) {
+	if last := len(path) - 1; last >= 0 && strings.HasPrefix(path[last], returnMark) {
+		return path[:last], path[last][len(returnMark):]
+	}
+	return path, ""
+}
+
+// extendPath returns the path of a message that leaves n as a dead letter.
+func (n *node) extendPath(m *queue.Message) []string {
+	path, _ := cutReturn(pathOf(m.Payload))
+	if len(path)%2 == 1 {
+		return append(path, n.pathStep())
+	}
+	return path
+}
+
+func passesOn(d *queue.Definition) bool { return d.DeadLetterAddress != "" || d.ExpiryAddress != "" }
+
+// enterTopic adds the topic n to the path of a dead letter that the matched subscriptions want.
+func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) *amqp.Error {
+	if !slices.ContainsFunc(matched, func(s *node) bool { return passesOn(s.q.Definition) }) {
+		return nil
+	}
+	k.work += len(matched) + int(letter.Size>>14)
+	path, step := pathOf(letter.Payload), n.pathStep()
+	for i := 0; i+1 < len(path); i += 2 {
+		if path[i] == step && slices.ContainsFunc(matched, func(s *node) bool { return s.pathStep() == path[i+1] }) {
+			setPath(letter, append(path, returnMark+path[i+1]))
+			return nil
+		}
+	}
+	if len(path) >= 2*maxPathTopics {
+		return errPathTooLong
+	}
+	setPath(letter, append(path, step))
+	return nil
+}
+
+// wouldMultiply reports whether a message of n is a repeat, and an address could pass it on.
 func (n *node) wouldMultiply(k *core, m *queue.Message, to string) bool {
-	if n.subscription == nil || annotationText(m.Payload, DeadLetterQueue) == "" { // a sender can set a carrier, but no origin
+	if n.subscription == nil {
 		return false
 	}
-	carrier := annotationText(m.Payload, deadLetterCarrier)
-	return carrier != "" && carrier != n.q.Definition.Name && k.leadsToTopic(to)
-}
-
-// leadsToTopic reports whether a message at one of the addresses may reach a topic through dead-letter and expiry addresses. It assumes so
-// if there are too many to follow.
-func (k *core) leadsToTopic(addresses ...string) bool {
-	for i := 0; i < len(addresses); i++ {
-		k.work++
-		d := k.definitionAt(addresses[i])
-		if d == nil {
-			continue
-		}
-		if d.Topic.Enabled || i > queue.MaxDiscardHops {
-			return true
-		}
-		for _, next := range []string{d.DeadLetterAddress, d.ExpiryAddress} {
-			if !slices.Contains(addresses, next) {
-				addresses = append(addresses, next)
-			}
-		}
+	if _, own := cutReturn(pathOf(m.Payload)); own == "" || own == n.pathStep() {
+		return false
 	}
-	return false
+	d := k.definitionAt(to)
+	return d != nil && passesOn(d)
 }
 
 // definitionAt returns the definition of the queue or topic at an address, or else that of its template, or nil.

@@ -423,3 +423,22 @@ func TestReplayRestoresTheTopicOfAWildcardsMessage(t *testing.T) {
 		l.ExpectOnly("events.eu", "events.us")
 	})
 }
+
+// QUEUE 7.14: without a loop, every subscription passes its copy on.
+func TestChainOfDeadLettersThroughATopicLosesNothing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		leading := func(kind, name, to string) string {
+			return Section(kind, Attributes{"name": name, "deadLetterAddress": to})
+		}
+		r := Standalone(t, leading("queue", "work", "second"), leading("queue", "second", "failed"), leading("topic", "failed", "parked"),
+			leading("queue", "parked", "audit"), TopicSection("audit"),
+			Section("subscription", Attributes{"name": "failed::a"}), Section("subscription", Attributes{"name": "failed::b"}))
+		Start(r)
+		r.Publish("work", "job")
+		for _, name := range []string{"work", "second", "failed::a", "failed::b"} {
+			r.Connect(t).Receiver(name).Fetch("job").Settle(StateRejected)
+		}
+		r.Agent(t).Await("queue", "parked", Attributes{"msgDepth": 2})
+	})
+}
