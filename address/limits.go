@@ -3,12 +3,16 @@ package address
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // The limits of a name or pattern (RT E40a).
 const (
 	MaxBytes = 4096
 	MaxWords = 128
+
+	// MaxStoredBytes is the longest name under which an earlier release can have served a queue.
+	MaxStoredBytes = 64 << 10
 
 	// MaxCost bounds the sum of [Pattern.Cost] over the patterns of one peer that are matched together.
 	MaxCost = 1 << 15
@@ -30,7 +34,14 @@ func CheckSize(text string) error {
 }
 
 func hasTooManyWords(text string) bool {
-	return len(text) > 2*MaxWords && len(splitTokens(text)) > MaxWords
+	if len(text) <= 2*MaxWords {
+		return false
+	}
+	rest := strings.TrimLeft(text, separators)
+	for range MaxWords {
+		_, rest = cutToken(rest)
+	}
+	return rest != ""
 }
 
 // Cost bounds the steps that the pattern adds to a match in [Patterns]. It is 0 for a name or a plain prefix.

@@ -12,6 +12,11 @@ func (c *Config) tokenWarnings() (problems []*Problem) {
 		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
 	}
 	problems = append(c.tokenListenerWarnings(), c.tokenConnectorWarnings()...)
+	for _, e := range c.Of("tokenIssuer") {
+		if strings.Contains(e.Str("issuer"), "//cognito-idp.") && !e.IsGiven("tokenType") && !e.IsGiven("audienceClaim") {
+			note(e, "issuer", "Cognito's ID tokens need tokenType: id, and its access tokens without aud need audienceClaim: client_id")
+		}
+	}
 	issuers := c.groupIssuers()
 	if !c.Policy().Bool("enableVhostPolicy") {
 		for _, e := range issuers {

@@ -24,7 +24,7 @@ func listOf(attr string, items ...string) *address.List {
 func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
 	users := g.List("users")
 	anyName := g.Name == "$default" || slices.Contains(users, "*") || len(g.List("tokenGroups")) > 0 || (claims && g.IsSelectedByName())
-	for _, attr := range []string{"sources", "targets", "sourcePattern", "targetPattern", "clientIds"} {
+	for _, attr := range []string{"sources", "targets", "sourcePattern", "targetPattern", "clientIds", "hostedAddresses"} {
 		for _, item := range g.List(attr) {
 			_, after, hasUser := strings.Cut(item, address.UserToken)
 			if !hasUser {
@@ -40,10 +40,11 @@ func (g *VhostGroup) userItemWarnings(claims bool) (texts []string) {
 			switch i := slices.IndexFunc(users, excludes); {
 			case i >= 0:
 				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to the user '%s', whose name is not one word: list that user's addresses instead", attr, item, users[i]))
+			case delimiter == "/": // the recommended form
 			case anyName && excludes(longer):
 				texts = append(texts, fmt.Sprintf("%s: '%s' does not apply to a user whose name is not one word, such as '%s'", attr, item, longer))
 			case anyName && open:
-				texts = append(texts, fmt.Sprintf("%s: '%s' gives the user 'a' the addresses of the user '%s': put '.' or '/' after %s", attr, item, longer, address.UserToken))
+				texts = append(texts, fmt.Sprintf("%s: '%s' gives the user 'a' the addresses of the user '%s': put '/' after %s", attr, item, longer, address.UserToken))
 			}
 		}
 	}
@@ -74,4 +75,21 @@ func (g *VhostGroup) subscriptionWarnings(vhost string, subscriptions []*Entity)
 		}
 	}
 	return texts
+}
+
+// declaredSubscriptions returns the subscription sections, and the queues that routers take for subscriptions of a topic.
+func (c *Config) declaredSubscriptions() []*Entity {
+	var templates queuelink.Templates[bool]
+	topics := map[string]bool{}
+	for _, e := range c.Of("topicTemplate") {
+		templates.Set(e.Str("prefix"), true)
+	}
+	for _, e := range c.Of("topic") {
+		topics[e.Str("name")] = true
+	}
+	return slices.Concat(c.Of("subscription"), slices.DeleteFunc(slices.Clone(c.Of("queue")), func(e *Entity) bool {
+		topic, _, ok := queuelink.SplitDeclared(e.Str("name"))
+		covered, _ := templates.Match(topic)
+		return !ok || !(covered || topics[topic])
+	}))
 }

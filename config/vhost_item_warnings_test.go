@@ -14,7 +14,7 @@ func TestMisleadingPolicyItemsAreNamed(t *testing.T) {
 		`"users": "a.b", "targets": "${user}/*"`:                                   "",
 		`"users": "a, a.b", "targetPattern": "${user}.#"`:                          "'${user}.#' does not apply to the user 'a.b'",
 		`"users": "*", "targetPattern": "#.${user}"`:                               "'#.${user}' does not apply",
-		`"users": "*", "clientIds": "${user}/*"`:                                   "such as 'a/b'",
+		`"users": "*", "clientIds": "${user}/*"`:                                   "",
 		`"users": "*", "targets": "${user}*"`:                                      "of the user 'ab'",
 		`"users": "a", "sourcePattern": "h/events.*"`:                              "'h/events.*' does not open",
 		`"users": "a", "sources": "events.*"`:                                      "'events.*' does not open",

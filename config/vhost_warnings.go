@@ -27,7 +27,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 		return append(problems, c.tenantWarnings(nil)...)
 	}
 	vhosts, byName := newVhostsFor(c.Entities), map[string]*Entity{}
-	subscriptions := c.Of("subscription")
+	subscriptions := c.declaredSubscriptions()
 	for _, e := range all {
 		if vhosts.Add(e) == nil {
 			byName[e.Str("hostname")] = e

@@ -1,6 +1,8 @@
 package linkroute
 
 import (
+	"cmp"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -105,6 +107,8 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	return cfg, err
 }
 
+var errNotHosted = errors.New("a restricted edge router may route only senders to its sources and receivers from its targets, or else its hostedAddresses")
+
 // AddFor creates a link route that leads to one connection of any role, and lasts until that connection closes (RT 3.6). It uses
 // only Name, Pattern, Direction and Owner of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
@@ -129,8 +133,11 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 		lr.watch = &router.Watch{
 			Number: connection,
 			Opened: func(c *router.Conn) {
-				lr.ContainerID = c.ContainerID()
-				lr.opened(c)
+				if lr.ContainerID = c.ContainerID(); c.MayRoute(lr.target.key) {
+					lr.opened(c)
+				} else {
+					err = errNotHosted
+				}
 			},
 			Closed: func(c *router.Conn) {
 				lr.closed(c)
@@ -142,7 +149,7 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 		if len(lr.conns) == 0 {
 			k.Unwatch(lr.watch)
 			s.deactivate(lr)
-			err = ErrNoParent
+			err = cmp.Or(err, error(ErrNoParent))
 			return
 		}
 		s.byConn[connection] = append(s.byConn[connection], lr)

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // This file bounds the names and patterns that requests have the router keep (docs/limits.md).
@@ -20,20 +21,34 @@ const (
 // addressAttributes hold a name or pattern in every type that has them.
 var addressAttributes = []string{"prefix", "pattern", "address", "addr", "topic", "deadLetterAddress", "expiryAddress", "alternateAddress", "nextHopAddress", "bindingKey"}
 
-// checkNameSizes refuses a client's CREATE or UPDATE with a name or pattern that is past the limits. An existing entity may have such a name.
+var selectingAttributes = []string{"name", "identity", "to", "topic"}
+
+// checkNameSizes refuses a client's request that would add a name or pattern past the limits, or that selects one which nothing can have.
 func checkNameSizes(req *Request) *Error {
-	op, kind := strings.ToUpper(req.text("operation")), shortTypeName(cmp.Or(req.text("type"), attributeText(req, "type")))
-	if op != opCreate && op != opUpdate {
-		return nil
-	}
-	named := op == opCreate && (isQueueOrTopic(kind) || kind == "subscription")
+	op := strings.ToUpper(req.text("operation"))
+	namesQueue := op == opCreate && slices.ContainsFunc([]string{req.text("type"), req.text("entityType"), attributeText(req, "type")}, func(kind string) bool {
+		return isQueueOrTopic(shortTypeName(kind)) || shortTypeName(kind) == "subscription"
+	})
 	check := func(attribute string, value any) *Error {
-		if err := address.CheckSize(scalarText(value)); err != nil && (slices.Contains(addressAttributes, attribute) || (named && attribute == "name")) {
-			return badRequest("The %s is too long: %v", attribute, err)
+		text := scalarText(value)
+		adds := (op == opCreate || op == opUpdate) && slices.Contains(addressAttributes, attribute)
+		if namesQueue && attribute == "name" {
+			if topic := attributeText(req, "topic"); topic != "" && !strings.HasPrefix(text, topic+queuelink.DeclaredMark) {
+				text = topic + queuelink.DeclaredMark + text
+			}
+			adds = true
+		}
+		if (adds && address.CheckSize(text) != nil) || (len(text) > address.MaxStoredBytes && slices.Contains(selectingAttributes, attribute)) {
+			return badRequest("The %s is too long: %v", attribute, address.ErrTooLong)
 		}
 		return nil
 	}
-	return cmp.Or(check("name", req.text("name")), checkBody(req, check))
+	for _, attribute := range selectingAttributes {
+		if e := check(attribute, req.text(attribute)); e != nil {
+			return e
+		}
+	}
+	return checkBody(req, check)
 }
 
 // attributeText returns the last value of an attribute in the request's body, or "".
@@ -84,4 +99,11 @@ func (a *Agent) ownerOfPatterns(req *Request) string {
 		return rights.Group
 	}
 	return tenantSpace(req)
+}
+
+// maySetWaypoint reports whether an UPDATE has a value for waypoint that is not plainly false.
+func maySetWaypoint(req *Request) bool {
+	changes, _ := req.bodyMap(false)
+	value, has := changes["waypoint"]
+	return has && !slices.Contains([]string{"false", "no", "0"}, strings.ToLower(scalarText(value)))
 }

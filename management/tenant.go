@@ -106,13 +106,13 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return successResponse(StatusOK, columnMap(k, rows, row))
-	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && attributeText(req, "waypoint") != "":
+	case (op == opDelete || op == opUpdate) && (isQueueOrTopic(k.Name) || k.Name == "subscription") && a.touchesFileSubscription(op, rows.Value(row, "name")):
+		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
+	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && maySetWaypoint(req):
 		// Every router would then keep the name, as after a CREATE.
 		if e := a.checkTenantRoom(k, req, own, 0); e != nil {
 			return a.refuse(op, req, e)
 		}
-	case k.Name == "subscription" && a.isInFile(scalarText(rows.Value(row, "broker")), scalarText(rows.Value(row, "name"))):
-		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
 	case op == opDelete && isQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
@@ -262,6 +262,13 @@ func (a *Agent) hasOperatorSettings(rows table, row int) bool {
 	owner := a.entities.byIdentity["broker/"+scalarText(rows.Value(row, "broker"))]
 	return owner == nil || rows.Value(row, "maxSize") != any(owner.config.Int("defaultQueueLimit")) ||
 		isNonZero(rows.Value(row, "duplicateWindow")) || isNonZero(rows.Value(row, "generateQueueEvents"))
+}
+
+// touchesFileSubscription reports whether an operation on a name changes a subscription of the configuration file, or deletes its topic.
+func (a *Agent) touchesFileSubscription(op string, name any) bool {
+	return slices.ContainsFunc(a.currentConfig.Of("subscription"), func(e *config.Entity) bool {
+		return e.Str("name") == name || (op == opDelete && e.Str("topic") == name)
+	})
 }
 
 // checkTenantQueue is the tenantCheck for creating or updating a queue or topic. It refuses unknown attributes,

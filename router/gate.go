@@ -116,7 +116,8 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) permit {
 		}
 	}
 	p := who.permitAttach(a, others)
-	l.lacksDeclared = p.denied == nil && who.lacksDeclared(a)
+	l.lacksDeclared = p.denied == nil && who.lacksDeclared(a) &&
+		!(c.o.Role == RoleEdge && c.mayHost(queuelink.Record{Kind: queuelink.Live, Name: p.name.String()}))
 	if d := p.denied; d != nil && d.setting == "sources" && c.resumesSubscription(a) {
 		p.denied, p.routable = nil, false
 	}
@@ -148,15 +149,12 @@ func requestedAddress(a *amqp.Attach) string {
 	return t.address
 }
 
-// maxStoredName is the longest name that fits into a frame to an embedded broker.
-const maxStoredName = 64 << 10
-
 // permitAttach parses the address of an attach and applies the principal's rights. links is how many the peer already has in that
 // direction.
 func (who *principal) permitAttach(a *amqp.Attach, links int) permit {
 	written := requestedAddress(a)
 	name, full, err := who.tenant.Parse(written)
-	if err != nil && (err != address.ErrTooLong || len(written) > maxStoredName) {
+	if err != nil && (err != address.ErrTooLong || len(written) > address.MaxStoredBytes) {
 		return permit{denied: &denial{err: invalidAddress(err)}}
 	}
 	if name.IsZero() && written != "" { // a link route would make it an anonymous link

@@ -19,7 +19,7 @@ func (who *principal) lacksDeclared(a *amqp.Attach) bool {
 }
 
 func denyDeclared(name string) *denial {
-	return &denial{errUnauthorized, "sources", "receiver link '" + name + "'", ".  A declared subscription needs an item with '::'"}
+	return &denial{errUnauthorized, "a declared subscription needs an item with '::' among the sources", "receiver link '" + name + "'", ".  A declared subscription needs an item with '::'"}
 }
 
 // checkDeclared returns and logs the denial of a link to a name, or returns nil.

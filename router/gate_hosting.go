@@ -88,8 +88,11 @@ func (c *Conn) mayHaveLinks(host queuelink.Host, name string) bool {
 
 // mayServeRoute reports whether the link route of a restricted edge router may take a client's link. c may be nil.
 func (c *Conn) mayServeRoute(a *amqp.Attach, name address.Name) bool {
-	if c == nil || c.sponsor() == "" || name.IsZero() {
+	if c == nil || c.sponsor() == "" {
 		return true
+	}
+	if a.Coordinator != nil {
+		name = address.NameOf(queuelink.Coordinator)
 	}
 	peer := c.remote.Load()
 	list, delivers := peer.rights.hostingLists()
@@ -97,4 +100,21 @@ func (c *Conn) mayServeRoute(a *amqp.Attach, name address.Name) bool {
 		list = delivers
 	}
 	return list.Has(name.String(), c.o.User) || list.Has(strings.TrimPrefix(name.String(), string(peer.tenant)), c.o.User)
+}
+
+// MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
+func (c *Conn) MayRoute(key address.Key) bool {
+	peer := c.remote.Load()
+	if peer.sponsor == "" {
+		return true
+	}
+	sends, pattern, _ := key.Route()
+	list, delivers := peer.rights.hostingLists()
+	head, _ := pattern.Head()
+	if head = address.Trim(strings.TrimPrefix(head, string(peer.tenant))); !sends && head != queuelink.AnyTopic {
+		list = delivers
+	}
+	return slices.ContainsFunc([]string{head, strings.ReplaceAll(head, ".", "/"), strings.ReplaceAll(head, "/", ".")}, func(start string) bool {
+		return list.Has(start, c.o.User) || list.Enters(address.Space(start+"/"), c.o.User) || list.Enters(address.Space(start+"."), c.o.User) || start == ""
+	})
 }

@@ -73,7 +73,7 @@ func (s *statement) checkUser() bool {
 	if s.sponsor == "" {
 		return true
 	}
-	s.Properties = queuelink.Sponsored(s.Properties, s.mark[:8], s.actsFor)
+	s.Properties = queuelink.Sponsored(s.Properties, s.address.String(), s.mark[:8], s.actsFor)
 	tenant := queuelink.ParseTopicClient(s.Properties).Tenant
 	return tenant == "" || isTemporaryNode(s.address.String()) || s.actsFor(tenant)
 }

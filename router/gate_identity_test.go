@@ -22,8 +22,9 @@ func policyList(items string) *address.List { return address.NewList(strings.Fie
 
 // QUEUE 2.10.
 func TestIdentitiesOfARestrictedEdge(t *testing.T) {
-	c := restrictedEdge(&Rights{Sources: policyList("acme/site/* E")})
+	c := restrictedEdge(&Rights{Sources: policyList("acme/site/* gamma/news E")})
 	toBroker := queuelink.Address{Host: "H:broker", Queue: "acme/site/q"}.String()
+	long := strings.Repeat("t", 100) + "/"
 	user := func(name, scope string) amqp.Raw { return queuelink.UserProperties(queuelink.User(name, scope, "")) }
 	quota := func(p amqp.Raw) string {
 		user := queuelink.ParseUser(p)
@@ -43,6 +44,8 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		{"no user", toBroker, nil, quota, "true"},
 		{"its tenant", toBroker, user(strings.Repeat("j", 200), "acme/"), quota, `true"acme/"`},
 		{"another tenant", toBroker, user("joe", "beta/"), quota, "true"},
+		{"a tenant outside its space", toBroker, user("joe", "gamma/"), quota, "true"},
+		{"a long tenant", queuelink.Address{Host: "H:broker", Queue: long + "q"}.String(), user("joe", long), quota, "true" + queuelink.TenantOf(queuelink.InTenant("", long))},
 		{"its tenant's subscriber", toBroker, queuelink.TopicClient{Tenant: "acme/"}.Properties(""), quota, "true"},
 		{"another tenant's subscriber", toBroker, queuelink.TopicClient{Tenant: "beta/"}.Properties(""), quota, "refused"},
 		{"its tenant's coordinator", "", queuelink.WithTenant(nil, "acme/"), queuelink.ParseTenant, "acme/"},
@@ -76,7 +79,8 @@ func TestHostingIsARightOfItsOwn(t *testing.T) {
 		c, q := restrictedEdge(&tt.rights), address.NameOf("q")
 		got := fmt.Sprint(c.mayHaveLinks("E:b", "q"), c.mayHaveLinks("E:b", "q::s"), c.mayServeRoute(&amqp.Attach{Role: amqp.RoleSender}, q),
 			c.mayServeRoute(&amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{}}, q))
-		if got != tt.want {
+		routes := fmt.Sprint(c.MayRoute(address.RouteKey(true, "q/#")), c.MayRoute(address.RouteKey(false, "q/#")))
+		if got != tt.want || !strings.HasSuffix(got, routes) || c.MayRoute(address.RouteKey(true, "$coordinator/#")) {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 	}

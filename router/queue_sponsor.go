@@ -18,16 +18,21 @@ import (
 // sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
 func (c *Conn) sponsor() string { return c.remote.Load().sponsor }
 
-// sponsorOf computes that value. An edge router that may receive from any address and manage the network is not restricted.
+// sponsorOf computes that value. An edge router that may use and host any address, and manage the network is not restricted.
 func (c *Conn) sponsorOf(p *remotePeer) string {
 	if p.rights == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
 		return ""
 	}
-	may := p.rights.Permissions(p.tenant)
-	if may.Change && may.Scope == access.Network && hasAllAfter(p.rights.Sources, "", c.o.User) {
+	if r, user := p.rights, c.o.User; p.managesAll(user) && r.usesAll(user) && (r.Hosted == nil || hasAllAfter(r.Hosted, "", user)) {
 		return ""
 	}
 	return c.o.User + " in " + p.rights.Group
+}
+
+// managesAll reports whether a peer under policy may receive from any address and manage the network.
+func (p *remotePeer) managesAll(user string) bool {
+	may := p.rights.Permissions(p.tenant)
+	return may.Change && may.Scope == access.Network && hasAllAfter(p.rights.Sources, "", user)
 }
 
 // isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
@@ -182,6 +187,9 @@ func (d *queueDirectory) idConflict(c *Conn) string {
 	}
 	if sponsor == "" {
 		return ""
+	}
+	if c.remote.Load().managesAll(c.o.User) && d.names.ForgetRivals(sponsor, id) { // it has stated its own lists to release 0.3.0
+		d.r.postCall(func(*core) { d.change(func() {}) })
 	}
 	const ignored = "an edge router under a policy has the id of another router, so its queues are ignored: give it a unique id"
 	if rival := d.names.Rival(sponsor, id); rival != "" {

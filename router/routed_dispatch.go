@@ -87,7 +87,7 @@ func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 // credit they would come again, and use up their delivery attempts.
 func (c *lockedConn) returnSurplus(out *outLink, b *batch) {
 	p := out.pair
-	if p.pendingDetach != nil {
+	if p.pendingDetach != nil && !out.queue.at(0).settled {
 		c.routedQueueEmptied(out, b)
 		return
 	}

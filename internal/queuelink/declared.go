@@ -41,8 +41,8 @@ func CheckSelector(text string) error {
 	return err
 }
 
-// LacksDeclared reports whether sources that match a name still refuse it if it is a declared subscription to one topic (QUEUE 7.13).
+// LacksDeclared reports whether sources that match a name still refuse it if it is a declared subscription (QUEUE 7.13).
 func LacksDeclared(sources *address.List, name, user string) bool {
-	topic, _, ok := SplitDeclared(name)
-	return ok && !IsWildcard(topic) && !sources.HasSubscription(name, user)
+	_, _, ok := SplitDeclared(name)
+	return ok && !sources.HasSubscription(name, user)
 }

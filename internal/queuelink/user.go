@@ -1,6 +1,7 @@
 package queuelink
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"strconv"
@@ -102,15 +103,27 @@ func ParseUser(properties amqp.Raw) string {
 const propertyTenant amqp.Symbol = "qd.tenant"
 
 // Sponsored returns the properties of a restricted edge router's broker link with a user that no other peer has. sponsor names that
-// router's own user. The stated tenant stays only if allowed says so.
-func Sponsored(properties amqp.Raw, sponsor string, allowed func(tenant string) bool) amqp.Raw {
-	stated, suffix := ParseUser(properties), " behind "+sponsor
+// router's own user. The stated tenant stays only if the link's queue is in its space or, for one that is in none, if allowed says so.
+func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant string) bool) amqp.Raw {
+	stated, suffix := cmp.Or(ParseUser(properties), "clients"), " behind "+sponsor
 	if quoted := TenantOf(stated); quoted != "" {
-		if tenant, err := strconv.Unquote(quoted); err == nil && allowed(tenant) {
+		tenant, _ := strconv.Unquote(quoted)
+		if isInTenant(queue, quoted) || ((queue == "" || IsRouterName(queue)) && tenant != "" && allowed(tenant)) {
 			stated, suffix = strings.TrimSuffix(stated, " of "+quoted), suffix+" of "+quoted
 		}
 	}
 	return withProperty(properties, propertyUser, shorten(stated, maxUser-len(suffix))+suffix)
+}
+
+// isInTenant reports whether a name is in the space for which [TenantOf] returns quoted.
+func isInTenant(name, quoted string) bool {
+	const maxSpace = 256
+	for i := range min(len(name), maxSpace) {
+		if name[i] == '/' && TenantOf(InTenant("", name[:i+1])) == quoted {
+			return true
+		}
+	}
+	return false
 }
 
 // WithTenant returns the properties of a link to a coordinator with a tenant, or without any if that is "".

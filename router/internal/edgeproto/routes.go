@@ -160,7 +160,7 @@ func (t *Routes) Answered(q Question, routed bool) {
 // Judge returns the verdict on q, and the key of the best matching route, if any.
 func (t *Routes) Judge(q Question) (Verdict, address.Key) {
 	var key address.Key
-	if keys, ok := t.tree(q.Sends).Match(q.Address); ok {
+	if keys, ok := t.tree(q.Sends).MatchBounded(q.Address, nil); ok {
 		key = keys[0]
 	}
 	_, answered := t.answers[q]

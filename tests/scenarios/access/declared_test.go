@@ -63,7 +63,7 @@ func TestRestrictedEdgeRouterConsumesOnlyItsOwnDeclaredSubscriptions(t *testing.
 		const own = "site/news::audit"
 		hub := Interior(t, "H", VhostPolicy, EventsTemplate, billingSection)
 		site := Edge(t, "E", TopicSection("site/news"), Section("subscription", Attributes{"name": own}))
-		site.ConnectTo(hub.Group("site", "edge", `"targets": "*", "managementScope": "none", "sources": "_$qd.*, E, site/*, events*"`))
+		site.ConnectTo(hub.Group("site", "edge", `"targets": "_$qd.*, site/*", "managementScope": "none", "sources": "_$qd.*, E, site/*, events*"`))
 		Start(hub, site)
 		site.AwaitOnline(hub)
 		hub.AwaitOnline(site)

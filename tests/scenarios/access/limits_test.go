@@ -50,6 +50,8 @@ func TestLongNameIsRefusedWithTheLimit(t *testing.T) {
 			_, err = agent.Create("router.config.address", "a", Attributes{"prefix": "acme/" + name})
 			t.ExpectError(err, limitsText)
 		}
+		_, err := agent.Call("READ", "queue", strings.Repeat("a.", 1<<16), nil)
+		t.ExpectError(err, limitsText)
 		s.Sender(Named, tooLongNames[0][:address.MaxBytes-len("acme/")]).Put(Text("the longest"))
 	})
 }
@@ -111,7 +113,7 @@ func TestUpdateCountsAsATenantsCreate(t *testing.T) {
 		}
 		agent.ChangeQueue("acme/q.0", "waypoint", true)
 		s.Sender(Named, "q.more")
-		_, err := agent.Update("queue", "acme/q.1", Attributes{"waypoint": true})
+		_, err := agent.Update("queue", "acme/q.1", Attributes{"waypoint": 1.0})
 		t.ExpectError(err, "at most 1000")
 		agent.ChangeQueue("acme/q.1", "maxCount", int64(5))
 	})
@@ -121,8 +123,10 @@ func TestTenantLeavesTheFilesSubscription(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		agent := tenantAgent(t, tenantBeside(t, Section("topic", Attributes{"name": "acme/t"}), Section("subscription", Attributes{"name": "acme/t::audit"})))
-		_, err := agent.Call("DELETE", "subscription", "acme/t::audit", nil)
-		t.ExpectError(err, "operator")
+		for kind, name := range map[string]string{"subscription": "acme/t::audit", "queue": "acme/t::audit", "topic": "acme/t"} {
+			_, err := agent.Call("DELETE", kind, name, nil)
+			t.ExpectError(err, "operator")
+		}
 		agent.MustCreate("subscription", "acme/t::own", nil)
 		agent.Must("DELETE", "subscription", "acme/t::own", nil)
 	})

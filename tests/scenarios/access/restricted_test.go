@@ -646,3 +646,23 @@ func TestEdgeThatPrecedesItsNamesakeIsHeldBack(t *testing.T) {
 		home.ExpectQueued("orders", "m")
 	})
 }
+
+// QUEUE 2.10: a limit on the targets alone restricts a site, which keeps the queues that it has listed before.
+func TestSiteWithLimitedTargetsIsRestricted(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, _ := RestrictingHub(t, TopicSection("commands"))
+		site := Edge(t, "E", StoreSection(t), QueueSection("site/jobs"))
+		site.ConnectTo(hub.Group("readers", "edge", AnyAddress))
+		Start(hub, site)
+		hub.AwaitOnline(site)
+		hub.Publish("site/jobs", "before")
+		hub.Process.Terminate(t)
+		hub.Sections[slices.Index(hub.Sections, RouterVhost("readers", AnyAddress))] = RouterVhost("readers", `"sources": "*", "targets": "site/*, _$qd.*"`)
+		site.AddSection(TopicSection("commands"))
+		Start(hub)
+		hub.Publish("site/jobs", "after")
+		site.ExpectQueued("site/jobs", "before", "after")
+		hub.Connect(t).Receiver("commands", DurableSubscriber("d")).ExpectAttached()
+	})
+}

@@ -70,7 +70,7 @@ func TestDeclaredWildcardNeedsTheSourcesOfAllThatItMatches(t *testing.T) {
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		r := Standalone(t, Section("policy", Attributes{"enableVhostPolicy": "yes"}), Section("topicTemplate", Attributes{"prefix": "*"}),
 			Section("subscription", Attributes{"name": "acme/events.#::audit"}), Section("subscription", Attributes{"name": "events/#::audit"}),
-			RouterVhost("$default", `"sources": "*", "targets": "*"`), RouterVhost("acme", `"sources": "events*"`), RouterVhost("slash", `"sources": "events/*"`))
+			RouterVhost("$default", `"sources": "*", "targets": "*"`), RouterVhost("acme", `"sources": "events*, events.#::*"`), RouterVhost("slash", `"sources": "events/*, events/#::*"`))
 		tenant, slash := r.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme"}), r.Listen(Attributes{"policyVhost": "slash"})
 		Start(r)
 		Dial(t, tenant).Session().Receiver("events.#::audit").ExpectRefusalWith(amqp.ErrCondUnauthorizedAccess, "disallowed") // it matches acme/.events

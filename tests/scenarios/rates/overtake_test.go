@@ -311,7 +311,11 @@ func TestCommitAtALimitedEdgeRouter(t *testing.T) {
 			}
 			d.Finish()
 			ExpectRolledBackBy(t, "", d.Outcome())
-			c.ExpectDetach(CondRollback)
+			if commit == "waits" {
+				c.ExpectDetach(CondRollback)
+			} else { // it has become a rollback (RT L42)
+				c.Declare().Commit()
+			}
 			r.far.Agent(t).Await("queue", "routed", Attributes{"msgDepth": 0})
 		})
 	}

@@ -248,7 +248,7 @@ func TestLostSubscriberRefusesNoPublish(t *testing.T) {
 func TestLinkWithoutResumptionLeavesAnotherBrokersHandover(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
-		name := strings.Repeat("n", 250)
+		name := strings.Repeat("n", 225)
 		first, second := Interior(t, "A", StoreSection(t), TopicSection(name)), Interior(t, "B", StoreSection(t), TopicSection(name))
 		access := Interior(t, "X").Join(first)
 		access.ConnectTo(second.Listen(Attributes{"role": "inter-router", "maxFrameSize": 512}))

@@ -56,7 +56,7 @@ queue {
 	c.waitRow("busy", "maxMessagesPerSecond 5")
 	c.open("configure?type=tokenIssuer&entity=tokenIssuer/corp")
 	c.waitRow("corp", issuertest.Issuer, `["k"]`)
-	c.click("7 more settings")
+	c.click("12 more settings")
 	c.fill("groupsClaim", "roles")
 	c.click("Save")
 	c.waitRow("corp", "roles")
