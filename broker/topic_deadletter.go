@@ -62,14 +62,12 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 // counts as undeliverable unless they all get it. original is the payload that it has in n.
 func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
-	failure := topic.enterTopic(k, letter, matched)
-	if failure != nil {
-		matched = nil
-	}
+	topic.enterTopic(k, letter, matched)
 	copies := topic.newPublication(k, letter, matched)
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
+	var failure *amqp.Error
 	if len(matched) == 0 {
-		failure = cmp.Or(failure, errNoTaker)
+		failure = errNoTaker
 	}
 	source, _ := n.q.Get(seq)
 	taken := false

@@ -3,7 +3,6 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -27,8 +26,6 @@ const (
 
 var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}
 
-var errPathTooLong = &amqp.Error{Description: fmt.Sprintf("it has already passed %d topics as a dead letter", maxPathTopics)}
-
 // annotationText returns the text of a queued payload's message annotation, or "".
 func annotationText(payload []byte, key amqp.Symbol) string {
 	s, _ := amqp.WalkMessage(payload, amqp.DepthProperties, true)
@@ -47,6 +44,14 @@ func pathOf(payload []byte) []string {
 func setPath(m *queue.Message, path []string) {
 	if text := strings.Join(path, " "); text != annotationText(m.Payload, deadLetterPath) {
 		rewritePayload(m, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(deadLetterPath), Value: text}}))
+	}
+}
+
+func removePath(m *queue.Message) {
+	if annotationText(m.Payload, deadLetterPath) != "" {
+		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
+		m.Payload = withoutAnnotations(m.Payload, &s, func(key []byte) bool { return string(key) == deadLetterPath })
+		m.Size = uint32(len(m.Payload))
 	}
 }
 
@@ -76,23 +81,22 @@ func (n *node) extendPath(m *queue.Message) []string {
 func passesOn(d *queue.Definition) bool { return d.DeadLetterAddress != "" || d.ExpiryAddress != "" }
 
 // enterTopic adds the topic n to the path of a dead letter that the matched subscriptions want.
-func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) *amqp.Error {
+func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) {
 	if !slices.ContainsFunc(matched, func(s *node) bool { return passesOn(s.q.Definition) }) {
-		return nil
+		return
 	}
 	k.work += len(matched) + int(letter.Size>>14)
 	path, step := pathOf(letter.Payload), n.pathStep()
 	for i := 0; i+1 < len(path); i += 2 {
 		if path[i] == step && slices.ContainsFunc(matched, func(s *node) bool { return s.pathStep() == path[i+1] }) {
 			setPath(letter, append(path, returnMark+path[i+1]))
-			return nil
+			return
 		}
 	}
 	if len(path) >= 2*maxPathTopics {
-		return errPathTooLong
+		step = returnMark + step // it names no subscription, so all get repeats
 	}
 	setPath(letter, append(path, step))
-	return nil
 }
 
 // wouldMultiply reports whether a message of n is a repeat, and an address could pass it on.

@@ -442,3 +442,23 @@ func TestChainOfDeadLettersThroughATopicLosesNothing(t *testing.T) {
 		r.Agent(t).Await("queue", "parked", Attributes{"msgDepth": 2})
 	})
 }
+
+// QUEUE 7.14.
+func TestRetriesByAnOperatorAreNoLoop(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "work", "deadLetterAddress": "failed"}),
+			Section("topic", Attributes{"name": "failed", "deadLetterAddress": "work"}), Section("subscription", Attributes{"name": "failed::s"}))
+		Start(r)
+		r.Publish("work", "job")
+		worker, agent := r.Connect(t).Receiver("work"), r.Agent(t)
+		for range 12 {
+			worker.Fetch("job").Settle(StateRejected)
+			agent.Await("queue", "failed::s", Attributes{"msgDepth": 1})
+			agent.Must("MOVE", "queue", "failed::s", Attributes{"to": "work"})
+		}
+		worker.Fetch("job").Settle(StateRejected)
+		r.Connect(t).Receiver("failed::s").Fetch("job").Settle(StateRejected)
+		worker.Fetch("job")
+	})
+}
