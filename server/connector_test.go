@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,7 +37,10 @@ func scriptedConnector(t *testing.T, log *[]string, script ...attempt) *connecto
 	t.Helper()
 	start := time.Now()
 	n := 0
+	var mu sync.Mutex // attempts to several targets overlap
 	note := func(format string, args ...any) {
+		mu.Lock()
+		defer mu.Unlock()
 		*log = append(*log, fmt.Sprintf("%v ", time.Since(start))+fmt.Sprintf(format, args...))
 	}
 	return &connector{
