@@ -93,6 +93,7 @@ type remotePeer struct {
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
 	sponsor           string // see Conn.sponsor
+	confinement       string // see Conn.confinement
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 	dispatch          bool   // the peer is a router of Qpid Dispatch
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
@@ -334,7 +335,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.heartbeat.Store(int64(max(t/2, 20*time.Millisecond))) // CFG L12
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
-	peer.sponsor = c.sponsorOf(peer)
+	peer.confinement, peer.sponsor = c.trustOf(peer)
 	c.remote.Store(peer)
 	e.intercept(&admission)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
@@ -79,6 +80,15 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	return hasQueue(receives, rec.Name, user) && (delivers.Has(rec.Name, user) || (declared && delivers.Has(topic, user)))
 }
 
+// mayList is mayHost for an entry of the edge router's own list.
+func (c *Conn) mayList(key directory.Key) bool {
+	rec := queuelink.Record{Kind: queuelink.Live, Name: key.Name}
+	if key.Template {
+		rec.Kind = queuelink.Template
+	}
+	return c.mayHost(rec)
+}
+
 // mayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
 // of a temporary node states the host that has created it.
 func (c *Conn) mayHaveLinks(host queuelink.Host, name string) bool {
@@ -88,7 +98,7 @@ func (c *Conn) mayHaveLinks(host queuelink.Host, name string) bool {
 
 // mayServeRoute reports whether the link route of a restricted edge router may take a client's link. c may be nil.
 func (c *Conn) mayServeRoute(a *amqp.Attach, name address.Name) bool {
-	if c == nil || c.sponsor() == "" {
+	if c == nil || c.confinement() == "" {
 		return true
 	}
 	if a.Coordinator != nil {
@@ -105,7 +115,7 @@ func (c *Conn) mayServeRoute(a *amqp.Attach, name address.Name) bool {
 // MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
 func (c *Conn) MayRoute(key address.Key) bool {
 	peer := c.remote.Load()
-	if peer.sponsor == "" {
+	if peer.confinement == "" {
 		return true
 	}
 	sends, pattern, _ := key.Route()

@@ -20,7 +20,7 @@ type statement struct {
 	principal
 	*amqp.Attach
 	address address.Name
-	sponsor string // see Conn.sponsor
+	sponsor string // see Conn.confinement
 	mark    string // a hash of that, in hexadecimal
 }
 
@@ -30,7 +30,7 @@ func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	if c.o.Role != RoleEdge || c.r.opts.Mode != Interior {
 		return true
 	}
-	s := statement{principal: c.principal(), Attach: a, address: name, sponsor: c.sponsor()}
+	s := statement{principal: c.principal(), Attach: a, address: name, sponsor: c.confinement()}
 	if s.sponsor != "" {
 		s.mark = fmt.Sprintf("%x", sha256.Sum256([]byte(s.sponsor)))
 	}

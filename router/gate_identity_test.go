@@ -14,7 +14,7 @@ import (
 func restrictedEdge(rights *Rights) *Conn {
 	c := &Conn{r: &Router{opts: Options{Mode: Interior}}, o: ConnOptions{Role: RoleEdge}}
 	c.o.User = "shop"
-	c.remote.Store(&remotePeer{container: "E", rights: rights, sponsor: "shop in sites"})
+	c.remote.Store(&remotePeer{container: "E", rights: rights, sponsor: "shop in sites", confinement: "shop in sites"})
 	return c
 }
 

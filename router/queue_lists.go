@@ -60,6 +60,9 @@ func (d *queueDirectory) hasOlderNeighbour() bool {
 func (d *queueDirectory) beginExchange(c *Conn, relation directory.Relation) {
 	if c.exchangesLists() && d.exchanges[c] == nil && d.r.open.all[c.o.ID] != nil {
 		d.exchanges[c] = &listExchange{d: d, conn: c, peer: d.names.AddPeer(c.ContainerID(), relation, c.sponsor())}
+		if c.confinement() != "" {
+			d.exchanges[c].peer.MayList = c.mayList
+		}
 		d.scheduleReconcile()
 	}
 }

@@ -18,21 +18,24 @@ import (
 // sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
 func (c *Conn) sponsor() string { return c.remote.Load().sponsor }
 
-// sponsorOf computes that value. An edge router that may use and host any address, and manage the network is not restricted.
-func (c *Conn) sponsorOf(p *remotePeer) string {
-	if p.rights == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
-		return ""
-	}
-	if r, user := p.rights, c.o.User; p.managesAll(user) && r.usesAll(user) && (r.Hosted == nil || hasAllAfter(r.Hosted, "", user)) {
-		return ""
-	}
-	return c.o.User + " in " + p.rights.Group
-}
+// confinement returns the user and group of an edge router whose policy limits it in any way, or "". The gate checks its links.
+func (c *Conn) confinement() string { return c.remote.Load().confinement }
 
-// managesAll reports whether a peer under policy may receive from any address and manage the network.
-func (p *remotePeer) managesAll(user string) bool {
-	may := p.rights.Permissions(p.tenant)
-	return may.Change && may.Scope == access.Network && hasAllAfter(p.rights.Sources, "", user)
+// trustOf computes those two values. An edge router that may receive from any address and manage the network states its own lists. All its
+// interior routers must agree on that, whatever their release.
+func (c *Conn) trustOf(p *remotePeer) (confinement, sponsor string) {
+	r, user := p.rights, c.o.User
+	if r == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
+		return "", ""
+	}
+	who, may := user+" in "+r.Group, r.Permissions(p.tenant)
+	switch {
+	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", user):
+		return who, who
+	case !r.usesAll(user) || (r.Hosted != nil && !hasAllAfter(r.Hosted, "", user)):
+		return who, ""
+	}
+	return "", ""
 }
 
 // isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
@@ -187,9 +190,6 @@ func (d *queueDirectory) idConflict(c *Conn) string {
 	}
 	if sponsor == "" {
 		return ""
-	}
-	if c.remote.Load().managesAll(c.o.User) && d.names.ForgetRivals(sponsor, id) { // it has stated its own lists to release 0.3.0
-		d.r.postCall(func(*core) { d.change(func() {}) })
 	}
 	const ignored = "an edge router under a policy has the id of another router, so its queues are ignored: give it a unique id"
 	if rival := d.names.Rival(sponsor, id); rival != "" {

@@ -23,6 +23,9 @@ const (
 
 // A Peer is the exchange of lists on one connection.
 type Peer struct {
+	// MayList, unless nil, limits the names in the lists of the peer's own brokers. A list with another name is ignored, so its host is observed.
+	MayList func(Key) bool
+
 	d        *Directory
 	router   string
 	relation Relation
@@ -300,7 +303,7 @@ func (p *Peer) merge(u *update) {
 	case u.version > d.highestVersion():
 	case l != nil && l.owned:
 		d.defend(l, u)
-	case !p.accepts(l, u):
+	case !p.accepts(l, u), p.exceedsRights(u):
 	case !u.whole && l.digestAfter(u.entries) != u.digest:
 		p.asking[u.ID] = struct{}{}
 	default:
@@ -308,6 +311,18 @@ func (p *Peer) merge(u *update) {
 		p.noteUplink(l)
 		d.forgetIfFormerlyOwn(l)
 	}
+}
+
+func (p *Peer) exceedsRights(u *update) bool {
+	if router, _ := u.Host.Names(); p.MayList == nil || router != p.router || u.forgotten {
+		return false
+	}
+	for key, e := range u.entries {
+		if e != nil && !p.MayList(key) {
+			return true
+		}
+	}
+	return false
 }
 
 // highestVersion returns the limit for the versions that peers send. It rises with the clock and stays far below the limit of the encoding, so

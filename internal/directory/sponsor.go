@@ -13,23 +13,11 @@ import (
 // not show that: it may be the edge router's own, from an uplink to an older router.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	for _, l := range d.ofRouter[router] {
-		if l.isRivalOf(sponsor) {
+		if !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID() {
 			rival = max(rival, l.Host)
 		}
 	}
 	return rival
-}
-
-func (l *list) isRivalOf(sponsor string) bool {
-	return !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID()
-}
-
-// ForgetRivals forgets the offline lists that [Directory.Rival] finds, and reports whether there were any.
-func (d *Directory) ForgetRivals(sponsor, router string) (found bool) {
-	for _, l := range d.ofRouter[router] {
-		found = (l.isRivalOf(sponsor) && d.Forget(l.ID) == nil) || found
-	}
-	return found
 }
 
 // IsSponsored reports whether a host is a broker of a restricted edge router.
