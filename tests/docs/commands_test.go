@@ -33,20 +33,16 @@ var byHand = map[string]string{
 // Every block of commands in the user documentation is run by a test.
 func TestEveryCommandHasATest(t *testing.T) {
 	// The pages whose sh blocks are run.
-	followed := []string{"README.md", "docs/clients.md", "docs/install.md", "docs/migration.md", "docs/migration-skupper.md", "docs/tutorial.md",
-		"examples/tenants/README.md"}
-	for _, name := range guides {
-		followed = append(followed, "docs/"+name+".md")
-	}
+	followed := append(guides(t), followedElsewhere...)
 	// The indented commands that are run.
 	run := map[string]string{
-		"docs/install.md":            "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
-		"docs/kubernetes.md":         "^helm install ",                                       // tests/packages
-		"docs/client-examples.md":    "^keytool ",                                            // TestJavaProgramOfClientExamples of tests/interop
-		"docs/cluster-operations.md": ".",                                                    // TestClusterCommands
-		"docs/cluster-recovery.md":   ".",                                                    // TestClusterCommands
-		"docs/site-failover.md":      ".",                                                    // TestReplicationCommands
-		"docs/performance.md":        "^perf ",                                               // TestProfileCommand of tests/packages
+		"docs/install.md":             "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/kubernetes.md":          "^helm install ",                                       // tests/packages
+		"docs/client-examples.md":     "^keytool ",                                            // TestJavaProgramOfClientExamples of tests/interop
+		"docs/operate/clusters.md":    ".",                                                    // TestClusterCommands
+		"docs/operate/recovery.md":    ".",                                                    // TestClusterCommands
+		"docs/operate/second-site.md": ".",                                                    // TestReplicationCommands
+		"docs/performance.md":         "^perf ",                                               // TestProfileCommand of tests/packages
 	}
 	for name := range byHand {
 		run["examples/"+name+"/README.md"] = "."
@@ -132,7 +128,7 @@ func TestClusterCommands(t *testing.T) {
 	t.Parallel()
 	dir := rig.CopyExample(t, "cluster", nil)
 	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
-	page := rig.ReadFile(t, "docs/cluster-operations.md") + rig.ReadFile(t, "docs/cluster-recovery.md")
+	page := rig.ReadFile(t, "docs/operate/clusters.md") + rig.ReadFile(t, "docs/operate/recovery.md")
 	me.instead["10.0.0.1"], me.instead["queues.backup"] = routers[0].Addr(t), filepath.Join(t.TempDir(), "queues.backup")
 	me.waitOutput("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
 	me.waitOutput("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
@@ -174,11 +170,11 @@ func TestClusterCommands(t *testing.T) {
 	}
 }
 
-// The commands of docs/site-failover.md work at the second site of the example.
+// The commands of docs/operate/second-site.md work at the second site of the example.
 func TestReplicationCommands(t *testing.T) {
 	testsize.Long(t)
 	t.Parallel()
-	second, me, page := startRouters(t, rig.CopyExample(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), rig.ReadFile(t, "docs/site-failover.md")
+	second, me, page := startRouters(t, rig.CopyExample(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), rig.ReadFile(t, "docs/operate/second-site.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
 	me.waitOutput("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
 	const resume = "qdreplicate 10.0.1.1 --resume from-a" // TestBridgeReportsGap runs it at a gap

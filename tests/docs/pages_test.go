@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,7 +23,7 @@ func TestTutorial(t *testing.T) {
 		t.Skip("the tutorial applies only to the programs of this tree")
 	}
 	t.Parallel()
-	text := rig.ReadFile(t, "docs/tutorial.md")
+	text := rig.ReadFile(t, "docs/start/tutorial.md")
 	r := newReader(t)
 	r.useFreePorts(text)
 	r.instead["make build"] = "make -n build" // the rig has built the programs
@@ -32,12 +33,14 @@ func TestTutorial(t *testing.T) {
 	r.waitJobs()
 }
 
-// guides are the pages that TestGuides follows.
-var guides = []string{
-	"addresses", "authentication", "backup", "brokers", "client-examples", "client-ids", "clusters", "configuration", "console",
-	"dead-letters", "drain", "edge", "memory", "monitoring", "network", "policy", "production", "queues", "rate-limits", "reloading", "replication",
-	"salvage", "subscriptions", "tls", "tokens", "tools", "tracing", "topics", "transactions", "troubleshooting", "websocket",
+// guides returns the pages with commands, other than those that have a test of their own.
+func guides(t *testing.T) []string {
+	return slices.DeleteFunc(userPages(t), func(name string) bool {
+		return !strings.HasPrefix(name, "docs/") || slices.Contains(followedElsewhere, name) || len(rig.FencedBlocks(rig.ReadFile(t, name), "sh")) == 0
+	})
 }
+
+var followedElsewhere = []string{"README.md", "docs/start/install.md", "docs/start/tutorial.md", "docs/migrate/migration.md", "examples/tenants/README.md"}
 
 // Each guide works from top to bottom in an empty directory, and leaves no process running.
 func TestGuides(t *testing.T) {
@@ -52,10 +55,10 @@ func TestGuides(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, name := range guides {
-		t.Run(name, func(t *testing.T) {
+	for _, name := range guides(t) {
+		t.Run(strings.TrimSuffix(filepath.Base(name), ".md"), func(t *testing.T) {
 			t.Parallel()
-			text := rig.ReadFile(t, "docs/"+name+".md")
+			text := rig.ReadFile(t, name)
 			if strings.Contains(text, "from proton") {
 				rig.NeedProton(t)
 			}
@@ -83,7 +86,7 @@ func TestInstallGuide(t *testing.T) {
 	r := newReader(t)
 	r.instead["make build"] = "make -n build" // the rig has built the programs
 	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
-	r.followPage(rig.ReadFile(t, "docs/install.md"))
+	r.followPage(rig.ReadFile(t, "docs/start/install.md"))
 	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
 		script, err := os.ReadFile(filepath.Join(home, ".local/share/bash-completion/completions", program))
 		if err != nil || !strings.Contains(string(script), program) {
@@ -110,8 +113,7 @@ func TestMigrationGuides(t *testing.T) {
 	r.exec(fmt.Sprintf("cd %q", dir))
 	r.instead["/etc/qpid-dispatch"] = dir
 	r.instead["5672"], r.instead["5682"] = fmt.Sprint(old.Port(t, "clients")), "0"
-	r.followPage(rig.ReadFile(t, "docs/migration.md"))
-	r.followPage(rig.ReadFile(t, "docs/migration-skupper.md"))
+	r.followPage(rig.ReadFile(t, "docs/migrate/migration.md"))
 
 	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "bridge.conf")))
 	client, ctx := rig.Dial(t, bridge.URL(t), nil)
@@ -130,14 +132,14 @@ func TestMigrationGuides(t *testing.T) {
 // userPages returns the paths of the pages for users, relative to the root.
 func userPages(t *testing.T) (names []string) {
 	t.Helper()
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "examples/*/README.md"} {
+	for _, pattern := range []string{"README.md", "docs/README.md", "docs/*/*.md", "docs/reference/details/*.md", "examples/*/README.md"} {
 		matches, err := fs.Glob(os.DirFS(rig.Root()), pattern)
 		if err != nil {
 			t.Fatal(err)
 		}
 		names = append(names, matches...)
 	}
-	return names
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "docs/spec/") })
 }
 
 // A conf block that names no file is a valid part of an interior router's configuration.

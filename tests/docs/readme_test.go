@@ -41,7 +41,7 @@ func exampleConf(t *testing.T) string {
 }
 
 // Every command of the README succeeds or, if it starts the router, leaves it
-// listening. The commands of docs/clients.md use the same router.
+// listening.
 func TestREADMECommands(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("the README applies only to the programs of this tree")
@@ -51,7 +51,6 @@ func TestREADMECommands(t *testing.T) {
 	if len(blocks) == 0 {
 		t.Fatal("README.md has no commands")
 	}
-	blocks = append(blocks, rig.FencedBlocks(rig.ReadFile(t, "docs/clients.md"), "sh")...)
 	me := newReader(t, "CONF="+exampleConf(t))
 	running := false
 	seen := map[string]bool{}

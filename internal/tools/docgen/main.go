@@ -17,7 +17,7 @@ func main() {
 	}
 }
 
-// generatedDirs are the directories that contain only generated files.
+// generatedDirs are the directories that contain only generated files, apart from their subdirectories.
 var generatedDirs = []string{"docs/reference", "docs/man"}
 
 // metricsPage is kept as it is. Its source is what running routers serve, so TestMetricsReference in package server generates it.
@@ -30,8 +30,11 @@ func writeDocs(root string) error {
 		return err
 	}
 	for _, folder := range generatedDirs {
-		if err := os.RemoveAll(filepath.Join(root, folder)); err != nil {
-			return err
+		stale, _ := filepath.Glob(filepath.Join(root, folder, "*.*"))
+		for _, path := range stale {
+			if err := os.Remove(path); err != nil {
+				return err
+			}
 		}
 		if err := os.MkdirAll(filepath.Join(root, folder), 0o755); err != nil {
 			return err
