@@ -1,9 +1,17 @@
 // Package server assembles a running router from a configuration: the router core, the management agent, the embedded
-// brokers, the listeners and the connectors. A test starts it in the same way as a program:
+// brokers, the listeners and the connectors. Package servertest starts one for a test. With your own configuration:
 //
 //	srv, err := server.New(cfg, server.Options{Version: "test"})
-//	go srv.Run(ctx)
-//	<-srv.Ready()
+//	if err != nil {
+//		return err
+//	}
+//	done := make(chan error, 1)
+//	go func() { done <- srv.Run(ctx) }()
+//	select {
+//	case err := <-done: // the port is taken, for example
+//		return err
+//	case <-srv.Ready():
+//	}
 //	addr := srv.Addr("my-listener")
 //
 // New applies the whole configuration but starts no listener or connector. Run binds the listeners, starts the connectors

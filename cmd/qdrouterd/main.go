@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/devconfig"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/logging"
 	"qdrouter/server"
@@ -47,7 +48,7 @@ through a queue:
   qdmanage -b 127.0.0.1:5672 receive orders
 
 To use your own configuration, run qdrouterd -c FILE. To validate it first,
-run qdrouterd --check -c FILE.
+run qdrouterd --check -c FILE. For queues on first use, run qdrouterd --dev.
 
 `
 
@@ -68,6 +69,10 @@ type command struct {
 	expandEnv     bool
 	ignorePolicy  bool   // --insecure-ignore-policy, which has no effect
 	completion    string // the shell; "" when not given
+
+	dev        bool
+	devArgs    map[string]string // the options that only --dev takes, by name
+	devOptions devconfig.Options
 }
 
 func (c *command) options() []option {
@@ -83,6 +88,10 @@ func (c *command) options() []option {
 		{short: 'T', long: "test-hooks", set: flag(&c.testHooks)},
 		{short: 'v', long: "version", set: flag(&c.version)},
 		{short: 'h', long: "help", set: flag(&c.help)},
+		{long: "dev", added: true, set: flag(&c.dev)},
+		c.devOption("port"),
+		c.devOption("console-port"),
+		c.devOption("data-dir"),
 		{long: "check", added: true, set: flag(&c.check)},
 		{long: "strict", added: true, set: flag(&c.strict)},
 		{long: "expand-env", added: true, set: flag(&c.expandEnv)},
@@ -103,6 +112,13 @@ func printUsage(w io.Writer, argv0 string) {
   -T, --test-hooks             Shorten periodic checks, for tests
   -v, --version                Print the version
   -h, --help                   Print this help
+      --dev                    Run a development broker without a file or login
+                               (on 127.0.0.1, or on $QDROUTER_DEV_HOST)
+      --port=PORT              With --dev, listen on PORT
+                               (default 5672; 0 selects a free port)
+      --console-port=PORT      With --dev, serve the console on PORT
+                               (default 5673, or a free port with --port)
+      --data-dir=PATH          With --dev, store the queues in PATH
       --check                  Check the configuration, then exit
       --strict                 With --check, also fail on warnings
       --expand-env             Replace ${NAME} in the configuration by its value
@@ -116,9 +132,15 @@ restart, and reopens its log files.
 
 func defaultConfig() string { return filepath.Join(sysconfdir, "qpid-dispatch", "qdrouterd.conf") }
 
+// isMissingDefault reports whether path is the default configuration file, and that does not exist.
+func isMissingDefault(path string) bool {
+	_, err := os.Stat(path)
+	return path == defaultConfig() && errors.Is(err, os.ErrNotExist)
+}
+
 func main() {
 	signal.Ignore(syscall.SIGPIPE) // the router must survive the exit of its log reader
-	c := command{argv0: os.Args[0]}
+	c := command{argv0: os.Args[0], devArgs: map[string]string{}}
 	if cli.IsCompletionRequest(os.Args[1:]) {
 		os.Exit(runCompletionRequest(os.Args[1:], c.options()))
 	}
@@ -146,6 +168,12 @@ func main() {
 		fmt.Fprintf(os.Stderr, "Unexpected arguments: %s\n\n", strings.Join(words, " "))
 		printUsage(os.Stdout, c.argv0)
 		os.Exit(1)
+	}
+	if err := c.parseDevOptions(); err != nil {
+		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
+		os.Exit(1)
+	}
+	switch {
 	case c.check:
 		os.Exit(c.runCheck())
 	case c.daemon:
@@ -159,10 +187,14 @@ func main() {
 // loadConfig reads the configuration file. If none was named and the default file does not exist, it returns the built-in
 // configuration and sets builtIn.
 func (c *command) loadConfig() (cfg *config.Config, builtIn bool, err error) {
+	if c.dev {
+		cfg, err = devconfig.New(c.devOptions)
+		return cfg, false, err
+	}
 	path := c.config
 	if !c.configGiven {
 		path = defaultConfig()
-		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		if isMissingDefault(path) {
 			cfg, err := config.Parse("built-in configuration", config.FormatConf, []byte(builtinConfig))
 			return cfg, true, err
 		}
@@ -267,6 +299,9 @@ func (c *command) run(report *os.File) int {
 		select {
 		case <-srv.Ready():
 			systemd.notify(stateReady)
+			if c.dev {
+				fmt.Print(devBanner(srv, c.devOptions))
+			}
 			if builtIn && foreground {
 				fmt.Print(firstRunHints)
 			}

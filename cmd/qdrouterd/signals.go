@@ -16,7 +16,7 @@ import (
 // rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
 // could block.
 func (c *command) rereadConfig() (cfg *config.Config, builtIn bool, err error) {
-	if err := safefile.Check(c.config); c.configGiven && err != nil {
+	if err := safefile.Check(c.config); c.configGiven && !c.dev && err != nil {
 		return &config.Config{}, false, err
 	}
 	return c.loadConfig()

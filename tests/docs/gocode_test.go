@@ -15,6 +15,7 @@ func TestGoCodeOfGuides(t *testing.T) {
 	for page, example := range map[string]string{
 		"docs/topics.md":          "examples/go/subscriber/main.go",
 		"docs/client-examples.md": "examples/go/request/main.go",
+		"docs/develop/testing.md": "server/servertest/example_test.go",
 	} {
 		blocks := rig.FencedBlocks(rig.ReadFile(t, page), "go")
 		if len(blocks) == 0 {

@@ -61,4 +61,8 @@ func TestImage(t *testing.T) {
 		m.waitOutput(fmt.Sprintf("curl -si 127.0.0.1:%d/%s", monitor, probe), "^HTTP/1.1 200")
 	}
 	m.run(fmt.Sprint("buildah run --isolation chroot router -- qdstat --doctor -b 127.0.0.1:", management))
+
+	dev := freeport.Get(t)
+	start(t, fmt.Sprint("buildah run --isolation chroot --cap-drop all --env QDROUTER_DEV_HOST=127.0.0.1 router -- ", entry, " --dev --port ", dev))
+	m.waitOutput(fmt.Sprintf("dist/bin/qdmanage -b 127.0.0.1:%d send orders hello && dist/bin/qdmanage -b 127.0.0.1:%[1]d receive orders", dev), "hello$")
 }
