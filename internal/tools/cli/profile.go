@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -205,18 +206,48 @@ func (s settings) setLine(flags *pflag.FlagSet, line, dir string) error {
 	case s[name] != "":
 		return fmt.Errorf("%s is set twice", name)
 	}
+	value, err := profileValue(f, value, dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
 	if u, _ := client.ParseURL(value); name == "bus" && u.User+u.Password != "" {
 		return errors.New("the URL cannot contain a login: use sasl-username and sasl-password-file")
 	}
-	if _, isFile := f.Annotations[fileAnnotation]; isFile && !filepath.IsAbs(value) {
-		if rest, inHome := strings.CutPrefix(value, "~/"); inHome {
-			home, err := os.UserHomeDir()
-			if err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
-			dir, value = home, rest
-		}
-		value = filepath.Join(dir, value)
-	}
 	return s.set(f, value)
+}
+
+var (
+	trailingComment  = regexp.MustCompile(`\s+#.*`)
+	commentAfterUser = regexp.MustCompile(`\s+#(\s.*|$)`) // "till #1" is a name
+)
+
+// profileValue returns the value of an option in a profile in dir, without a trailing comment. The name of an existing file is not cut.
+func profileValue(f *pflag.Flag, text, dir string) (value string, err error) {
+	if f.Name == "sasl-username" {
+		return commentAfterUser.ReplaceAllString(text, ""), nil
+	}
+	value = trailingComment.ReplaceAllString(text, "")
+	if _, isFile := f.Annotations[fileAnnotation]; !isFile {
+		return value, nil
+	}
+	whole, _ := profilePath(text, dir) // an error recurs below
+	if _, err := os.Stat(whole); err == nil {
+		return whole, nil
+	}
+	return profilePath(value, dir)
+}
+
+// profilePath resolves the name of a file in a profile in dir.
+func profilePath(name, dir string) (string, error) {
+	if filepath.IsAbs(name) {
+		return name, nil
+	}
+	if rest, inHome := strings.CutPrefix(name, "~/"); inHome {
+		home, err := os.UserHomeDir()
+		if err != nil {
+			return "", err
+		}
+		dir, name = home, rest
+	}
+	return filepath.Join(dir, name), nil
 }

@@ -133,3 +133,22 @@ func TestWorldWritableProfileGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestTrailingCommentInAProfile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	os.WriteFile("key # 2", nil, 0o600)
+	for line, want := range map[string]string{
+		"bus: a:1 # ann@example.com":  "a:1",
+		"timeout: 5\t#seconds":        "5",
+		"sasl-username: ann  # admin": "ann",
+		"sasl-username: till #1":      "till #1",
+		"ssl-key: a#b # see ../c":     "a#b",
+		"ssl-key: key # 2":            "key # 2",
+	} {
+		s := settings{}
+		name, _, _ := strings.Cut(line, ":")
+		if err := s.setLine(new(Connection).Flags(), line, "."); err != nil || s[name] != want {
+			t.Errorf("%q: got %q, %v; want %q", line, s[name], err, want)
+		}
+	}
+}
