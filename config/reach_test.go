@@ -77,9 +77,17 @@ func TestUnadmitted(t *testing.T) {
 		return "vhost {\n hostname: v\n groups: {\n  \"" + name + "\": {" + text + "}\n }\n}\n"
 	}
 	good := group("g", `"users": "*", "remoteHosts": "*", "sources": "a*, q.${user}", "targetPattern": "a.#"`)
+	pinned := on + good + "listener { policyVhost: v }\n" + strings.Replace(group("$connector", ""), "hostname: v", "hostname: $default\n aliases: w", 1)
+	const unselected = "no listener can select the vhost '$default'"
 	for _, tt := range []struct{ file, want string }{
 		{"listener {\n}\n", ""},
 		{on + good + "listener {\n policyVhost: v\n}\nlistener {\n port: 1\n}\n", ""},
+		{pinned, unselected},
+		{pinned + "router { mode: interior }\nlistener {\n port: 1\n role: inter-router\n}\nconnector { port: 2 }\n", unselected},
+		{pinned + "listener {\n port: 1\n http: yes\n websockets: no\n}\n", unselected},
+		{pinned + "listener {\n port: 1\n http: yes\n}\n", ""},
+		{pinned + "listener {\n port: 1\n policyVhost: w\n}\n", ""},
+		{pinned + "connector { policyVhost: w }\n", ""},
 		{good, "c.conf:1: vhost: vhost sections are ignored"},
 		{"policy {\n maxMessageSize: 100\n}\n", "policy maxMessageSize: this limit is ignored unless enableVhostPolicy is yes"},
 		{on + "listener {\n}\n", "c.conf:4: listener: every client is refused"},

@@ -21,13 +21,14 @@ func TestTenantsThatShareASpaceAreReported(t *testing.T) {
 	two := tenant("acme") + tenant("acme2")
 	for _, tt := range []struct{ name, file, want string }{
 		{"own listeners", two, ""},
-		{"own vhosts", policy + vhost("acme") + vhost("acme2") + vhost("$default") + two, ""},
+		{"own vhosts", policy + vhost("acme") + vhost("acme2") + two, ""},
+		{"an unused default", policy + vhost("acme") + vhost("acme2") + vhost("$default") + two, "no listener can select the vhost '$default'"},
 		{"an alias", policy + vhost("acme") + tenant("acme") + tenant("www.acme"), ""},
 		{"vhosts by host name", policy + vhost("acme") + vhost("beta") + byHost, ""},
 		{"own dead letters", two + "queue {\n name: acme/q\n deadLetterAddress: acme/dead\n}\n", ""},
 		{"the operator's dead letters", two + "queue {\n name: acme/q\n deadLetterAddress: dead\n}\n", ""},
 
-		{"no vhost section", policy + vhost("acme") + vhost("$default") + tenant("acne"), "share that vhost's address space with every other tenant without a vhost section; did you mean 'acme'?"},
+		{"no vhost section", policy + vhost("acme") + vhost("$default") + tenant("acme") + tenant("acne"), "share that vhost's address space with every other tenant without a vhost section; did you mean 'acme'?"},
 		{"multiTenant forgotten", tenant("beta") + "listener {\n policyVhost: acme\n}\nqueue {\n name: acme/q\n}\n", "clients of 'acme' are not confined"},
 		{"a pattern", patterns + vhost("*.example") + tenant("a.example"), "shares the address space *.example/"},
 		{"host names without policy", byHost, "any client can enter any tenant's address space"},

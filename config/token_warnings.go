@@ -59,18 +59,10 @@ func (c *Config) tokenVhosts() (reached, tenants map[string]bool) {
 		}
 	}
 	for _, e := range c.Of("listener") {
-		if e.Str("tokenIssuer") == "" || e.Str("role") == "inter-router" {
+		if e.Str("tokenIssuer") == "" {
 			continue
 		}
-		hosts := all
-		if name := e.Str("policyVhost"); name != "" {
-			host, found := vhosts.Find(name)
-			if !found {
-				host = c.Policy().Str("defaultVhost")
-			}
-			hosts = []string{host}
-		}
-		for _, host := range hosts {
+		for _, host := range c.selectableVhosts(e, vhosts, all) {
 			reached[host] = true
 			tenants[host] = tenants[host] || e.Bool("multiTenant")
 		}

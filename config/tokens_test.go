@@ -58,7 +58,7 @@ func TestTokenSettings(t *testing.T) {
 		{plain + `, ["listener", {"host": "localhost", "tokenIssuer": "corp"}]`, "without a token"},
 		{fixed + vhost("a", "") + listener(`, "policyVhost": "a", "multiTenant": true`), "other tenants"},
 		{fixed + vhost("a", `, "tokenGroups": "corp:a"`) + listener(`, "policyVhost": "a", "multiTenant": true`), ""},
-		{fixed + vhost("a", "") + vhost("b", "") + listener(`, "policyVhost": "a"`), ""},
+		{fixed + vhost("a", "") + vhost("b", "") + listener(`, "policyVhost": "a"`) + `, ["listener", {"port": "1", "policyVhost": "b"}]`, ""},
 		{fixed + vhost("a", "") + vhost("b", "") + listener(`, "policyVhost": "a"`) + listener(`, "port": "1", "policyVhost": "b"`), "admits the same tokens"},
 		{valid, "every token has all rights"},
 		{valid + `, ["router", {"mode": "interior"}], ["listener", {"port": "1", "role": "inter-router", "tokenIssuer": "corp"}]`, "join as a router"},

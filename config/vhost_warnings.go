@@ -57,7 +57,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			}
 		}
 	}
-	return append(problems, c.tenantWarnings(vhosts)...)
+	return slices.Concat(problems, c.unselectedVhostWarnings(vhosts, byName), c.tenantWarnings(vhosts))
 }
 
 // ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests. claims says that
