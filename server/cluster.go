@@ -21,6 +21,16 @@ import (
 // clusterCacheSize is how many bytes of stored messages a clustered broker keeps in memory.
 const clusterCacheSize = 64 << 20
 
+// clusterListenAddress returns the address on which this router listens for the other members of the cluster c.
+func clusterListenAddress(c *config.Entity, members []config.ClusterMember) string {
+	for _, m := range members {
+		if m.ID == c.Str("member") && c.Str("listen") == "" {
+			return m.Address
+		}
+	}
+	return c.Str("listen")
+}
+
 // createClusteredBroker makes this router a member of the cluster c that replicates a broker's queues: it listens for the other
 // members, creates the member and registers the broker in s.brokers. While the member is the leader, the broker is open and
 // connected to the router like a standalone one.
@@ -42,14 +52,11 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		opt.Fault = func() error { return o.Fault(store.StepWrite) }
 	}
 	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
-	listen := c.Str("listen")
+	listen := clusterListenAddress(c, members)
 	for _, p := range members {
 		opt.Members = append(opt.Members, cluster.Peer{ID: p.ID, Address: p.Address})
 		if p.ID != opt.Member {
 			continue
-		}
-		if listen == "" {
-			listen = p.Address
 		}
 		host, _, _ := net.SplitHostPort(p.Address)
 		for _, l := range s.cfg.Of("listener") {

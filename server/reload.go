@@ -83,6 +83,11 @@ func (s *Server) logConfigWarnings(cfg *config.Config) {
 	for _, p := range slices.Concat(queueWarnings(cfg), clusterNetworkWarnings(cfg)) {
 		s.logf(logging.Container, logging.Warning, "%v", p)
 	}
+	if s.opts.Network == nil { // a simulated network has its own host names
+		for _, p := range loopbackWarnings(cfg, bindAddrs) {
+			s.logf(logging.ConnMgr, logging.Warning, "%v", p)
+		}
+	}
 	for _, p := range cfg.Unadmitted() {
 		s.logf(logging.Policy, logging.Warning, "%v", p)
 	}
