@@ -167,7 +167,7 @@ func (who *principal) permitAttach(a *amqp.Attach, links int) permit {
 	p := permit{name: full, routable: err == nil, tooLong: err != nil}
 	if who.rights != nil {
 		p.denied = cmp.Or(who.checkLinkLimit(a, links), who.checkClientID(a, false), who.checkTerminus(a, written, name))
-		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name))
+		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name), who.checkRoutedCoordinator(a))
 	}
 	reserved := slices.ContainsFunc([]string{t.address, name.String(), p.name.String()}, isDirectoryAddress)
 	if p.denied == nil && reserved && (!isBrokerLink || !who.isRouter || t.dynamic) {
@@ -204,7 +204,7 @@ func (who *principal) checkLinkLimit(a *amqp.Attach, links int) *denial {
 }
 
 // checkTerminus returns nil if the principal may attach a link to the requested address, given in both its forms (CFG 7.3, RT E26, E27).
-// A control link of an edge router counts as a coordinator link.
+// A control link of an edge router counts as an anonymous sender.
 func (who *principal) checkTerminus(a *amqp.Attach, written string, name address.Name) *denial {
 	r, t, receives := who.rights, terminusOf(a), a.Role == amqp.RoleReceiver
 	s := r.sideOf(a)
@@ -212,6 +212,8 @@ func (who *principal) checkTerminus(a *amqp.Attach, written string, name address
 	named := s.role + " link '" + written + "'"
 	switch to, _ := queuelink.ParseAddress(t.address); {
 	case to.Claimant != "" && !receives && !t.dynamic: // the link acts only for a receiver that has passed this check
+		return nil
+	case a.Coordinator != nil && !receives: // each link that does a transaction's work passes this check
 		return nil
 	case t.dynamic && written != "" && !listed:
 		return &denial{errUnauthorized, s.listName, named, " based on dynamic " + s.terminus + " address"}
@@ -233,6 +235,14 @@ func (who *principal) checkTerminus(a *amqp.Attach, written string, name address
 		return &denial{errUnauthorized, s.listName, named, " based on link " + s.terminus + " name"}
 	}
 	return nil
+}
+
+// checkRoutedCoordinator keeps the rule of 1.19 for an external broker's coordinator, which counts as an anonymous sender (CFG P13).
+func (who *principal) checkRoutedCoordinator(a *amqp.Attach) *denial {
+	if a.Coordinator == nil || who.rights.AnonymousSender {
+		return nil
+	}
+	return &denial{errUnauthorized, "allowAnonymousSender", "anonymous sender", ""}
 }
 
 // checkRoutedWildcard returns nil unless a receiver's address is a wildcard that matches more than the principal's sources. The broker behind a

@@ -143,7 +143,7 @@ func TestRights(t *testing.T) {
 		{"receivers at the limit", without(func(r *Rights) { r.MaxReceivers, r.MaxSenders = 2, 5 }), dynamic, 2, "maxReceivers 2"},
 		{"an anonymous sender", &all, sender("", nil), 0, ""},
 		{"an anonymous sender without permission", without(func(r *Rights) { r.AnonymousSender = false }), sender("", nil), 0, "allowAnonymousSender"},
-		{"a coordinator", without(func(r *Rights) { r.AnonymousSender = false }), &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, 0, "allowAnonymousSender"},
+		{"a coordinator", without(func(r *Rights) { r.AnonymousSender = false }), &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, 0, ""},
 		{"a dynamic source", &all, dynamic, 0, ""},
 		{"routed by an allowed address", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, ""},
 		{"routed by a forbidden address", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("out.x")}}, 0, "sources"},
@@ -168,6 +168,15 @@ func TestRights(t *testing.T) {
 		}
 		if got != tt.want || d != nil && d.err != cond {
 			t.Errorf("%s: refused by %q with %+v, want %q", tt.name, got, d, tt.want)
+		}
+	}
+}
+
+func TestRoutedCoordinatorNeedsAnonymousSender(t *testing.T) {
+	for _, allowed := range []bool{false, true} {
+		who := &principal{rights: &Rights{AnonymousSender: allowed}}
+		if d := who.permitAttach(&amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, 0).deniedIfRouted; (d == nil) != allowed {
+			t.Errorf("allowAnonymousSender %v: denial %+v", allowed, d)
 		}
 	}
 }

@@ -80,6 +80,25 @@ func TestPolicyRefusalFailsCommit(t *testing.T) {
 	}
 }
 
+func TestTransactionNeedsNoAnonymousSender(t *testing.T) {
+	t.Parallel()
+	r := Standalone(t, QueueSection("q"), Section("policy", Attributes{"enableVhostPolicy": "yes"}),
+		Section("vhost", Attributes{"hostname": "$default", "allowUnknownUser": "yes", "groups": `{
+        "$default": {"remoteHosts": "*", "sources": "q", "targets": "q"}
+    }`}))
+	direct := r.Listen(Attributes{"role": "broker"})
+	Start(r)
+	AwaitQueue(t, r.Clients, "q")
+	for _, port := range []int{r.Clients, direct} {
+		s := Dial(t, port).Session()
+		x := s.Controller().Declare()
+		x.Post(s.Sender(Named, "q"), Text("a"))
+		x.Commit()
+		Accept(s.Receiver("q").ExpectOnly("a")...)
+		s.Conn.Close()
+	}
+}
+
 // nonQueueNetwork starts two routers. The first hosts the queue "q". Addresses with the prefix "topic" are multicast.
 func nonQueueNetwork(t *testing.T, hostSections ...string) (host, second *Router) {
 	multicast := Section("address", Attributes{"prefix": "topic", "distribution": "multicast"})
