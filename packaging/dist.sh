@@ -28,6 +28,12 @@ for command in dist/bin/*; do
     "$command" --completion=fish >"dist/completion/fish/$name.fish"
 done
 
+# The manual, and the files that it links to. Debian allows executable files only among the examples.
+mkdir dist/doc
+xargs git ls-files -z <packaging/manual.txt | xargs -0 cp --parents -t dist/doc
+find dist/doc -type f ! -path 'dist/doc/examples/*' -exec chmod 644 {} +
+chmod -R u=rwX,go=rX dist/doc
+
 # The licenses of the libraries in the programs ask to go along with them.
 {
     cat NOTICE
@@ -50,7 +56,7 @@ cat >dist/changelog.yaml <<END
   packager: The qdrouter authors <qdrouter@qdrouter.invalid>
   deb: {urgency: medium, distributions: [stable]}
   changes:
-    - note: What changed is in CHANGELOG.md of the sources
+    - note: What changed is in /usr/share/doc/qdrouter/CHANGELOG.md
 END
 
 for format in deb rpm; do
@@ -59,7 +65,7 @@ done
 for command in dist/bin/*; do
     $GO run $CYCLONEDX bin -json -version "v${VERSION#v}" -output "dist/${command##*/}.cdx.json" "$command"
 done
-rm -r dist/man dist/completion dist/third-party.gz dist/changelog.yaml
+rm -r dist/doc dist/man dist/completion dist/third-party.gz dist/changelog.yaml
 cd dist
 sha256sum bin/* ./*.deb ./*.rpm ./*.json >SHA256SUMS
 ls -l ./*.deb ./*.rpm

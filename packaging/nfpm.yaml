@@ -56,6 +56,5 @@ contents:
   - {src: packaging/deb/copyright, dst: /usr/share/doc/qdrouter/copyright, packager: deb, file_info: {mode: 0o644}}
   - {src: packaging/deb/lintian-overrides, dst: /usr/share/lintian/overrides/qdrouter, packager: deb, file_info: {mode: 0o644}}
   - {src: LICENSE, dst: /usr/share/licenses/qdrouter/LICENSE, packager: rpm, type: license, file_info: {mode: 0o644}}
-  - {src: docs/*.md, dst: /usr/share/doc/qdrouter/docs, file_info: {mode: 0o644}}
-  - {src: docs/reference/, dst: /usr/share/doc/qdrouter/docs/reference, file_info: {mode: 0o644}}
+  - {src: dist/doc, dst: /usr/share/doc/qdrouter, type: tree}
   - {src: dist/third-party.gz, dst: /usr/share/doc/qdrouter/third-party.gz, file_info: {mode: 0o644}}

@@ -36,7 +36,7 @@ func TestInstallRefusesAnUnexpandedTilde(t *testing.T) {
 
 func TestFirstJobFromTheDeb(t *testing.T) {
 	dir := t.TempDir()
-	localMachine(t).run("dpkg-deb -x dist/*.deb " + dir + "; cd " + dir + "/usr/share/doc/qdrouter/docs; test -s tools.md; test -s reference/queue.md")
+	localMachine(t).run("dpkg-deb -x dist/*.deb " + dir + "; xargs git ls-files <packaging/manual.txt | xargs -I{} cmp {} " + dir + "/usr/share/doc/qdrouter/{}")
 	checkFirstJob(t, dir+"/usr/sbin", dir+"/usr/bin", dir+"/usr/share/qdrouter/qdrouterd.conf")
 }
 
