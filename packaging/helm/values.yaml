@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values.
+# docs/deploy/kubernetes.md explains these values.
 
 image: qdrouter
 imagePullSecrets: []
@@ -27,6 +27,8 @@ queues:
 tls:
   secretName: ""   # a Secret with the keys tls.crt and tls.key
   plaintext: true  # false closes port 5672
+  # The TLS versions. If "", they are "TLSv1.2 TLSv1.3" with groups, tokenIssuer or console, and otherwise all.
+  protocols: ""
 
 # Mutual TLS between the routers.
 network:
@@ -37,6 +39,21 @@ network:
 # Clients must log in if this is set.
 users:
   secretName: ""  # a Secret whose key "users" is a file made with qdusers
+
+# Clients must also log in if this is set. It has the attributes of a tokenIssuer section, whose name is "tokens" by default:
+# {issuer: "https://login.example.com", audience: qdrouter, groupsClaim: groups}
+tokenIssuer: {}
+
+# The clients' user groups, each with the settings of a vhost's group: {apps: {users: app, sources: "orders*", targets: "orders*"}}
+# The defaults are remoteHosts "*", allowAnonymousSender, allowDynamicSource and managementScope "none". A token's claim selects a
+# group with users only through tokenGroups. A client in no group gets "$default", or is refused if that is not defined.
+# Without groups, every client may use every address, but not management.
+groups: {}
+
+# The web console, on port 5674.
+console:
+  enabled: false  # for kubectl port-forward, without a login
+  expose: false   # true serves it at the Service RELEASE-console instead, with the clients' TLS, login and groups
 
 # Sections to add to the configuration of every router, such as queues, addresses and connectors.
 extraConfig: ""
@@ -68,7 +85,7 @@ disruptionBudget:
 networkPolicy:
   enabled: true
   clients: []     # NetworkPolicy peers that may reach the client ports; any, if empty
-  monitoring: []  # those that may reach port 8080; any, if empty
+  monitoring: []  # those that may reach port 8080 and an exposed console; any, if empty
 
 serviceAccount:
   create: false

@@ -8,6 +8,7 @@ A listener without a host accepts both IPv4 and IPv6, and so does the cluster's 
 {{- else }}
 {{- $name := include "qdrouter.name" . }}
 {{- $domain := include "qdrouter.domain" . }}
+{{- $console := .Values.console | default dict }}
 {{- $networked := include "qdrouter.networked" . -}}
 router {
     id: {{ $name }}-{{ $ordinal }}
@@ -21,8 +22,15 @@ router {
     usersFile: /etc/qdrouter/users/users
     {{- end }}
 }
+{{- if .Values.tokenIssuer }}
+tokenIssuer {
+    name: {{ include "qdrouter.issuerName" . }}
+    {{- range $key, $value := omit .Values.tokenIssuer "name" }}{{ if $value }}
+    {{ $key }}: {{ include "qdrouter.attribute" $value }}
+    {{- end }}{{ end }}
+}
+{{- end }}
 {{- if .Values.tls.plaintext }}
-# Clients may send and receive, but not use management.
 listener {
     name: clients
     port: 5672
@@ -34,6 +42,10 @@ sslProfile {
     name: clients-tls
     certFile: /etc/qdrouter/tls/tls.crt
     privateKeyFile: /etc/qdrouter/tls/tls.key
+    {{- /* Values for chart 0.3.0 have none of these, and their clients may need older versions. */}}
+    {{- if or .Values.tls.protocols .Values.groups .Values.tokenIssuer $console.enabled }}
+    protocols: {{ .Values.tls.protocols | default "TLSv1.2 TLSv1.3" }}
+    {{- end }}
 }
 listener {
     name: secure-clients
@@ -52,7 +64,25 @@ listener {
     saslMechanisms: ANONYMOUS
     policyVhost: operators
 }
-# Probes and /metrics need no login. /metrics/detailed names users and hosts, and is refused.
+{{- if $console.enabled }}
+listener {
+    name: console
+    port: 5674
+    console: yes
+    websockets: no
+    {{- if $console.expose }}
+    metrics: no
+    sslProfile: clients-tls
+    requireSsl: yes
+    {{- include "qdrouter.clientSettings" . }}
+    {{- else }}
+    host: 127.0.0.1
+    saslMechanisms: ANONYMOUS
+    policyVhost: operators
+    {{- end }}
+}
+{{- end }}
+# Probes and /metrics need no login. /metrics/detailed names users and hosts, and needs management rights.
 listener {
     name: monitor
     port: 8080
@@ -68,6 +98,7 @@ sslProfile {
     caCertFile: /etc/qdrouter/network/ca.crt
     certFile: /etc/qdrouter/network/tls.crt
     privateKeyFile: /etc/qdrouter/network/tls.key
+    protocols: TLSv1.2 TLSv1.3
 }
 listener {
     name: routers
@@ -104,18 +135,28 @@ brokerCluster {
 }
 {{- end }}
 {{- end }}
-policy {
-    enableVhostPolicy: yes
-}
-{{- include "qdrouter.vhost" (list "clients" "*" "none") }}
-{{- include "qdrouter.vhost" (list "operators" "127.0.0.1" "network") }}
+{{- include "qdrouter.policy" . }}
 {{ .Values.extraConfig }}
 {{- end }}
 {{- end }}
 {{- end }}
 
+{{- /* A value in the conf format, which has JSON's escapes. Unescaped, "#" would start a comment and "{" a map. */}}
+{{- define "qdrouter.attribute" -}}
+{{- if kindIs "map" . }}{{ toPrettyJson . | indent 4 | trim }}
+{{- else }}{{ toJson . | trimPrefix `"` | trimSuffix `"` | replace "#" `\u0023` | replace "{" `\u007b` }}
+{{- end }}
+{{- end }}
+
+{{- define "qdrouter.issuerName" -}}
+{{ include "qdrouter.attribute" (.Values.tokenIssuer.name | default "tokens") }}
+{{- end }}
+
 {{- define "qdrouter.clientSettings" }}
-    {{- if .Values.users.secretName }}
+    {{- if .Values.tokenIssuer }}
+    tokenIssuer: {{ include "qdrouter.issuerName" . }}
+    {{- end }}
+    {{- if include "qdrouter.login" . }}
     authenticatePeer: yes
     {{- else }}
     authenticatePeer: no

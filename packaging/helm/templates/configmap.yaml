@@ -1,4 +1,5 @@
 {{- include "qdrouter.validate" . -}}
+{{- include "qdrouter.validateAccess" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -15,7 +15,7 @@ spec:
         - port: {{ int .port }}
         {{- end }}
     - from: {{ include "qdrouter.value" .Values.networkPolicy.monitoring }}
-      ports: [{port: 8080}]
+      ports: [{port: 8080}{{ if include "qdrouter.consoleExposed" . }}, {port: 5674}{{ end }}]
     - from:
         - podSelector:
             matchLabels: {{ include "qdrouter.labels" . }}

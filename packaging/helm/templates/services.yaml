@@ -25,3 +25,16 @@ spec:
   ports:
     - {name: routers, port: 55671}
     - {name: cluster, port: 5770}
+{{- if include "qdrouter.consoleExposed" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ printf "%s-console" (include "qdrouter.name" .) | quote }}
+  labels: {{ include "qdrouter.labels" . }}
+spec:
+  sessionAffinity: ClientIP  # a login is valid at one router only
+  selector: {{ include "qdrouter.labels" . }}
+  ports:
+    - {name: https, port: 5674}
+{{- end }}
