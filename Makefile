@@ -331,12 +331,17 @@ prometheus:
 chromium:
 	@command -v chromium >/dev/null || $(INSTALL_PACKAGES) chromium
 
-interop-tools: bin/rabbitmq4/installed java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python
+interop-tools: bin/rabbitmq4/installed bin/helm4/installed console java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python
 
 # Debian has only RabbitMQ 3.
 bin/rabbitmq4/installed:
 	@command -v micromamba >/dev/null || { echo "Install micromamba, which installs RabbitMQ 4 in bin/."; exit 1; }
 	rm -rf $(@D) && micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge rabbitmq-server=4.2.5 erlang=27.3.4
+	@touch $@
+
+bin/helm4/installed:
+	@command -v micromamba >/dev/null || { echo "Install micromamba, which installs Helm in bin/."; exit 1; }
+	rm -rf $(@D) && micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge kubernetes-helm=4.2.0
 	@touch $@
 
 java:

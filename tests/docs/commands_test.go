@@ -37,7 +37,7 @@ func TestEveryCommandHasATest(t *testing.T) {
 	// The indented commands that are run.
 	run := map[string]string{
 		"docs/install.md":             "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
-		"docs/kubernetes.md":          "^helm install ",                                       // tests/packages
+		"docs/deploy/kubernetes.md":   "^helm install ",                                       // tests/packages
 		"docs/client-examples.md":     "^keytool ",                                            // TestJavaProgramOfClientExamples of tests/interop
 		"docs/operate/clusters.md":    ".",                                                    // TestClusterCommands
 		"docs/operate/recovery.md":    ".",                                                    // TestClusterCommands

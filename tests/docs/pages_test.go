@@ -175,7 +175,7 @@ func TestConfigurationFragments(t *testing.T) {
 }
 
 func TestSecureClusterTakes25Lines(t *testing.T) {
-	conf := rig.FencedBlocks(rig.ReadFile(t, "docs/production.md"), "conf")[0]
+	conf := rig.FencedBlocks(rig.ReadFile(t, "docs/deploy/production.md"), "conf")[0]
 	if n := strings.Count(fileHeader.ReplaceAllString(conf, ""), "\n"); n > 25 {
 		t.Errorf("a node's configuration has %d lines, want at most 25", n)
 	}

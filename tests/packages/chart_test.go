@@ -132,12 +132,12 @@ func checkClusterRelease(t *testing.T, m machine) {
 	const certificate = `kubectl get secret router-network -o jsonpath='{.data}'`
 	before := m.run(certificate)
 
-	values := rig.FencedBlocks(rig.ReadFile(t, "docs/kubernetes.md"), "yaml")[0]
+	values := rig.FencedBlocks(rig.ReadFile(t, "docs/deploy/kubernetes.md"), "yaml")[0]
 	writeFile(t, os.Getenv("HOME")+"/values.yaml", []byte(values))
-	m.run(`echo secret | dist/bin/qdusers -f ~/users add alice; kubectl create secret generic router-users --from-file ~/users
+	m.run(`echo secret | dist/bin/qdusers -f ~/users add app; kubectl create secret generic router-users --from-file ~/users
 openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=router -addext subjectAltName=IP:127.0.0.12 -keyout ~/tls.key -out ~/tls.crt
 kubectl create secret tls router-tls --cert ~/tls.crt --key ~/tls.key
-helm upgrade router packaging/helm -f ~/values.yaml
+helm upgrade router packaging/helm -f ~/values.yaml --set tls.plaintext=true
 kubectl get poddisruptionbudget/router networkpolicy/router`)
 	if m.run(certificate) != before {
 		t.Error("an upgrade has replaced the network's certificate")
@@ -150,7 +150,7 @@ kubectl get poddisruptionbudget/router networkpolicy/router`)
 	for _, p := range pods {
 		p.waitReady(t)
 	}
-	const login = "--sasl-username alice --sasl-password secret -t 30 "
+	const login = "--sasl-username app --sasl-password secret -t 30 "
 	m.run(fmt.Sprintf("dist/bin/qdmanage -b amqps://%s --ssl-trustfile ~/tls.crt %s send orders kept --durable", pods[1].address(5671), login))
 	m.waitOutput(pods[0].tool("qdmanage", 5673, "query --type router.node id")+" | grep -c router-", "^3$")
 	for _, port := range []int{5672, 55671} {
@@ -199,7 +199,7 @@ func checkGrowth(t *testing.T, m machine) {
 	for _, p := range pods {
 		p.router.Terminate(t)
 	}
-	job := rig.FencedBlocks(rig.ReadFile(t, "docs/kubernetes.md"), "yaml")[1]
+	job := rig.FencedBlocks(rig.ReadFile(t, "docs/reference/details/helm-chart.md"), "yaml")[0]
 	writeFile(t, os.Getenv("HOME")+"/job.yaml", []byte(job))
 	command := m.run("kubectl apply --validate=strict --warnings-as-errors --dry-run=server -f ~/job.yaml -o jsonpath='{..containers[0].command[*]}'")
 	m.run("cp dist/bin/qdcluster " + pods[0].root + "; chroot --userspec=65532:65532 " + pods[0].root + " /" + command)
@@ -250,7 +250,7 @@ func newPods(t *testing.T, m machine, release string) (pods []*pod) {
 	var set statefulSet
 	get("statefulset/"+release, &set)
 	spec, hosts, ports := set.Spec.Template.Spec, "", map[int]int{}
-	for _, port := range []int{55671, 5671, 5672, 5673, 5770, 8080} {
+	for _, port := range []int{55671, 5671, 5672, 5673, 5674, 5770, 8080} {
 		ports[port] = freeport.Get(t)
 	}
 	for i := range set.Spec.Replicas {
