@@ -24,7 +24,7 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 		}
 	}
 	for _, folder := range generatedDirs {
-		present, err := filepath.Glob(filepath.Join(root, folder, "*"))
+		present, err := filepath.Glob(filepath.Join(root, folder, "*.*"))
 		if err != nil {
 			t.Fatal(err)
 		}
