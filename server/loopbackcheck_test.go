@@ -16,7 +16,8 @@ func TestHostNameOnLoopbackGetsAWarning(t *testing.T) {
 		return bindAddrs(ctx, cmp.Or(hosts[host], host), family)
 	}
 	cluster := func(own, other, more string) string {
-		return fmt.Sprintf("router { id: a }\nbroker { dataDir: d }\nbrokerCluster {\nmembers: a=%s:5770, b=%s:5770, c=127.0.0.3:5770\nrouterPort: 5701\n%s\n}\n", own, other, more)
+		return fmt.Sprintf("router { id: a }\nsslProfile {\nname: t\ncaCertFile: ca\ncertFile: c\nprivateKeyFile: k\n}\n"+
+			"broker { dataDir: d }\nbrokerCluster {\nmembers: a=%s:5770, b=%s:5770, c=127.0.0.3:5770\nrouterPort: 5701\nsslProfile: t\n%s\n}\n", own, other, more)
 	}
 	for _, tt := range []struct{ file, want string }{
 		{cluster("own", "mq2", ""), "own resolves to the loopback address 127.0.1.1 here, so other machines cannot connect: set listen to 0.0.0.0:5770"},

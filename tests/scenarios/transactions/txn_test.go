@@ -88,7 +88,6 @@ func TestTransactionNeedsNoAnonymousSender(t *testing.T) {
     }`}))
 	direct := r.Listen(Attributes{"role": "broker"})
 	Start(r)
-	AwaitQueue(t, r.Clients, "q")
 	for _, port := range []int{r.Clients, direct} {
 		s := Dial(t, port).Session()
 		x := s.Controller().Declare()
