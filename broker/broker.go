@@ -190,8 +190,8 @@ func (b *Broker) recoverFrom(s Store) error {
 	return nil
 }
 
-// Close sends a close frame on every connection and waits for the connections to end. It then closes the store, which first commits
-// its pending batches.
+// Close sends a close frame on every connection and waits for the connections to end. It then stores the transient messages of durable
+// queues, and closes the store, which first commits its pending batches.
 func (b *Broker) Close() (err error) {
 	if b.elsewhere != nil {
 		return nil
@@ -209,27 +209,16 @@ func (b *Broker) Close() (err error) {
 		b.serving.Wait()
 		b.stopJobs()
 		b.logParkedLosses()
+		w := &stopWriter{unsure: map[queue.ID]int64{}}
 		if b.core.store != nil {
-			b.storeForRestart()
+			b.storeForRestart(w)
 			err = b.core.store.Close()
 		}
+		b.logStopLosses(w)
 		close(b.stop)
 		b.running.Wait()
 	})
 	return err
-}
-
-// storeForRestart stores what a single broker needs to resume the links that it has just lost.
-func (b *Broker) storeForRestart() {
-	if b.opts.Store != nil {
-		return
-	}
-	b.awaitPendingBatches()
-	k := b.lock()
-	defer k.unlock()
-	k.trimReaches()
-	k.storeVolatile()
-	k.saveJournal()
 }
 
 var errStopped = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the broker is stopped"}

@@ -188,6 +188,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	if bound.resumes && k.offerResumption(el, r, nil) {
 		l.record = k.newSenderRecord(bound.LinkID)
 		l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
+		if l.n != nil && l.n.q.Definition.Durable {
+			l.record.durableQueue = l.n.q.ID
+		}
 	}
 	el.Owner = l
 	el.Attach(r)

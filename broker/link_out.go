@@ -157,7 +157,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 		d.RawTag = l.markTag(k, seq, &m)
 	}
 	l.closeGroupIfLast(seq, &m)
-	if m.Durable { // any other ends with the process, and must not wait for the disk
+	if m.Durable { // a crash loses any other, which must not wait for the disk
 		l.reach.noteDelivery(k, seq)
 	}
 	after := delivery{l: l, seq: seq, durable: m.Durable}

@@ -289,17 +289,17 @@ func TestDiskQuota(t *testing.T) {
 				b, r := startWithTenants(t, dir, tt.limits)
 				r.enqueue(member("acme", 0), "acme/a", 6, stored)
 				r.enqueue(tt.second, "acme/b", 4, stored)
-				for range 2 {
+				for restarts := range int64(2) { // each stores one transient message, even beyond the quota
 					l := r.link("any sender", "acme/b")
 					wantLimit(t, r.deliver(l, nil, stored), setting)
 					wantNone(t, r.deliver(l, nil, messageOfSize(10_000)))
 					r.enqueue(member("beta", 0), "beta/q", 2, stored)
-					if used := usageOf(b, acme).Disk; used/10_000 != 10 {
-						t.Errorf("the tenant has %d bytes on disk, want 10 messages", used)
+					if used := usageOf(b, acme).Disk; used/10_000 != 10+restarts {
+						t.Errorf("the tenant has %d bytes on disk, want %d messages", used, 10+restarts)
 					}
 					b, r = restart(t, b, dir, tt.limits)
 				}
-				_, err := b.Purge("acme/a", 3)
+				_, err := b.Purge("acme/a", 5)
 				mustSucceed(t, err)
 				a, other, x := r.link("publisher", "acme/a"), r.link("publisher", "acme/b"), r.newTxn()
 				for _, l := range []uint32{a, a, other, other} {

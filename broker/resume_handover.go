@@ -108,8 +108,7 @@ func (k *core) storeVolatile() (size int) {
 	}
 	for _, r := range k.senders {
 		if r.volatile {
-			r.stored = r.enqueued.Clone()
-			k.ledger.put(&r.entry)
+			r.markAllStored(k)
 		}
 	}
 	k.writeLedger()

@@ -151,11 +151,16 @@ func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 	if last == 0 {
 		return false
 	}
+	n.keepSuspects(k, last)
+	return true
+}
+
+// keepSuspects has the next process mark the messages up to last.
+func (n *node) keepSuspects(k *core, last queue.Seq) {
 	if r := k.reachOf(n); r != nil {
 		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)
 		k.ledger.put(&r.entry)
 	}
-	return true
 }
 
 // forgetReach removes the reach of a deleted queue, if it has one.

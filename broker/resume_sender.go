@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/storeid"
 )
@@ -18,6 +19,8 @@ type senderRecord struct {
 	stored   queuelink.Numbers // those whose messages outlast a restart
 	volatile bool              // the link leads to a topic or a temporary queue, whose other messages outlast a handover
 	entry    ledgerEntry
+
+	durableQueue queue.ID // the link's queue if that is durable, so that its other messages outlast an orderly stop; otherwise 0
 
 	// Set once the link has ended.
 	account  account
@@ -48,6 +51,12 @@ func (in *incomingMessage) noteEnqueued(k *core, stored bool) {
 		r.stored.Add(in.number)
 		k.ledger.put(&r.entry)
 	}
+}
+
+// markAllStored records that a handover or stop has stored the link's other messages too, so that its router does not send them again.
+func (r *senderRecord) markAllStored(k *core) {
+	r.stored = r.enqueued.Clone()
+	k.ledger.put(&r.entry)
 }
 
 // linkEnded forgets the record if the router has closed its link, and otherwise keeps it for an inquiry. The link's parked messages are

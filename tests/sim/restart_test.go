@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// TestOrderlyRestartsExcuseNothing restarts a single broker while messages with and without the durable flag are in flight, queued and
+// unsettled (QUEUE 9.8). Each consumer gets all of them once, in order.
+func TestOrderlyRestartsExcuseNothing(t *testing.T) {
+	t.Parallel()
+	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		Simulate(t, 5*time.Millisecond, func(s *Simulation) {
+			s.DiskLatency = Pick(random, 0, 10*time.Millisecond)
+			host, access := StartHostAndAccess(s, nil, TopicSection("news"), Section("queueTemplate", Attributes{"prefix": "jobs"}))
+			session := access.Connect(s)
+			consumers := []*Receiver{session.Receiver("q"), session.Receiver("jobs.1"), session.Receiver("news", DurableSubscriber("d"))}
+			var senders []*Sender
+			for _, c := range consumers {
+				senders = append(senders, session.Sender(Pick(random, SenderKinds...), c.Address))
+			}
+			var inFlight []*Delivery
+			sent := 0
+			send := func() {
+				for range 3 {
+					for _, l := range senders {
+						inFlight = append(inFlight, l.Send(Pick(random, Text, Text, Durable)(fmt.Sprint(sent))))
+					}
+					sent++
+				}
+			}
+			const rounds = 3
+			for round := range rounds {
+				send()
+				var held []*Delivery
+				for _, c := range consumers {
+					held = append(held, c.Fetch(fmt.Sprint(round)))
+				}
+				reset := Nothing
+				if round == int(seed%rounds) { // the outcomes are lost, so the router must ask which messages are stored
+					time.Sleep(time.Second)
+					reset = s.LoseTraffic(host, access)
+				}
+				send()
+				time.Sleep(UpTo(random, 30*time.Millisecond))
+				host.Process.Terminate(s)
+				reset()
+				Start(host)
+				Accept(held...)
+				for _, d := range inFlight {
+					d.ExpectOutcome(amqp.CodeAccepted)
+				}
+			}
+			for _, c := range consumers {
+				c.Grant(sent)
+				c.Expect(Numbers(rounds, sent)...)
+				c.ExpectOnly()
+			}
+		})
+	})
+}
