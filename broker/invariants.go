@@ -368,6 +368,11 @@ func (a *audit) checkTotals() {
 		a.require(n.q.Stats().Count == owned, "the record has %d owners for %d queues", n.q.Stats().Count, owned)
 	}
 	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
+	var declared int64
+	for _, n := range a.k.nodes {
+		declared += n.declaredSize
+	}
+	a.require(q.declared == declared, "the broker counts %d bytes in declared queues, and those queues %d", q.declared, declared)
 	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)
 	a.require(maps.Equal(q.templates, a.templates), "the templates count the queues %v and have %v", q.templates, a.templates)
 }

@@ -375,6 +375,9 @@ func (b *Broker) ResumeFlow(name string) error {
 		if n.pausesForMemory() {
 			return fmt.Errorf("the subscription %q is near %s: consume from it, or raise the limit", name, n.nearestLimit(k))
 		}
+		if n.atCommonLimit {
+			return fmt.Errorf("the queue %q is paused because its broker is near maxMemory: consume messages, or raise the limit", name)
+		}
 		if !n.q.Stopped() {
 			return nil
 		}

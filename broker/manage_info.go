@@ -86,8 +86,8 @@ func (n *node) info(k *core) QueueInfo {
 	}
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)
-	if i.FlowStopped {
-		i.StoppedSince = n.flowChangedAt
+	if i.FlowStopped || n.atCommonLimit {
+		i.FlowStopped, i.StoppedSince = true, n.flowChangedAt
 	} else if n.pausesForMemory() {
 		i.FlowStopped, i.StoppedSince = true, n.subscription.topic.node.flowChangedAt
 	}

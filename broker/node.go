@@ -26,6 +26,7 @@ type node struct {
 	listing             listingState
 	atHardLimit         bool // as last reported to limitWatchers
 	flowStopped         bool // flow control has stopped the senders
+	atCommonLimit       bool // it pauses its senders, or its topic, for the memory of all queues
 	hasUnclaimedOffers  bool // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
@@ -34,7 +35,8 @@ type node struct {
 
 	uncommitted map[string]int64 // bytes that open transactions have sent to it, by user
 
-	onDemand *onDemand // nil unless a client has created the queue
+	onDemand     *onDemand // nil unless a client has created the queue
+	declaredSize int64     // its part of quotas.declared
 
 	topic        *topic        // nil unless the node is a topic
 	subscription *subscription // nil unless the queue is a subscription
@@ -104,6 +106,7 @@ func (n *node) service(k *core) {
 	k.topics.inService = n
 	n.unpark(k)
 	n.refuseIfFull(k)
+	n.applyCommonLimit(k)
 	n.updateFlow(k)
 	if n.log != nil {
 		n.continueSync(k)
@@ -144,7 +147,7 @@ func (n *node) needsTicks() bool {
 // other queues may release, for the destination of a dead letter, or to report a missed message.
 func (n *node) needsPolling() bool {
 	s := n.subscription
-	return n.handoverDeadline != 0 || n.budget.Waits() || n.awaitedSubscription() != nil || n.discards.held != nil ||
+	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.awaitedSubscription() != nil || n.discards.held != nil ||
 		(s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 

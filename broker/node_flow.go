@@ -2,10 +2,10 @@ package broker
 
 import "slices"
 
-// mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, a replication log is backlogged, or
-// a handover is in progress. A topic follows its subscriptions.
+// mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
+// backlogged, or a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || k.blockedByReplication(n) || n.handoverDeadline != 0 || n.isStoppedBySubscription(k)
+	return n.q.Stopped() || n.atCommonLimit || k.blockedByReplication(n) || n.handoverDeadline != 0 || n.isStoppedBySubscription(k)
 }
 
 // updateFlow stops or resumes the senders.
@@ -28,7 +28,7 @@ func (n *node) balanceCredit(k *core) {
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
 	room := n.room(k) - int64(len(n.parked.messages))
-	credit := room
+	credit := min(room, n.roomInMemory(k))
 	if n.topic != nil {
 		credit = min(room, n.roomToWait(k))
 	}

@@ -87,6 +87,7 @@ func (n *node) startMetering(k *core, user string, t *Template) {
 // meter is startMetering for an accounting that has no charges. It stores the owner, unless d has an entry.
 func (n *node) meter(k *core, d *onDemand) {
 	n.onDemand = d
+	n.countDeclared(k)
 	k.quotas.add(d.user, 0, 1)
 	d.countInTemplate(k.quotas.templates, 1)
 	if d.entry == 0 {

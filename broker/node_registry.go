@@ -56,6 +56,7 @@ func (k *core) removeNode(n *node) {
 		delete(k.nodes, name)
 		k.index.remove(name)
 	}
+	n.countDeclared(k)
 	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
 		delete(k.aliases, plain)
 	}

@@ -10,10 +10,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Limits bound the memory and queues that clients can use. Declared queues are bounded by their own definitions instead.
+// Limits bound the memory and queues that clients can use.
 type Limits struct {
 	// Memory bounds, in bytes, open transactions, incomplete messages, links, and the on-demand queues with the messages
-	// that they keep in memory. 0 = the default from the broker's [Options].
+	// that they keep in memory. Declared queues count too, but only pause senders. 0 = the default from the broker's [Options].
 	Memory int64
 	// UserMemory is how much of Memory one user may have; 0 = half.
 	UserMemory int64
@@ -56,13 +56,16 @@ func (b *Broker) Usage() Usage {
 	defer k.unlock()
 	k.updateMemoryLimit()
 	k.classifyQueues()
-	return k.quotas.usage
+	u := k.quotas.usage
+	u.Memory = k.commonMemory().used
+	return u
 }
 
 // quotas holds the limits and the usage that counts against them.
 type quotas struct {
 	Limits
 	usage     Usage                 // the sums over all accounts, parked messages and on-demand queues
+	declared  int64                 // bytes in the other queues: the sum of node.declaredSize
 	users     map[string]*userUsage // the same sums by user; only users with some usage
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[templateShare]int // number of queues
@@ -72,6 +75,7 @@ type quotas struct {
 	nextLog   int64                 // core.elapsed from which the next refusal is logged
 
 	nextAnnotationLog int64 // the same for dropped annotations
+	nextPauseLog      int64 // and for a pause at the common limit
 	severalTenants    bool  // two tenants have had some usage at the same time
 }
 

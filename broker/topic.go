@@ -176,7 +176,7 @@ func (n *node) serviceSubscription(k *core) {
 		s.topic.retryAt = 0
 	}
 	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
-	stopped := ((n.q.Stopped() || s.short) && n.role == queue.Live && !n.isAbandoned()) || arriving
+	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !n.isAbandoned()) || arriving
 	if n.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}

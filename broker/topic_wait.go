@@ -129,6 +129,11 @@ func (n *node) leaveRestToRouters(k *core, publisher *account) {
 	if !n.budget.HasIssued() || (n.parked.size <= q.smallest()/10 && !nearLimit) {
 		return
 	}
+	n.revokeFromRouters(k)
+}
+
+// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in flight.
+func (n *node) revokeFromRouters(k *core) {
 	k.work += len(n.senders) / 64
 	for _, l := range n.senders {
 		if l.s.c.uplink && n.budget.Revoke(&l.sender, k.elapsed) {

@@ -70,7 +70,7 @@ func (n *node) refusesPasses() bool {
 	d, s := n.q.Definition, n.q.Stats()
 	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
 	arriving := n.role == queue.Copy && n.subscription.stopped
-	return arriving || n.subscription.short || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
+	return arriving || n.subscription.short || n.atCommonLimit || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
 }
 
 // endPasses has the topic n stopped again by the wildcards for which it has a pass.

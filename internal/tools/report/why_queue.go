@@ -115,6 +115,8 @@ func (d *diagnosis) explainLimit(q *queueState) {
 			state += fmt.Sprintf(", until it holds fewer than %d (%s)", resumeCount, limitText("maxCount", maxCount, "flowStopCount", q.number("flowStopCount")))
 		} else if q.number("flowStopSize") > 0 && size >= resumeSize {
 			state += fmt.Sprintf(", until it holds less than %s (%s)", sizeText(resumeSize), limitText("maxSize", maxSize, "flowStopSize", q.number("flowStopSize")))
+		} else if b := q.broker(); b.number("memoryUsed") > b.number("memoryLimit")/10*7 {
+			state += fmt.Sprintf(", while its broker uses %s of %s (maxMemory)", sizeText(b.number("memoryUsed")), sizeText(b.number("memoryLimit")))
 		}
 		if q.number("flowStoppedSeconds") < 1 {
 			level = severityNormal // short pauses are how flow control works
