@@ -93,6 +93,8 @@ func (a *Agent) planForwarding(req *Request, origin *router.Request) (agent stri
 		e.broker = to.cluster
 	}
 	switch {
+	case to.defaultBroker != "" && (path.Restricted || (path.Agent != "" && len(e.agents) == 0)): // the requester can create it only here
+		return "", nil, nil
 	case path.Agent == "":
 		return "", nil, unavailable("%s. That broker is stopped, or router %s has no route to it", where, a.routerID)
 	case len(e.agents) == 0:
@@ -101,6 +103,9 @@ func (a *Agent) planForwarding(req *Request, origin *router.Request) (agent stri
 		return "", nil, &Error{StatusForbidden, fmt.Sprintf("%s. A policy restricts the edge router %s: connect to an interior router", where, a.routerID)}
 	case !path.Relayed:
 		e.agents = nil
+	}
+	if body, isMap := req.Body.(amqp.Map); isMap && to.defaultBroker != "" { // that router may have several
+		req.Body = append(body, amqp.MapEntry{Key: "broker", Value: to.defaultBroker})
 	}
 	return path.Agent, e, nil
 }

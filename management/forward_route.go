@@ -35,6 +35,8 @@ type destination struct {
 	cluster string // this router's broker whose cluster it leads, if that is why it must answer
 	// guarded says that the request may repeat one for a shard of this router that has been deleted since.
 	guarded bool
+	// defaultBroker is the broker that this router has chosen for a CREATE; see defaultRouter.
+	defaultBroker string
 }
 
 // queueOperation returns the operation and type of a request about a queue, topic or subscription. The type is nil for any other request.
@@ -102,7 +104,7 @@ func (a *Agent) queriedRouter(req *Request) (*destination, *Error) {
 }
 
 // creatingRouter returns the router that must create a queue or topic: the leader of this router's cluster, or another router with
-// a store if the request asks for a broker or for durability that this one lacks.
+// a store if the request asks for a broker or for durability that this one lacks, or leaves the choice open.
 func (a *Agent) creatingRouter(req *Request) (*destination, *Error) {
 	attrs, _ := req.bodyMap(false)
 	name, own := scalarText(attrs["broker"]), a.brokers()
@@ -113,6 +115,9 @@ func (a *Agent) creatingRouter(req *Request) (*destination, *Error) {
 		return a.toLeader(name)
 	}
 	stores := slices.ContainsFunc(own, func(e *config.Entity) bool { return e.Has("dataDir") })
+	if name == "" && !stores && attrs["durable"] == nil && !isYes(attrs["force"]) && !req.isDirected() {
+		return a.defaultRouter(req, attrs), nil
+	}
 	elsewhere := a.server.Broker(name) == nil && (name != "" || (!stores && isYes(attrs["durable"]) && !isYes(attrs["force"])))
 	if !elsewhere || req.isDirected() {
 		return nil, nil

@@ -14,6 +14,7 @@ type Location struct {
 	Online bool
 	Stores bool // it has a dataDir or is a cluster
 
+	Listed     bool // of a name: the broker lists it, and not only a template that matches it
 	Replicated bool // of a name: it has, or is to have, replicas at other sites
 	LostShard  bool // of a name: another broker has given it up within shardMemory
 }
@@ -55,6 +56,8 @@ func (d *Directory) Locate(name string) (all []Location) {
 		if h.serves() || !served {
 			at := d.locationOf(h.list)
 			at.Replicated, at.LostShard = h.Queue != 0, isGone && d.Now()-goneAt < shardMemory
+			e, listed := h.list.entries[Key{Name: name}]
+			at.Listed = listed && e.Role != deleted
 			all = append(all, at)
 		}
 	}

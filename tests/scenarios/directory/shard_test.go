@@ -143,13 +143,13 @@ func TestOtherWaysToASecondMeaningAreRefused(t *testing.T) {
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		n := startStar(t)
 		manager := n.spoke.Agent(t)
-		manager.MustCreate("queue", "news", Attributes{"waypoint": false})
+		manager.MustCreate("queue", "news", Attributes{"waypoint": false, "durable": false})
 		_, err := manager.Request(amqp.Map{
 			{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "org.apache.qpid.dispatch.queue"}, {Key: "name", Value: "news"},
 		}, amqp.Map{{Key: "waypoint", Value: true}})
 		t.ExpectError(err, "cannot also be a queue")
 
-		manager.MustCreate("queue", "scratch", nil)
+		manager.MustCreate("queue", "scratch", Attributes{"durable": false})
 		_, err = n.home.Agent(t).Create("queue", "scratch", nil)
 		t.ExpectError(err, "in memory")
 	})

@@ -1,0 +1,74 @@
+package management
+
+import (
+	"cmp"
+	"slices"
+	"testing"
+
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// MG 9.2: the request goes to X, which has no store. A and B have one, and A has a second broker.
+func TestCreateUsesAStoreByDefault(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, entityType string
+		values           Attributes
+		sections         []string // of X
+		stopped          int      // how many of A and B
+		directed, local  bool
+		at, refusal      string
+		warns            bool
+	}{
+		{name: "queue", at: "A"},
+		{name: "topic", entityType: "topic", at: "A"},
+		{name: "first store offline", stopped: 1, at: "B"},
+		{name: "all stores offline", stopped: 2, refusal: "status 503, Without durable=no"},
+		{name: "beside its dead letters", values: Attributes{"deadLetterAddress": "b"}, at: "B"},
+		{name: "b", refusal: "force=true"},
+		{name: "tasks.1", at: "B"},
+		{name: "scratch", refusal: "already exists"},
+		{name: "dead letters in memory", values: Attributes{"deadLetterAddress": "scratch"}, at: "X", warns: true},
+		{name: "in memory", values: Attributes{"durable": "no"}, at: "X"},
+		{name: "not routed", values: Attributes{"waypoint": false}, at: "X", warns: true},
+		{name: "named router", directed: true, at: "X", warns: true},
+		{name: "no right to forward", local: true, at: "X", warns: true},
+		{name: "configured broker", sections: []string{Section("broker", nil)}, at: "X", warns: true},
+		{name: "template", entityType: "queueTemplate", values: Attributes{"prefix": "jobs"}, at: "X", warns: true},
+	} {
+		Simulated(t, c.name, func(t *Simulation) {
+			x := Interior(t, "X", append(c.sections, Section("policy", Attributes{"enableVhostPolicy": true}), RouterVhost("$default", AnyAddress))...)
+			local := x.Group("local", "normal", AnyAddress+`, "managementScope": "router"`)
+			a := Interior(t, "A", StoreSection(t), Section("broker", Attributes{"name": "other"}),
+				Section("queue", Attributes{"name": "a", "broker": "broker"})).Join(x)
+			b := Interior(t, "B", StoreSection(t), QueueSection("b"), Section("queueTemplate", Attributes{"prefix": "tasks"})).Join(x)
+			Start(x, a, b)
+			x.AwaitOnline(a, b)
+			for _, r := range []*Router{a, b}[:c.stopped] {
+				r.Process.Terminate(t)
+				x.AwaitOffline(r)
+			}
+			agent := x.Agent(t)
+			agent.MustCreate("queue", "scratch", Attributes{"durable": false})
+			if c.directed {
+				agent = x.Connect(t).AgentAt("_topo/0/X/$management")
+			} else if c.local {
+				agent = Dial(t, local).Session().Agent()
+			}
+			entityType := cmp.Or(c.entityType, "queue")
+			reply, err := agent.Create(entityType, c.name, c.values)
+			if c.refusal != "" {
+				t.ExpectError(err, c.refusal)
+				return
+			}
+			if _, warned := reply.Get("warning"); err != nil || warned != c.warns {
+				t.Fatalf("error %v, reply %v; want a warning: %v", err, reply, c.warns)
+			}
+			rows := map[string]*Router{"A": a, "B": b, "X": x}[c.at].Query(t, entityType, "name", "durable")
+			if !slices.ContainsFunc(rows, func(r Attributes) bool { return r["name"] == c.name && (r["durable"] == true) == (c.at != "X") }) {
+				t.Errorf("router %s has %v, want the new %s", c.at, rows, entityType)
+			}
+		})
+	}
+}
