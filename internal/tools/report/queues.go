@@ -16,12 +16,20 @@ func (p *routerView) printQueues(frame bool) error {
 	shown := p.tableColumns("queue", "name broker msgDepth byteDepth unsettled oldestAgeSeconds producerCount consumerCount "+
 		"msgTotalEnqueues msgTotalDequeues deadLettered stopped flowStoppedCount",
 		flagColumn("stopped", "flowStopped"))
-	queues, err := p.queryColumns("queue", shown)
+	queues, err := p.queryColumns("queue", append(slices.Clip(shown), storageColumn))
 	if err != nil {
 		return err
 	}
-	return p.printBrokerTable(frame, "Queues", queues, shown)
+	return p.printBrokerTable(frame, "Queues", queues, shown, storageColumn)
 }
+
+// storageColumn shows where a queue is stored.
+var storageColumn = column{head: "storage", reads: "durable", cell: func(r row) string {
+	if r.isTrue("durable") {
+		return "disk"
+	}
+	return "memory"
+}}
 
 // printTopics implements --topics.
 func (p *routerView) printTopics(frame bool) error {
@@ -83,7 +91,8 @@ func (p *routerView) printIfSupported(frame bool, title, entityType string, show
 }
 
 // printBrokerTable prints this router's entities and those of the other routers, after a line for each broker that does not serve normally.
-func (p *routerView) printBrokerTable(frame bool, title string, found *rows, shown []column) error {
+// The columns in last follow the column router, which scripts find by its position.
+func (p *routerView) printBrokerTable(frame bool, title string, found *rows, shown []column, last ...column) error {
 	brokers, err := p.queryIfAllowed("broker", "name", "state", "lastError") // hidden from tenants
 	if err != nil {
 		return err
@@ -128,7 +137,7 @@ func (p *routerView) printBrokerTable(frame bool, title string, found *rows, sho
 	}
 	switch {
 	case found.Len() > 0 || len(more) > 0:
-		p.printTable(found.table(title, shown, 0, more...))
+		p.printTable(found.table(title, append(shown, last...), 0, more...))
 	case !elsewhere && others.Missing == nil:
 		fmt.Fprintf(p.out, "%s\nNo %[1]s found\n", title)
 	}

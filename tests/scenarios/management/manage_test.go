@@ -365,7 +365,7 @@ func TestToolsListTheNetworksQueues(t *testing.T) {
 	Start(append(c.Members, site)...)
 	leader := c.AwaitLeader()
 	follower := c.Follower(leader)
-	both := fmt.Sprintf(`(?s)\n +local +broker .* E *\n +orders +broker .* %s *\n`, leader.ID)
+	both := fmt.Sprintf(`(?s)\n +local +broker .* E +memory *\n +orders +broker .* %s +disk *\n`, leader.ID)
 	for _, r := range []*Router{leader, follower, site} {
 		awaitTool(r, "qdstat --queues", both)
 		awaitTool(r, "qdstat --topics", `\n +news +broker `)
