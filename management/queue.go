@@ -204,16 +204,16 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: e.Str("broker") + "/" + e.Str("name")}}})
-	return a.warnIfVolatile(e, reply), err
+	return a.warnIfVolatile(req, e, reply), err
 }
 
 // warnIfVolatile adds a warning to the reply to a CREATE at a broker without a store, if it asks for durability or could have had it
 // elsewhere. reply may be nil.
-func (a *Agent) warnIfVolatile(e *config.Entity, reply any) any {
+func (a *Agent) warnIfVolatile(req *Request, e *config.Entity, reply any) any {
 	if reply == nil || a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
 		return reply
 	}
-	if expectsStore := e.Bool("durable") || (!e.Has("durable") && a.networkHasStore()); !expectsStore {
+	if expectsStore := e.Bool("durable") || (!e.Has("durable") && !req.force && a.networkHasStore()); !expectsStore {
 		return reply
 	}
 	a.warningf("The %s %s/%s is not durable: its broker has no dataDir", e.Type.Name, e.Str("broker"), cmp.Or(e.Str("prefix"), e.Str("name")))

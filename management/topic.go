@@ -117,7 +117,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	reply, err := a.readTopic(k, e.Str("broker")+"/"+e.Str("name"))
-	return a.warnIfVolatile(e, reply), err
+	return a.warnIfVolatile(req, e, reply), err
 }
 
 // updateTopic answers UPDATE. The topic's subscriptions get the new settings too.
