@@ -14,6 +14,7 @@ type node struct {
 	pendingBatches      int32      // uncommitted store batches that involve this queue
 	transactions        int32      // open transactions that use the queue; they keep it from deleting itself
 	suspended           int32      // operations in progress whose partial effect consumers must not see
+	nextLossLog         int32      // the second of core.elapsed from which an undeliverable message is logged again
 	role                queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
 	scheduled           bool       // in core.scheduledNodes
 	timed               bool       // in core.timedNodes
@@ -51,9 +52,8 @@ type node struct {
 	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
 	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 
-	discards              discardState
-	undeliverable         uint64 // messages lost because the dead-letter or expiry queue refused them
-	undeliverableLoggedAt int64  // core.elapsed when such a loss was last logged
+	discards      discardState
+	undeliverable uint64 // messages lost because the dead-letter or expiry queue refused them
 
 	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
 	ready     *readyConsumers       // nil without receivers, and until one needs it

@@ -262,9 +262,9 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 // loss a minute.
 func (n *node) countUndeliverable(k *core, to string, why *amqp.Error) {
 	n.undeliverable++
-	if n.undeliverableLoggedAt != 0 && k.elapsed-n.undeliverableLoggedAt < 60_000 {
+	if k.elapsed/1000 < int64(n.nextLossLog) {
 		return
 	}
-	n.undeliverableLoggedAt = k.elapsed
+	n.nextLossLog = int32(k.elapsed/1000) + 60
 	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
 }
