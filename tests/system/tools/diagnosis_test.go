@@ -237,7 +237,7 @@ var clusterFaults = []faultCase{
 		rig.Eventually(s.T, testnet.Patience, func() bool {
 			follower, leader := s.otherThanA(), s.WaitLeader("A", "B", "C")
 			out, _ = s.RunQdstat(follower, "--queues")
-			return regexp.MustCompile(`\n +q +b1 .* ` + leader + ` *\n`).MatchString(out)
+			return regexp.MustCompile(`\n +q +b1 .* ` + leader + ` +disk *\n`).MatchString(out)
 		}, func() string { return "--queues on a follower does not list the leader's queue:\n" + out })
 	}, why: "delivery is not blocked"},
 	{name: "stopped follower", cluster: true, provoke: func(s faultScene) {
