@@ -372,6 +372,9 @@ func (a *audit) checkTotals() {
 	for _, n := range a.k.nodes {
 		declared += n.declaredSize
 	}
+	for _, g := range q.backlogs {
+		declared += g.largest()
+	}
 	a.require(q.declared == declared, "the broker counts %d bytes in declared queues, and those queues %d", q.declared, declared)
 	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)
 	a.require(maps.Equal(q.templates, a.templates), "the templates count the queues %v and have %v", q.templates, a.templates)

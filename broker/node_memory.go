@@ -32,7 +32,7 @@ func (c commonMemory) isCritical() bool { return c.used > c.limit/8*7 }
 func (c commonMemory) allowance() int64 { return c.limit / 8 / int64(max(c.queues, 32)) }
 
 // pauses reports whether a queue that holds size bytes must pause its senders. paused is its current state. midWork says that a client may
-// need more messages to finish a transaction or a batch.
+// have to send in order to finish a transaction, or its work on a message.
 func (c commonMemory) pauses(size int64, paused, midWork bool) bool {
 	if !c.isScarce() || size <= c.allowance() {
 		return false
@@ -43,11 +43,17 @@ func (c commonMemory) pauses(size int64, paused, midWork bool) bool {
 	return c.isCritical() || (c.used > c.limit/4*3 && size > c.limit/32 && !midWork)
 }
 
-// countDeclared brings the queue's part of quotas.declared up to date.
+// countDeclared brings the queue's part of quotas.declared up to date. A queue that cannot pause has none, or it would pause the others forever.
 func (n *node) countDeclared(k *core) {
 	var size int64
-	if n.onDemand == nil && k.nodes[n.q.Definition.Name] == n {
+	if n.onDemand == nil && k.nodes[n.q.Definition.Name] == n && n.followsCommonLimit() {
 		size = n.q.Resident()
+	}
+	if s := n.subscription; s != nil && (size > minSharedBacklog || s.backlog.size > 0) {
+		d := &n.q.Definition.Subscription
+		own := min(size, minSharedBacklog+n.q.Stats().Count*unsharedSize)
+		k.quotas.declared += k.quotas.backlogs.replace(&s.backlog, backlogGroup{d.Topic, d.Selector}, size-own)
+		size = own
 	}
 	k.quotas.declared += size - n.declaredSize
 	n.declaredSize = size
@@ -58,7 +64,7 @@ func (n *node) followsCommonLimit() bool {
 	if s := n.subscription; s != nil && (s.topic.node == nil || s.topic.node.q.Definition.Topic.Drop) {
 		return false
 	}
-	return n.role == queue.Live && n.topic == nil && !n.q.Definition.Ring && !n.q.KeepsLastValues() && !n.q.Gone()
+	return n.role == queue.Live && n.topic == nil && n.holdsClientMessages() && !n.q.Definition.Ring && !n.q.KeepsLastValues() && !n.q.Gone()
 }
 
 // applyCommonLimit updates n.atCommonLimit. Credit does not bound bytes, so near the limit it also leaves the messages in flight to the routers.
@@ -70,12 +76,16 @@ func (n *node) applyCommonLimit(k *core) {
 		return
 	}
 	s := n.q.Stats()
-	midWork := len(n.uncommitted) > 0 || s.Acquired >= s.Count
+	inTransaction := len(n.uncommitted) > 0
+	if inTransaction { // its own bytes must not keep it from ending
+		c.used = c.declared
+	}
+	midWork := inTransaction || s.Acquired > 0
 	n.atCommonLimit = s.Count > 0 && c.pauses(n.q.Resident(), n.atCommonLimit, midWork)
 	if !n.atCommonLimit {
 		return
 	}
-	if c.isCritical() && n.budget.HasIssued() && !n.q.Definition.ByOutcome {
+	if c.isCritical() && !inTransaction && n.budget.HasIssued() && !n.q.Definition.ByOutcome {
 		n.revokeFromRouters(k)
 	}
 	if k.elapsed >= k.quotas.nextPauseLog {

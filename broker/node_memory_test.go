@@ -25,3 +25,22 @@ func TestCommonLimitPausesLargeQueuesFirst(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 11.1.
+func TestLargestBacklogOfAGroupCounts(t *testing.T) {
+	var all sharedBacklogs
+	var entries [3]sharedBacklog
+	var used int64
+	for _, step := range []struct {
+		entry      int
+		selector   string
+		size, want int64
+	}{{0, "", 10, 10}, {1, "", 10, 10}, {1, "", 1025, 1024}, {2, "x", 5, 1029}, {1, "", 0, 15}, {0, "", 0, 5}, {2, "x", 0, 0}} {
+		if used += all.replace(&entries[step.entry], backlogGroup{"t", step.selector}, step.size); used != step.want {
+			t.Fatalf("%+v: got %d", step, used)
+		}
+	}
+	if len(all) > 0 {
+		t.Errorf("the groups %v are left", all)
+	}
+}

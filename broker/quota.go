@@ -64,8 +64,9 @@ func (b *Broker) Usage() Usage {
 // quotas holds the limits and the usage that counts against them.
 type quotas struct {
 	Limits
-	usage     Usage                 // the sums over all accounts, parked messages and on-demand queues
-	declared  int64                 // bytes in the other queues: the sum of node.declaredSize
+	usage     Usage // the sums over all accounts, parked messages and on-demand queues
+	declared  int64 // bytes in the other queues: the sum of node.declaredSize, and the backlogs
+	backlogs  sharedBacklogs
 	users     map[string]*userUsage // the same sums by user; only users with some usage
 	tenants   map[string]*userUsage // the same by queuelink.TenantOf
 	templates map[templateShare]int // number of queues

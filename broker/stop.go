@@ -17,6 +17,9 @@ const (
 	stopBatchBytes    = 4 << 20
 )
 
+// maxReferenceSize bounds the bytes on disk of a further copy of a payload.
+const maxReferenceSize = 1 << 10
+
 // maxLoggedLosses is how many queues the log names at a stop.
 const maxLoggedLosses = 100
 
@@ -39,11 +42,20 @@ func (b *Broker) storeForRestart(w *stopWriter) {
 	b.awaitPendingBatches()
 	k, y := b.lockYielding()
 	defer k.unlock()
+	var subscriptions []*node
 	for _, n := range slices.Collect(maps.Values(k.nodes)) {
-		if n.q.Definition.Durable && n.holdsClientMessages() {
-			w.addQueue(k, y, n)
+		switch {
+		case !n.q.Definition.Durable || !n.holdsClientMessages():
+		case n.subscription != nil:
+			subscriptions = append(subscriptions, n)
+		default:
+			for seq, m := range n.q.Transient() {
+				w.add(k, n, seq, m, n.storedSize(m))
+				w.writeIfFull(k, y)
+			}
 		}
 	}
+	w.addSubscriptions(k, y, subscriptions)
 	w.write(k, y)
 	for _, r := range k.senders {
 		if r.durableQueue != 0 && w.unconfirmed(r.durableQueue) == 0 {
@@ -58,28 +70,71 @@ func (b *Broker) storeForRestart(w *stopWriter) {
 // holdsClientMessages reports whether n is neither a replication log nor a bridge.
 func (n *node) holdsClientMessages() bool { return n.log == nil && n.bridge == nil }
 
-// addQueue writes the transient messages of n, as far as the disk has space. The last ones may stay in w.ops.
-func (w *stopWriter) addQueue(k *core, y yielder, n *node) {
-	var lastSuspect queue.Seq
-	for seq, m := range n.q.Transient() {
-		w.count(n.q.ID, 1)
-		m.Durable = true
-		size := n.q.StoredFootprint(&m)
-		if k.storeErr != nil || k.diskFull || k.errDisk(n, w.size+size) != nil {
-			continue
-		}
-		if m.Suspect > 0 {
-			lastSuspect = seq
-		}
-		m.Duplicate = n.rememberedID(k, m.Payload)
-		w.ops = append(w.ops, queue.Op{Kind: queue.Enqueue, Queue: n.q.ID, Seq: seq, Message: &m})
-		w.size += size
-		if len(w.ops) >= stopBatchMessages || w.size >= stopBatchBytes {
-			w.write(k, y)
+// storedSize returns the bytes that a transient message of n would take on disk.
+func (n *node) storedSize(m queue.Message) int64 {
+	m.Durable = true
+	return n.q.StoredFootprint(&m)
+}
+
+// addSubscriptions adds the copies of each payload together, so that the store keeps it once.
+func (w *stopWriter) addSubscriptions(k *core, y yielder, subscriptions []*node) {
+	type place struct {
+		n   *node
+		seq queue.Seq
+	}
+	type payload struct {
+		start *byte
+		size  int
+	}
+	var order []payload
+	copies := map[payload][]place{}
+	for _, n := range subscriptions {
+		for seq, m := range n.q.Transient() {
+			p := payload{size: len(m.Payload)}
+			if p.size > 0 {
+				p.start = &m.Payload[0]
+			}
+			if copies[p] == nil {
+				order = append(order, p)
+			}
+			copies[p] = append(copies[p], place{n, seq})
 		}
 	}
-	if lastSuspect != 0 {
-		n.keepSuspects(k, lastSuspect)
+	for _, p := range order {
+		shared, added := (&publication{shared: len(copies[p]) > 1}).newShared(k), false
+		for _, at := range copies[p] {
+			m, ok := at.n.q.Get(at.seq)
+			if !ok { // it has expired during a write
+				continue
+			}
+			size := at.n.storedSize(m)
+			if m.Shared = shared; added {
+				size = min(size, maxReferenceSize)
+			}
+			added = w.add(k, at.n, at.seq, m, size) || added
+		}
+		w.writeIfFull(k, y)
+	}
+}
+
+// add appends a message of n to w.ops, and reports whether the disk has size bytes for it.
+func (w *stopWriter) add(k *core, n *node, seq queue.Seq, m queue.Message, size int64) bool {
+	w.count(n.q.ID, 1)
+	if k.storeErr != nil || k.diskFull || k.errDisk(n, w.size+size) != nil {
+		return false
+	}
+	if m.Suspect > 0 {
+		n.keepSuspects(k, seq)
+	}
+	m.Durable, m.Duplicate = true, n.rememberedID(k, m.Payload)
+	w.ops = append(w.ops, queue.Op{Kind: queue.Enqueue, Queue: n.q.ID, Seq: seq, Message: &m})
+	w.size += size
+	return true
+}
+
+func (w *stopWriter) writeIfFull(k *core, y yielder) {
+	if len(w.ops) >= stopBatchMessages || w.size >= stopBatchBytes {
+		w.write(k, y)
 	}
 }
 

@@ -38,6 +38,8 @@ type topic struct {
 
 // A subscription is the extra state of a node whose queue is a subscription.
 type subscription struct {
+	backlog sharedBacklog
+
 	topic        *topic
 	audience     *audience
 	index        int                // in audience.subscriptions; -1 once it is removed

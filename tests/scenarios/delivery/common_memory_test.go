@@ -1,6 +1,10 @@
 package delivery
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -58,5 +62,77 @@ func TestQueuesShareTheMemoryLimit(t *testing.T) {
 			s.Sender(kind, "first").Put(Text(body))
 			manager.Await("broker", "broker", Attributes{"limitRefusals": 0, "memoryUsed": AtMost(limit / 32)})
 		})
+	})
+}
+
+// QUEUE 11.1 to 11.3: "idle" and "work" are filled first. Then more messages must enter "work".
+func TestCommonLimitLetsWorkGoOn(t *testing.T) {
+	t.Parallel()
+	fanOut := []string{TopicSection("idle")}
+	for i := range 20 {
+		fanOut = append(fanOut, Section("subscription", Attributes{"name": fmt.Sprint("idle::", i)}))
+	}
+	for _, c := range []struct {
+		name       string
+		sections   []string
+		idle, work int
+	}{
+		{"shared payloads", fanOut, 100, 0},
+		{"ring queue", []string{Section("queue", Attributes{"name": "idle", "limitPolicy": "ring"})}, 400, 0},
+		{"worker", []string{QueueSection("idle")}, 190, 22},
+		{"transaction", []string{QueueSection("idle")}, 200, 5},
+	} {
+		Simulated(t, c.name, func(t *Simulation) {
+			r := Standalone(t, append(c.sections, Section("broker", Attributes{"maxMemory": 4 << 20}), QueueSection("work"))...)
+			Start(r)
+			s, body := r.Connect(t), LargeBody(15_000)
+			r.Publish("idle", slices.Repeat([]string{body}, c.idle)...)
+			r.Publish("work", slices.Repeat([]string{body}, c.work)...)
+			sender, consumer := s.Sender(Named, "work"), s.Receiver("work")
+			if c.name == "transaction" {
+				x := s.Controller().Declare()
+				for range 60 {
+					x.Post(sender, Text(body))
+				}
+				x.Commit()
+				return
+			}
+			for range 40 {
+				if c.name != "worker" {
+					sender.Put(Text(body))
+					continue
+				}
+				d := consumer.Fetch(body)
+				sender.Put(Text(body))
+				d.Settle(amqp.StateAccepted)
+			}
+		})
+	}
+}
+
+// QUEUE 9.8.
+func TestStopStoresASharedPayloadOnce(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const subscriptions, size = 100, 500_000
+		dir := t.TempDir()
+		sections := []string{Section("broker", Attributes{"dataDir": dir}), TopicSection("news")}
+		for i := range subscriptions {
+			sections = append(sections, Section("subscription", Attributes{"name": fmt.Sprint("news::", i)}))
+		}
+		r := Standalone(t, sections...)
+		Start(r)
+		bodies := []string{LargeBody(size), "short", LargeBody(size + 1)}
+		sender := r.Connect(t).Sender(Named, "news")
+		for _, body := range bodies {
+			sender.Put(Text(body))
+		}
+		r.Process.Terminate(t)
+		Start(r)
+		r.ExpectQueued("news::0", bodies...)
+		r.ExpectQueued("news::99", bodies...)
+		if file, err := os.Stat(filepath.Join(dir, "queues.db")); err != nil || file.Size() > subscriptions*size/2 {
+			t.Errorf("the store is %+v (%v), want each payload in it once", file, err)
+		}
 	})
 }
