@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"qdrouter/address"
+	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 )
 
@@ -34,12 +36,57 @@ func (a *Agent) defaultRouter(req *Request, attrs map[string]any) *destination {
 		}
 	}
 	candidates = slices.DeleteFunc(candidates, func(at directory.Location) bool { return !at.Stores || routerOf(at) == a.routerID })
-	if len(candidates) == 0 {
+	if len(candidates) == 0 || a.isTargetHere(address.Plain(related[0])) {
 		return nil
 	}
-	firstOnline := slices.IndexFunc(candidates, func(at directory.Location) bool { return at.Online })
-	id, broker := candidates[max(0, firstOnline)].Host.Names()
+	chosen := slices.IndexFunc(candidates, func(at directory.Location) bool {
+		return at.Online && a.locator.PathToAgent(routerOf(at)).Agent == access.InteriorAgent(routerOf(at))
+	})
+	if chosen < 0 {
+		chosen = max(0, slices.IndexFunc(candidates, func(at directory.Location) bool { return at.Online }))
+	}
+	id, broker := candidates[chosen].Host.Names()
 	return &destination{router: id, defaultBroker: broker, subject: "Without durable=no, the broker for this request is"}
+}
+
+// isTargetHere reports whether a queue, topic or template of this router has a name as its dead-letter or expiry address.
+func (a *Agent) isTargetHere(name string) bool {
+	isName := func(deadLetters, expired string) bool {
+		return address.Plain(deadLetters) == name || address.Plain(expired) == name
+	}
+	for e := range a.entities.list.All() {
+		if e.config.IsTemplate() && isName(e.config.Str("deadLetterAddress"), e.config.Str("expiryAddress")) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(a.brokers(), func(e *config.Entity) bool {
+		return slices.ContainsFunc(a.server.Broker(e.Str("name")).Queues(), func(q broker.QueueInfo) bool {
+			return isName(q.Definition.DeadLetterAddress, q.Definition.ExpiryAddress)
+		})
+	})
+}
+
+// checkTargetsAreHere refuses to give a queue, topic or template in memory a dead-letter or expiry address that only a broker with a store
+// has, where it may have been placed by default.
+func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
+	owner := e.Str("broker")
+	if a.locator == nil || req.force || a.hasChosenMemory() || a.entity("broker/"+owner).config.Has("dataDir") {
+		return nil
+	}
+	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
+		target := nameAt(e, e.Str(attribute))
+		if _, here := a.server.Broker(owner).QueueAt(target.name); here || target.name == "" || slices.Contains(a.storedTargetsOf(e), target) {
+			continue
+		}
+		_, templated := a.templatesOf(owner).Match(target.name)
+		for _, at := range a.locator.LocateName(target.name) {
+			if at.Stores && !templated {
+				return badRequest("The %s '%s' is at %v, and messages move only within one broker, so they would be lost: "+
+					"create both at router %s, or both with durable=no", attribute, target.name, at.Host, routerOf(at))
+			}
+		}
+	}
+	return nil
 }
 
 // hasChosenMemory reports whether the operator has given this router, which has no store, a broker of its own. Its listeners and dead

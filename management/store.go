@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -206,7 +207,7 @@ func (a *Agent) create(req *Request) (any, error) {
 		}
 	}
 	if c.IsTemplate() {
-		if err := a.checkMeaning(req, c); err != nil {
+		if err := cmp.Or(a.checkTargetsAreHere(req, c), a.checkMeaning(req, c)); err != nil {
 			return nil, err
 		}
 	}

@@ -109,7 +109,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
 		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
 	}
-	if err := cmp.Or(a.checkDiscardLoops(e), a.checkMeaning(req, e)); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkTargetsAreHere(req, e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()
@@ -149,7 +149,7 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(a.checkDiscardLoops(e), a.checkNewRoute(req, &t.Definition, e)); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkTargetsAreHere(req, e), a.checkNewRoute(req, &t.Definition, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()

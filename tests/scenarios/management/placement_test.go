@@ -18,6 +18,7 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		sections         []string // of X
 		stopped          int      // how many of A and B
 		directed, local  bool
+		site             bool // an edge router with a store sorts first
 		at, refusal      string
 		warns            bool
 	}{
@@ -30,6 +31,11 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		{name: "tasks.1", at: "B"},
 		{name: "scratch", refusal: "already exists"},
 		{name: "dead letters in memory", values: Attributes{"deadLetterAddress": "scratch"}, at: "X", warns: true},
+		{name: "scratch.dead", at: "X", warns: true},
+		{name: "drafts.dead", at: "X", warns: true},
+		{name: "apart from its dead letters", values: Attributes{"durable": false, "deadLetterAddress": "b"}, refusal: "would be lost"},
+		{name: "template apart", entityType: "queueTemplate", values: Attributes{"prefix": "jobs", "expiryAddress": "b"}, refusal: "would be lost"},
+		{name: "beside a site", site: true, at: "A"},
 		{name: "in memory", values: Attributes{"durable": "no"}, at: "X"},
 		{name: "not routed", values: Attributes{"waypoint": false}, at: "X", warns: true},
 		{name: "named router", directed: true, at: "X", warns: true},
@@ -49,8 +55,15 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 				r.Process.Terminate(t)
 				x.AwaitOffline(r)
 			}
+			if c.site {
+				site := Edge(t, "0", StoreSection(t), QueueSection("e"))
+				site.ConnectTo(x.Group("sites", "edge", AnyAddress))
+				Start(site)
+				x.AwaitOnline(site)
+			}
 			agent := x.Agent(t)
-			agent.MustCreate("queue", "scratch", Attributes{"durable": false})
+			agent.MustCreate("queueTemplate", "", Attributes{"prefix": "draft", "durable": false, "expiryAddress": "drafts.dead"})
+			agent.MustCreate("queue", "scratch", Attributes{"durable": false, "deadLetterAddress": "scratch.dead"})
 			if c.directed {
 				agent = x.Connect(t).AgentAt("_topo/0/X/$management")
 			} else if c.local {
