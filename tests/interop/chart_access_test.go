@@ -18,7 +18,7 @@ const chartIssuer = "tokenIssuer: {issuer: 'https://login.example.com', audience
 // extraVhost returns values whose extraConfig has a restrictive vhost, and more.
 func extraVhost(name, more string) string {
 	return fmt.Sprintf("extraConfig: %q\n", "vhost {\n hostname: "+name+" # comment\n groups: {\n"+
-		`"apps": {"users": "app", "remoteHosts": "*", "sources": "orders"}`+"\n }\n}\n"+more)
+		`"apps": {"users": "app", "remoteHosts": "*", "sources": "orders", "managementScope": "none"}`+"\n }\n}\n"+more)
 }
 
 func TestChartRefusesIneffectiveAccessValues(t *testing.T) {
@@ -28,6 +28,7 @@ func TestChartRefusesIneffectiveAccessValues(t *testing.T) {
 		extraVhost("$default", "listener { policyVhost: clients }"):       "would restrict no client",
 		extraVhost("operators", ""):                                       "choose another hostname",
 		extraVhost("clients", "") + "groups: {$default: {sources: a}}":    "keep one of them",
+		"extraConfig: 'vhost { hostname: clients }'":                      "need a managementScope",
 		"extraConfig: 'policy { maxConnections: 5 }'":                     "needs enableVhostPolicy",
 		"groups: {apps: {users: app}}":                                    "groups.apps needs users.secretName",
 		"groups: {$default: {sorces: a}}":                                 "sorces",

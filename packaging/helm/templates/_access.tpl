@@ -19,6 +19,9 @@
 {{- if hasPrefix "vhost {" . }}
 {{- $name := regexFind `[\s{,](hostname|id)\s*:\s*[^\s,}]+` . | splitList ":" | last | trim }}
 {{- $_ := set $found "vhosts" (append $found.vhosts $name) }}
+{{- if and (eq $name "clients") (not (contains "managementScope" .)) }}
+{{- fail "the vhost 'clients' in extraConfig replaces the chart's, so its groups need a managementScope: give applications none" }}
+{{- end }}
 {{- else if hasPrefix "policy {" . }}
 {{- $_ := set $found "policy" . }}
 {{- else if regexMatch `(?i)policy-?vhost\s*:\s*(clients|operators)[\s,}]|role\s*:\s*inter-router` . }}
@@ -68,7 +71,7 @@ vhost {
 {{- fail "config replaces the whole configuration, so groups, tokenIssuer and console cannot apply: use extraConfig instead" }}
 {{- end }}
 {{- if and (has "$default" $extra.vhosts) (not $extra.selects) }}
-{{- fail "the vhost $default in extraConfig would restrict no client, because the listeners use the vhost 'clients': move its groups to the value groups, or set its hostname to clients" }}
+{{- fail "the vhost $default in extraConfig would restrict no client, because the listeners use the vhost 'clients': move its groups to the value groups" }}
 {{- end }}
 {{- if has "operators" $extra.vhosts }}
 {{- fail "extraConfig cannot define the vhost 'operators', which belongs to the management port: choose another hostname" }}
