@@ -137,6 +137,10 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p permit) {
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
 		if r.queues.inUse.Load() && r.queues.lookup(p.name.String()) != nil {
+			if err := r.checkStrictTopic(a, p.name.String()); err != nil {
+				r.refuseAttach(l, a, err, "")
+				return
+			}
 			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
 			return
 		}

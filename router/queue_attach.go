@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -187,4 +188,16 @@ func (b *queueBinding) replyIfUnavailable() {
 	} else if len(b.links) == 0 && (b.Served || b.isSender()) {
 		b.replyToAttach(nil)
 	}
+}
+
+// checkStrictTopic applies [Options.StrictTopics] to an attach for a name of the directory.
+func (r *core) checkStrictTopic(a *amqp.Attach, name string) *amqp.Error {
+	if !r.opts.StrictTopics || a.Role != amqp.RoleReceiver || a.Source == nil || !queuelink.NamesTopic(a.Source) {
+		return nil
+	}
+	if _, _, declared := queuelink.SplitDeclared(name); declared || queuelink.IsRouterName(name) || r.queues.lookup(name).IsTopic() {
+		return nil
+	}
+	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+		"the receiver asks for a topic, but %q is a queue: use the prefix of a topic template, or create the topic before its first use", name)}
 }

@@ -68,7 +68,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	if e.Str("sync") == "interval" {
 		o.Interval = syncInterval
 	}
-	if o.Dir != "" && !store.Exists(o.Dir) {
+	if o.Dir != "" && !store.Exists(o.Dir) && !s.opts.Development {
 		s.logf(logging.Container, logging.Warning,
 			"Broker %s: %s holds no store, so a new, empty one is created. If it should hold queues, check dataDir and that its volume is mounted", name, o.Dir)
 	}

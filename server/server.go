@@ -33,6 +33,9 @@ type Options struct {
 	// StateDir is the directory for the state file if the configuration has neither a stateDir nor a dataDir.
 	StateDir string
 
+	// Development is for a router whose queues nobody has declared. They refuse receivers that ask for a topic, and a new store is expected.
+	Development bool
+
 	// A test can simulate the network and the disk.
 	Network Network // carries all connections of the server; nil = TCP
 	Disk    Disk    // may be nil
@@ -149,6 +152,7 @@ func (s *Server) applyConfig() error {
 	s.router = router.New(router.Options{
 		ID:                  rt.Str("id"),
 		Area:                "0",
+		StrictTopics:        s.opts.Development,
 		Mode:                router.Mode(rt.Str("mode")),
 		Version:             s.opts.Version,
 		Metadata:            rt.Str("metadata"),

@@ -146,15 +146,18 @@ func IsDurable(s *amqp.Source) bool { return s.Durable.V != 0 }
 // IsShared reports whether a source asks for a subscription that may have several consumers.
 func IsShared(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capShared) }
 
+// NamesTopic reports whether a source says that its address is a topic, as JMS does.
+func NamesTopic(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capTopic) }
+
 // NeedsTopic reports whether a source asks for a subscription that only a topic can give: a shared one, or a durable one as JMS asks
 // for it. Other clients also attach durable sources to queues.
 func NeedsTopic(s *amqp.Source) bool {
-	return IsShared(s) || (IsDurable(s) && s.Capabilities.HasSymbol(capTopic))
+	return IsShared(s) || (IsDurable(s) && NamesTopic(s))
 }
 
 // SuggestsTopic reports whether a source is durable or shared, or names a topic as JMS does.
 func SuggestsTopic(s *amqp.Source) bool {
-	return IsDurable(s) || IsShared(s) || s.Capabilities.HasSymbol(capTopic)
+	return IsDurable(s) || IsShared(s) || NamesTopic(s)
 }
 
 // NotATopic returns the refusal of such a source at a queue.

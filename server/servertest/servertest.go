@@ -25,7 +25,7 @@ func Start(o Options) (url string, stop func(), err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	srv, err := server.New(cfg, server.Options{Version: release.Version})
+	srv, err := server.New(cfg, server.Options{Version: release.Version, Development: true})
 	if err != nil {
 		return "", nil, err
 	}

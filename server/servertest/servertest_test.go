@@ -82,3 +82,13 @@ func TestErrorNamesTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestSubscriberDoesNotGetAQueue(t *testing.T) {
+	ctx, s, _ := connect(t, servertest.Options{})
+	asJMS := &amqp.ReceiverOptions{SourceCapabilities: []string{"topic"}}
+	must(s.NewReceiver(ctx, "topic.news", asJMS))
+	must(s.NewReceiver(ctx, "topic.*", asJMS))
+	if _, err := s.NewReceiver(ctx, "news", asJMS); err == nil || !strings.Contains(err.Error(), "asks for a topic") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
