@@ -295,7 +295,7 @@ bench: build ## benchmark the router; BENCH selects scenarios or adds other rout
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/bench.py --router ours='$(CURDIR)/bin/qdrouterd -c {conf}' $(BENCH)
 
-# Runs each benchmark at a typical size and at ten times that (CONTRIBUTING.md).
+# Runs each benchmark at a typical size and at ten times that (tests/README.md).
 bench-limits: ## show how time and memory grow below the limits
 	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker ./broker/selector
 

@@ -13,7 +13,7 @@ import (
 )
 
 // Queues, replication sources and bridges are defined both in the file and in their broker's store. This file decides
-// between the two, as docs/reloading.md describes: a section is applied when its broker starts and when it is edited.
+// between the two, as docs/reference/details/configuration-rules.md describes: a section is applied when its broker starts and when it is edited.
 // A change of the Raft leader is neither.
 
 // definitionOf returns what a queue, replicationSource or replicationBridge section asks its broker to store.

@@ -10,7 +10,7 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// Limits of BROWSE (docs/limits.md).
+// Limits of BROWSE (docs/reference/details/limits.md).
 const (
 	maxBrowseCount = 1000     // messages
 	maxBrowseBody  = 1000     // bytes of each body

@@ -16,7 +16,7 @@ import (
 
 // This file sends a request to the router that must answer it, and relays the reply (MG 9.1). The agent serves other requests meanwhile.
 
-// Limits of the requests that wait for another router (docs/limits.md). They stay unsettled, so a client's credit limits them too.
+// Limits of the requests that wait for another router (docs/reference/details/limits.md). They stay unsettled, so a client's credit limits them too.
 const (
 	maxForwarded        = 4096
 	maxForwardedPerUser = 512

@@ -11,7 +11,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file bounds the names and patterns that requests have the router keep (docs/limits.md).
+// This file bounds the names and patterns that requests have the router keep (docs/reference/details/limits.md).
 
 const (
 	maxTenantEntities = 1000 // of one type, when a tenant adds another

@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// Limits of the memory of one request, in bytes (docs/limits.md).
+// Limits of the memory of one request, in bytes (docs/reference/details/limits.md).
 const (
 	maxDecoded = 12 << 20  // the decoded request
 	maxReply   = 256 << 20 // the encoded reply to a QUERY

@@ -390,7 +390,7 @@ func BenchmarkAdmit(b *testing.B) {
 
 // The example of the operator's guide does what the guide says.
 func TestGuide(t *testing.T) {
-	guide, err := os.ReadFile("../docs/policy.md")
+	guide, err := os.ReadFile("../docs/deploy/permissions.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,17 +82,17 @@ func scrapeEveryMetric(t *testing.T) (pages []string) {
 }
 
 // Every metric that the source defines is served by a cluster's leader or follower, and passes promlint, which is what "promtool
-// check metrics" runs. The only exceptions are the names that docs/monitoring.md lists.
+// check metrics" runs. The only exceptions are the names that docs/reference/details/observability.md lists.
 func TestEveryMetricPassesPromtool(t *testing.T) {
 	t.Parallel()
 	exceptions := map[string]bool{"qdr_certificate_days_left": true}
 	for _, name := range []string{"connections", "links", "addresses", "routers", "link_routes", "auto_links", "deliveries_stuck", "links_blocked"} {
 		exceptions["qdr_"+name+"_total"] = true // gauges of 1.19
 	}
-	documented := matchesIn(t, "`(qdr_\\w+)`", "../docs/monitoring.md")
+	documented := matchesIn(t, "`(qdr_\\w+)`", "../docs/reference/details/observability.md")
 	for name := range exceptions {
 		if !documented[name] {
-			t.Errorf("docs/monitoring.md does not list the exception %s", name)
+			t.Errorf("docs/reference/details/observability.md does not list the exception %s", name)
 		}
 	}
 

@@ -1,4 +1,4 @@
-// Package format holds the versioning rules that all stored and replicated formats share. docs/storage-formats.md lists
+// Package format holds the versioning rules that all stored and replicated formats share. docs/spec/storage-formats.md lists
 // the formats.
 //
 // A writer uses the lowest version that can express the data, so an older release can read everything until a newer

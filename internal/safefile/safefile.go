@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Size limits in bytes (docs/limits.md).
+// Size limits in bytes (docs/reference/details/limits.md).
 const (
 	// Small is for certificates, keys, passwords, name mappings and the SASL configuration.
 	Small = 16 << 20

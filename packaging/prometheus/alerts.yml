@@ -1,4 +1,4 @@
-# Prometheus alert rules for qdrouter. docs/monitoring.md explains how to install them, and alerts_test.yml has their tests.
+# Prometheus alert rules for qdrouter. docs/operate/monitoring.md explains how to install them, and alerts_test.yml has their tests.
 # "critical" means that messages are being lost or clients cannot work. "warning" needs attention during working hours.
 groups:
   - name: qdrouter-routers

@@ -1,4 +1,4 @@
-# Scales the Deployment order-worker with the depth of the queue orders. docs/monitoring.md explains it.
+# Scales the Deployment order-worker with the depth of the queue orders. docs/reference/details/observability.md explains it.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

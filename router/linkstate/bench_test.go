@@ -13,7 +13,7 @@ import (
 // advertisements of both ends cross every link; every router asks both ends and is answered; then every router is in flux mode and
 // advertises twice more in eight seconds.
 //
-// docs/performance.md has the figures.
+// docs/reference/details/performance.md has the figures.
 func BenchmarkLinkChange(b *testing.B) {
 	const size = 1000
 	rnd := rand.New(rand.NewPCG(1, 0))

@@ -1,6 +1,6 @@
 """Measure what common application patterns cost the servers, beside RabbitMQ 4.
 
-This is the part "patterns" of queues.py. The load is appload; docs/performance.md describes the method.
+This is the part "patterns" of queues.py. The load is appload; docs/reference/details/performance.md describes the method.
 """
 
 import os

@@ -1,7 +1,7 @@
 """Compare the embedded queues with RabbitMQ 4, ActiveMQ Artemis and NATS JetStream.
 
 These are the parts "compare", "replicated" and "fanout" of queues.py. They install the peers in bin/peers
-on first use. "compare" leaves out those that cannot be installed. docs/performance.md describes the method.
+on first use. "compare" leaves out those that cannot be installed. docs/reference/details/performance.md describes the method.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Measure the memory and disk space that docs/sizing.md calculates with.
+"""Measure the memory and disk space that docs/reference/details/sizing.md calculates with.
 
 This is the part "sizing" of queues.py. Each figure has its own router, and is the difference to one without a load.
 """

@@ -36,13 +36,13 @@ func TestEveryCommandHasATest(t *testing.T) {
 	followed := append(guides(t), followedElsewhere...)
 	// The indented commands that are run.
 	run := map[string]string{
-		"docs/install.md":             "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
-		"docs/deploy/kubernetes.md":   "^helm install ",                                       // tests/packages
-		"docs/client-examples.md":     "^keytool ",                                            // TestJavaProgramOfClientExamples of tests/interop
-		"docs/operate/clusters.md":    ".",                                                    // TestClusterCommands
-		"docs/operate/recovery.md":    ".",                                                    // TestClusterCommands
-		"docs/operate/second-site.md": ".",                                                    // TestReplicationCommands
-		"docs/performance.md":         "^perf ",                                               // TestProfileCommand of tests/packages
+		"docs/start/install.md":                     "^((apt|dnf|make) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/deploy/kubernetes.md":                 "^helm install ",                                       // tests/packages
+		"docs/reference/details/client-programs.md": "^keytool ",                                            // TestJavaProgramOfClientExamples of tests/interop
+		"docs/operate/clusters.md":                  ".",                                                    // TestClusterCommands
+		"docs/operate/recovery.md":                  ".",                                                    // TestClusterCommands
+		"docs/operate/second-site.md":               ".",                                                    // TestReplicationCommands
+		"docs/reference/details/performance.md":     "^perf ",                                               // TestProfileCommand of tests/packages
 	}
 	for name := range byHand {
 		run["examples/"+name+"/README.md"] = "."

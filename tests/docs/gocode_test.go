@@ -13,9 +13,9 @@ func TestGoCodeOfGuides(t *testing.T) {
 	testsize.Long(t)
 	plain := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 	for page, example := range map[string]string{
-		"docs/topics.md":          "examples/go/subscriber/main.go",
-		"docs/client-examples.md": "examples/go/request/main.go",
-		"docs/develop/testing.md": "server/servertest/example_test.go",
+		"docs/develop/topics.md":                    "examples/go/subscriber/main.go",
+		"docs/reference/details/client-programs.md": "examples/go/request/main.go",
+		"docs/develop/testing.md":                   "server/servertest/example_test.go",
 	} {
 		blocks := rig.FencedBlocks(rig.ReadFile(t, page), "go")
 		if len(blocks) == 0 {

@@ -89,13 +89,13 @@ func limitRows(t *testing.T, page string, columns int) map[string][]string {
 	return rows
 }
 
-// For each row of docs/limits.md, docs/spec/limits.md names a test that exists, and constants whose values the row gives.
+// For each row of docs/reference/details/limits.md, docs/spec/limits.md names a test that exists, and constants whose values the row gives.
 func TestLimitsPageAgreesWithTheCode(t *testing.T) {
-	page := rig.ReadFile(t, "docs/limits.md")
-	limits, sources := limitRows(t, "docs/limits.md", 3), limitRows(t, "docs/spec/limits.md", 2)
+	page := rig.ReadFile(t, "docs/reference/details/limits.md")
+	limits, sources := limitRows(t, "docs/reference/details/limits.md", 3), limitRows(t, "docs/spec/limits.md", 2)
 	for limit := range sources {
 		if limits[limit] == nil {
-			t.Errorf("docs/limits.md has no row %q", limit)
+			t.Errorf("docs/reference/details/limits.md has no row %q", limit)
 		}
 	}
 	folders := map[string]declarations{}

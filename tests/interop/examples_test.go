@@ -17,11 +17,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The Java program of docs/client-examples.md works with that page's certificates, user, trust store and router.
+// The Java program of docs/reference/details/client-programs.md works with that page's certificates, user, trust store and router.
 func TestJavaProgramOfClientExamples(t *testing.T) {
 	t.Parallel()
 	dir, port := t.TempDir(), fmt.Sprint(freeport.Get(t))
-	page := strings.ReplaceAll(rig.ReadFile(t, "docs/client-examples.md"), "5671", port)
+	page := strings.ReplaceAll(rig.ReadFile(t, "docs/reference/details/client-programs.md"), "5671", port)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	run := func(name string, args ...string) string {

@@ -72,7 +72,7 @@ func (v *featureRun) depth(want int, ending string) {
 	v.site.waitDepth(v.T, "orders."+v.name+ending, fmt.Sprint(want), func(got int) bool { return got == want })
 }
 
-// A feature is a row of the table in docs/clients.md.
+// A feature is a row of the table in docs/reference/details/tested-clients.md.
 type feature struct {
 	name string
 	try  func(v *featureRun)
@@ -157,7 +157,7 @@ func transactions(try func(n int)) {
 	}
 }
 
-// Every client uses its features with every broker, through one router and through two (RT 3; the table of docs/clients.md).
+// Every client uses its features with every broker, through one router and through two (RT 3; the table of docs/reference/details/tested-clients.md).
 func TestFeatures(t *testing.T) {
 	for _, kind := range []string{"activemq", "artemis"} {
 		t.Run(kind, func(t *testing.T) {
@@ -196,9 +196,9 @@ func (f feature) run(v *featureRun, but exception) {
 	}
 }
 
-// docs/clients.md has the table of these features, and the versions in pom.xml.
+// docs/reference/details/tested-clients.md has the table of these features, and the versions in pom.xml.
 func TestPage(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(rig.Root(), "docs", "clients.md"))
+	text, err := os.ReadFile(filepath.Join(rig.Root(), "docs/reference/details/tested-clients.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestPage(t *testing.T) {
 		row(cells...)
 	}
 	if !strings.Contains(page, "\n\n"+table.String()+"\n") {
-		t.Errorf("docs/clients.md has not this table:\n%s", &table)
+		t.Errorf("docs/reference/details/tested-clients.md has not this table:\n%s", &table)
 	}
 	pom, err := os.ReadFile("pom.xml")
 	if err != nil {
@@ -235,14 +235,14 @@ func TestPage(t *testing.T) {
 			t.Fatalf("pom.xml has no version of %s", name)
 		}
 		if want := fmt.Sprintf("%s %s", name, version[1]); !strings.Contains(page, want) {
-			t.Errorf("docs/clients.md does not say %q", want)
+			t.Errorf("docs/reference/details/tested-clients.md does not say %q", want)
 		}
 	}
 }
 
-// The first program of docs/clients.md works as described, with the queue that it needs.
+// The first program of docs/develop/clients.md works as described, with the queue that it needs.
 func TestHelloOfThePage(t *testing.T) {
-	expectProgramOfPage(t, "clients.md", section("queue", "name: orders"), "hello\n")
+	expectProgramOfPage(t, "develop/clients.md", section("queue", "name: orders"), "hello\n")
 }
 
 // expectProgramOfPage runs the first Java program of a page against a router with the given sections, and checks its output.

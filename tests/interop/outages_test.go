@@ -44,7 +44,7 @@ func (s *site) brokerKilled(t *testing.T) {
 		s.broker.Start(t)
 	})
 	if producers == "1" {
-		t.Error("the producer outlived the broker; docs/clients.md says that it does not")
+		t.Error("the producer outlived the broker; docs/develop/clients.md says that it does not")
 	}
 	s.waitRoutes(t)
 }

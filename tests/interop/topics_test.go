@@ -60,5 +60,5 @@ func (c queueClient) waitNoSubscription() {
 
 func TestJavaProgramOfTopicsGuide(t *testing.T) {
 	t.Parallel()
-	expectProgramOfPage(t, "topics.md", section("topic", "name: news"), "goal\n")
+	expectProgramOfPage(t, "develop/topics.md", section("topic", "name: news"), "goal\n")
 }

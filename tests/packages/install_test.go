@@ -124,11 +124,11 @@ for p in $(ls bin); do
 done`)
 }
 
-// The command in docs/performance.md profiles the service.
+// The command in docs/reference/details/performance.md profiles the service.
 func TestProfileCommand(t *testing.T) {
 	boot(t).run(guideCommand(t, "apt install"))
 	m := localMachine(t)
 	pid := m.run(fmt.Sprintf("pgrep --ns $(pgrep -x systemd -P $(pgrep -x systemd-nspawn -P %d)) --nslist pid -x qdrouterd", os.Getpid()))
-	command := strings.Replace(m.run("grep '^    perf ' docs/performance.md"), "$(pgrep qdrouterd)", pid, 1) // other routers may run on this machine
+	command := strings.Replace(m.run("grep '^    perf ' docs/reference/details/performance.md"), "$(pgrep qdrouterd)", pid, 1) // other routers may run on this machine
 	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + " >output; test -s perf.data")
 }

@@ -111,9 +111,9 @@ func (m machine) waitOutput(script, want string) {
 	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", script, out, want) })
 }
 
-// guideCommand returns the command of docs/install.md or docs/deploy/kubernetes.md that starts with begin.
+// guideCommand returns the command of docs/start/install.md or docs/deploy/kubernetes.md that starts with begin.
 func guideCommand(t *testing.T, begin string) string {
 	t.Helper()
-	command, _, _ := strings.Cut(localMachine(t).run("grep -h -m1 '^    "+begin+"' docs/install.md docs/deploy/kubernetes.md"), "#")
+	command, _, _ := strings.Cut(localMachine(t).run("grep -h -m1 '^    "+begin+"' docs/start/install.md docs/deploy/kubernetes.md"), "#")
 	return command
 }

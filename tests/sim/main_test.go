@@ -1,4 +1,4 @@
-// Package sim runs random applications on random networks with random faults, in virtual time. See "Simulation" in CONTRIBUTING.md.
+// Package sim runs random applications on random networks with random faults, in virtual time. See "Simulation" in tests/README.md.
 package sim
 
 import (

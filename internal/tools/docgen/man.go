@@ -120,7 +120,7 @@ func qdstatPage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdstat queries the management agent of a router and prints tables of its connections, links, addresses and
-other entities. /usr/share/doc/qdrouter/docs/tools.md explains the columns.`)
+other entities. /usr/share/doc/qdrouter/docs/reference/details/tools.md explains the columns.`)
 	commandOptions(r, c)
 	r.section("JSON")
 	r.paragraph(`--json prints a map with the keys "version" (1), "date", "report" (the name of the option) and "routers", a list
@@ -162,10 +162,10 @@ func qdclusterPage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdcluster connects to any member of a brokerCluster to show the cluster's status, to stop, add or remove members, or to
-recover from the loss of a majority. With "store" in place of a router address it works on the dataDir of a stopped router. See /usr/share/doc/qdrouter/docs/cluster-operations.md.`)
+recover from the loss of a majority. With "store" in place of a router address it works on the dataDir of a stopped router. See /usr/share/doc/qdrouter/docs/operate/clusters.md.`)
 	r.paragraph(`--backup writes a backup of a running broker, whether or not it is clustered. "store --restore" restores it, and
 "store --salvage" recovers the readable messages of a damaged store. --backup and --salvage exit with status 3 if they wrote their
-result but messages are, or may be, lost. See /usr/share/doc/qdrouter/docs/backup.md.`)
+result but messages are, or may be, lost. See /usr/share/doc/qdrouter/docs/operate/recovery.md.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd\n" +
@@ -180,7 +180,7 @@ func qdreplicatePage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdreplicate shows which queues of a router are replicated to or from another site, and their replication lag. For a site
-failover, it promotes replicas to live queues. See /usr/share/doc/qdrouter/docs/site-failover.md.`)
+failover, it promotes replicas to live queues. See /usr/share/doc/qdrouter/docs/operate/second-site.md.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdreplicate 10.0.1.1\nqdreplicate 10.0.1.1 --promote from-a\nqdreplicate 10.0.1.1 --resume from-a")

@@ -106,7 +106,7 @@ func entityPage(t *config.EntityType) string {
 	b.WriteString(`
 *at CREATE*: the attribute may be set when the entity is created. *live change*: *yes* means by UPDATE; *recreate* means by
 deleting the entity and creating it again while the router runs; *no* means that management cannot change it, although a
-[reload](../reloading.md) may.
+[reload](../operate/configuration.md#reload-the-configuration) may.
 `)
 	if len(t.Arguments) > 0 {
 		b.WriteString("\n## Arguments of operations\n\n| operation | argument | meaning |\n| --- | --- | --- |\n")
@@ -279,8 +279,8 @@ var operationTexts = []struct{ name, text string }{
 	{"GET-SCHEMA", "return the schema as a map"},
 	{"GET-JSON-SCHEMA", "return the schema as JSON text"},
 	{"GET-LOG", "return the newest log entries, up to limit"},
-	{"DRAIN", "[drain](../drain.md) the router: move its clients, transit traffic and cluster leadership elsewhere, then exit"},
-	{"PURGE", "remove all or [selected](../queues.md#select-messages) messages from a queue, oldest first; returns the count in purged"},
+	{"DRAIN", "[drain](../operate/upgrading.md#drain-a-router) the router: move its clients, transit traffic and cluster leadership elsewhere, then exit"},
+	{"PURGE", "remove all or [selected](../develop/queues.md#select-messages) messages from a queue, oldest first; returns the count in purged"},
 	{"MOVE", "move messages to the end of another queue; returns the count in moved"},
 	{"REPLAY", "return dead letters to the queues that they came from, with a delivery count of 0; returns the counts in replayed and skipped, and the reason for the first that was skipped"},
 	{"BROWSE", "return the properties and the start of the body of a queue's messages, without consuming them"},
@@ -295,7 +295,7 @@ var operationTexts = []struct{ name, text string }{
 	{"STOP-ALL", "stop all members of this member's brokerCluster, leaving the same messages in all their stores"},
 	{"RECOVER", "after the permanent loss of a majority, form a new brokerCluster from this router's member and its data alone"},
 	{"FORGET", "make every router forget the queues and topics of an offline broker; returns forgottenNames"},
-	{"BACKUP", "start a [backup](../backup.md) of a broker's durable queues; returns backupId"},
+	{"BACKUP", "start a [backup](../operate/recovery.md) of a broker's durable queues; returns backupId"},
 	{"BACKUP-READ", "return the next bytes of the backup file in data, which may be empty; done is true at the end"},
 	{"BACKUP-CANCEL", "cancel an unfinished backup"},
 	{"PROFILE", "not implemented: status 501"},

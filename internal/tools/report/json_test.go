@@ -11,7 +11,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// The golden files enforce the promise in docs/tools.md that keys are stable.
+// The golden files enforce the promise in docs/reference/details/tools.md that keys are stable.
 func TestJSONDocument(t *testing.T) {
 	defer setLocal(time.UTC)()
 	for _, tt := range []struct {

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// This file checks failed deliveries, dead letters and expiry, by docs/dead-letters.md.
+// This file checks failed deliveries, dead letters and expiry, by docs/reference/details/delivery-rules.md.
 
 // discarded reports whether a message has arrived as a dead letter or as an expired one.
 func (c *checker) discarded(s *Send) bool {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file says which faults excuse what. Its source is docs/outages.md.
+// This file says which faults excuse what. Its source is docs/reference/details/outage-rules.md.
 
 const (
 	// storeLag bounds the time in which a healthy network stores a change, and replicates it to the other site.

@@ -12,7 +12,7 @@ type Fault struct {
 	Where   string
 	Orderly bool // an operator's planned action
 
-	// Effects has all that the fault may do to each path, by docs/outages.md. It excuses nothing on other paths.
+	// Effects has all that the fault may do to each path, by docs/reference/details/outage-rules.md. It excuses nothing on other paths.
 	Effects map[Path]Effect
 
 	// Congests marks a link with little bandwidth. It has the Effects of a silent link, but each use of them is a [SlowLinkFails].

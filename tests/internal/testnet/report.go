@@ -22,7 +22,7 @@ var BrokerScenarios = []Scenario{
 // reports of libraries that cannot observe all of it.
 type Scenario struct {
 	Name string
-	Row  string            // its row in docs/clients.md, if any
+	Row  string            // its row in docs/reference/details/tested-clients.md, if any
 	Want string            // the report, as JSON
 	But  map[string]string // a different report, by client name
 }

@@ -74,7 +74,7 @@ var scenarios = []testnet.Scenario{
 		}},
 }
 
-// The table in docs/clients.md matches the scenarios of TestClients.
+// The table in docs/reference/details/tested-clients.md matches the scenarios of TestClients.
 func TestClientsPage(t *testing.T) {
 	names := map[string]string{"proton-reactor": "Proton Python, `MessagingHandler`", "proton-blocking": "Proton Python, `BlockingConnection`"}
 	heads, rule := "| ", "| ---"
@@ -96,8 +96,8 @@ func TestClientsPage(t *testing.T) {
 		}
 		table += " |\n"
 	}
-	if !strings.Contains(rig.ReadFile(t, "docs/clients.md"), "\n\n"+table+"\n") {
-		t.Errorf("docs/clients.md has not this table:\n%s", table)
+	if !strings.Contains(rig.ReadFile(t, "docs/reference/details/tested-clients.md"), "\n\n"+table+"\n") {
+		t.Errorf("docs/reference/details/tested-clients.md has not this table:\n%s", table)
 	}
 }
 

@@ -280,7 +280,7 @@ func TestBridgeReportsGap(t *testing.T) {
 	copied(501)
 }
 
-// The replication example of the Qpid C++ broker's book works with the commands of docs/migration-qpidd.md: two brokers without a
+// The replication example of the Qpid C++ broker's book works with the commands of docs/reference/details/from-qpidd.md: two brokers without a
 // router network.
 func TestTheBooksExampleOfReplication(t *testing.T) {
 	t.Parallel()
@@ -288,7 +288,7 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 	for _, host := range []string{"host1", "host2"} {
 		hosts[host] = rig.StartText(t, "router {\n    id: "+host+"\n}\n"+rig.ListenerSection("clients", "normal"))
 	}
-	page, err := os.ReadFile(rig.Root() + "/docs/migration-qpidd.md")
+	page, err := os.ReadFile(rig.Root() + "/docs/reference/details/from-qpidd.md")
 	if err != nil {
 		t.Fatal(err)
 	}

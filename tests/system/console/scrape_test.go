@@ -34,7 +34,7 @@ func TestScrapeOfManyAddresses(t *testing.T) {
 		}
 	}
 	dir, at := t.TempDir(), fmt.Sprint("127.0.0.1:", freeport.Get(t))
-	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(rig.FencedBlocks(rig.ReadFile(t, "docs/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
+	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(rig.FencedBlocks(rig.ReadFile(t, "docs/operate/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
 	if err := os.WriteFile(dir+"/conf", []byte(conf+"global: {scrape_interval: 1s}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
