@@ -79,7 +79,7 @@ func TestCommonLimitLetsWorkGoOn(t *testing.T) {
 	}{
 		{"shared payloads", fanOut, 100, 0},
 		{"ring queue", []string{Section("queue", Attributes{"name": "idle", "limitPolicy": "ring"})}, 400, 0},
-		{"worker", []string{QueueSection("idle")}, 190, 22},
+		{"worker", []string{QueueSection("idle")}, 190, 19},
 		{"transaction", []string{QueueSection("idle")}, 200, 5},
 	} {
 		Simulated(t, c.name, func(t *Simulation) {
@@ -115,8 +115,7 @@ func TestStopStoresASharedPayloadOnce(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		const subscriptions, size = 100, 500_000
-		dir := t.TempDir()
-		sections := []string{Section("broker", Attributes{"dataDir": dir}), TopicSection("news")}
+		sections := []string{StoreSection(t), TopicSection("news")}
 		for i := range subscriptions {
 			sections = append(sections, Section("subscription", Attributes{"name": fmt.Sprint("news::", i)}))
 		}
@@ -131,7 +130,7 @@ func TestStopStoresASharedPayloadOnce(t *testing.T) {
 		Start(r)
 		r.ExpectQueued("news::0", bodies...)
 		r.ExpectQueued("news::99", bodies...)
-		if file, err := os.Stat(filepath.Join(dir, "queues.db")); err != nil || file.Size() > subscriptions*size/2 {
+		if file, err := os.Stat(filepath.Join(r.Process.Data, "queues.db")); err != nil || file.Size() > subscriptions*size/2 {
 			t.Errorf("the store is %+v (%v), want each payload in it once", file, err)
 		}
 	})

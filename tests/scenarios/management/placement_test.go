@@ -46,6 +46,7 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		Simulated(t, c.name, func(t *Simulation) {
 			x := Interior(t, "X", append(c.sections, Section("policy", Attributes{"enableVhostPolicy": true}), RouterVhost("$default", AnyAddress))...)
 			local := x.Group("local", "normal", AnyAddress+`, "managementScope": "router"`)
+			uplink := x.Group("sites", "edge", AnyAddress)
 			a := Interior(t, "A", StoreSection(t), Section("broker", Attributes{"name": "other"}),
 				Section("queue", Attributes{"name": "a", "broker": "broker"})).Join(x)
 			b := Interior(t, "B", StoreSection(t), QueueSection("b"), Section("queueTemplate", Attributes{"prefix": "tasks"})).Join(x)
@@ -57,7 +58,7 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 			}
 			if c.site {
 				site := Edge(t, "0", StoreSection(t), QueueSection("e"))
-				site.ConnectTo(x.Group("sites", "edge", AnyAddress))
+				site.ConnectTo(uplink)
 				Start(site)
 				x.AwaitOnline(site)
 			}
