@@ -14,6 +14,9 @@ var limitOutcomes = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modif
 
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
+	if settled && n != nil && n.mayLogLoss(k) {
+		k.opts.Logf("queue %q: a presettled message is lost: %s", n.q.Definition.Name, e.Description)
+	}
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
 		l.settleUnaccepted(k, id, settled, limitOutcomes[n.q.Definition.Refusal])
 		return

@@ -14,7 +14,7 @@ type node struct {
 	pendingBatches      int32      // uncommitted store batches that involve this queue
 	transactions        int32      // open transactions that use the queue; they keep it from deleting itself
 	suspended           int32      // operations in progress whose partial effect consumers must not see
-	nextLossLog         int32      // the second of core.elapsed from which an undeliverable message is logged again
+	nextLossLog         int32      // the second of core.elapsed from which a lost message is logged again
 	role                queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
 	scheduled           bool       // in core.scheduledNodes
 	timed               bool       // in core.timedNodes

@@ -262,9 +262,16 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 // loss a minute.
 func (n *node) countUndeliverable(k *core, to string, why *amqp.Error) {
 	n.undeliverable++
+	if n.mayLogLoss(k) {
+		k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
+	}
+}
+
+// mayLogLoss reports true at most once a minute.
+func (n *node) mayLogLoss(k *core) bool {
 	if k.elapsed/1000 < int64(n.nextLossLog) {
-		return
+		return false
 	}
 	n.nextLossLog = int32(k.elapsed/1000) + 60
-	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
+	return true
 }

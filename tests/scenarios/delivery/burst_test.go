@@ -351,3 +351,13 @@ func openGoAMQPPublisher(t *Simulation, port int, address string) func(context.C
 	}
 	return func(ctx context.Context, body string) error { return l.Send(ctx, &goamqp.Message{Value: body}, nil) }
 }
+
+func TestDroppedPresettledMessageIsLogged(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "q", "maxSize": 1000}))
+		Start(r)
+		r.Connect(t).Sender(Named, "q").Send(Text(LargeBody(2000)), Presettled)
+		r.AwaitLog(`queue "q": a presettled message is lost`)
+	})
+}

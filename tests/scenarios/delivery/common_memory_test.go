@@ -130,7 +130,7 @@ func TestStopStoresASharedPayloadOnce(t *testing.T) {
 		Start(r)
 		r.ExpectQueued("news::0", bodies...)
 		r.ExpectQueued("news::99", bodies...)
-		if file, err := os.Stat(filepath.Join(r.Process.Data, "queues.db")); err != nil || file.Size() > subscriptions*size/2 {
+		if file, err := os.Stat(filepath.Join(r.Process.(*SimProcess).Data, "queues.db")); err != nil || file.Size() > subscriptions*size/2 {
 			t.Errorf("the store is %+v (%v), want each payload in it once", file, err)
 		}
 	})
