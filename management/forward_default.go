@@ -19,7 +19,9 @@ func (a *Agent) defaultRouter(req *Request, attrs map[string]any) *destination {
 	if unrouted || a.hasChosenMemory() {
 		return nil
 	}
-	candidates := a.locator.LocateBrokers(tenantSpace(req))
+	candidates := slices.DeleteFunc(a.locator.LocateBrokers(tenantSpace(req)), func(at directory.Location) bool { // a site may not be allowed the name
+		return at.Stores && a.locator.PathToAgent(routerOf(at)).Agent == access.EdgeAgent(routerOf(at))
+	})
 	related := []string{cmp.Or(req.text("name"), scalarText(attrs["name"])), scalarText(attrs["deadLetterAddress"]), scalarText(attrs["expiryAddress"])}
 	for i, name := range related {
 		name = address.Plain(name)

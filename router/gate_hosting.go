@@ -69,7 +69,7 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	switch {
 	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.Starting:
 		return true
-	case isTemporaryNode(rec.Name):
+	case rec.Kind == queuelink.Serves, isTemporaryNode(rec.Name):
 		return c.sponsor() == ""
 	}
 	receives, delivers := rights.hostingLists()

@@ -318,7 +318,7 @@ func (p *Peer) exceedsRights(u *update) bool {
 		return false
 	}
 	for key, e := range u.entries {
-		if e != nil && !p.MayList(key) {
+		if e != nil && !key.isReceipt() && !p.MayList(key) {
 			return true
 		}
 	}

@@ -666,3 +666,20 @@ func TestSiteWithLimitedTargetsIsRestricted(t *testing.T) {
 		hub.Connect(t).Receiver("commands", DurableSubscriber("d")).ExpectAttached()
 	})
 }
+
+// QUEUE 2.10: its list arrives, so that no CREATE warns, and has the receipt for a topic that its template matches.
+func TestSiteWithLimitedTargetsStatesItsList(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, _ := RestrictingHub(t, TopicSection("site/t/x"))
+		site := Edge(t, "E", StoreSection(t), Section("topicTemplate", Attributes{"prefix": "site/t"}))
+		site.ConnectTo(hub.Group("readers", "edge", `"sources": "*", "targets": "site/*, _$qd.*"`))
+		Start(hub, site)
+		hub.AwaitOnline(site)
+		site.AwaitOnline(hub)
+		site.Agent(t).MustCreate("queue", "site/jobs", nil)
+		site.Process.Terminate(t)
+		hub.AwaitOffline(site)
+		hub.Publish("site/t/x", "m")
+	})
+}

@@ -36,6 +36,7 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		{name: "apart from its dead letters", values: Attributes{"durable": false, "deadLetterAddress": "b"}, refusal: "would be lost"},
 		{name: "template apart", entityType: "queueTemplate", values: Attributes{"prefix": "jobs", "expiryAddress": "b"}, refusal: "would be lost"},
 		{name: "beside a site", site: true, at: "A"},
+		{name: "only a site is online", site: true, stopped: 2, refusal: "status 503"},
 		{name: "in memory", values: Attributes{"durable": "no"}, at: "X"},
 		{name: "not routed", values: Attributes{"waypoint": false}, at: "X", warns: true},
 		{name: "named router", directed: true, at: "X", warns: true},
