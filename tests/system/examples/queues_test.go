@@ -43,15 +43,15 @@ func TestQueueExamples(t *testing.T) {
 	out := runDemo(t, "temporal-decoupling/queue")
 	checkTenMessages(t, out, 1)
 	wantRows(t, out, "my_queue",
-		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`, // and after the restart
-		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`)
+		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0 disk`, // and after the restart
+		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0 disk`)
 	out = runDemo(t, "sharded-queue/queue")
 	checkTenMessages(t, out, 1)
 	wantRows(t, out, "my_queue",
-		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`,
-		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0`)
+		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 memory`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0 memory`,
+		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0 memory`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0 memory`)
 	out = runDemo(t, "link-route/queue")
-	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0`)
+	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0 memory`)
 	for text, times := range map[string]int{"committed: red green red\n": 1, "rolled back: red red\n": 1, "received: red\n": 2, `"body": "green"`: 1, "received:": 2} {
 		if n := strings.Count(out, text); n != times {
 			t.Errorf("%d times %q, want %d\n%s", n, text, times, out)
@@ -68,7 +68,7 @@ func TestMoveQueueExample(t *testing.T) {
 		t.Errorf("no line %q\n%s", want, out)
 	}
 	const toRabbit, fromRabbit = `orders out 0 /amq/queue/orders \d+ active`, `orders in 1 /amq/queue/orders \d+ active`
-	wantRows(t, out, "orders", `orders broker \d+ .* yes 1`, `orders in 1 \d+ active`, toRabbit, fromRabbit,
+	wantRows(t, out, "orders", `orders broker \d+ .* yes 1 disk`, `orders in 1 \d+ active`, toRabbit, fromRabbit,
 		`mobile orders 0 balanced .*`, `mobile orders 1 balanced .*`, toRabbit, fromRabbit)
 }
 
