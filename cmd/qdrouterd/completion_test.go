@@ -56,7 +56,7 @@ func TestBashCompletes(t *testing.T) {
 	testsize.Long(t) // needs bash
 	script, _, _ := runToExit(t, "--completion=bash")
 	for _, tt := range []struct{ line, want string }{
-		{"qdrouterd --c", "--config --check --completion"},
+		{"qdrouterd --c", "--config --console-port --check --completion"},
 		{"qdrouterd --completion z", "zsh"},
 		{"qdrouterd --completion=f", "fish"},
 		{"qdrouterd -d --pid", "--pidfile"},
