@@ -206,7 +206,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 		"attaches": func(p *peer, i uint32) {
 			name := fmt.Sprint(i)
 			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: name, Handle: 100, Role: amqp.RoleReceiver,
-				Source: &amqp.Source{Address: amqp.Some(name + strings.Repeat("x", 10000))}})
+				Source: &amqp.Source{Address: amqp.Some(name + strings.Repeat("x", 4000))}})
 			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		},
 		"outcomes": func(p *peer, i uint32) { // of messages that are alternately rejected and released; the session window bounds them
