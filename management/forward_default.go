@@ -2,53 +2,147 @@ package management
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 )
 
-// This file places a new queue or topic whose request says nothing about storage, at a router without a store (MG 9.2).
+// This file places a new queue or topic whose request says nothing about storage, at a router without a store (MG 9.2). Messages move only
+// within one broker, so the rule is: it goes to a broker that has all its relatives, and without relatives to the first store.
+
+// A relative is a template, a target or a source of dead letters that must share its broker with a new queue or topic.
+type relative struct {
+	description string
+	at          []directory.Location
+}
+
+// commonBrokers returns the brokers that have all the relatives, of which there is at least one.
+func commonBrokers(relatives []relative) ([]directory.Location, *Error) {
+	common := slices.Clone(relatives[0].at)
+	var places []string
+	for _, r := range relatives {
+		places = append(places, fmt.Sprintf("%s is at %v", r.description, r.at[0].Host))
+		common = slices.DeleteFunc(common, func(c directory.Location) bool {
+			return !slices.ContainsFunc(r.at, func(at directory.Location) bool { return at.Host == c.Host })
+		})
+	}
+	if len(common) == 0 {
+		return nil, badRequest("Messages move only within one broker, so some would be lost: %s. Bring them to one broker, or name a router",
+			strings.Join(places, ", and "))
+	}
+	return common, nil
+}
 
 // defaultRouter returns the router with a store that should create the queue or topic, or nil if this router creates it in memory.
-func (a *Agent) defaultRouter(req *Request, attrs map[string]any) *destination {
+func (a *Agent) defaultRouter(req *Request, attrs map[string]any) (*destination, *Error) {
+	name := address.Plain(cmp.Or(req.text("name"), scalarText(attrs["name"])))
 	unrouted := attrs["waypoint"] != nil && !isYes(attrs["waypoint"])
-	if unrouted || a.hasChosenMemory() {
-		return nil
+	isShard := slices.ContainsFunc(a.locateFor(req, name), func(at directory.Location) bool { return at.Listed }) // checkMeaning may refuse it
+	if unrouted || isShard || a.hasChosenMemory() || !a.networkHasStore() {
+		return nil, nil
 	}
-	candidates := slices.DeleteFunc(a.locator.LocateBrokers(tenantSpace(req)), func(at directory.Location) bool { // a site may not be allowed the name
-		return at.Stores && a.locator.PathToAgent(routerOf(at)).Agent == access.EdgeAgent(routerOf(at))
-	})
-	related := []string{cmp.Or(req.text("name"), scalarText(attrs["name"])), scalarText(attrs["deadLetterAddress"]), scalarText(attrs["expiryAddress"])}
-	for i, name := range related {
-		name = address.Plain(name)
-		if name == "" || (req.requester.Confined() && !req.requester.Owns(name)) {
+	brokers, relatives := a.locator.LocateBrokers(tenantSpace(req)), a.relativesOf(req, name, attrs)
+	if len(relatives) > 0 {
+		var refusal *Error
+		if brokers, refusal = commonBrokers(relatives); refusal != nil {
+			return nil, refusal
+		}
+	}
+	host := a.firstStore(brokers, len(relatives) > 0)
+	if host == "" {
+		return nil, nil
+	}
+	for _, attribute := range targetAttributes {
+		if target := address.Plain(scalarText(attrs[attribute])); target != "" && mayKnow(req, name) && mayKnow(req, target) {
+			a.placed.add(placedSource{name, target})
+		}
+	}
+	id, broker := host.Names()
+	return &destination{router: id, defaultBroker: broker, subject: "Without durable=no, the broker for this request is"}, nil
+}
+
+// relativesOf returns the relatives of a new queue or topic that exist.
+func (a *Agent) relativesOf(req *Request, name string, attrs map[string]any) []relative {
+	all := []relative{{"its template", a.locateFor(req, name)}}
+	for _, attribute := range targetAttributes {
+		target := address.Plain(scalarText(attrs[attribute]))
+		at := a.locateFor(req, target)
+		if len(at) == 0 {
+			at = a.locateSource(req, target)
+		}
+		all = append(all, relative{"its " + attribute, at})
+	}
+	all = append(all, relative{"a queue or topic that sends to it", a.locateSource(req, name)})
+	if mayKnow(req, name) && a.isTargetHere(name) {
+		here := directory.Location{Host: queuelink.NewHost(a.routerID, config.BrokerName)}
+		all = append(all, relative{"one in memory that sends to it", []directory.Location{here}})
+	}
+	return slices.DeleteFunc(all, func(r relative) bool { return len(r.at) == 0 })
+}
+
+// firstStore returns one of the brokers with a store, or "". It prefers those that are online, and then interior routers. A site may not be
+// allowed the name, so it is chosen only with sites.
+func (a *Agent) firstStore(brokers []directory.Location, sites bool) queuelink.Host {
+	var online, offline queuelink.Host
+	for _, at := range brokers {
+		id := routerOf(at)
+		if !at.Stores || id == a.routerID {
 			continue
 		}
-		hosts := a.locator.LocateName(name)
-		if exists := i == 0 && slices.ContainsFunc(hosts, func(at directory.Location) bool { return at.Listed }); exists {
-			return nil // the request is for a shard here, which checkMeaning may refuse
-		}
-		if len(hosts) > 0 {
-			candidates = hosts
-			break
+		switch agent := a.locator.PathToAgent(id).Agent; {
+		case agent == access.EdgeAgent(id) && !sites:
+		case !at.Online:
+			offline = cmp.Or(offline, at.Host)
+		case agent == access.InteriorAgent(id):
+			return at.Host
+		default:
+			online = cmp.Or(online, at.Host)
 		}
 	}
-	candidates = slices.DeleteFunc(candidates, func(at directory.Location) bool { return !at.Stores || routerOf(at) == a.routerID })
-	if len(candidates) == 0 || a.isTargetHere(address.Plain(related[0])) {
+	return cmp.Or(online, offline)
+}
+
+func mayKnow(req *Request, name string) bool {
+	return name != "" && (!req.requester.Confined() || req.requester.Owns(name))
+}
+
+func (a *Agent) locateFor(req *Request, name string) []directory.Location {
+	if !mayKnow(req, name) {
 		return nil
 	}
-	chosen := slices.IndexFunc(candidates, func(at directory.Location) bool {
-		return at.Online && a.locator.PathToAgent(routerOf(at)).Agent == access.InteriorAgent(routerOf(at))
-	})
-	if chosen < 0 {
-		chosen = max(0, slices.IndexFunc(candidates, func(at directory.Location) bool { return at.Online }))
+	return a.locator.LocateName(name)
+}
+
+// placedSources are the latest queues and topics with a target that this router has placed. The directory lists no targets.
+type placedSources []placedSource
+
+type placedSource struct{ name, target string }
+
+const maxPlacedSources = 1024
+
+func (all *placedSources) add(s placedSource) {
+	*all = append((*all)[max(0, len(*all)+1-maxPlacedSources):], s)
+}
+
+// locateSource returns the brokers of the first placed source of a target that exists.
+func (a *Agent) locateSource(req *Request, target string) []directory.Location {
+	for _, s := range a.placed {
+		if s.target != target {
+			continue
+		}
+		if at := a.locateFor(req, s.name); len(at) > 0 {
+			return at
+		}
 	}
-	id, broker := candidates[chosen].Host.Names()
-	return &destination{router: id, defaultBroker: broker, subject: "Without durable=no, the broker for this request is"}
+	return nil
 }
 
 // isTargetHere reports whether a queue, topic or template of this router has a name as its dead-letter or expiry address.
@@ -68,27 +162,49 @@ func (a *Agent) isTargetHere(name string) bool {
 	})
 }
 
+// absentTargets returns the dead-letter and expiry addresses of e for which its broker has neither a queue, a topic nor a template.
+func (a *Agent) absentTargets(e *config.Entity) []brokerName {
+	return slices.DeleteFunc(namedTargets(e), func(target brokerName) bool {
+		_, here := a.server.Broker(target.broker).QueueAt(target.name)
+		if !here {
+			_, here = a.templatesOf(target.broker).Match(target.name)
+		}
+		return here
+	})
+}
+
 // checkTargetsAreHere refuses to give a queue, topic or template in memory a dead-letter or expiry address that only a broker with a store
 // has, where it may have been placed by default.
 func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
-	owner := e.Str("broker")
-	if a.locator == nil || req.force || a.hasChosenMemory() || a.entity("broker/"+owner).config.Has("dataDir") {
+	if a.locator == nil || req.force || a.hasChosenMemory() || a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
 		return nil
 	}
-	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
-		target := nameAt(e, e.Str(attribute))
-		if _, here := a.server.Broker(owner).QueueAt(target.name); here || target.name == "" || slices.Contains(a.storedTargetsOf(e), target) {
-			continue
-		}
-		_, templated := a.templatesOf(owner).Match(target.name)
+	for _, target := range a.absentTargets(e) {
 		for _, at := range a.locator.LocateName(target.name) {
-			if at.Stores && !templated {
-				return badRequest("The %s '%s' is at %v, and messages move only within one broker, so they would be lost: "+
-					"create both at router %s, or both with durable=no", attribute, target.name, at.Host, routerOf(at))
+			if at.Stores && !slices.Contains(a.storedTargetsOf(e), target) {
+				return badRequest("The dead-letter or expiry address '%s' is at %v, and messages move only within one broker, so they would be lost: "+
+					"create both at router %s, or both with durable=no", target.name, at.Host, routerOf(at))
 			}
 		}
 	}
 	return nil
+}
+
+// warnOfAbsentTargets adds a warning to the reply to a CREATE or UPDATE whose targets may be placed at another broker. reply may be nil.
+func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
+	if reply == nil || a.locator == nil {
+		return reply
+	}
+	isOtherStore := func(at directory.Location) bool {
+		return at.Stores && at.Host != queuelink.NewHost(a.routerID, e.Str("broker"))
+	}
+	for _, target := range slices.Compact(a.absentTargets(e)) {
+		if slices.ContainsFunc(a.locator.LocateBrokers(""), isOtherStore) {
+			reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' are lost until that exists at the same broker: create it at router %s, with broker=%s",
+				target.name, a.routerID, target.broker))
+		}
+	}
+	return reply
 }
 
 // hasChosenMemory reports whether the operator has given this router, which has no store, a broker of its own. Its listeners and dead

@@ -116,7 +116,7 @@ func (a *Agent) creatingRouter(req *Request) (*destination, *Error) {
 	}
 	stores := slices.ContainsFunc(own, func(e *config.Entity) bool { return e.Has("dataDir") })
 	if name == "" && !stores && attrs["durable"] == nil && !isYes(attrs["force"]) && !req.isDirected() {
-		return a.defaultRouter(req, attrs), nil
+		return a.defaultRouter(req, attrs)
 	}
 	elsewhere := a.server.Broker(name) == nil && (name != "" || (!stores && isYes(attrs["durable"]) && !isYes(attrs["force"])))
 	if !elsewhere || req.isDirected() {

@@ -204,7 +204,7 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: e.Str("broker") + "/" + e.Str("name")}}})
-	return a.warnIfVolatile(req, e, reply), err
+	return a.warnOfAbsentTargets(e, a.warnIfVolatile(req, e, reply)), err
 }
 
 // warnIfVolatile adds a warning to the reply to a CREATE at a broker without a store, if it asks for durability or could have had it
@@ -350,7 +350,8 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := a.changeQueue(b, q, e, owner, tenantSpace(req)); err != nil {
 		return nil, err
 	}
-	return readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
+	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
+	return a.warnOfAbsentTargets(e, reply), err
 }
 
 // changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the

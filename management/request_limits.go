@@ -101,9 +101,7 @@ func (a *Agent) ownerOfPatterns(req *Request) string {
 	return tenantSpace(req)
 }
 
-// maySetWaypoint reports whether an UPDATE has a value for waypoint that is not plainly false.
-func maySetWaypoint(req *Request) bool {
+func setsWaypoint(req *Request) bool {
 	changes, _ := req.bodyMap(false)
-	value, has := changes["waypoint"]
-	return has && !slices.Contains([]string{"false", "no", "0"}, strings.ToLower(scalarText(value)))
+	return isYes(changes["waypoint"])
 }

@@ -22,14 +22,23 @@ func nameAt(e *config.Entity, name string) brokerName {
 	return brokerName{e.Str("broker"), address.Plain(name)}
 }
 
-// targetsOf returns the targets that a section sets.
-func targetsOf(e *config.Entity) (targets []brokerName) {
-	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
-		if isQueueOrTopic(e.Type.Name) && e.Str(attribute) != "" {
+var targetAttributes = []string{"deadLetterAddress", "expiryAddress"}
+
+func namedTargets(e *config.Entity) (targets []brokerName) {
+	for _, attribute := range targetAttributes {
+		if e.Str(attribute) != "" {
 			targets = append(targets, nameAt(e, e.Str(attribute)))
 		}
 	}
 	return targets
+}
+
+// targetsOf returns the targets that a section of a queue or topic sets.
+func targetsOf(e *config.Entity) []brokerName {
+	if !isQueueOrTopic(e.Type.Name) {
+		return nil
+	}
+	return namedTargets(e)
 }
 
 // storedTargetsOf returns the targets that the queue or topic of a section has now.

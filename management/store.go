@@ -223,7 +223,7 @@ func (a *Agent) create(req *Request) (any, error) {
 	a.addEntity(e)
 	reply := attributeMap(k.EntityType, e.attributes(a))
 	if c.IsTemplate() {
-		return a.warnIfVolatile(req, c, reply), nil
+		return a.warnOfAbsentTargets(c, a.warnIfVolatile(req, c, reply)), nil
 	}
 	return reply, nil
 }

@@ -108,7 +108,7 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return successResponse(StatusOK, columnMap(k, rows, row))
 	case (op == opDelete || op == opUpdate) && (isQueueOrTopic(k.Name) || k.Name == "subscription") && a.touchesFileSubscription(op, rows.Value(row, "name")):
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
-	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && maySetWaypoint(req):
+	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && setsWaypoint(req):
 		// Every router would then keep the name, as after a CREATE.
 		if e := a.checkTenantRoom(k, req, own, 0); e != nil {
 			return a.refuse(op, req, e)

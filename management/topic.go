@@ -117,7 +117,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	reply, err := a.readTopic(k, e.Str("broker")+"/"+e.Str("name"))
-	return a.warnIfVolatile(req, e, reply), err
+	return a.warnOfAbsentTargets(e, a.warnIfVolatile(req, e, reply)), err
 }
 
 // updateTopic answers UPDATE. The topic's subscriptions get the new settings too.
@@ -156,7 +156,8 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := a.changeQueue(b, &t.queueRow, e, owner, tenantSpace(req)); err != nil {
 		return nil, err
 	}
-	return a.readTopic(k, t.identity())
+	reply, err := a.readTopic(k, t.identity())
+	return a.warnOfAbsentTargets(e, reply), err
 }
 
 // topicOp is queueOp for a topic.

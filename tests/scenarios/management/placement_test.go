@@ -2,7 +2,9 @@ package management
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	. "qdrouter/tests/internal/client"
@@ -18,7 +20,8 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		sections         []string // of X
 		stopped          int      // how many of A and B
 		directed, local  bool
-		site             bool // an edge router with a store sorts first
+		site             bool   // an edge router with a store sorts first
+		sourceAtB        string // the expiry address of an earlier queue
 		at, refusal      string
 		warns            bool
 	}{
@@ -35,6 +38,12 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 		{name: "drafts.dead", at: "X", warns: true},
 		{name: "apart from its dead letters", values: Attributes{"durable": false, "deadLetterAddress": "b"}, refusal: "would be lost"},
 		{name: "template apart", entityType: "queueTemplate", values: Attributes{"prefix": "jobs", "expiryAddress": "b"}, refusal: "would be lost"},
+		{name: "targets apart", values: Attributes{"deadLetterAddress": "a", "expiryAddress": "b"}, refusal: "would be lost"},
+		{name: "tasks.2", values: Attributes{"deadLetterAddress": "a"}, refusal: "would be lost"},
+		{name: "before its dead letters", values: Attributes{"deadLetterAddress": "later"}, at: "A", warns: true},
+		{name: "late", sourceAtB: "late", at: "B"},
+		{name: "second source", sourceAtB: "late", values: Attributes{"deadLetterAddress": "late"}, at: "B", warns: true},
+		{name: "scratch.dead", sourceAtB: "scratch.dead", refusal: "would be lost"},
 		{name: "beside a site", site: true, at: "A"},
 		{name: "only a site is online", site: true, stopped: 2, refusal: "status 503"},
 		{name: "in memory", values: Attributes{"durable": "no"}, at: "X"},
@@ -64,8 +73,17 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 				x.AwaitOnline(site)
 			}
 			agent := x.Agent(t)
-			agent.MustCreate("queueTemplate", "", Attributes{"prefix": "draft", "durable": false, "expiryAddress": "drafts.dead"})
-			agent.MustCreate("queue", "scratch", Attributes{"durable": false, "deadLetterAddress": "scratch.dead"})
+			createSource := func(entityType, name string, values Attributes) {
+				reply, err := agent.Create(entityType, name, values)
+				if warning, _ := reply.Get("warning"); err != nil || !strings.Contains(fmt.Sprint(warning), "exists at the same broker") {
+					t.Fatalf("error %v, warning %v; want one about the missing address", err, warning)
+				}
+			}
+			createSource("queueTemplate", "", Attributes{"prefix": "draft", "durable": false, "expiryAddress": "drafts.dead"})
+			createSource("queue", "scratch", Attributes{"durable": false, "deadLetterAddress": "scratch.dead"})
+			if c.sourceAtB != "" {
+				createSource("queue", "tasks.0", Attributes{"expiryAddress": c.sourceAtB})
+			}
 			if c.directed {
 				agent = x.Connect(t).AgentAt("_topo/0/X/$management")
 			} else if c.local {
