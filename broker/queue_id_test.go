@@ -5,7 +5,6 @@ import (
 	"math"
 	"testing"
 
-	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -31,13 +30,5 @@ func TestQueuesAfterTheLastIDKeepTheirMessages(t *testing.T) {
 		mustSucceed(t, b.Close())
 	}
 	_, addr := start(t, broker.Options{Dir: dir})
-	for _, name := range names {
-		p := open(t, addr)
-		p.receiver(0, from(name))
-		p.send(credit(0, 0, 1))
-		_, payload := wantPayload[*amqp.Transfer](p)
-		if got, _ := text(t, payload); got != name {
-			t.Errorf("the queue %s has the message %q", name, got)
-		}
-	}
+	expectOwnNames(t, addr, names)
 }

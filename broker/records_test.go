@@ -62,6 +62,12 @@ func TestStoredQueuesKeepTheirReservedNames(t *testing.T) {
 	if b.SetAppliedSections("record") == nil || len(b.Queues()) != len(names) {
 		t.Errorf("a record has replaced a queue, or a queue is missing: %+v", b.Queues())
 	}
+	expectOwnNames(t, addr, names)
+}
+
+// expectOwnNames checks that the first message of each queue is its name.
+func expectOwnNames(t *testing.T, addr string, names []string) {
+	t.Helper()
 	for _, name := range names {
 		p := open(t, addr)
 		p.receiver(0, from(name))

@@ -105,3 +105,8 @@ func (r *Router) DeleteAddressConfig(id uint64) error {
 	})
 	return err
 }
+
+// changesPhase reports whether the address's senders and receivers meet only through a waypoint. a may be nil.
+func (a *AddressConfig) changesPhase() bool { return a != nil && a.IngressPhase != a.EgressPhase }
+
+func (r *Router) isWaypoint(text string) bool { return r.configFor(text).changesPhase() }

@@ -19,7 +19,7 @@ func (r *core) refusalAtWaypoint(s *amqp.Source, key address.Key) *amqp.Error {
 	}
 	var request string
 	switch cfg := r.configFor(key.Text()); {
-	case cfg == nil || cfg.IngressPhase == cfg.EgressPhase:
+	case !cfg.changesPhase():
 		return nil
 	case selector != "":
 		request = "a selector"

@@ -19,9 +19,9 @@ var errForeignIdentity = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
 type statement struct {
 	principal
 	*amqp.Attach
-	address address.Name
-	sponsor string // see Conn.confinement
-	mark    string // a hash of that, in hexadecimal
+	address     address.Name
+	confinement string // see Conn.confinement
+	mark        string // a hash of that, in hexadecimal
 }
 
 // vouchFor reports whether the peer may state the identities in an attach. It rewrites those of a restricted edge router, which cannot be
@@ -30,9 +30,9 @@ func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	if c.o.Role != RoleEdge || c.r.opts.Mode != Interior {
 		return true
 	}
-	s := statement{principal: c.principal(), Attach: a, address: name, sponsor: c.confinement()}
-	if s.sponsor != "" {
-		s.mark = fmt.Sprintf("%x", sha256.Sum256([]byte(s.sponsor)))
+	s := statement{principal: c.principal(), Attach: a, address: name, confinement: c.confinement()}
+	if s.confinement != "" {
+		s.mark = fmt.Sprintf("%x", sha256.Sum256([]byte(s.confinement)))
 	}
 	switch _, isBrokerLink := queuelink.ParseAddress(terminusOf(a).address); {
 	case c.isIDLink(a):
@@ -40,7 +40,7 @@ func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	case isBrokerLink:
 		s.confineSubscriber()
 		return s.checkRouter() && s.checkUser()
-	case s.sponsor != "":
+	case s.confinement != "":
 		s.confineRoutedLink()
 	}
 	return true
@@ -61,7 +61,7 @@ func (s *statement) checkRouter() bool {
 	if ok && named.Router != s.container {
 		return false
 	}
-	if ok && s.sponsor != "" {
+	if ok && s.confinement != "" {
 		named.Router = queuelink.Identifier(named.Router + " " + s.mark[:16])
 		s.Properties = named.AddTo(s.Properties)
 	}
@@ -70,7 +70,7 @@ func (s *statement) checkRouter() bool {
 
 // checkUser keeps a restricted edge router from the quotas of other users and tenants, and from the subscriptions of other tenants.
 func (s *statement) checkUser() bool {
-	if s.sponsor == "" {
+	if s.confinement == "" {
 		return true
 	}
 	s.Properties = queuelink.Sponsored(s.Properties, s.address.String(), s.mark[:8], s.actsFor)
@@ -88,7 +88,7 @@ func (s *statement) confineSubscriber() {
 			who.Grant = own
 		}
 	}
-	if s.sponsor != "" && who.Since != 0 {
+	if s.confinement != "" && who.Since != 0 {
 		who.Since, who.Sponsor = min(who.Since, time.Now().UnixNano()), s.mark[:32]
 	}
 	if who != stated {
@@ -100,11 +100,11 @@ func (s *statement) confineSubscriber() {
 // older one.
 func (s *statement) checkClaim() bool {
 	claim, host, ok := queuelink.ParseIDClaim(s.Properties)
-	if ok && s.sponsor != "" {
+	if ok && s.confinement != "" {
 		if claim.Tenant != "" && !hasAllAfter(s.rights.Sources, claim.Tenant, s.user) {
 			return false
 		}
-		claim.User = fmt.Sprintf("\x00%x", sha256.Sum256([]byte(s.sponsor+"\x00"+claim.User)))
+		claim.User = fmt.Sprintf("\x00%x", sha256.Sum256([]byte(s.confinement+"\x00"+claim.User)))
 		claim.Since = time.Now().UnixMilli()
 		s.Properties = claim.Properties(host)
 	}

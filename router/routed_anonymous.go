@@ -206,11 +206,6 @@ func (r *core) isMessageRouted(name address.Name) bool {
 	return !ok || isDynamic(key) || r.isWaypoint(key.Text()) || r.queues.lookup(name.String()) != nil
 }
 
-func (r *Router) isWaypoint(text string) bool {
-	cfg := r.configFor(text)
-	return cfg != nil && cfg.IngressPhase != cfg.EgressPhase
-}
-
 // closeRoutedTargets closes the targets of a link that has ended.
 func (r *core) closeRoutedTargets(l *link) {
 	if l.in != nil && l.in.toQueues {
