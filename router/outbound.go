@@ -317,10 +317,7 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 			s.dead = true // later chunks are dropped
 			c.dropChunks(s, b)
 		}
-		if n++; out.pair != nil {
-			c.addRoutedBacklog(out, -len(it.data), b)
-			c.delist(out, it.enlisted)
-		}
+		n++
 		c.releaseQueued(out, it)
 		out.counts.Undelivered--
 		if it.settled {
@@ -383,7 +380,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 			if out.direct != nil && out.direct.consumer {
 				c.watchForStall(out, b.now+stallAfter)
 			} else if out.drainsHere() {
-				c.returnSurplus(out, b)
+				c.detachOverSurplus(out, b)
 			}
 			return // LinkFlow calls sendQueued again
 		}

@@ -73,7 +73,8 @@ func (c *lockedConn) isQuiet(out *outLink) bool {
 	return false
 }
 
-// answerDrainWhenQuiet answers a drain that ends at the link. The sender keeps its credit; see returnSurplus.
+// answerDrainWhenQuiet answers a drain that ends at the link. The sender keeps its credit, and later messages wait for the
+// consumer: a stream would not send released ones again.
 func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	if credit := out.l.Credit(); (credit == 0 && !out.leadsToDispatch()) || c.isQuiet(out) {
 		if out.pair != nil {
@@ -83,19 +84,18 @@ func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	}
 }
 
-// returnSurplus releases the messages that wait in a routed link after its drain, so that other consumers get them. While the sender has
-// credit they would come again, and use up their delivery attempts.
-func (c *lockedConn) returnSurplus(out *outLink, b *batch) {
-	p := out.pair
-	if p.pendingDetach != nil && !out.queue.at(0).settled {
-		c.routedQueueEmptied(out, b)
+// detachOverSurplus sends the pending detach of a routed link whose messages have arrived after its drain, and wait for credit. Their
+// sender still has them, unless they are presettled.
+func (c *lockedConn) detachOverSurplus(out *outLink, b *batch) {
+	if out.pair.pendingDetach == nil {
 		return
 	}
-	unwanted := func(it *queuedDelivery) bool { return !it.settled && (it.stream == nil || it.stream.ended) }
-	if int(p.creditLimit.Diff(out.l.DeliveryCount())) > out.queue.len() || !unwanted(out.queue.at(0)) || !c.isQuiet(out) {
-		return
+	for i := range out.queue.len() {
+		if out.queue.at(i).settled {
+			return
+		}
 	}
-	p.creditLimit -= amqp.Serial(c.removeQueuedIf(out, b, unwanted))
+	c.routedQueueEmptied(out, b)
 }
 
 // roundTrip returns the longest time in which a sender behind the link has answered its attach.

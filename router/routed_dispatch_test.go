@@ -52,9 +52,9 @@ func TestDrainEndsBesideDispatch(t *testing.T) {
 				}
 				time.Sleep(2 * drainQuiet)
 				g.run()
-				wantDispositions(t, []*sent{last}, "released settled")
+				wantDispositions(t, []*sent{last}) // it waits for the next credit
 
-				near.grant(2)
+				near.grant(20)
 				time.Sleep(2 * drainQuiet)
 				far.send("stale")
 				if far.close(); near.detach == nil {

@@ -23,8 +23,6 @@ func (out *outLink) routedLoss(sent bool) amqp.Raw {
 		return stateCommandInDoubt
 	case p.toCoordinator:
 		return stateCommandUnsent
-	case p.toConsumer && !out.closed && !out.conn.out.dead:
-		return amqp.StateReleased // see returnSurplus
 	case sent && p.pendingDetach != nil && !p.toConsumer && !out.peerDetached:
 		return nil // its sender has closed the link after it
 	case !p.anonymous:
