@@ -2,6 +2,7 @@ package directory
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -23,7 +24,7 @@ const (
 
 // A Peer is the exchange of lists on one connection.
 type Peer struct {
-	// MayList, unless nil, limits the names in the lists of the peer's own brokers. A list with another name is ignored, so its host is observed.
+	// MayList, unless nil, limits the names in the lists of the peer's own brokers.
 	MayList func(Key) bool
 
 	d        *Directory
@@ -299,12 +300,14 @@ func (p *Peer) merge(u *update) {
 	if p.has[u.ID].less(u.stamp) {
 		p.has[u.ID] = u.stamp
 	}
+	fits := u.whole || l.digestAfter(u.entries) == u.digest
+	p.confine(u)
 	switch {
 	case u.version > d.highestVersion():
 	case l != nil && l.owned:
 		d.defend(l, u)
-	case !p.accepts(l, u), p.exceedsRights(u):
-	case !u.whole && l.digestAfter(u.entries) != u.digest:
+	case !p.accepts(l, u):
+	case !fits:
 		p.asking[u.ID] = struct{}{}
 	default:
 		l = d.apply(u)
@@ -313,16 +316,19 @@ func (p *Peer) merge(u *update) {
 	}
 }
 
-func (p *Peer) exceedsRights(u *update) bool {
+// confine removes from an update the names that the peer may not list. The rest then gets the preceding version,
+// so that it never replaces its author's list.
+func (p *Peer) confine(u *update) {
 	if router, _ := u.Host.Names(); p.MayList == nil || router != p.router || u.forgotten {
-		return false
+		return
 	}
-	for key, e := range u.entries {
-		if e != nil && !key.isReceipt() && !p.MayList(key) {
-			return true
-		}
+	before := len(u.entries)
+	maps.DeleteFunc(u.entries, func(key Key, e *Entry) bool {
+		return e != nil && !(key.isReceipt() && e.Role == deleted) && !p.MayList(key)
+	})
+	if len(u.entries) < before {
+		u.stamp = stamp{version: max(u.version, 1) - 1}
 	}
-	return false
 }
 
 // highestVersion returns the limit for the versions that peers send. It rises with the clock and stays far below the limit of the encoding, so

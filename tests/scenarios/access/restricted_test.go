@@ -683,3 +683,25 @@ func TestSiteWithLimitedTargetsStatesItsList(t *testing.T) {
 		hub.Publish("site/t/x", "m")
 	})
 }
+
+// QUEUE 2.10: a name that it may not host does not keep its other changes from the network.
+func TestSiteWithAForbiddenNameDeletesAQueue(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, _ := RestrictingHub(t)
+		site := Edge(t, "E", StoreSection(t))
+		site.ConnectTo(hub.Group("readers", "edge", `"sources": "*", "targets": "site/*, _$qd.*"`))
+		Start(hub, site)
+		hub.AwaitOnline(site)
+		agent := site.Agent(t)
+		agent.MustCreate("queue", "site/jobs", nil)
+		_, created := agent.Create("queue", "private", nil)
+		_, deleted := agent.Call("DELETE", "queue", "site/jobs", nil)
+		if created != nil || deleted != nil {
+			t.Fatal(created, deleted)
+		}
+		time.Sleep(20 * time.Second)
+		hub.ExpectOrdinary("site/jobs")
+		hub.ExpectOrdinary("private")
+	})
+}
