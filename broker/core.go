@@ -44,8 +44,9 @@ type core struct {
 
 	templateSet
 	resumption
-	discardReads discardReads
-	scanReads    scanReads
+	discardReads     discardReads
+	presettledLosses presettledLosses
+	scanReads        scanReads
 
 	heldDescriptions int   // bytes in the causes of all heldMessages
 	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never

@@ -14,14 +14,33 @@ var limitOutcomes = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modif
 
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
-	if settled && n != nil && n.mayLogLoss(k) {
-		k.opts.Logf("queue %q: a presettled message is lost: %s", n.q.Definition.Name, e.Description)
+	if settled && n != nil {
+		k.logPresettledLoss(n, e)
+	}
+	if l.detached {
+		return
 	}
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
 		l.settleUnaccepted(k, id, settled, limitOutcomes[n.q.Definition.Refusal])
 		return
 	}
 	l.reject(k, id, settled, e)
+}
+
+// presettledLosses are the presettled messages that queues have refused.
+type presettledLosses struct {
+	count   uint64
+	nextLog int64 // on core.elapsed
+}
+
+// logPresettledLoss counts such a message, and logs at most one a minute.
+func (k *core) logPresettledLoss(n *node, why *amqp.Error) {
+	lost := &k.presettledLosses
+	lost.count++
+	if k.elapsed >= lost.nextLog {
+		lost.nextLog = k.elapsed + 60_000
+		k.opts.Logf("queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, lost.count)
+	}
 }
 
 // refuseUnroutable rejects a message of an anonymous link for which there is no queue, or detaches the link.

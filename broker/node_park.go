@@ -132,9 +132,8 @@ func (n *node) refuseParked(k *core, selects func(*incomingMessage) bool) {
 		if !selects(&a) {
 			return false
 		}
-		if p.charge(k, &a, -int64(a.m.Size)-parkOverhead); !a.l.detached {
-			a.l.refuseByPolicy(k, n, a.id, a.settled, errFull(n, queue.FullCount))
-		}
+		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
+		a.l.refuseByPolicy(k, n, a.id, a.settled, errFull(n, queue.FullCount))
 		return true
 	})
 }
@@ -209,7 +208,7 @@ func (n *node) unparkOldest(k *core) (done bool, wait *amqp.Error) {
 			return false, refusal
 		}
 	}
-	if refusal != nil && !a.l.detached {
+	if refusal != nil {
 		a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
 	}
 	*a = incomingMessage{}
