@@ -76,7 +76,6 @@ type Agent struct {
 	backups   backupSessions
 	held      heldReplies
 	forwarded forwardedRequests
-	placed    placedSources
 
 	reloadMu                     sync.Mutex     // taken before mu; guards file
 	startupConfig, currentConfig *config.Config // the startup configuration, and the one that was loaded last

@@ -40,7 +40,8 @@ type forwardedRequests struct {
 	mu      sync.Mutex
 	answers map[string]chan *router.Request // by correlation id
 	byUser  map[string]forwardedLoad
-	bytes   int // of all large requests
+	bytes   int          // of all large requests
+	targets []sentTarget // also of those that have been answered, oldest first
 }
 
 type forwardedLoad struct{ requests, bytes int }
@@ -57,6 +58,9 @@ func (a *Agent) passOn(p *pendingRequest) bool {
 	}
 	if p.refusal = refusal; e == nil || refusal != nil {
 		return false
+	}
+	if op, k := a.queueOperation(&p.Request); k != nil && (op == opCreate || op == opUpdate) {
+		a.noteTargets(&p.Request)
 	}
 	p.memory.release()
 	return true

@@ -60,11 +60,6 @@ func (a *Agent) defaultRouter(req *Request, attrs map[string]any) (*destination,
 	if host == "" {
 		return nil, nil
 	}
-	for _, attribute := range targetAttributes {
-		if target := address.Plain(scalarText(attrs[attribute])); target != "" && mayKnow(req, name) && mayKnow(req, target) {
-			a.placed.add(placedSource{name, target})
-		}
-	}
 	id, broker := host.Names()
 	return &destination{router: id, defaultBroker: broker, subject: "Without durable=no, the broker for this request is"}, nil
 }
@@ -74,16 +69,16 @@ func (a *Agent) relativesOf(req *Request, name string, attrs map[string]any) []r
 	all := []relative{{"its template", a.locateFor(req, name)}}
 	for _, attribute := range targetAttributes {
 		target := address.Plain(scalarText(attrs[attribute]))
-		at := a.locateFor(req, target)
-		if len(at) == 0 {
-			at = a.locateSource(req, target)
+		if at := a.locateFor(req, target); len(at) > 0 {
+			all = append(all, relative{"its " + attribute, at})
+		} else {
+			all = append(all, a.sourceOf(req, target))
 		}
-		all = append(all, relative{"its " + attribute, at})
 	}
-	all = append(all, relative{"a queue or topic that sends to it", a.locateSource(req, name)})
+	all = append(all, a.sourceOf(req, name))
 	if mayKnow(req, name) && a.isTargetHere(name) {
 		here := directory.Location{Host: queuelink.NewHost(a.routerID, config.BrokerName)}
-		all = append(all, relative{"one in memory that sends to it", []directory.Location{here}})
+		all = append(all, relative{"a queue, topic or template that sends to it", []directory.Location{here}})
 	}
 	return slices.DeleteFunc(all, func(r relative) bool { return len(r.at) == 0 })
 }
@@ -121,28 +116,44 @@ func (a *Agent) locateFor(req *Request, name string) []directory.Location {
 	return a.locator.LocateName(name)
 }
 
-// placedSources are the latest queues and topics with a target that this router has placed. The directory lists no targets.
-type placedSources []placedSource
+// A sentTarget is a dead-letter or expiry address in a request that this router has forwarded. The directory lists no such addresses.
+type sentTarget struct{ source, target string }
 
-type placedSource struct{ name, target string }
+const maxSentTargets = 1024
 
-const maxPlacedSources = 1024
-
-func (all *placedSources) add(s placedSource) {
-	*all = append((*all)[max(0, len(*all)+1-maxPlacedSources):], s)
+func (f *forwardedRequests) addTarget(s sentTarget) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := slices.DeleteFunc(f.targets, func(o sentTarget) bool { return o.target == s.target })
+	f.targets = append(all[max(0, len(all)+1-maxSentTargets):], s)
 }
 
-// locateSource returns the brokers of the first placed source of a target that exists.
-func (a *Agent) locateSource(req *Request, target string) []directory.Location {
-	for _, s := range a.placed {
-		if s.target != target {
-			continue
-		}
-		if at := a.locateFor(req, s.name); len(at) > 0 {
-			return at
+func (f *forwardedRequests) sourceOf(target string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if i := slices.IndexFunc(f.targets, func(s sentTarget) bool { return s.target == target }); i >= 0 {
+		return f.targets[i].source
+	}
+	return ""
+}
+
+// noteTargets remembers the targets of a forwarded request.
+func (a *Agent) noteTargets(req *Request) {
+	_, ofIdentity, _ := strings.Cut(req.text("identity"), "/")
+	source := address.Plain(cmp.Or(req.text("name"), attributeText(req, "name"), ofIdentity))
+	for _, attribute := range targetAttributes {
+		s := sentTarget{source, address.Plain(attributeText(req, attribute))}
+		if mayKnow(req, s.source) && mayKnow(req, s.target) {
+			a.forwarded.addTarget(s)
 		}
 	}
-	return nil
+}
+
+// sourceOf returns the queue or topic that a forwarded request has last given a target.
+func (a *Agent) sourceOf(req *Request, target string) relative {
+	source := a.forwarded.sourceOf(target)
+	at := slices.DeleteFunc(a.locateFor(req, source), func(at directory.Location) bool { return !at.Listed })
+	return relative{fmt.Sprintf("'%s', which sends to '%s',", source, target), at}
 }
 
 // isTargetHere reports whether a queue, topic or template of this router has a name as its dead-letter or expiry address.
@@ -190,19 +201,15 @@ func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
 	return nil
 }
 
-// warnOfAbsentTargets adds a warning to the reply to a CREATE or UPDATE whose targets may be placed at another broker. reply may be nil.
+// warnOfAbsentTargets adds a warning for each to the reply to a CREATE or UPDATE, which may be nil. Only the source's broker knows of every
+// such case, whichever router has placed the two.
 func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
-	if reply == nil || a.locator == nil {
-		return reply
-	}
-	isOtherStore := func(at directory.Location) bool {
-		return at.Stores && at.Host != queuelink.NewHost(a.routerID, e.Str("broker"))
+	if reply == nil {
+		return nil
 	}
 	for _, target := range slices.Compact(a.absentTargets(e)) {
-		if slices.ContainsFunc(a.locator.LocateBrokers(""), isOtherStore) {
-			reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' are lost until that exists at the same broker: create it at router %s, with broker=%s",
-				target.name, a.routerID, target.broker))
-		}
+		reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' are lost until that exists at the same broker: "+
+			"create it at router %s, with broker=%s", target.name, a.routerID, target.broker))
 	}
 	return reply
 }

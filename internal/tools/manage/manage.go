@@ -184,12 +184,14 @@ func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, n
 		return t.requestEach(in, notes, "created", func(attributes client.Map) (any, error) {
 			s := t.selectorFor(attributes)
 			reply, err := agent.Create(ctx, s.Type, s.Name, attributes)
-			noteWarning(reply, notes)
+			noteWarning("created", reply, notes)
 			return reply, err
 		})
 	case "UPDATE":
 		return t.requestEach(in, notes, "updated", func(attributes client.Map) (any, error) {
-			return agent.Update(ctx, t.selectorFor(attributes), coerceBooleans(attributes))
+			reply, err := agent.Update(ctx, t.selectorFor(attributes), coerceBooleans(attributes))
+			noteWarning("updated", reply, notes)
+			return reply, err
 		})
 	case "READ":
 		return t.formatJSON(agent.Read(ctx, t.optionSelector()))
@@ -216,10 +218,10 @@ func (t *Task) delete(ctx context.Context, agent *client.Agent, notes io.Writer,
 	return err
 }
 
-// noteWarning repeats the warning in the reply to a CREATE, which is easy to miss among the attributes.
-func noteWarning(reply any, notes io.Writer) {
+// noteWarning repeats the warning in a reply, which is easy to miss among the attributes.
+func noteWarning(done string, reply any, notes io.Writer) {
 	if entity, _ := reply.(client.Map); entity.Text("warning") != "" {
-		fmt.Fprintf(notes, "Warning: created %s, but %s\n", safetext.Escape(cmp.Or(entity.Text("name"), entity.Text("identity"))), safetext.Escape(entity.Text("warning")))
+		fmt.Fprintf(notes, "Warning: %s %s, but %s\n", done, safetext.Escape(cmp.Or(entity.Text("name"), entity.Text("identity"))), safetext.Escape(entity.Text("warning")))
 	}
 }
 

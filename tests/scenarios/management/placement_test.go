@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -73,16 +74,15 @@ func TestCreateUsesAStoreByDefault(t *testing.T) {
 				x.AwaitOnline(site)
 			}
 			agent := x.Agent(t)
-			createSource := func(entityType, name string, values Attributes) {
-				reply, err := agent.Create(entityType, name, values)
+			expectWarning := func(reply amqp.Map, err error) {
 				if warning, _ := reply.Get("warning"); err != nil || !strings.Contains(fmt.Sprint(warning), "exists at the same broker") {
 					t.Fatalf("error %v, warning %v; want one about the missing address", err, warning)
 				}
 			}
-			createSource("queueTemplate", "", Attributes{"prefix": "draft", "durable": false, "expiryAddress": "drafts.dead"})
-			createSource("queue", "scratch", Attributes{"durable": false, "deadLetterAddress": "scratch.dead"})
+			expectWarning(agent.Create("queueTemplate", "", Attributes{"prefix": "draft", "durable": false, "expiryAddress": "drafts.dead"}))
+			expectWarning(agent.Create("queue", "scratch", Attributes{"durable": false, "deadLetterAddress": "scratch.dead"}))
 			if c.sourceAtB != "" {
-				createSource("queue", "tasks.0", Attributes{"expiryAddress": c.sourceAtB})
+				expectWarning(agent.Update("queue", "b", Attributes{"expiryAddress": c.sourceAtB}))
 			}
 			if c.directed {
 				agent = x.Connect(t).AgentAt("_topo/0/X/$management")
