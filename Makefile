@@ -9,7 +9,7 @@ CHECK    ?= 1h
 CHAOS    ?= $(CHECK)
 EXAMPLE  ?= path-redundancy
 PREFIX   ?= /usr/local
-VERSION  := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' internal/release/release.go)
+VERSION  := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' internal/base/release/release.go)
 
 # Used to install the tests' dependencies. Empty for root, and if sudo is not installed.
 SUDO := $(shell [ "$$(id -u)" = 0 ] || command -v sudo)
@@ -154,8 +154,8 @@ test-all: clients lint-tools interop-tools ## run lint and all tests at full siz
 
 # These packages and their tests share nothing between goroutines, so the race detector would only slow them down.
 SEQUENTIAL := ./router/linkstate ./internal/directory ./amqp/sasl ./amqp/sasl/proof ./broker/queue ./broker/replica ./broker/selector ./config \
-  $(addprefix ./internal/,backupfile format ordered queuelink safetext textfile wildcard tools/docgen tools/report) ./management/jsontext \
-  $(addprefix ./router/internal/,bindstate control edgeproto frametext slowconsumer)
+  $(addprefix ./internal/,backupfile files/format files/textfile base/ordered base/safetext queuelink tools/docgen tools/report) \
+  ./broker/internal/wildcard ./management/jsontext $(filter-out %/budget,$(wildcard ./router/internal/*))
 CONCURRENT = $(call packages,./broker ./server ./router ./broker/store,./...,./tests/% $(SEQUENTIAL))
 
 # The tests of the concurrent packages that call testsize.Heavy, and so skip themselves under the race detector.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/alloctest"
+	"qdrouter/internal/testkit/alloctest"
 )
 
 // repeated encodes a list, or with a constructor an array, of count times the same item.

@@ -3,7 +3,7 @@ package amqp
 import (
 	"math"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // A peer may accept frames of only 512 octets, while a performative forwarded to it came from a peer with larger frames. Unlike

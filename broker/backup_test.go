@@ -8,7 +8,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // takeBackup backs a broker up, and returns a dataDir restored from that.

@@ -11,7 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/tuning"
+	"qdrouter/internal/base/tuning"
 )
 
 // A Broker hosts queues and serves AMQP connections.

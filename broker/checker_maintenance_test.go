@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/damagetest"
+	"qdrouter/internal/testkit/damagetest"
 )
 
 func (s *checkerSite) awaitState(m *machine, states ...string) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A restarted follower that hears the leader's heartbeats but cannot store its entries is not READY.

@@ -14,7 +14,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // corruptText changes one bit of a text in the store of a stopped member.

@@ -19,8 +19,8 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/damagetest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/damagetest"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // n3 is replaced by n4 while it is down, and later runs with its old data. n2 gets an empty disk, and no entry from the leader. Together

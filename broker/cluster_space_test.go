@@ -13,8 +13,8 @@ import (
 
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/smalldisk"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/smalldisk"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // startOnDisks starts a three-member cluster on file systems of these sizes in MiB, with n1 as its leader.

@@ -24,8 +24,8 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/smalldisk"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/smalldisk"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A testCluster is an in-process cluster on a network that can be partitioned. Clients reach the leader's broker at one address.

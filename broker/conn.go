@@ -10,9 +10,9 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/ratelimit"
-	"qdrouter/internal/socket"
 )
 
 // Limits of a connection.

@@ -12,7 +12,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // startSenders starts one client for each capacity. Each sends numbered messages to q as fast as it may until the context ends,

@@ -8,8 +8,8 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 )
 
 // The message annotations of a message that was moved to a dead-letter or expiry queue.

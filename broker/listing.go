@@ -8,8 +8,8 @@ import (
 	"qdrouter/address"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/storeid"
 )
 
 // This file has what the broker contributes to its list in the queue directory (QUEUE 2.2).

@@ -6,7 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/ordered"
+	"qdrouter/internal/base/ordered"
 )
 
 // Kinds is a set of the kinds of nodes that management lists. Bridges and internal queues have no kind.

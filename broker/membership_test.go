@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/raftlog"
-	"qdrouter/internal/testsize"
+	"qdrouter/broker/internal/raftlog"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A member that is removed under load keeps running but stays out until it is added. A removal that would break the quorum is

@@ -11,7 +11,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 	"qdrouter/broker/store"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // watchedStore records the most operations that were in flight at once, and the number of reads.

@@ -12,7 +12,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A crowd is a peer with one sender, on handle 0, and many receivers.

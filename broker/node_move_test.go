@@ -10,7 +10,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // fillQueue sends a message until it is refused, and returns how often it was accepted.

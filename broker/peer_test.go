@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 )
 
 // scale returns the number of repetitions for a test: full with QDROUTER_FULL=1, and otherwise short.

@@ -8,7 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // requestVersion is the highest version of a bridge's request that this release reads and writes. Version 1 has no

@@ -18,7 +18,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A bridgePath connects a broker that has a bridge to another broker, as a link route does, by copying bytes in both directions. It

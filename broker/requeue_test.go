@@ -11,7 +11,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 var modifiedFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))

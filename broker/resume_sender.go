@@ -6,8 +6,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/storeid"
 )
 
 // A senderRecord has the numbers of the messages that a sender's broker link has had enqueued (QUEUE 9.3). It outlives a link that is

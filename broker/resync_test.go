@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 func (f *testCluster) awaitResync(id string) {

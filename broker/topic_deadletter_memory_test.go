@@ -9,7 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 func TestDeadLettersThatWaitForTheirTurnStayOnDisk(t *testing.T) {

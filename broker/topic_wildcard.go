@@ -8,9 +8,9 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/wildcard"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/wildcard"
 )
 
 // A wildcard subscription belongs to a template's topic whose name is the wildcard, so it is stored, listed, replicated and merged like any

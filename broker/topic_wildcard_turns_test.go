@@ -8,9 +8,9 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/base/tuning"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/tuning"
 )
 
 // subscribeToWildcard attaches a receiver without credit. With a name, its subscription is durable; without one, it wants no message.

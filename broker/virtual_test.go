@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 	"qdrouter/tests/freeport"
 )
 

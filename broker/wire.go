@@ -7,7 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 )
 
 // A wire is the socket of a connection.

@@ -11,8 +11,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
-	"qdrouter/internal/tuning"
+	"qdrouter/internal/base/tuning"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // fill sends n messages to a queue and waits until they are enqueued. The broker must issue at least n credits.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // minimums holds the smallest legal value of integer attributes, by type and name (CFG B24). Attributes that are not listed have no

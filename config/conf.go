@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // The forms of a line in the conf format (CFG B3, B4, B9), after comments and surrounding white space are removed.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/safefile"
 )
 
 func TestLargeYAMLFileWithoutAliasesIsRead(t *testing.T) {

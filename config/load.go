@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // Load reads and validates the configuration file at path and the files in its policyDir (CFG A25).

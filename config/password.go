@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // PasswordKind identifies the entity that a password belongs to, which determines the prefixes it may have (CFG S4).

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/internal/access"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // Prefix is the namespace of fully qualified (long) type names.

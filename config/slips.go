@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // findSlips returns warnings about what a section says but its author probably did not mean. The section keeps its meaning, which

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 func checkTokenIssuer(e *Entity) (errs []error) {

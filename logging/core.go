@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // newLogger returns the logger behind a module's Log, Output and Force. Those methods count and filter events

@@ -8,7 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/router"
 )
 

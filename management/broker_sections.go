@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // Queues, replication sources and bridges are defined both in the file and in their broker's store. This file decides

@@ -6,9 +6,9 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 )
 
 // addTemplateRoutes creates a template's link routes, which serve the clients of routers that have no queue directory. It keeps those of

@@ -7,7 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // Limits of BROWSE (docs/reference/details/limits.md).

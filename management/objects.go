@@ -7,7 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/ordered"
+	"qdrouter/internal/base/ordered"
 )
 
 // An objectIndex indexes the core objects of one type, so that one of many thousands can be found without listing them all. It

@@ -9,7 +9,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // withNeededBrokers adds the brokers of the file that a request has deleted, if changed sections need them again.

@@ -7,7 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // A Request is one management request as its message carries it (MG 2.1).

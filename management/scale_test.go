@@ -9,7 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/access"
-	"qdrouter/internal/alloctest"
+	"qdrouter/internal/testkit/alloctest"
 )
 
 var acme = &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}

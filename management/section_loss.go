@@ -8,7 +8,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // A setting that drops stored messages is applied only if the operator has edited that setting. A start, a retry or an edit of another

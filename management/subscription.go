@@ -9,8 +9,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 )
 
 // This file creates, changes and deletes subscriptions. A declared one is a listed queue, so it has a waypoint as any other (QUEUE 7.13).

@@ -8,7 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // readMessages is the number of messages in one read of the benchmarks.

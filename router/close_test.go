@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // Close notifies every connection and ends every goroutine. Later connections are refused at once.

@@ -11,8 +11,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/frametext"
 )

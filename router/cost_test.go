@@ -7,7 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // With ten times as many objects, one operation may cost a little more, but not ten times as much. The test counts allocated bytes:

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // The kinds of [Failure].

@@ -7,7 +7,7 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"qdrouter/internal/tuning"
+	"qdrouter/internal/base/tuning"
 )
 
 // Memory would stay allocated after many clients have left: an idle Go program does not collect garbage for minutes, and maps never

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A routed link is charged to the client for both of its halves, so the client may have fewer of them than of plain links.

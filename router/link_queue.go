@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 	"qdrouter/internal/queuelink"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )

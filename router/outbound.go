@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 	"qdrouter/router/internal/slowconsumer"
 )
 

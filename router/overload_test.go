@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // stall advances the time until a link without credit counts as stalled. A test that checks the state before the stall runs in a

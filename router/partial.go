@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 )
 
 // A partialDelivery is an incoming delivery of several frames whose last frame has not arrived.

@@ -5,7 +5,7 @@ import (
 	"unsafe"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 )
 
 // This file holds the frames of a message until it is routed. They are in one of three places, tried in this order:

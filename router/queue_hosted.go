@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"qdrouter/address"
+	"qdrouter/internal/base/ordered"
 	"qdrouter/internal/directory"
-	"qdrouter/internal/ordered"
 	"qdrouter/internal/queuelink"
 )
 

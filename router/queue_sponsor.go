@@ -8,9 +8,9 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/access"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 )
 
 // This file decides which of an edge router's records its interior router uses (QUEUE 2.10).

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 )
 
 // This file has what operators see of the queue directory, and its state file.

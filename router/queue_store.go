@@ -1,6 +1,6 @@
 package router
 
-import "qdrouter/internal/storeid"
+import "qdrouter/internal/files/storeid"
 
 // hasStoreOf reports whether the store that x leads to may answer for that of a lost link (QUEUE 2.14).
 func (x *brokerLink) hasStoreOf(lost *brokerLink) bool {

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 	"qdrouter/router/internal/frametext"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // newRoutedMill is a mill whose messages go over a routed link to a container.

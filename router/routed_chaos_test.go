@@ -9,7 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // TestRoutedChaos: clients and containers randomly attach, answer late or differently, refuse, send, settle, drain, detach, end

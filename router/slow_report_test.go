@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // slowConsumerEvents returns the addresses of the SlowConsumer events, with the number of events for each.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 var sharedAddresses = []AddressConfig{{Prefix: "all", Distribution: Multicast, Priority: -1}, {Prefix: "near", Distribution: Closest, Priority: -1}}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A world is a router and clients that act at random, each on its own goroutines.

@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 	"qdrouter/security/certs"
 )
 

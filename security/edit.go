@@ -15,8 +15,8 @@ import (
 	"unicode"
 
 	"qdrouter/amqp/sasl/proof"
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // defaultIterations is the PBKDF2 iteration count of new keys, above the minimum of 4,096 in RFC 7677 §4. The router pays this

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/security/certs/testca"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/security/certs"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // EnvSASLPath is the environment variable that names the directory of the SASL

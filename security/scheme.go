@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A users file declares its format in a comment that starts with versionPrefix. A file without one has version 1.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 func loadUsers(t *testing.T, text string) (path string, u *userDirectory, faults []Fault) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/xdg-go/stringprep"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // A userTable is the parsed contents of one credentials file.

@@ -10,7 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management"
 )
 

@@ -17,7 +17,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management/client"
 	"qdrouter/management/client/cli"
 	"qdrouter/management/client/tool"

@@ -13,7 +13,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/config"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 	"qdrouter/logging"
 	"qdrouter/web"
 )

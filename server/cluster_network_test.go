@@ -12,7 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )

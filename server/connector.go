@@ -14,7 +14,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"

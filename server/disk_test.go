@@ -14,7 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/broker/store"
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testkit/smalldisk"
 	"qdrouter/management/client/tool"
 	"qdrouter/web"
 )

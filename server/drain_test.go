@@ -14,7 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/freeport"
 )
 

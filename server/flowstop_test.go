@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 )
 
 // A flow-stopped queue stalls its senders two routers away. The routers buffer no more than a link's capacity, settle no message

@@ -15,7 +15,7 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/freeport"
 )
 

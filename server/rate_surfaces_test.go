@@ -8,8 +8,8 @@ import (
 
 	"github.com/Azure/go-amqp"
 
-	"qdrouter/internal/issuer/issuertest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/issuertest"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management/client/tool"
 )
 

@@ -14,7 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/config"
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 	"qdrouter/router"
 )
 

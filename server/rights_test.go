@@ -11,7 +11,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/security"

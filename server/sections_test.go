@@ -11,7 +11,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management/client/tool"
 	"qdrouter/tests/freeport"
 )

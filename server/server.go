@@ -13,7 +13,6 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/directory"
-	"qdrouter/internal/issuer"
 	"qdrouter/linkroute"
 	"qdrouter/logging"
 	"qdrouter/management"
@@ -21,6 +20,7 @@ import (
 	"qdrouter/router"
 	"qdrouter/router/linkstate"
 	"qdrouter/security"
+	"qdrouter/server/internal/issuer"
 	"qdrouter/web"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/logging"
 	"qdrouter/tests/freeport"
 )

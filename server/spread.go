@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 	"qdrouter/logging"
 	"qdrouter/router"
 )

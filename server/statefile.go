@@ -14,8 +14,8 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/directory"
-	"qdrouter/internal/format"
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/format"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/logging"
 	"qdrouter/router"
 )

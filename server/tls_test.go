@@ -18,7 +18,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/security/certs/testca"

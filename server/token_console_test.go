@@ -9,7 +9,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 )
 
 // answer returns the status and body of a response as one text.

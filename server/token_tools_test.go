@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/issuer/issuertest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/issuertest"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management/client/tool"
 	"qdrouter/router"
 )

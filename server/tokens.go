@@ -12,8 +12,8 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/issuer"
 	"qdrouter/logging"
+	"qdrouter/server/internal/issuer"
 )
 
 // An issuerSet holds the tokenIssuers by name.

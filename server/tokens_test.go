@@ -18,7 +18,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 	"qdrouter/management/client/tool"
 )
 

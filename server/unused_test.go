@@ -15,7 +15,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/management/client"
 	"qdrouter/tests/freeport"
 )

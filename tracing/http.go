@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 const (

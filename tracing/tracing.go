@@ -19,7 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/router"
 )
 

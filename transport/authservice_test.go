@@ -12,7 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/testkit/sockettest"
 	"qdrouter/router"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 	"qdrouter/router"
 )
 

@@ -2,5 +2,5 @@
 // the read loop that feeds a router.Conn.
 //
 // Incoming serves the connections of a listener and Outgoing those of a connector. The socket I/O itself is in
-// internal/socket, which the broker also uses.
+// internal/base/socket, which the broker also uses.
 package transport

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 )
 
 // unreadGrace extends the handshake timeout for data that has arrived but has not been read yet.

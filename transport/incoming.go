@@ -13,8 +13,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/base/socket"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
 )

@@ -9,7 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 	"qdrouter/router"
 )
 

@@ -3,10 +3,10 @@ package transport
 import (
 	"net"
 
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 )
 
-// Pipe and Websocket embed the types of internal/socket. They cannot be aliases: apidiff counts a type that moves to another
+// Pipe and Websocket embed the types of internal/base/socket. They cannot be aliases: apidiff counts a type that moves to another
 // package as an incompatible change. These two aliases only keep the embedded fields unexported.
 type (
 	pipe      = socket.Pipe

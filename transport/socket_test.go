@@ -15,9 +15,9 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/socket"
-	"qdrouter/internal/socket/sockettest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/base/socket"
+	"qdrouter/internal/testkit/sockettest"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 	"qdrouter/router"
 	"qdrouter/security"
 	"qdrouter/security/certs"

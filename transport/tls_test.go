@@ -5,8 +5,8 @@ import (
 	"net"
 	"testing"
 
-	"qdrouter/internal/socket"
-	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/base/socket"
+	"qdrouter/internal/testkit/sockettest"
 	"qdrouter/security/certs/testca"
 )
 

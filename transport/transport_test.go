@@ -17,9 +17,9 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/rawpeer"
-	"qdrouter/internal/socket"
-	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/base/socket"
+	"qdrouter/internal/testkit/rawpeer"
+	"qdrouter/internal/testkit/sockettest"
 	"qdrouter/router"
 	"qdrouter/security"
 )

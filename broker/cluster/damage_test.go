@@ -10,9 +10,9 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/damagetest"
-	"qdrouter/internal/format"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/files/format"
+	"qdrouter/internal/testkit/damagetest"
+	"qdrouter/internal/testkit/testsize"
 )
 
 func copyOf(t *testing.T, dir string) string {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"qdrouter/broker/store"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // Format versions of what members store and exchange. Call [Member.RequireVersion] before writing a later one.

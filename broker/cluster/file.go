@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // createFile is os.Create for a file that only the router's user may read.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/internal/raftlog"
+	"qdrouter/broker/internal/raftlog"
 )
 
 // A logReader is a Raft log in the current or the previous format.

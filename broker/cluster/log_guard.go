@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A guardedLog wraps the Raft log and vote storage. It validates appended entries, times writes for the watchdog, and turns disk

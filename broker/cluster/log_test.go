@@ -21,11 +21,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/format"
-	"qdrouter/internal/raftlog"
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/files/format"
+	"qdrouter/internal/testkit/smalldisk"
 )
 
 func noError(t *testing.T, err error) {

@@ -13,11 +13,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
-	"qdrouter/internal/raftlog"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A Peer is the id and network address of a member.

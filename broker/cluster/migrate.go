@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/store"
-	"qdrouter/internal/raftlog"
 )
 
 // A boltLog reads version 1 of the Raft log: a bbolt file with MessagePack entries, whose Extensions are a checksum.

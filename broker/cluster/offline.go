@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/raftlog"
+	"qdrouter/internal/files/diskio"
 )
 
 // A Report describes the data directory of a member that is not running.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // A removal is the failure of a member that the cluster no longer lists. Raft does not tell a member that was removed while it was

@@ -6,9 +6,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/raftlog"
+	"qdrouter/internal/files/diskio"
 )
 
 var (

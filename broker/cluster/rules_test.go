@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 func TestAJoiningMemberTakesNoPartInElectionsAfterARestart(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A snapshotStore implements raft.SnapshotStore. Its only snapshot is the live store, which is never older than the position in

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // A quorumSpace limits the messages that a leader admits to those that a majority of the members can store. The leader's own

@@ -6,7 +6,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testkit/smalldisk"
 )
 
 func TestQuorumSpaceIsThatOfTheBestMajority(t *testing.T) {

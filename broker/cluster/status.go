@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 
 	"github.com/hashicorp/raft"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/raftlog"
+	"qdrouter/broker/internal/raftlog"
+	"qdrouter/internal/files/diskio"
 )
 
 // maxLogSize limits the bytes of applied entries that a member keeps. They let a member that was down catch up without a snapshot.

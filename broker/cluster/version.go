@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // Version is the newest version of the cluster protocol that release 0.2.0 speaks. [Member.Status] has that of this program.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 func eventually(t *testing.T, what string, done func() bool) {

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // backlog returns a queue with n messages of 100 bytes, as a store loads them: without payloads.

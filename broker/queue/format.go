@@ -3,7 +3,7 @@ package queue
 import (
 	"fmt"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release reads that and later ones.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A field that is added without a version would be dropped silently by older members of a cluster.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A reader decodes values from the front of b. After a truncated value, bad is true and all further values are zero.

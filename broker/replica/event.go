@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 const version = 2

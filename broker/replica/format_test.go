@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // The fixture has one event on each line. Three messages were sent to orders (mode 2) and one to audit (mode 1); then

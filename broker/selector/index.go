@@ -3,7 +3,7 @@ package selector
 import (
 	"slices"
 
-	"qdrouter/internal/termindex"
+	"qdrouter/broker/internal/termindex"
 )
 
 // An Index holds items with selectors, and finds those whose required equalities a message may meet. A selector without one, such as

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/alloctest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/alloctest"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // A generator makes selectors and messages from few names and values, so that many of them match.

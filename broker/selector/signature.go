@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"qdrouter/internal/termindex"
+	"qdrouter/broker/internal/termindex"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/termindex"
+	"qdrouter/broker/internal/termindex"
 )
 
 // An equality is a comparison of an identifier with a literal.

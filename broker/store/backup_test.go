@@ -15,7 +15,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A pausedBackup is a backup whose client has stopped reading at the first chunk.

@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"os"
 
+	"qdrouter/broker/internal/boltpage"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/boltpage"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // bbolt has no checksums and trusts its pages. So before it opens a file, the store reads all of it:

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // bbolt never shrinks a file, so the store replaces it by a copy without free pages. The copy is written in steps, in a goroutine of

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 const (

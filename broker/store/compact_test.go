@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // Between any two steps of a compaction, messages are committed and flushed, and queues come and go. The copy gets all of that.

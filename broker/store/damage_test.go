@@ -14,11 +14,11 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"qdrouter/broker/internal/boltpage"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/boltpage"
-	"qdrouter/internal/damagetest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/damagetest"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // damageSpecimen returns the files of a store with every kind of record and with outdated pages, after a clean stop and after a kill.

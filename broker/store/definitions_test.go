@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/alloctest"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/alloctest"
+	"qdrouter/internal/testkit/testsize"
 )
 
 func openForDefinitions(t *testing.T, dir string) (s *Store, apply func(...queue.Op)) {

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 
 	"go.etcd.io/bbolt"
 )

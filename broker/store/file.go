@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A dbFile is queues.db, the bbolt database of a store. Its locks are taken in the order of the fields.

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // flushJournal writes the net changes of a journal to the file, and resets the journal for reuse. last is the number of its last

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // A journal is one of the two write-ahead files that commits are appended to.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/alloctest"
+	"qdrouter/internal/testkit/alloctest"
 )
 
 func largeMessage(size int) queue.Message {

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.

@@ -8,7 +8,7 @@ import (
 	"hash/maphash"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A frame is one change in a journal:

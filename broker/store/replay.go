@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // recoverJournals replays and flushes the commits that the journals have and the file lacks.

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most frames go to the receiving store's

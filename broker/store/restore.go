@@ -15,9 +15,9 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
-	"qdrouter/internal/storeid"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
+	"qdrouter/internal/files/storeid"
 )
 
 // Restore creates a store in dir, which must be empty or missing, from the backup file at path, and returns the backup's header and

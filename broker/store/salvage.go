@@ -13,10 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"qdrouter/broker/internal/boltpage"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/boltpage"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // A SalvageReport lists the data that [Salvage] recovered and the data that is lost.

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"math"
 
+	"qdrouter/broker/internal/boltpage"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/boltpage"
 )
 
 // A rootBucket is the content of a page that may be the root of the file.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"qdrouter/internal/boltpage"
+	"qdrouter/broker/internal/boltpage"
 )
 
 // A journalCommit is a commit with the journal that has it.

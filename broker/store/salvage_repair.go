@@ -8,8 +8,8 @@ import (
 	"math"
 	"slices"
 
+	"qdrouter/broker/internal/boltpage"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/boltpage"
 )
 
 // Where the tree has a gap, its messages often still exist: in leaves below a destroyed branch, in freed pages or in old

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // files are the contents of a directory by name.

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // A seal covers what the checksums of the records do not. Each transaction stores one under keySeal:

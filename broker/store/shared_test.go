@@ -14,8 +14,8 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/backupfile"
-	"qdrouter/internal/smalldisk"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/smalldisk"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // publish returns the operations that add the copies of one message to queues 1 to n.

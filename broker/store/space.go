@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // The store allocates disk space before it needs it, so that another program that fills the disk cannot take it:

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testkit/smalldisk"
 )
 
 const mib = 1 << 20

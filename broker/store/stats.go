@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // Stats are the statistics of a store. Counters start at Open.

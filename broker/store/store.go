@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/files/diskio"
 )
 
 // Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // open opens a store in dir that is closed at the end of the test, unless that was done.

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // wantSummariesTrue compares what Load gives with what the records say, and returns the number of summaries in use.

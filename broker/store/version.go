@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release reads that and later ones.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 func frameWith(k kind, content string) []byte {

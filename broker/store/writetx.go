@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // A writeTx is a write transaction on the file. The buckets of queues change only through its methods, which maintain the seal and

@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/tool"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/internal/tools/cli"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strconv"
 
-	"qdrouter/internal/devconfig"
+	"qdrouter/internal/tools/devconfig"
 	"qdrouter/server"
 )
 

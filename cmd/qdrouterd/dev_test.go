@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/devconfig"
+	"qdrouter/internal/tools/devconfig"
 )
 
 func TestBadDevOptions(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"qdrouter/config"
-	"qdrouter/internal/devconfig"
 	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/devconfig"
 	"qdrouter/logging"
 	"qdrouter/server"
 )

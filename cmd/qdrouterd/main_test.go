@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // binary is the program under test, built once. etc is the directory of its default configuration.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"qdrouter/config"
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/logging"
 	"qdrouter/server"
 )

@@ -25,7 +25,7 @@ import (
 	"io"
 	"time"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 const (

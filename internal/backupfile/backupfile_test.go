@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 func sample(t testing.TB) []byte {

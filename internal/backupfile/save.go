@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // Save creates the file at path with mode 0600 and the bytes that write produces. The file gets its name only when write

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // MaxToken is the size of the largest token, in bytes.

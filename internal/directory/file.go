@@ -6,7 +6,7 @@ import (
 	"errors"
 	"hash/crc32"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // The state file is fileMagic, the format's version in one byte, the items of the lists, and a CRC-32 of all that in 4 bytes.

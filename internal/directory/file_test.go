@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/format"
 )
 
 // savedEdge returns an edge router whose lists use every field of the state file.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/storeid"
 )
 
 // This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered stream of items.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // QUEUE 2.2, 2.4, 2.5

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // sponsor has the router write the list of a restricted edge router's broker at oldHost.

@@ -3,8 +3,8 @@ package directory
 import (
 	"slices"
 
+	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/storeid"
 )
 
 // This file tells a store that has moved from one that was copied (QUEUE 2.14). Their files are the same, but only a copy can be online

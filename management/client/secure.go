@@ -17,7 +17,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/security"
 	"qdrouter/security/certs"
 )

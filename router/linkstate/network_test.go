@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 const ms = time.Millisecond

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 var restartSeeds = flag.Int("restart.seeds", 150, "the number of seeds for each case of TestRestartsAmongDelays")

@@ -19,8 +19,8 @@ import (
 
 	"github.com/youmark/pkcs8"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 // LoadPair reads a certificate chain and its private key, which may be encrypted. If keyFile is empty, the key is read from

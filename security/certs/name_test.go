@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // subject encodes attributes, each "oid=value", as a name. One that starts with + joins the one before.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"sync"
 
-	"qdrouter/internal/devconfig"
-	"qdrouter/internal/release"
+	"qdrouter/internal/base/release"
+	"qdrouter/internal/tools/devconfig"
 	"qdrouter/server"
 )
 

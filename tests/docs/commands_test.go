@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/internal/rig"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )

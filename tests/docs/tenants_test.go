@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/Azure/go-amqp"
 	"gopkg.in/yaml.v3"
 
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/internal/rig"
 )

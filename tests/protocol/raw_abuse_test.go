@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/router"
 	"qdrouter/tests/internal/rig"
 )

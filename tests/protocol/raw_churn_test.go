@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/rawpeer"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router"
 	"qdrouter/tests/internal/rig"
 )

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/rawpeer"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/router"
 )
 

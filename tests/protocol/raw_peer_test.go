@@ -16,7 +16,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/router"
 	"qdrouter/security"
 	"qdrouter/tests/internal/rig"

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/router"
 	"qdrouter/tests/internal/rig"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"

@@ -10,7 +10,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"

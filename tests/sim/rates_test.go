@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"

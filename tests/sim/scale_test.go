@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"

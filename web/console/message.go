@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
 )
 

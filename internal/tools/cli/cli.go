@@ -29,8 +29,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/release"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/release"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/release"
+	"qdrouter/internal/base/release"
 	"qdrouter/management/client"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 func runCompletion(args ...string) (status int, out, errs string) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 	"qdrouter/management/client"
 )
 

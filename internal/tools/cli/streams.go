@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/term"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // Streams are the standard input, output and error of a command.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/files/safefile"
 	"qdrouter/management/client"
 )
 

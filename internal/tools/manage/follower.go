@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 )

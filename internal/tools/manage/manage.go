@@ -19,9 +19,9 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/access"
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/safetext"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
 )

@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"

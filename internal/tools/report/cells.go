@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/management/client"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.

@@ -1,6 +1,6 @@
 package report
 
-import "qdrouter/internal/safetext"
+import "qdrouter/internal/base/safetext"
 
 // A step is what a diagnosis suggests next: a command, advice, or both. The zero value suggests nothing.
 type step struct {

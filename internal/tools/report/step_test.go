@@ -15,8 +15,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"qdrouter/internal/safetext"
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/testkit/testsize"
 	"qdrouter/internal/tools/cli"
 )
 

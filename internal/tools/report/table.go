@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // A table is a title, headings and rows. A row may have fewer cells than there are headings.

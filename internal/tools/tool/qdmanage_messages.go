@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/manage"
 	"qdrouter/management/client"

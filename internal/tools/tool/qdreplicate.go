@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/internal/tools/manage"
 	"qdrouter/internal/tools/report"

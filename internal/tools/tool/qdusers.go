@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/term"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
 	"qdrouter/security"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/security"
 )
 

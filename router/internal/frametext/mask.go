@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/safetext"
+	"qdrouter/internal/base/safetext"
 )
 
 // MaskSecret returns the value of a map entry for the log, or safetext.Mask if its key is the name of a secret.

@@ -12,7 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 )
 
 // A client is a connection with one session, used by one goroutine. It reads only while it waits for something, and writes what it has to

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // clientLimit is the time limit for one client program. The programs' own timeouts are shorter, so one that reaches this limit has

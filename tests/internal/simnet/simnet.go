@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"qdrouter/internal/socket"
+	"qdrouter/internal/base/socket"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 	"qdrouter/tests/internal/client"
 )
 

@@ -10,7 +10,7 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"qdrouter/internal/tuning"
+	"qdrouter/internal/base/tuning"
 	"qdrouter/tests/internal/rig"
 )
 

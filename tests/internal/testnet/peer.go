@@ -10,7 +10,7 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 )
 
 // GoClient returns a go-amqp client of one of the network's routers.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )

@@ -9,7 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"

@@ -15,7 +15,7 @@ import (
 	"github.com/Azure/go-amqp"
 
 	wire "qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/security/certs/testca"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"

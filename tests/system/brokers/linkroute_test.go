@@ -12,7 +12,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"qdrouter/config"
-	"qdrouter/internal/release"
+	"qdrouter/internal/base/release"
 	"qdrouter/tests/internal/rig"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
 )

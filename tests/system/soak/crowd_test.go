@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/rawpeer"
+	"qdrouter/internal/testkit/rawpeer"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
 )

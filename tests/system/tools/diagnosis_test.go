@@ -13,7 +13,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/testkit/smalldisk"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/testnet"
 )

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/safetext"
 )
 
 // Settings are those of a tokenIssuer section.

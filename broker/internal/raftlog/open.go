@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // The names that a log uses in its directory.

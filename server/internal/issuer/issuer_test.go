@@ -24,7 +24,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"qdrouter/amqp/sasl"
-	"qdrouter/internal/issuer/issuertest"
+	"qdrouter/internal/testkit/issuertest"
 )
 
 func settingsFor(source KeySource) Settings {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/bearer"
-	"qdrouter/internal/safetext"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/testkit/sockettest"
 )
 
 // A pipe buffers writes up to its capacity, honours deadlines, and delivers the data that was written before Close.

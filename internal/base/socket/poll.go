@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"syscall"
 
-	"qdrouter/internal/bufpool"
+	"qdrouter/internal/base/bufpool"
 )
 
 // A poller calls f, and calls it again whenever data may be available, until f returns true. syscall.RawConn is a poller.

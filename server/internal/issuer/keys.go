@@ -14,9 +14,9 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"golang.org/x/time/rate"
 
-	"qdrouter/internal/safefile"
-	"qdrouter/internal/safetext"
-	"qdrouter/internal/textfile"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/internal/files/textfile"
 )
 
 const (

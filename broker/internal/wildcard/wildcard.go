@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"qdrouter/address"
-	"qdrouter/internal/termindex"
+	"qdrouter/broker/internal/termindex"
 )
 
 // MaxWords is the length of the longest name that an [Index] can look up.

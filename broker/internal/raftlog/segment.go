@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 )
 
 // SegmentSize is the length at which a segment is closed. An append is never split, so a segment can exceed it by one append.

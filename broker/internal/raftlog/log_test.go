@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/internal/format"
-	"qdrouter/internal/smalldisk"
+	"qdrouter/internal/files/format"
+	"qdrouter/internal/testkit/smalldisk"
 )
 
 func must(t testing.TB, err error) {

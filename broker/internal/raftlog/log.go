@@ -13,7 +13,7 @@ import (
 	"sort"
 	"sync"
 
-	"qdrouter/internal/diskio"
+	"qdrouter/internal/files/diskio"
 
 	"github.com/hashicorp/raft"
 )

@@ -4,7 +4,7 @@ import (
 	"os"
 	"syscall"
 
-	"qdrouter/internal/tuning"
+	"qdrouter/internal/base/tuning"
 )
 
 // FreeBytes returns the space that an unprivileged user can still use on the file system of path.

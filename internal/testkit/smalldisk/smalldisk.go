@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/internal/testsize"
+	"qdrouter/internal/testkit/testsize"
 )
 
 // insideVariable is set in the process that runs in the private namespace.

@@ -9,8 +9,8 @@ import (
 	"io"
 	"os"
 
-	"qdrouter/internal/diskio"
-	"qdrouter/internal/format"
+	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/files/format"
 )
 
 // formatVersion covers the header and the segments. Version 1 was a bbolt file.

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"qdrouter/internal/socket/sockettest"
+	"qdrouter/internal/testkit/sockettest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
