@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A binding is a client's link at a router, as the broker sees it through one broker link after another (QUEUE 9.2). Without a broker
@@ -225,7 +226,7 @@ func (b *binding) setAbsent(k *core, absent bool) {
 }
 
 func (b *binding) startTimers(k *core) {
-	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(queuelink.ConsumerGrace), k.ticks+ticksIn(queuelink.NodeGrace)
+	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(timing.ConsumerGrace), k.ticks+ticksIn(timing.NodeGrace)
 }
 
 func (n *node) countAwaited(change int32) {

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // Before a planned change of leader or an orderly stop, the broker stores the messages of the volatile nodes whose bindings may return.
@@ -53,7 +54,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 }
 
 // maxHandoverTime leaves the next leader time to open before the routers give up their messages.
-const maxHandoverTime = queuelink.SendPatience / 2
+const maxHandoverTime = timing.SendPatience / 2
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
 // volatile nodes too.
@@ -167,7 +168,7 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	defer k.deleteRecord(handoverName)
 	record := k.records[handoverName]
 	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
-	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > queuelink.NodeGrace.Milliseconds()) {
+	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > timing.NodeGrace.Milliseconds()) {
 		if created > 0 {
 			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
 				"the previous leader or process has not handed their messages over", created)

@@ -8,6 +8,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A senderRecord has the numbers of the messages that a sender's broker link has had enqueued (QUEUE 9.3). It outlives a link that is
@@ -96,9 +97,9 @@ func (r *senderRecord) retain(k *core) {
 // A senderList has records without links, oldest first. It may include forgotten ones.
 type senderList []*senderRecord
 
-// keepIn keeps a record for queuelink.SendMemory.
+// keepIn keeps a record for timing.SendMemory.
 func (r *senderRecord) keepIn(k *core, list *senderList) {
-	r.forgetAt = k.ticks + ticksIn(queuelink.SendMemory) + 1
+	r.forgetAt = k.ticks + ticksIn(timing.SendMemory) + 1
 	*list = append(*list, r)
 }
 

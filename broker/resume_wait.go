@@ -4,7 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
@@ -21,13 +21,13 @@ func (k *core) routerConnected() {
 
 // isOverdue reports whether the binding's time to return, or to make its claims, is over.
 func (b *binding) isOverdue(k *core) bool {
-	if k.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(queuelink.MaxReconnectGrace-queuelink.ConsumerGrace) {
+	if k.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(timing.MaxReconnectGrace-timing.ConsumerGrace) {
 		return false
 	}
 	if !b.recovered || k.opts.Reconnecting == nil {
 		return k.ticks >= b.awaitUntil
 	}
-	waited := queuelink.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
+	waited := timing.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
 	b.recovered = k.opts.Reconnecting(b.router.id, b.router.process, waited)
 	return !b.recovered
 }
@@ -53,11 +53,11 @@ func (k *core) expireBindings() {
 	}
 	if ended > 0 {
 		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
-			"their clients' routers have been away for %v", ended, queuelink.NodeGrace)
+			"their clients' routers have been away for %v", ended, timing.NodeGrace)
 	}
 }
 
-// A returnBurst counts the links that a router has attached again without a pause of queuelink.ConsumerGrace.
+// A returnBurst counts the links that a router has attached again without a pause of timing.ConsumerGrace.
 type returnBurst struct {
 	links  int
 	endsAt int64 // in ticks
@@ -67,7 +67,7 @@ type returnBurst struct {
 const largeBurst = 100
 
 func (k *core) noteReturn(r routerProcess) {
-	k.bursts[r] = returnBurst{k.bursts[r].links + 1, k.ticks + ticksIn(queuelink.ConsumerGrace)}
+	k.bursts[r] = returnBurst{k.bursts[r].links + 1, k.ticks + ticksIn(timing.ConsumerGrace)}
 }
 
 // isReturning reports whether a router is still attaching its many links again.

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // settings returns the connection's settings: those of its listener, or else the broker's options.
@@ -142,12 +143,8 @@ func (s supervisedConn) Quiesce() (idle bool) {
 	return idle && k.elapsed >= c.inFlightUntil
 }
 
-// The times of a quiesced connection's senders, in milliseconds.
-const (
-	presettledCreditTime  = 1000 // for which one of presettled messages keeps its credit under a rate limit
-	transactionCreditTime = 3000 // for which another keeps it for a transaction; it must stop well before the supervisor's deadline
-	flightTime            = 190  // for which messages may arrive after that; just below the supervisor's polling interval
-)
+// presettledCreditTime is for how many milliseconds a quiesced sender of presettled messages keeps its credit under a rate limit.
+const presettledCreditTime = 1000
 
 func (l *inLink) presettles() bool { return !l.control && l.counts.Presettled > 0 }
 
@@ -159,7 +156,7 @@ func (l *inLink) keepsCredit(k *core) bool {
 	if l.presettles() {
 		return c.limiter.HasCeiling(l.e) && k.elapsed-c.quiescedAt < presettledCreditTime
 	}
-	return len(c.txns) > 0 && c.commitsOvertake && k.elapsed-c.quiescedAt < transactionCreditTime
+	return len(c.txns) > 0 && c.commitsOvertake && k.elapsed-c.quiescedAt < timing.CloseTransactionCredit.Milliseconds()
 }
 
 // noteRevocation is called before the credit of a quiesced connection's sender is revoked. The close then waits for the messages in flight,
@@ -169,9 +166,9 @@ func (l *inLink) noteRevocation(k *core) {
 	switch kept := k.elapsed - c.quiescedAt; {
 	case l.e.Announced() == 0:
 	case l.presettles():
-		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+flightTime+kept)
+		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+timing.CloseFlight.Milliseconds()+kept)
 	case kept > 0: // the supervisor waits after its first call anyway
-		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+flightTime)
+		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+timing.CloseFlight.Milliseconds())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 var escapeNamePart = strings.NewReplacer("%", "%25", "/", "%2F").Replace
@@ -102,7 +103,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 	}
 	if old != nil {
 		if joins := old.isRequested(&s) && (s.Shared || old == kept); !joins && old.expectsConsumer(k) {
-			old.subscription.keepUntil = k.elapsed + queuelink.RetryPatience.Milliseconds()
+			old.subscription.keepUntil = k.elapsed + timing.RetryPatience.Milliseconds()
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
 		if old.yieldsTo(&s, who) {

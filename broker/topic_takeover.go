@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A durable subscriber that reconnects may find its subscription in use by its own dead connection. The later link then takes it over
@@ -50,9 +51,6 @@ func (n *node) yieldsTo(s *queue.Subscription, who claimant) bool {
 	return true
 }
 
-// contestTime is how long the routers may take to close one of two connections with the same unique id, in milliseconds (QUEUE 10.5).
-const contestTime = 7000
-
 // A contest records since when another connection with the same unique id has wanted a consumer's subscription.
 type contest struct {
 	instance string
@@ -68,7 +66,7 @@ func (n *node) awaitsContest(k *core, who claimant) bool {
 		if l.contest == nil || l.contest.instance != who.instance {
 			l.contest = &contest{who.instance, k.elapsed}
 		}
-		return k.elapsed-l.contest.since < contestTime
+		return k.elapsed-l.contest.since < timing.IDContest.Milliseconds()
 	}
 	return false
 }

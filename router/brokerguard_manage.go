@@ -10,6 +10,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/timing"
 )
 
 // RoleBroker is the role that management shows for the clients of a listener of role broker. The router has no
@@ -211,7 +212,7 @@ func (v *Visitor) closeWithin(r *core, reason string, settleWait time.Duration) 
 	var poll func()
 	poll = func() {
 		if !v.conn.Quiesce() && r.now() < deadline {
-			r.after(lingerWait, poll)
+			r.after(timing.CloseLinger, poll)
 			return
 		}
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", v.o.ID)
@@ -222,5 +223,5 @@ func (v *Visitor) closeWithin(r *core, reason string, settleWait time.Duration) 
 		}
 	}
 	v.conn.Quiesce()
-	r.after(lingerWait, poll) // for transfers that are in flight
+	r.after(timing.CloseLinger, poll) // for transfers that are in flight
 }

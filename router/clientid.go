@@ -7,24 +7,16 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file keeps the ids of the router's own clients: in its table, and at the registrar (QUEUE 10.2, 10.3).
 
 const (
-	// idHeartbeat is the longest idle timeout that the router announces to a client with a unique id. Heartbeats are the only sign of life
-	// that every library gives: Qpid JMS answers neither a flow with echo nor a begin, and go-amqp ends the connection at a begin.
-	idHeartbeat = 2 * time.Second
-	// idSilence is how long a challenged client may be silent.
-	idSilence = idHeartbeat + 500*time.Millisecond
 	// idGrace is how long the last frames of a client, or its router's detach, may take after it has connected again.
 	idGrace = 250 * time.Millisecond
-	// idDefence is how long the registrar keeps an id for a holder whose link it has detached with a challenge.
-	idDefence = idSilence + time.Second
-	// idPatience is how long a new connection waits for the registrar.
-	idPatience = 5 * time.Second
 	// idRecovery is how long two connections may have one id after an outage: both claim it again, and each may be challenged.
-	idRecovery = idPatience + 2*idDefence
+	idRecovery = timing.IDPatience + 2*timing.IDDefence
 
 	// maxUniqueID is the longest id with its tenant, in bytes. A claim must fit into a frame.
 	maxUniqueID = 4096
@@ -202,7 +194,7 @@ func (x *clientID) register(heard bool) {
 	if x.link = r.attachIDUplink(host, &claim, nil, x.answerFromRegistrar); x.link == nil {
 		x.answerFromRegistrar(errNoRoute)
 	} else if x.claim.Opening && x.patience == nil {
-		x.patience = r.after(idPatience, x.admit)
+		x.patience = r.after(timing.IDPatience, x.admit)
 	}
 }
 
@@ -237,7 +229,7 @@ func (x *clientID) answerFromRegistrar(err *amqp.Error) {
 		x.admit()
 	default:
 		x.admit()
-		x.backoff = min(max(2*x.backoff, idPollInterval), maxIDBackoff)
+		x.backoff = timing.Backoff{First: idPollInterval, Max: maxIDBackoff}.Next(x.backoff)
 		x.retry = x.r.after(x.backoff, func() { x.register(false) })
 	}
 }
@@ -249,7 +241,7 @@ func (x *clientID) check(strict bool) {
 		return
 	}
 	x.checking = true
-	began, left, heard, lasts := x.r.now(), idSilence, false, false
+	began, left, heard, lasts := x.r.now(), timing.IDSilence, false, false
 	var poll func()
 	poll = func() {
 		switch {

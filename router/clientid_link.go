@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A claim for a client id travels to the registrar as a chain of links without credit (QUEUE 10.3). The answer to the attach grants it, and
@@ -139,7 +140,7 @@ func (x *idDownlink) answerFromTable(err *amqp.Error) {
 	x.r.after(idGrace, func() { // a detach that crossed the challenge would look like the reply to it
 		if !x.ended {
 			x.end(err)
-			x.r.after(idDefence, func() { x.r.clientIDs.table.release(&x.claim) })
+			x.r.after(timing.IDDefence, func() { x.r.clientIDs.table.release(&x.claim) })
 		}
 	})
 }

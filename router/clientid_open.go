@@ -11,6 +11,7 @@ import (
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
+	"qdrouter/internal/timing"
 )
 
 // This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection Uniqueness" (QUEUE 10.1).
@@ -116,7 +117,7 @@ func stateUniqueID(ours *amqp.ConnConfig, closeExisting, refused bool) {
 	}
 	ours.Properties = amqp.AppendValue(nil, properties)
 	ours.OfferedCapabilities = amqp.AppendValue(nil, append(ours.OfferedCapabilities.Symbols(), capSoleConnection))
-	ours.IdleTimeout = min(cmp.Or(ours.IdleTimeout, math.MaxUint32), uint32(idHeartbeat.Milliseconds()))
+	ours.IdleTimeout = min(cmp.Or(ours.IdleTimeout, math.MaxUint32), uint32(timing.IDHeartbeat.Milliseconds()))
 }
 
 // errorForClient returns the error with which a connection loses its id, or is refused if it is opening. why completes the description.
@@ -179,7 +180,7 @@ func (p connPeer) Close(e *amqp.Error, silent bool) {
 	p.c.r.core.withConnLocked(p.c, func(s *lockedConn, _ *batch) {
 		if !s.dead && !s.eng.CloseSent() {
 			s.displaced = !silent
-			s.closeAndLinger(e, lingerWait)
+			s.closeAndLinger(e, timing.CloseLinger)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 )
 
 // A router that has just started knows only the queues and topics in its state file. It would treat newer ones as ordinary addresses, and
@@ -21,9 +22,6 @@ const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
 const sizeAwaited = -1
 
 const (
-	// joinLimit is the time after the start at which clients stop waiting, unless a longer one is configured. It covers the retry
-	// delay of the neighbours' connectors and the convergence of the routes.
-	joinLimit = 10 * time.Second
 	// firstAttemptLimit bounds the wait for a connector whose peer does not answer.
 	firstAttemptLimit = 2 * time.Second
 )
@@ -35,7 +33,7 @@ type joinState struct {
 	hasBroker bool            // the router has an embedded broker
 	isolated  bool            // it has connectors to other routers, and has had no neighbour since its start
 	remembers bool            // its state file names a broker of another router, and no neighbour has answered yet
-	ignorant  bool            // it has started without names of another router's broker, less than joinLimit ago
+	ignorant  bool            // it has started without names of another router's broker, less than timing.JoinLimit ago
 	upgraded  bool            // an older router with queues has connected to this one, as others may yet do
 	patient   bool            // joinWaitSeconds is set
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
@@ -66,7 +64,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
-		r.after(joinLimit, func() {
+		r.after(timing.JoinLimit, func() {
 			j.ignorant = false
 			r.updateJoin()
 		})
@@ -75,7 +73,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 			r.updateJoin()
 		})
 		if wait <= 0 {
-			wait = joinLimit
+			wait = timing.JoinLimit
 		}
 		r.after(wait, func() { r.abandonJoin(wait) })
 		r.updateJoin()

@@ -1,10 +1,9 @@
 package router
 
 import (
-	"time"
-
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -12,20 +11,17 @@ import (
 // clients for that, because the network may have no broker. It delays only the receivers that look like subscribers, which would
 // otherwise take a topic's messages as the consumers of an ordinary address (QUEUE 2.11).
 
-// redialLimit is the time after the start by which the connectors of the other routers have tried again.
-const redialLimit = 6 * time.Second
-
 // ExpectNeighbours tells the router that it has a listener for other routers. It must follow [Router.StartJoin].
 func (r *Router) ExpectNeighbours() {
 	r.callCore(func(r *core) {
 		j := &r.join
 		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
-		r.after(redialLimit, func() {
+		r.after(timing.RedialLimit, func() {
 			if !j.upgraded {
 				r.stopHoldingSubscribers()
 			}
 		})
-		r.after(joinLimit, r.stopHoldingSubscribers)
+		r.after(timing.JoinLimit, r.stopHoldingSubscribers)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -389,7 +390,7 @@ func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):
 		x.detach()
 	default:
-		x.binding.r.after(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })
+		x.binding.r.after(pause, func() { x.detachWhenIdle(timing.Backoff{Max: time.Second}.Next(pause)) })
 	}
 }
 

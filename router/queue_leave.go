@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -23,7 +24,7 @@ type leavingState struct {
 func (b *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && b.departure == nil:
-		b.departure = b.r.after(queuelink.SendPatience, func() {
+		b.departure = b.r.after(timing.SendPatience, func() {
 			b.setRefusal(b.errExpired())
 			b.finishClose()
 		})

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -133,7 +134,7 @@ func (r *core) checkPaths() {
 }
 
 // endRelay ends the broker link of a relay whose previous link has ended. If that was lost, a consumer's link stays for
-// queuelink.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor.
+// timing.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor.
 func (x *brokerLink) endRelay() {
 	r, near := x.binding.r, x.binding.client
 	s := near.conn.lock()
@@ -152,11 +153,11 @@ func (x *brokerLink) endRelay() {
 		x.retire()
 	default:
 		x.stopNewDeliveries()
-		grace := queuelink.ConsumerGrace
+		grace := timing.ConsumerGrace
 		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
 			grace += max(0, time.Duration(near.conn.lastRead.Load()+near.conn.heartbeatTimeout()-r.now())) + heartbeatInterval
 		} else if brokerStops { // the edge router may have no other uplink, and returns after the restart
-			grace = queuelink.NodeGrace
+			grace = timing.NodeGrace
 		}
 		r.queues.graces[x] = r.after(grace, x.endGrace)
 		x.checkGrace()

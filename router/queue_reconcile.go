@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -98,7 +99,7 @@ func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *am
 	switch action {
 	case bindstate.FailVanished:
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
-			"the temporary queue or topic %q no longer exists: its broker has been offline for %v", b.name, queuelink.NodeGrace)}
+			"the temporary queue or topic %q no longer exists: its broker has been offline for %v", b.name, timing.NodeGrace)}
 	case bindstate.FailNoRoute:
 		return errNoRoute
 	case bindstate.FailTwoKinds:

@@ -6,20 +6,11 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
 // This file decides whether a client's link outlives the end of a broker link, and when the router attaches again (QUEUE 3.4).
-
-// The range of the exponential backoff between attempts to attach a broker link.
-const (
-	minBrokerLinkBackoff = 20 * time.Millisecond
-	maxBrokerLinkBackoff = queuelink.RetryPatience / 2
-)
-
-func nextBackoff(last time.Duration) time.Duration {
-	return min(max(2*last, minBrokerLinkBackoff), maxBrokerLinkBackoff)
-}
 
 // linkFailed handles the end of a broker link that the binding did not ask for. If the client's link survives err, it schedules a
 // retry with backoff. Otherwise, and always for a relay, it ends the binding.
@@ -41,7 +32,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	case !b.isClosed() && !b.survives(err):
 		b.fail(err)
 	case b.retry == nil:
-		b.backoff = nextBackoff(b.backoff)
+		b.backoff = timing.BrokerRetry.Next(b.backoff)
 		b.retry = b.r.after(b.backoff, func() {
 			b.retry = nil
 			b.reconcile()
@@ -65,7 +56,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondStolen:
 		return !queuelink.IsTakenOver(err) || b.outlastsTakeover()
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < queuelink.RetryPatience && (b.hadOutage || b.hasLocalCreator())
+		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < timing.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return isOutage(err)
 }

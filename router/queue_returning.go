@@ -3,16 +3,14 @@ package router
 import (
 	"context"
 	"slices"
-	"time"
 
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // A broker that starts may have been replaced by a replica at another site, and its router may be the only path to that site. It therefore
 // stays offline until that site has been heard from, for a limited time (QUEUE 2.7). No other router takes part in that decision.
-
-const replicaPatience = queuelink.ReplicaPatience * time.Millisecond
 
 // A replicaWait keeps one of this router's brokers offline.
 type replicaWait struct {
@@ -52,11 +50,11 @@ func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map
 // beginReplicaWait begins a broker's wait, and returns a channel that is closed at its end.
 func (d *queueDirectory) beginReplicaWait(b *hostedBroker) <-chan struct{} {
 	w := &replicaWait{ended: make(chan struct{})}
-	b.wait, w.limit = w, d.r.after(replicaPatience, func() {
+	b.wait, w.limit = w, d.r.after(timing.ReplicaPatience, func() {
 		if w.awaited != "" {
 			d.r.logf("ROUTER_CORE", Warning, "Clients are admitted to %v, which has not reached %v for %v. If the replicas there were promoted, "+
 				"keep clients away from this site until it has reconnected. If that broker is gone permanently, run: %s",
-				b.Host, w.awaited, replicaPatience, ForgetCommand(w.awaited))
+				b.Host, w.awaited, timing.ReplicaPatience, ForgetCommand(w.awaited))
 		}
 		d.endReplicaWait(b)
 	})
@@ -81,7 +79,7 @@ func (d *queueDirectory) updateReplicaWait(b *hostedBroker) {
 		}
 		d.endReplicaWait(b)
 	case was == "":
-		d.r.logf("ROUTER_CORE", Notice, "Clients of %v wait for up to %v for %v, whose replicas may have been promoted", b.Host, replicaPatience, w.awaited)
+		d.r.logf("ROUTER_CORE", Notice, "Clients of %v wait for up to %v for %v, whose replicas may have been promoted", b.Host, timing.ReplicaPatience, w.awaited)
 		d.setOrigin(queuelink.Record{Kind: queuelink.Starting, Host: b.Host}, recordOrigin{}, true)
 		d.r.updateEagerness()
 	}

@@ -7,6 +7,7 @@ import (
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file has what operators see of the queue directory, and its state file.
@@ -73,7 +74,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	if q == nil {
 		if d.r.isHolding(name) {
 			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("Subscribers of %s wait for up to %v after the start "+
-				"of router %s, until another router says whether it is a topic", name, joinLimit, d.r.opts.ID)}}
+				"of router %s, until another router says whether it is a topic", name, timing.JoinLimit, d.r.opts.ID)}}
 		}
 		return s
 	}
@@ -99,7 +100,7 @@ func (d *queueDirectory) statusOf(name string) (s nameStatus) {
 	case away != nil && d.names.IsStarting(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached a site whose replicas may have been promoted",
-			s.noun, name, replicaPatience, away.Host)}
+			s.noun, name, timing.ReplicaPatience, away.Host)}
 	case away != nil && d.names.IsFollower(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
 			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}

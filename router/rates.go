@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
+	"qdrouter/internal/timing"
 )
 
 // This file has the router's own part of rate limits (SEC 9).
@@ -117,7 +118,7 @@ func (r *Router) endLinkLimit() {
 }
 
 // limitedFor is how long after its last rate-limited link an edge router counts as limited. It outlasts the wait for a queue.
-const limitedFor = 2 * queuelink.SendPatience
+const limitedFor = 2 * timing.SendPatience
 
 // uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had one.
 func (r *Router) uplinkWasLimited() bool {

@@ -4,17 +4,17 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 )
 
 // The timing of a graceful close.
 const (
 	drainWait         = time.Second            // for the client's senders to use up or return their credit
-	settleWait        = 5 * time.Second        // then, for all deliveries to be settled
+	settleWait        = timing.CloseSettle     // then, for all deliveries to be settled
 	expirySettleWait  = time.Second            // the same for a client whose token has expired
 	firstPollInterval = 20 * time.Millisecond  // first polling interval, which doubles each time
 	maxPollInterval   = 500 * time.Millisecond // longest polling interval
-	lingerWait        = 200 * time.Millisecond // after the close frame, until the socket is cut; some libraries wait for that
-	crossingWait      = time.Second            // the same if presettled messages may be in flight
+	crossingWait      = time.Second            // replaces timing.CloseLinger if presettled messages may be in flight
 )
 
 // A gracefulClose closes a client's connection in three steps, because messages in flight are lost when a connection closes. First
@@ -101,7 +101,7 @@ func (x *gracefulClose) poll() {
 		x.closeConn()
 		return
 	}
-	x.pollInterval = min(max(2*x.pollInterval, firstPollInterval), maxPollInterval)
+	x.pollInterval = timing.Backoff{First: firstPollInterval, Max: maxPollInterval}.Next(x.pollInterval)
 	x.r.after(min(x.pollInterval, time.Duration(x.deadline-x.r.now())), x.poll)
 }
 
@@ -153,7 +153,7 @@ func (x *gracefulClose) closeConn() {
 
 // lingerAfterDismissal returns for how long the connection is read after its close frame.
 func (c *lockedConn) lingerAfterDismissal() time.Duration {
-	wait := lingerWait
+	wait := timing.CloseLinger
 	c.forEachLink(func(l *link) {
 		if in := l.in; in != nil && !in.closed && in.counts.Presettled > 0 && in.l.Announced() > 0 {
 			wait = crossingWait

@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -30,7 +31,7 @@ type subscriberState struct {
 
 // lockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
 // still be on its way to the broker.
-const lockedPatience = 8 * minBrokerLinkBackoff
+const lockedPatience = 8 * timing.FirstBrokerRetry
 
 // topicClient returns the identity with which a client's link asks the broker for action. src is nil for a sender.
 func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.TopicClient {

@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file carries out a [directory.Merge]: it copies the durable subscriptions of a local broker to the broker that is about to get the
@@ -117,7 +118,7 @@ func (m *merge) run(reached <-chan directory.Confirmation) {
 	case <-m.r.coreDone:
 	}
 	copied := map[queuelink.Subscription]struct{}{}
-	for backoff := time.Duration(0); ; backoff = nextBackoff(backoff) {
+	for backoff := time.Duration(0); ; backoff = timing.BrokerRetry.Next(backoff) {
 		if _, err := await(m, time.After(backoff)); err != nil {
 			return
 		}

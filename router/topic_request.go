@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -258,7 +259,7 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 }
 
 func (x *brokerRequest) retry() {
-	x.backoff = nextBackoff(x.backoff)
+	x.backoff = timing.BrokerRetry.Next(x.backoff)
 	x.r.after(x.backoff, x.send)
 }
 

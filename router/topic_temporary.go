@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -44,7 +45,7 @@ func (d *queueDirectory) noteLastHost(name string, host queuelink.Host) {
 	if earlier := d.lastHosts[name]; earlier != nil {
 		earlier.expiry.Stop()
 	}
-	d.lastHosts[name] = &lastHost{host, d.r.after(hostPatience+queuelink.RetryPatience, func() {
+	d.lastHosts[name] = &lastHost{host, d.r.after(timing.HostPatience+timing.RetryPatience, func() {
 		delete(d.lastHosts, name)
 		d.changed[name] = struct{}{}
 		d.scheduleReconcile()
@@ -108,7 +109,7 @@ func (d *queueDirectory) hostsInPlaceOf(host queuelink.Host) []queuelink.Host {
 func (d *queueDirectory) noteReachable(host queuelink.Host, reachable bool) {
 	now := d.r.now()
 	if reachable != d.names.IsReachable(host) {
-		maps.DeleteFunc(d.changedAt, func(_ queuelink.Host, at int64) bool { return now-at > int64(queuelink.NodeGrace) })
+		maps.DeleteFunc(d.changedAt, func(_ queuelink.Host, at int64) bool { return now-at > int64(timing.NodeGrace) })
 		d.changedAt[host] = now
 	}
 }
@@ -119,7 +120,7 @@ func (d *queueDirectory) mayBeOlderLeader(host queuelink.Host) bool {
 	return d.names.IsOfEarlierRelease(host) && d.r.now()-d.changedAt[host] < int64(olderElectionTime)
 }
 
-// offlineFor returns for how long a host and its cluster have been offline, or a time above queuelink.NodeGrace.
+// offlineFor returns for how long a host and its cluster have been offline, or a time above timing.NodeGrace.
 func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
 	var since int64
 	for _, member := range append([]queuelink.Host{host}, d.names.FellowMembers(host)...) {
@@ -132,9 +133,6 @@ func (d *queueDirectory) offlineFor(host queuelink.Host) time.Duration {
 }
 
 const (
-	// hostPatience is how long a temporary node waits for its broker to return, or for a new leader, before it moves to another broker. It
-	// covers the longest handover (QUEUE 9.6), and ends before the sends to the node expire.
-	hostPatience = 45 * time.Second
 	// olderElectionTime is how long a host that has come online counts as newly elected.
 	olderElectionTime = 10 * time.Second
 )
@@ -145,7 +143,7 @@ func (b *queueBinding) reconcileCreator() {
 	d := &b.r.queues
 	hosts := d.hostsInPlaceOf(b.host)
 	nearest := d.nearestHost()
-	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, hostPatience)) {
+	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.mayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, timing.HostPatience)) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {
@@ -175,7 +173,7 @@ func (b *queueBinding) hasVanished(q *directory.Name) bool {
 	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || d.hasMoved(b.name) {
 		return false
 	}
-	return d.nearestHost() != "" && b.hasWaitedFor(first, queuelink.NodeGrace)
+	return d.nearestHost() != "" && b.hasWaitedFor(first, timing.NodeGrace)
 }
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.

@@ -2,6 +2,7 @@ package router
 
 import (
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -9,11 +10,11 @@ import (
 // stores nothing (QUEUE 8.1). Their bindings have no name yet.
 type creatorWait struct {
 	hadHost bool // one has been online since the router's start
-	expired bool // none has come online within hostPatience
+	expired bool // none has come online within timing.HostPatience
 	timeout *Timer
 }
 
-// restart gives the next host the whole of hostPatience.
+// restart gives the next host the whole of timing.HostPatience.
 func (h *creatorWait) restart() {
 	if h.timeout != nil {
 		h.timeout.Stop()
@@ -54,10 +55,10 @@ func (d *queueDirectory) reviewCreators() {
 	case !d.expectsHost(): // the timeout runs on, so that a broker without temporary nodes causes only one wait
 		d.releaseCreators()
 	case h.timeout == nil:
-		h.timeout = d.r.after(hostPatience, func() {
+		h.timeout = d.r.after(timing.HostPatience, func() {
 			h.expired = true
 			if d.releaseCreators() {
-				d.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", hostPatience)
+				d.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // However long an outage was, a link gives the creator of its temporary queue time to create it again (QUEUE 8.3).
@@ -28,11 +29,11 @@ func TestLinkWaitsForATemporaryQueueAfterAnOutage(t *testing.T) {
 
 		broker.routerLinks[0].l.Detach(true, &amqp.Error{Condition: queuelink.Unavailable})
 		refuse(queuelink.Unavailable, 10*time.Second)
-		refuse(amqp.ErrCondNotFound, queuelink.RetryPatience)
+		refuse(amqp.ErrCondNotFound, timing.RetryPatience)
 		if client.detach != nil {
 			t.Fatalf("the link was detached early: %v", client.detach.Error)
 		}
-		refuse(amqp.ErrCondNotFound, 2*maxBrokerLinkBackoff)
+		refuse(amqp.ErrCondNotFound, 2*timing.BrokerRetry.Max)
 		if client.detach == nil || client.detach.Error.Condition != amqp.ErrCondNotFound {
 			t.Errorf("the link to a queue that is gone has the detach %+v, want %s", client.detach, amqp.ErrCondNotFound)
 		}

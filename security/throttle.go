@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"qdrouter/internal/timing"
 )
 
 // A loginThrottle slows down password guessing without loading the router. It counts wrong passwords per user name and host. The
@@ -72,10 +74,7 @@ func (t *failureCount) decay(now time.Time) int {
 
 // delayAfter returns the login delay after count failures, of which the first free cause none.
 func delayAfter(count, free int) time.Duration {
-	if count < free {
-		return 0
-	}
-	return min(initialDelay<<min(count-free, delayDoublings), maxDelay)
+	return timing.Backoff{First: initialDelay, Max: maxDelay}.After(count - free + 1)
 }
 
 var errTooManyFailures = errors.New("too many wrong passwords from this host: the password was not checked")

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/router"
 )
 
@@ -94,16 +94,16 @@ func (w *reconnectWatch) isReconnecting(id string, process uint64, waited time.D
 	switch {
 	case w.processes[id] > process, slices.Contains(w.ended, id):
 		return false
-	case waited < queuelink.ConsumerGrace:
+	case waited < timing.ConsumerGrace:
 		return true
-	case waited >= queuelink.MaxReconnectGrace, slices.Contains(w.silent, id):
+	case waited >= timing.MaxReconnectGrace, slices.Contains(w.silent, id):
 		return false
-	case waited < queuelink.ReconnectGrace && (w.awaitsAll || w.mayHavePath(id)):
+	case waited < timing.ReconnectGrace && (w.awaitsAll || w.mayHavePath(id)):
 		return true
-	case time.Since(w.created) < queuelink.ReconnectGrace: // it may have been known only through the former leader's router
+	case time.Since(w.created) < timing.ReconnectGrace: // it may have been known only through the former leader's router
 		return true
 	}
-	return !w.met[id] && (time.Since(w.grownAt) < queuelink.ReconnectGrace || w.draining())
+	return !w.met[id] && (time.Since(w.grownAt) < timing.ReconnectGrace || w.draining())
 }
 
 // mayHavePath reports whether nothing shows a router to be cut off, so that it may only be late in noticing a silent path. Routing does not

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/timing"
 )
 
 // Keys of the failover list in the properties of an open frame (CFG L8, L15).
@@ -56,9 +57,9 @@ func configuredTargets(e *config.Entity) []target {
 
 // Delays before the next attempt of a connector (CFG L14).
 const (
-	delayNotOpened = 5 * time.Second // the last attempt received no open from the peer
-	delayOpened    = 2 * time.Second // the last attempt received an open
-	delayFailover  = time.Second     // there is more than one target
+	delayNotOpened = timing.ConnectorDelay // the last attempt received no open from the peer
+	delayOpened    = 2 * time.Second       // the last attempt received an open
+	delayFailover  = time.Second           // there is more than one target
 )
 
 // briefConnection is the lifetime below which a connection does not reset the backoff or the failure streak.
@@ -164,7 +165,6 @@ func (f *failover) endAttempt(failed bool) time.Duration {
 const (
 	edgeMinDelay  = 100 * time.Millisecond // minimum delay after a lost connection
 	edgeBaseDelay = 2 * time.Second        // maximum delay after a lost connection or the first failed attempt
-	edgeMaxDelay  = 8 * time.Second
 )
 
 // edgeBackoff returns an edge router's delay after the given number of unsuccessful attempts. The delay grows exponentially and is
@@ -172,7 +172,7 @@ const (
 func edgeBackoff(attempts int, jitter float64) time.Duration {
 	least, most := edgeMinDelay, edgeBaseDelay
 	if attempts > 0 {
-		most = min(edgeBaseDelay<<min(attempts-1, 10), edgeMaxDelay)
+		most = timing.Backoff{First: edgeBaseDelay, Max: timing.EdgeConnectorDelay}.After(attempts)
 		least = most / 2
 	}
 	return least + time.Duration(jitter*float64(most-least))

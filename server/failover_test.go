@@ -8,6 +8,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 )
 
 func targetsOf(list string) []target {
@@ -195,7 +196,7 @@ func TestEdgeBackoff(t *testing.T) {
 		}
 	}
 	for i := range 100000 { // the connector retries forever
-		if d := attempt(false, false, 0.5); i > 2 && (d > edgeMaxDelay || d < edgeMaxDelay/2) {
+		if d := attempt(false, false, 0.5); i > 2 && (d > timing.EdgeConnectorDelay || d < timing.EdgeConnectorDelay/2) {
 			t.Fatalf("a pause of %v", d)
 		}
 	}

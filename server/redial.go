@@ -4,13 +4,11 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"qdrouter/internal/timing"
 )
 
-// redialInterval is the longest time without a new connection request to a host that does not answer. The kernel's own retries become
-// half a minute apart, and a router that starts does not wait that long for its neighbours (QUEUE 2.7, 2.11).
-const redialInterval = 4 * time.Second
-
-// withRedials returns the result of dial. While that is pending, it calls dial again at every redialInterval and for that long, and returns
+// withRedials returns the result of dial. While that is pending, it calls dial again at every timing.RedialInterval and for that long, and returns
 // the first connection that any call makes.
 func withRedials(ctx context.Context, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -31,7 +29,7 @@ func withRedials(ctx context.Context, dial func(context.Context) (net.Conn, erro
 		}
 	}
 	go func() { report(dial(ctx)) }()
-	redial := time.NewTicker(redialInterval)
+	redial := time.NewTicker(timing.RedialInterval)
 	defer redial.Stop()
 	for {
 		select {
@@ -39,7 +37,7 @@ func withRedials(ctx context.Context, dial func(context.Context) (net.Conn, erro
 			return r.nc, r.err
 		case <-redial.C:
 			go func() {
-				brief, cancel := context.WithTimeout(ctx, redialInterval)
+				brief, cancel := context.WithTimeout(ctx, timing.RedialInterval)
 				defer cancel()
 				if nc, err := dial(brief); err == nil {
 					report(nc, nil)

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/timing"
 	"qdrouter/router"
 )
 
@@ -264,7 +265,8 @@ func (e *Exporter) send(ctx context.Context, spans []*router.Span) {
 	if e.gzip {
 		payload = compress(body)
 	}
-	for pause := e.o.backoff; ; pause = min(2*pause, maxBackoff) {
+	backoff := timing.Backoff{First: e.o.backoff, Max: maxBackoff}
+	for pause := backoff.First; ; pause = backoff.Next(pause) {
 		r := e.post(ctx, payload)
 		if r.err == nil {
 			e.encoder.spare = body // safe to reuse: the collector has read it

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/timing"
 )
 
 // A removal is the failure of a member that the cluster no longer lists. Raft does not tell a member that was removed while it was
@@ -78,7 +79,7 @@ func (v *serviceMonitor) check(answers []*Status) {
 		v.m.resume()
 	}
 	if since := time.Since(v.resumed); diskio.IsTemporary(failure) && since >= v.pause {
-		v.pause = min(2*v.pause+pollInterval, maxResumePause)
+		v.pause = timing.Backoff{First: pollInterval, Max: maxResumePause}.Next(v.pause)
 		if since > 4*maxResumePause {
 			v.pause = pollInterval
 		}

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/timing"
 )
 
 // The store allocates disk space before it needs it, so that another program that fills the disk cannot take it:
@@ -256,7 +257,8 @@ func (s *Store) retryTemporary(write func() error) error {
 		return err
 	}
 	defer s.beginSpaceWait(err)()
-	for wait := retryEvery; diskio.IsTemporary(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
+	backoff := timing.Backoff{First: retryEvery, Max: checkEvery}
+	for wait := backoff.First; diskio.IsTemporary(err) && s.sleepUnlessClosing(wait); wait = backoff.Next(wait) {
 		err = write()
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file decides whether a broker that starts may have been replaced while it was offline (QUEUE 2.7).
@@ -79,7 +80,7 @@ func (d *Directory) isStarting(l *list) bool {
 }
 
 func (d *Directory) wasJustOnline(l *list) bool {
-	return l.wasOnline && d.Now()-l.offlineSince < queuelink.ReplicaPatience
+	return l.wasOnline && d.Now()-l.offlineSince < timing.ReplicaPatience.Milliseconds()
 }
 
 // hearsFrom reports whether a list would show a promotion, as far as waiting can tell. A host may be online before its list has arrived.

@@ -3,7 +3,7 @@ package directory
 import (
 	"testing"
 
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // QUEUE 2.7: A's broker has stopped, and its router is about to start it again. B has the replica.
@@ -108,13 +108,13 @@ func TestAwaitedReplica(t *testing.T) {
 		"election": {steps: func(n *network, a, b *router) {
 			a.startBroker()
 			b.isolate()
-			n.wait(2 * queuelink.ReplicaPatience)
+			n.wait(2 * timing.ReplicaPatience.Milliseconds())
 			a.stopBroker()
 			begin(a)
 		}},
 		"long loss of a quorum": {steps: func(n *network, a, b *router) {
 			b.isolate()
-			n.wait(queuelink.ReplicaPatience)
+			n.wait(timing.ReplicaPatience.Milliseconds())
 			begin(a)
 		}, want: "B"},
 	} {

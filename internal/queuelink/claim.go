@@ -2,26 +2,12 @@ package queuelink
 
 import (
 	"encoding/binary"
-	"time"
 
 	"qdrouter/amqp"
 )
 
 // The delivery tags of a consumer's broker link identify the messages. After the link's loss, the router claims those that its client
 // has had, and the broker answers each claim with a delivery that has no content (QUEUE 9.4).
-
-const (
-	// ConsumerGrace is how long a consumer's messages, groups and active role wait for it after a loss.
-	ConsumerGrace = 2 * time.Second
-	// ReconnectGrace replaces it at a broker that has just opened, if the consumer's router must first connect or find another path.
-	// It starts again whenever another router becomes reachable, up to MaxReconnectGrace.
-	ReconnectGrace    = 10 * time.Second
-	MaxReconnectGrace = 30 * time.Second
-	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
-	NodeGrace = time.Minute
-	// RetryPatience is the time within which a router attaches a broker link again: twice its longest backoff (QUEUE 3.4).
-	RetryPatience = 4 * time.Second
-)
 
 // A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
 type Mark struct {

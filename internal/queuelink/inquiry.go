@@ -4,20 +4,12 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"time"
 
 	"qdrouter/amqp"
 )
 
 // The router numbers the unsettled messages of a sender's broker link from 1, in their delivery tags. After the link's loss it asks the
 // broker which of the numbers it has enqueued (QUEUE 9.3).
-
-const (
-	// SendPatience is how long a router holds a message that no broker takes or answers for.
-	SendPatience = time.Minute
-	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
-	SendMemory = 10 * time.Minute
-)
 
 // numberTagSize is the size of a delivery tag with a number. Other tags of a router have 8 bytes.
 const numberTagSize = 7

@@ -31,10 +31,6 @@ const (
 	TemplateClaim Kind = 'w' // the host's template with this prefix claims those of its topics
 )
 
-// ReplicaPatience is how many milliseconds a host is [Starting] at most. It outlasts the longest delay of a connector and the convergence
-// of the routes.
-const ReplicaPatience = 15_000
-
 // OfTemplate reports whether the name in such a record is a prefix.
 func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate || k == TemplateClaim }
 

@@ -1,6 +1,10 @@
 package linkstate
 
-import "time"
+import (
+	"time"
+
+	"qdrouter/internal/timing"
+)
 
 // An unanswered request is repeated at the first tick after these delays.
 const (
@@ -27,7 +31,7 @@ func (r backoff) sent(have, want int64, now time.Time, first time.Duration) back
 	if have >= r.seq {
 		r = backoff{since: now}
 	}
-	return backoff{want, now, r.since, min(max(first, 2*r.wait), maxRetry)}
+	return backoff{want, now, r.since, timing.Backoff{First: first, Max: maxRetry}.Next(r.wait)}
 }
 
 // shorten limits the delay to first, unless the request has been unanswered for so long that the reply is probably late.

@@ -20,8 +20,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A rule lists the imports allowed to the packages in one directory, besides the standard library and each other. A directory has
-// no trailing slash, and includes its subdirectories unless they have their own rule.
+// A rule lists the imports allowed to the packages in one directory, besides the standard library, each other and its internal packages.
+// A directory has no trailing slash, and includes its subdirectories unless they have their own rule.
 type rule struct {
 	folder  string
 	imports []string // directories of this module
@@ -43,6 +43,7 @@ var rules = []rule{
 	{folder: "router/internal/bindstate", pure: true},
 	{folder: "router/internal/slowconsumer", pure: true},
 	{folder: "address", pure: true},
+	{folder: "internal/timing", pure: true, shared: true},
 	{folder: "internal/files/format", pure: true, shared: true},
 	{folder: "internal/base/release", pure: true, shared: true},
 	{folder: "internal/base/ordered", pure: true, shared: true},
@@ -51,6 +52,8 @@ var rules = []rule{
 	{folder: "internal/files/textfile", pure: true, shared: true},
 	{folder: "internal/testkit/testsize", shared: true},
 	{folder: "internal/testkit/smalldisk"},
+	{folder: "internal/testkit/sockettest"},
+	{folder: "internal/testkit/issuertest", modules: []string{"github.com/go-jose/go-jose/v4"}},
 	{folder: "internal/testkit/alloctest"},
 	{folder: "internal/testkit/damagetest"},
 	{folder: "internal/testkit/rawpeer", imports: []string{"amqp"}},
@@ -71,12 +74,11 @@ var rules = []rule{
 	{folder: "internal/brokerconn", imports: []string{"internal/intercept", "internal/ratelimit", "address", "amqp", "internal/queuelink"}},
 	{folder: "internal/queuelink", imports: []string{"address", "amqp", "broker/selector"}},
 	{folder: "internal/directory", imports: []string{"address", "internal/queuelink"}, pure: true},
-	{folder: "router", imports: []string{"internal/bearer", "internal/intercept", "internal/ratelimit", "router/internal/annotation", "router/internal/budget", "router/internal/control",
-		"router/internal/bindstate", "router/internal/edgeproto", "router/internal/frametext", "router/internal/slowconsumer",
+	{folder: "router", imports: []string{"internal/bearer", "internal/intercept", "internal/ratelimit",
 		"address", "amqp", "internal/brokerconn", "internal/directory", "internal/queuelink", "router/linkstate", "internal/access", "internal/base/bufpool", "internal/base/tuning"}},
 	{folder: "linkroute", imports: []string{"address", "amqp", "internal/queuelink", "router"}},
 	{folder: "policy", imports: []string{"internal/bearer", "internal/ratelimit", "address", "config", "router", "internal/access", "amqp"}},
-	{folder: "broker", imports: []string{"internal/ratelimit", "internal/base/socket", "address", "amqp", "broker/queue", "broker/replica", "broker/selector", "broker/store", "internal/brokerconn", "internal/directory", "internal/queuelink", "internal/base/tuning", "broker/internal/wildcard"}},
+	{folder: "broker", imports: []string{"internal/ratelimit", "internal/base/socket", "address", "amqp", "broker/queue", "broker/replica", "broker/selector", "broker/store", "internal/brokerconn", "internal/directory", "internal/queuelink", "internal/base/tuning"}},
 	{folder: "broker/queue", pure: true},
 	{folder: "broker/replica", imports: []string{"broker/queue"}, pure: true},
 	{folder: "broker/selector", imports: []string{"amqp", "broker/internal/termindex"}, pure: true},
@@ -103,7 +105,7 @@ var rules = []rule{
 	{folder: "management/client/tool", imports: []string{"internal/tools", "management/client/cli"}},
 	{folder: "internal/tools", imports: []string{"internal/bearer", "address", "amqp", "config", "internal/access", "internal/queuelink", "management/client", "security"},
 		modules: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/term"}},
-	{folder: "server", imports: []string{"internal/bearer", "server/internal/issuer", "address", "amqp", "broker", "broker/cluster", "broker/queue", "broker/store", "config", "internal/directory", "internal/queuelink", "linkroute", "logging", "management", "policy", "router", "router/linkstate", "security", "security/certs", "tracing", "transport", "web", "web/console", "internal/access"}},
+	{folder: "server", imports: []string{"internal/bearer", "address", "amqp", "broker", "broker/cluster", "broker/queue", "broker/store", "config", "internal/directory", "internal/queuelink", "linkroute", "logging", "management", "policy", "router", "router/linkstate", "security", "security/certs", "tracing", "transport", "web", "web/console", "internal/access"}},
 	{folder: "internal/tools/devconfig", imports: []string{"config"}, pure: true},
 	{folder: "server/servertest", imports: []string{"internal/tools/devconfig", "server"}},
 	{folder: "cmd", imports: []string{"internal/tools/devconfig", "broker/cluster", "broker/store", "config", "logging", "server", "internal/tools"}, modules: []string{"github.com/spf13/cobra"}},
@@ -111,7 +113,7 @@ var rules = []rule{
 	{folder: "tests/bench/appload", imports: []string{"amqp", "internal/queuelink", "internal/testkit/rawpeer"}},
 	{folder: "tests/internal/testnet", imports: []string{"broker", "config", "internal/testkit/rawpeer", "logging", "server", "tests"}, modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests/internal/client", imports: []string{"amqp", "config", "internal/queuelink", "tests"}},
-	{folder: "tests/internal/testbed", imports: []string{"amqp", "broker/cluster", "config", "server/internal/issuer", "internal/base/tuning", "logging", "server", "tests", "tests/internal/client"}},
+	{folder: "tests/internal/testbed", imports: []string{"amqp", "broker/cluster", "config", "internal/testkit/issuertest", "internal/base/tuning", "logging", "server", "tests", "tests/internal/client"}},
 	{folder: "tests", imports: []string{"internal/base/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 
@@ -189,7 +191,7 @@ func forbidden(r rule, imp string) string {
 		switch {
 		case !ok:
 			return "not in the table"
-		case to.folder == r.folder || to.shared || slices.Contains(r.imports, to.folder):
+		case to.folder == r.folder || to.shared || strings.HasPrefix(to.folder, r.folder+"/internal/") || slices.Contains(r.imports, to.folder):
 			return ""
 		}
 		return "the import table allows no import from " + r.folder + " to " + to.folder

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	"qdrouter/management/client"
 )
 
@@ -122,7 +123,7 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		}
 		if b.isTrue("starting") {
 			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has just started and has not reached a site with its replicas, so its clients wait",
-				b.text("broker"), b.text("router")), step{advice: fmt.Sprintf("repeat this check in %d seconds", queuelink.ReplicaPatience/1000)})
+				b.text("broker"), b.text("router")), step{advice: fmt.Sprintf("repeat this check in %d seconds", timing.ReplicaPatience/time.Second)})
 			continue
 		}
 		if x.net.followsUnconnectedLeader(b.text("router"), b.text("broker")) {

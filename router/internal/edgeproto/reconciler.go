@@ -1,7 +1,11 @@
 // Package edgeproto holds the decisions of an edge router that need no socket, clock or goroutine (IR 6).
 package edgeproto
 
-import "time"
+import (
+	"time"
+
+	"qdrouter/internal/timing"
+)
 
 // A Reconciler keeps one object at the interior router, a link or a link route, in the state that the edge router wants: present or
 // absent. Each method takes an event and returns the action to perform. Only one operation is in flight at a time, so an object
@@ -87,7 +91,7 @@ const (
 // Backoff returns the delay before the next attempt. It doubles with each consecutive refusal, up to maxBackoff. Call it only for a
 // Wait action: it panics if no refusal is recorded.
 func (m *Reconciler) Backoff() time.Duration {
-	return min(firstBackoff<<min(m.refusals-1, 10), maxBackoff)
+	return timing.Backoff{First: firstBackoff, Max: maxBackoff}.After(m.refusals)
 }
 
 // Retry records that the backoff delay has passed. A call from a stale timer is harmless.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	brokercluster "qdrouter/broker/cluster"
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 	"qdrouter/tests/internal/simnet"
@@ -261,7 +261,7 @@ func TestNewLeaderWaitsForRoutersBehindASilentOne(t *testing.T) {
 		Start(access)
 		access.AwaitOnline(leader)
 		unblock()
-		time.Sleep(queuelink.ReconnectGrace) // a member that has just started waits in any case
+		time.Sleep(timing.ReconnectGrace) // a member that has just started waits in any case
 		_, held := holdThree(t, access)
 		rival := other.Connect(t).Receiver("q")
 		rival.Grant(10)
@@ -345,7 +345,7 @@ func TestRestartedBrokerWaitsWhileRoutersConnect(t *testing.T) {
 				Start(host, access)
 				began := time.Now()
 				host.Connect(t).Receiver("q").Fetch("0")
-				if took := time.Since(began); took >= queuelink.ReconnectGrace/2 {
+				if took := time.Since(began); took >= timing.ReconnectGrace/2 {
 					t.Errorf("the queue has waited %v for a process that has ended", took)
 				}
 				return
@@ -413,7 +413,7 @@ func TestNewLeaderWaitsForARouterOnASilentPath(t *testing.T) {
 			rival := leader.Connect(t).Receiver("q")
 			rival.Grant(10)
 			startSpare()
-			time.Sleep(queuelink.ReconnectGrace) // a member that has just started waits in any case
+			time.Sleep(timing.ReconnectGrace) // a member that has just started waits in any case
 			t.Cleanup(t.Network.Block(simnet.Around(transit.ID)))
 			c.TransferFrom(leader)
 			Accept(held...)

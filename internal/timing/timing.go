@@ -1,0 +1,90 @@
+// Package timing has the times that depend on each other across packages, and the back-off between attempts. A time that only one
+// package knows stays there. TestTimesOutlastWhatTheyWaitFor has the relations that are not derived here.
+package timing
+
+import "time"
+
+// Connecting again.
+const (
+	// ConnectorDelay is the longest wait of a connector between two attempts, and EdgeConnectorDelay that of an edge router's.
+	ConnectorDelay     = 5 * time.Second
+	EdgeConnectorDelay = 8 * time.Second
+	// RedialInterval is the longest time without a new connection request to a host that does not answer. The kernel's own retries become
+	// half a minute apart, and a router that starts does not wait that long for its neighbours (QUEUE 2.7, 2.11).
+	RedialInterval = 4 * time.Second
+	// RedialLimit is the time after its start by which the connectors of the other interior routers have tried a router again.
+	RedialLimit = ConnectorDelay + time.Second
+	// JoinLimit is the time after the start at which clients stop waiting for the network, unless a longer one is configured.
+	JoinLimit = 10 * time.Second
+	// ReplicaPatience is how long a broker that has started waits for the sites with its replicas.
+	ReplicaPatience = 15 * time.Second
+)
+
+// Resuming a link to a queue (QUEUE 9).
+const (
+	// ConsumerGrace is how long a consumer's messages, groups and active role wait for it after a loss.
+	ConsumerGrace = 2 * time.Second
+	// ReconnectGrace replaces it at a broker that has just opened, if the consumer's router must first connect or find another path.
+	// It starts again whenever another router becomes reachable, up to MaxReconnectGrace.
+	ReconnectGrace    = 10 * time.Second
+	MaxReconnectGrace = 30 * time.Second
+	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
+	NodeGrace = time.Minute
+	// HostPatience is how long a temporary node waits for its broker, or for a new leader, before it moves to another broker.
+	HostPatience = 45 * time.Second
+	// SendPatience is how long a router holds a message that no broker takes or answers for.
+	SendPatience = time.Minute
+	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
+	SendMemory = 10 * time.Minute
+	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).
+	RetryPatience = 2 * maxBrokerRetry
+
+	// FirstBrokerRetry is the first delay of BrokerRetry.
+	FirstBrokerRetry = 20 * time.Millisecond
+	maxBrokerRetry   = 2 * time.Second
+)
+
+// BrokerRetry separates a router's attempts to reach a broker.
+var BrokerRetry = Backoff{First: FirstBrokerRetry, Max: maxBrokerRetry}
+
+// Contesting a client id (QUEUE 10).
+const (
+	// IDHeartbeat is the longest idle timeout that a router announces to a client with a unique id. Heartbeats are the only sign of life
+	// that every library gives: Qpid JMS answers neither a flow with echo nor a begin, and go-amqp ends the connection at a begin.
+	IDHeartbeat = 2 * time.Second
+	// IDSilence is how long a challenged client may be silent.
+	IDSilence = IDHeartbeat + 500*time.Millisecond
+	// IDDefence is how long the registrar keeps an id for a holder whose link it has detached with a challenge.
+	IDDefence = IDSilence + time.Second
+	// IDPatience is how long a new connection waits for the registrar.
+	IDPatience = 5 * time.Second
+	// IDContest is how long a broker gives the routers to close one of two connections with the same id.
+	IDContest = 2 * IDDefence
+)
+
+// Closing a client's connection gracefully.
+const (
+	// CloseLinger is the time between the close frame and the cut of the socket, for which some libraries wait. It is also how often a
+	// router asks a broker whether a connection is idle.
+	CloseLinger = 200 * time.Millisecond
+	// CloseFlight is for how long a broker expects messages after it has revoked their credit. It ends before the router asks again.
+	CloseFlight = CloseLinger - 10*time.Millisecond
+	// CloseTransactionCredit is for how long a broker's sender keeps its credit to complete a transaction.
+	CloseTransactionCredit = 3 * time.Second
+	// CloseSettle is how long a router waits for all deliveries to be settled.
+	CloseSettle = 5 * time.Second
+)
+
+// A Backoff is a delay that doubles with each failure.
+type Backoff struct{ First, Max time.Duration }
+
+// Next returns the delay that follows last, which is 0 before the first.
+func (b Backoff) Next(last time.Duration) time.Duration { return min(max(2*last, b.First), b.Max) }
+
+// After returns the delay after a number of failures in a row, or 0 if there was none.
+func (b Backoff) After(failures int) (delay time.Duration) {
+	for ; failures > 0 && delay < b.Max; failures-- {
+		delay = b.Next(delay)
+	}
+	return delay
+}
