@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/ratelimit"
 )
 
@@ -65,8 +66,7 @@ type conn struct {
 	displaced          bool               // because a live client has lost its id to another connection
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
-	commitsOvertake    bool // the client may let a commit overtake the messages that lack credit, as Proton does
-	failsByDetach      bool // see queuelink.FailsByDetach
+	traits             clientrule.Traits
 }
 
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {

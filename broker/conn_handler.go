@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -34,7 +35,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	decoded, _ := o.Properties.Value()
 	properties, _ := decoded.(amqp.Map)
 	e.peerIsRouter = queuelink.IsRouter(properties)
-	e.commitsOvertake, e.failsByDetach = !queuelink.IsQpidJMS(properties), queuelink.FailsByDetach(properties)
+	e.traits = clientrule.TraitsOf(properties)
 	e.wire.nc.SetDeadline(time.Time{})
 	var refusal *amqp.Error
 	if e.guard != nil {

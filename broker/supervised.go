@@ -156,7 +156,7 @@ func (l *inLink) keepsCredit(k *core) bool {
 	if l.presettles() {
 		return c.limiter.HasCeiling(l.e) && k.elapsed-c.quiescedAt < presettledCreditTime
 	}
-	return len(c.txns) > 0 && c.commitsOvertake && k.elapsed-c.quiescedAt < timing.CloseTransactionCredit.Milliseconds()
+	return len(c.txns) > 0 && !c.traits.WaitsForCredit && k.elapsed-c.quiescedAt < timing.CloseTransactionCredit.Milliseconds()
 }
 
 // noteRevocation is called before the credit of a quiesced connection's sender is revoked. The close then waits for the messages in flight,

@@ -47,7 +47,7 @@ func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bo
 
 // doubtCommit fails a transaction whose commit may have overtaken messages, because the connection is quiesced (SEC 8.5).
 func (c *conn) doubtCommit(k *core, t *txn) {
-	if !c.quiesced || !c.commitsOvertake {
+	if !c.quiesced || c.traits.WaitsForCredit {
 		return
 	}
 	c.eachLink(func(l *inLink) {
@@ -65,7 +65,7 @@ func (t *txn) interrupt(k *core, reason string) {
 
 // failByDetach detaches the link with err if the client learns of a failed commit only that way, and reports whether it did.
 func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
-	if !l.s.c.failsByDetach {
+	if !l.s.c.traits.FailsByDetach {
 		return false
 	}
 	l.detachWithError(k, err)

@@ -12,6 +12,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/frametext"
@@ -91,6 +92,7 @@ type remotePeer struct {
 	tenant            address.Space
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
+	traits            clientrule.Traits
 	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
 	sponsor           string // see Conn.sponsor
 	confinement       string // see Conn.confinement
@@ -284,6 +286,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	peer.takesIDClaims = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)
+		peer.traits = clientrule.TraitsOf(peer.properties)
 	}
 	if c.o.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()

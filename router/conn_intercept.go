@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/intercept"
 	"qdrouter/internal/ratelimit"
 )
@@ -132,7 +133,7 @@ func (e frameHandler) intercept(a *Admission) {
 func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.Limiter {
 	v.interceptors = v.r.startInterceptors(interceptedConn{
 		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event,
-		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, v.properties) },
+		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, clientrule.TraitsOf(v.properties)) },
 		expire:  func(r *core) { v.closeWithin(r, expiredReason, expirySettleWait) },
 	})
 	return v.interceptors.limiter

@@ -16,8 +16,8 @@ var brokerProducts = map[string]brokerTraits{
 	"RabbitMQ":                {refusesBySession: true, storesAborted: true, failsAtDisconnect: true},
 }
 
-// traits returns those of the product that the peer names in its open.
-func (c *Conn) traits() brokerTraits {
+// brokerTraits returns those of the product that the peer names in its open.
+func (c *Conn) brokerTraits() brokerTraits {
 	v, _ := c.remote.Load().properties.Get(amqp.Symbol("product"))
 	name, _ := v.(string)
 	return brokerProducts[name]

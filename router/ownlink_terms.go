@@ -117,7 +117,7 @@ func passTerms(to *Conn, onward, a *amqp.Attach) {
 		onward.SndSettleMode.V = amqp.SndSettleModeMixed
 	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
-	if onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V); to.traits().refusesBySession {
+	if onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V); to.brokerTraits().refusesBySession {
 		onward.MaxMessageSize.V = 0 // a longer message would end the session
 	}
 }
@@ -128,7 +128,7 @@ var errNoLocal = &amqp.Error{Condition: amqp.ErrCondNotImplemented,
 // checkFilters returns the refusal of an attach whose filters the peer would misapply, or nil. A durable subscription would lose its backlog
 // with the filter, so it is let through (RT L9a).
 func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
-	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.traits().noLocalByConnection {
+	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.brokerTraits().noLocalByConnection {
 		if _, _, noLocal, _ := queuelink.TopicFilters(a.Source.Filter); noLocal {
 			return errNoLocal
 		}

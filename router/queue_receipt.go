@@ -136,7 +136,7 @@ var errAborted = &amqp.Error{Condition: queuelink.Unavailable, Description: "the
 // which would wait for the rest of the message forever.
 func (out *outLink) abortStarted(it *queuedDelivery) {
 	out.l.Abort(&amqp.OutDelivery{})
-	if out.direct != nil && queuelink.IsQpidJMS(out.conn.remote.Load().properties) {
+	if out.direct != nil && out.conn.remote.Load().traits.HangsOnAbort {
 		out.conn.r.postCall(func(*core) {
 			if b := out.binding; b != nil && !b.isClosed() {
 				b.fail(errAborted)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
@@ -13,13 +14,13 @@ import (
 
 // This file has the router's own part of rate limits (SEC 9).
 
-// clientRateClass classifies a sender of a client whose open has the properties. Qpid JMS waits for credit in a transaction, and its commit
+// clientRateClass classifies a sender of a client. Qpid JMS waits for credit in a transaction, and its commit
 // would wait for the next declare.
-func clientRateClass(a *amqp.Attach, properties amqp.Map) ratelimit.Class {
+func clientRateClass(a *amqp.Attach, traits clientrule.Traits) ratelimit.Class {
 	switch {
 	case a.Coordinator == nil:
 		return ratelimit.Ordinary
-	case queuelink.IsQpidJMS(properties):
+	case traits.WaitsForCredit:
 		return ratelimit.Exempt
 	}
 	return ratelimit.Coordinator
@@ -28,7 +29,7 @@ func clientRateClass(a *amqp.Attach, properties amqp.Map) ratelimit.Class {
 // rateClass classifies a sender of the peer. The links of an edge router's own protocols are exempt.
 func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	if c.o.Role != RoleEdge {
-		return clientRateClass(a, c.remote.Load().properties)
+		return clientRateClass(a, c.remote.Load().traits)
 	}
 	t := terminusOf(a)
 	to, isBrokerLink := queuelink.ParseAddress(t.address)

@@ -41,7 +41,7 @@ func (out *outLink) routedLoss(sent bool) amqp.Raw {
 func (c *lockedConn) awaitsDetach(d *delivery, state amqp.Raw) bool {
 	p := d.in.pair
 	return p != nil && (bytes.Equal(state, stateLinkEnded) ||
-		(p.toCoordinator && bytes.Equal(state, stateCommandInDoubt) && queuelink.FailsByDetach(c.remote.Load().properties)))
+		(p.toCoordinator && bytes.Equal(state, stateCommandInDoubt) && c.remote.Load().traits.FailsByDetach))
 }
 
 const infoOrderly amqp.Symbol = "qd.orderly"
@@ -64,7 +64,7 @@ func (in *inLink) failUnsettled(err *amqp.Error) {
 	switch {
 	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.o.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
-	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.traits().failsAtDisconnect:
+	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.brokerTraits().failsAtDisconnect:
 		in.l.Choked = true
 		in.l.FlowDue()
 		for d := in.first; d != nil && d.arriving == nil; d = d.next {

@@ -62,7 +62,7 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	default:
 		known = []string{name, legacy}
 	}
-	if !to.traits().findsSubscriptions {
+	if !to.brokerTraits().findsSubscriptions {
 		known = nil
 	}
 	onward.Name = name

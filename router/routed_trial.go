@@ -43,7 +43,7 @@ func trialKey(a *amqp.Attach) uint64 {
 
 func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {
 	all := &c.trials
-	if !c.servesClients() || !(all.endsSessions || c.traits().refusesBySession) || terminusOf(a).address == "" ||
+	if !c.servesClients() || !(all.endsSessions || c.brokerTraits().refusesBySession) || terminusOf(a).address == "" ||
 		(r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}

@@ -119,7 +119,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
-		s.held = out.external && c.traits().storesAborted
+		s.held = out.external && c.brokerTraits().storesAborted
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {

@@ -113,7 +113,7 @@ func (x *coordinator) answerRequest(req *coordinatorRequest, state amqp.Raw) {
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
 		first := x.requests[0]
 		x.requests[0], x.requests = nil, x.requests[1:]
-		if first.failure != nil && queuelink.FailsByDetach(x.conn.remote.Load().properties) {
+		if first.failure != nil && x.conn.remote.Load().traits.FailsByDetach {
 			x.detach(first.failure)
 		} else if x.link.in.rejections == queuelink.RejectionsUnsupported {
 			if err, _ := amqp.DecodeRejected(first.answer); err != nil {

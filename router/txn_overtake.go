@@ -19,7 +19,7 @@ func (c *lockedConn) mayDoubtCommits() bool {
 
 // hasBufferingClient reports whether the peer is a client that may buffer messages. Qpid JMS waits for credit instead.
 func (c *Conn) hasBufferingClient() bool {
-	return c.servesClients() && !queuelink.IsQpidJMS(c.remote.Load().properties)
+	return c.servesClients() && !c.remote.Load().traits.WaitsForCredit
 }
 
 // doubtCommit returns why a commit that has just arrived may have overtaken messages, or "".

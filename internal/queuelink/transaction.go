@@ -103,11 +103,6 @@ func describedFields(r amqp.Raw) amqp.List {
 // CoordinatorCapabilities are those of the router's and the broker's coordinator.
 var CoordinatorCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"}))
 
-// FailsByDetach reports whether a peer, known by the properties of its open, must learn of a failed commit through a
-// detach of its coordinator link. Qpid JMS inverts a rejection: it throws "in doubt" for the condition [Rollback], and
-// "rolled back" for any other. It reads the same conditions correctly in a detach, and attaches a new link.
-func FailsByDetach(open amqp.Map) bool { return IsQpidJMS(open) }
-
 // ErrAcquisition ends a link whose flow asks for transactional acquisition (AMQP 1.0 part 4 §4.4.3).
 var ErrAcquisition = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "transactional acquisition (txn-id in a flow) is not " +
 	"supported on this link: receive without it, and acknowledge the messages in the transaction"}
@@ -127,12 +122,6 @@ const OvertakenAtClose = "the router is closing the connection and a sender has 
 
 // EndedInMessage is why a transaction fails that has an incomplete message.
 const EndedInMessage = "a link ended in the middle of one of the transaction's messages"
-
-// IsQpidJMS reports whether the properties of a peer's open are those of Qpid JMS.
-func IsQpidJMS(open amqp.Map) bool {
-	product, _ := open.Get(amqp.Symbol("product"))
-	return product == any("QpidJMS")
-}
 
 // A Request is a client's message to a coordinator: a declare or a discharge.
 type Request struct {

@@ -1,0 +1,28 @@
+// Package clientrule has the rules that a router's listeners and a listener of role broker both apply to their clients: what a client
+// library needs ([Traits]), and whether a returned message counts as a delivery attempt ([Cause]).
+package clientrule
+
+import "qdrouter/amqp"
+
+// Traits are the ways in which a client library differs from most. The zero value is safe for an unknown one.
+type Traits struct {
+	// WaitsForCredit says that a send returns only once it has had credit. Proton buffers the message instead, and lets a commit
+	// overtake it.
+	WaitsForCredit bool
+	// FailsByDetach says that it must learn of a failed commit through a detach of its coordinator link. Qpid JMS inverts a rejection: it
+	// throws "in doubt" for a rollback, and "rolled back" for any other condition. It reads them correctly in a detach.
+	FailsByDetach bool
+	// HangsOnAbort says that a consumer waits forever for the rest of an aborted delivery.
+	HangsOnAbort bool
+}
+
+var products = map[string]Traits{
+	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, HangsOnAbort: true},
+}
+
+// TraitsOf returns the traits of a peer whose open has the properties.
+func TraitsOf(properties amqp.Map) Traits {
+	value, _ := properties.Get(amqp.Symbol("product"))
+	product, _ := value.(string)
+	return products[product]
+}
