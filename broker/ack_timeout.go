@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -20,8 +21,7 @@ type ackClock struct {
 	enlisted       int32     // the link's acknowledgements in open transactions
 	enlistments    uint32    // counts those that have entered or left one
 	delivered      uint64    // the link's count of deliveries when position was found
-	expired        bool      // the link is detached for that reason
-	overdueMessage queue.Seq // what the consumer was working on then; 0 = a transaction, or another link's message
+	overdueMessage queue.Seq // what the consumer was working on when it timed out; 0 = a transaction, or another link's message
 }
 
 // An ackPosition changes when a consumer makes progress. The zero value means that it has nothing to do.
@@ -160,7 +160,7 @@ func (l *outLink) timeOut(k *core) {
 	if at := l.acks.position; len(acks) == 0 && at.ahead == at.id { // otherwise it may have waited in the prefetch too
 		l.acks.overdueMessage = at.seq
 	}
-	l.acks.expired = true
+	l.cause = clientrule.TimedOut
 	defer l.s.noteTimeOut(l.s.progress(l.oldestUnsettled))
 	l.detachAndRollBack(k, e, txns, acks)
 }
@@ -203,14 +203,4 @@ func (l *outLink) enlistedAcks(k *core) (txns []*txn, acks []txnAck) {
 	})
 	slices.SortFunc(acks, func(a, b txnAck) int { return int(a.at.id.Diff(b.at.id)) })
 	return txns, acks
-}
-
-// abandonOverdue is abandon for a link that has timed out. The messages behind the overdue one have probably waited in the prefetch, so
-// they are marked as redelivered but have not failed.
-func (d *delivery) abandonOverdue(k *core) {
-	if d.seq == d.l.acks.overdueMessage || (d.rolledBack && !d.interrupted) {
-		d.applyOutcome(k, stateFailed, nil)
-	} else {
-		d.returnAsSuspect(k)
-	}
 }

@@ -63,7 +63,7 @@ type conn struct {
 	quiescedAt         int64              // core.elapsed
 	inFlightUntil      int64              // the same; see noteRevocation
 	closedBySupervisor bool               // closed by its supervisor
-	displaced          bool               // because a live client has lost its id to another connection
+	cause              clientrule.Cause   // CutOff if that is because a live client has lost its id to another connection
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
 	traits             clientrule.Traits

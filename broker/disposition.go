@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -13,10 +14,9 @@ type delivery struct {
 	l                *outLink // nil = none
 	seq              queue.Seq
 	durable          bool
-	rolledBack       bool   // its outcome was part of a transaction that rolled back
-	interrupted      bool   // because of an outage
-	repeatedReleases uint16 // not 0 if its outcome is a repeated release; see noteRelease
-	txn              *txn   // the transaction that its outcome belongs to, and that has it in acks; nil = none
+	stage            clientrule.Stage // Held, unless its outcome was part of a transaction that rolled back
+	repeatedReleases uint16           // not 0 if its outcome is a repeated release; see noteRelease
+	txn              *txn             // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
 // Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of its request. It may yield the

@@ -9,6 +9,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -386,7 +387,7 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	consumer, consumed := el.Owner.(*outLink)
 	consumed = consumed && !consumer.detached
 	if consumed {
-		consumer.orderly, consumer.end = d.Error == nil, e.endOf(d.Error)
+		consumer.cause, consumer.end = clientrule.OfPeer(d.Error == nil), e.endOf(d.Error)
 		if b := consumer.binding; consumer.end == clientLost && b != nil && k.isReturning(b.router) { // the relay has given up too early
 			consumer.end = pathLost
 		}

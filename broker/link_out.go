@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -25,13 +26,12 @@ type outLink struct {
 	newCredit       bool        // a flow has arrived since messages were last offered to the link
 	pauseLogged     bool        // see mustSettle
 	detached        bool
-	orderly         bool     // the peer has closed the link without an error
-	clientFailed    bool     // it was taken over although its router, if any, is reachable
-	createdQueue    bool     // the link created its dynamic queue
-	logPeer         *logPeer // nil unless the link comes from a replicationSource
-	forClient       bool     // a router attached it for one of its clients
-	waypoint        bool     // the router's own link for message-routed traffic
-	resumeQueue     func()   // after the link has ended, ends the suspension of n; nil = there is none
+	cause           clientrule.Cause // final once it is detached
+	createdQueue    bool             // the link created its dynamic queue
+	logPeer         *logPeer         // nil unless the link comes from a replicationSource
+	forClient       bool             // a router attached it for one of its clients
+	waypoint        bool             // the router's own link for message-routed traffic
+	resumeQueue     func()           // after the link has ended, ends the suspension of n; nil = there is none
 
 	releases *releases // nil until the client releases a message
 	acks     ackClock
@@ -313,7 +313,7 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 // detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled; until then, the queue delivers
 // nothing. The link's unsettled messages need not be in the queue's order, so any of them may be the next one.
 func (l *outLink) detachConsumer(k *core) {
-	l.detached = true
+	l.detached, l.cause = true, l.resolveCause(k)
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
 	l.linkAccount.close(k)
 	l.releases = nil // an open transaction may keep the link
@@ -338,7 +338,7 @@ func (l *outLink) detachConsumer(k *core) {
 	}
 	n.hasUnclaimedOffers = n.q.Offers()
 	if l.sending && l.presettled {
-		l.currentDelivery.applyOutcome(k, l.currentDelivery.abandonedOutcome(), nil)
+		l.currentDelivery.abandon(k)
 	}
 	l.unsent = [3][]byte{}
 	if l.unsettled > 0 {

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -37,7 +38,7 @@ func (d *delivery) noteRelease(k *core, outcome amqp.Raw) uint16 {
 	if def := l.n.q.Definition; def.CountReleases == queue.CountNever || (def.MaxDeliveryAttempts == 0 && def.Backoff.Delay == 0) {
 		return 0
 	}
-	if l.detached || l.e.Drain || l.waypoint || l.consumer.Browse || d.rolledBack || !l.s.isClientRelease(outcome) {
+	if l.detached || l.e.Drain || l.waypoint || l.consumer.Browse || d.stage != clientrule.Held || !l.s.isClientRelease(outcome) {
 		return 0
 	}
 	if l.releases == nil {

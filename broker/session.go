@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -61,7 +62,7 @@ func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 	}
 	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.detached })
 	for _, l := range out {
-		l.orderly = orderly
+		l.cause = clientrule.OfPeer(orderly)
 		if s.c.uplink {
 			l.end = pathLost
 		}

@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
@@ -180,7 +181,9 @@ func (s supervisedConn) Close(e *amqp.Error) {
 		return
 	}
 	s.c.closedBySupervisor = true
-	s.c.displaced = s.c.displaced || (s.c.quiesced && e != nil && e.Condition == amqp.ErrCondResourceLocked)
+	if s.c.quiesced && e != nil && e.Condition == amqp.ErrCondResourceLocked {
+		s.c.cause = clientrule.CutOff
+	}
 	switch {
 	case e == nil:
 		s.c.abort()

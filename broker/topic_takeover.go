@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
@@ -99,7 +100,10 @@ func (who claimant) isUserOf(l *outLink) bool {
 func (n *node) evictConsumer(k *core, who claimant) {
 	for l := range n.receivers {
 		if !l.leaving {
-			l.end, l.clientFailed = clientLost, l.binding == nil || l.binding.router == who.router
+			l.end = clientLost
+			if l.binding == nil || l.binding.router == who.router { // otherwise its router may have failed
+				l.cause = clientrule.TakenOver
+			}
 			txns, acks := l.enlistedAcks(k)
 			l.detachAndRollBack(k, queuelink.ErrTakenOver, txns, acks)
 		}

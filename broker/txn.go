@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -321,7 +322,7 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 		}
 		held = false // see leaveToCommit
 	case fail && held && t.lateOutcomes[a.at] == nil: // the consumer will send another outcome
-		a.txn, a.rolledBack, a.interrupted = nil, true, t.interrupted
+		a.txn, a.stage = nil, clientrule.AfterRollback(t.interrupted)
 		s.unsettled.Put(id, a.delivery)
 		return
 	default:

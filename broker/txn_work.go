@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -182,7 +183,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}
-		expected := (ofRouter && s.c.uplink) || d.rolledBack || d.txn != nil // even if the transaction is unknown
+		expected := (ofRouter && s.c.uplink) || d.stage != clientrule.Held || d.txn != nil // even if the transaction is unknown
 		switch {
 		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}, t == paid):
 			paid = t
@@ -190,7 +191,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 			d.l.detachWithError(k, unknownTxn(name))
 			return
 		case !p.Settled: // the transaction has rolled back, or will
-			d.rolledBack, d.interrupted = true, k.clients.wasInterrupted(name)
+			d.stage = clientrule.AfterRollback(k.clients.wasInterrupted(name))
 			s.unsettled.Put(id, d)
 		default:
 			s.unsettled.Take(id)

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
@@ -179,7 +180,9 @@ func (p connPeer) Silence() time.Duration {
 func (p connPeer) Close(e *amqp.Error, silent bool) {
 	p.c.r.core.withConnLocked(p.c, func(s *lockedConn, _ *batch) {
 		if !s.dead && !s.eng.CloseSent() {
-			s.displaced = !silent
+			if !silent {
+				s.cause = clientrule.CutOff
+			}
 			s.closeAndLinger(e, timing.CloseLinger)
 		}
 	})

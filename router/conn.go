@@ -261,7 +261,7 @@ func (c *Conn) Done() {
 	var lost []*amqp.Session
 	snd.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
 	for _, s := range lost {
-		frameHandler{c}.closeSessionLinks(s)
+		frameHandler{c}.closeSessionLinks(s, clientrule.Failed)
 	}
 	snd.eng.Out, snd.spare = nil, nil
 	snd.chargeOutput()
@@ -407,11 +407,9 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	var lost []*amqp.Session
 	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
 	c.out.peerStopped = cl.Error != nil && c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown
-	c.out.closingCleanly = cl.Error == nil || c.out.peerStopped
 	for _, s := range lost {
-		e.closeSessionLinks(s)
+		e.closeSessionLinks(s, clientrule.OfPeer(cl.Error == nil || c.out.peerStopped))
 	}
-	c.out.closingCleanly = false
 	c.in.closed = true
 	c.out.cutAfterFlush = true
 	c.in.b.scheduleFlush(c)

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 )
 
 // lockedConn holds the state that the connection's lock guards. Conn.lock returns it.
@@ -46,9 +47,7 @@ type lockedConn struct {
 	unresponsiveWatch []*outLink                    // links to check for an unresponsive consumer
 	unackedBytes      int                           // bytes in the socket that the peer's host had not accepted at the last check
 	socketProgressAt  int64                         // when unackedBytes was last seen to change
-	displaced         bool                          // a live client has lost its id to another connection
-	closingCleanly    bool                          // set while links close because the peer closed them without an error
-	closingUnseen     bool                          // set while a link closes whose unsettled deliveries have reached no consumer
+	cause             clientrule.Cause              // CutOff once a live client has lost its id to another connection
 	edgeSettlesFirst  bool                          // the peer is an edge router that follows EDGE 3.10
 	writeDone         chan struct{}                 // see endOfWrite
 

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -201,8 +202,9 @@ func (b *queueBinding) fail(err *amqp.Error) {
 			l.l.Detach(true, err)
 		default:
 			if d := l.direct; d != nil {
-				if d.endedHere = true; err.Condition == queuelink.AckTimeout {
-					d.overdue = l.out.first
+				d.cause = clientrule.CutOff
+				if err.Condition == queuelink.AckTimeout {
+					d.cause, d.overdue = clientrule.TimedOut, l.out.first
 				}
 			}
 			s.closeOut(l.out, work)

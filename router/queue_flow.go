@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -27,8 +28,8 @@ type directEnd struct {
 	choked bool // too many bytes are queued in the link
 	paused bool // the router is about to close the connection, or to give up the queue
 
-	endedHere bool          // the consumer was detached or taken over, so of its deliveries only overdue has failed
-	overdue   *deliveryCopy // its oldest one at a time-out, or nil
+	cause   clientrule.Cause // why the binding has ended the consumer, or is about to
+	overdue *deliveryCopy    // its oldest one at a time-out, or nil
 
 	reportedAt    int64  // see reportProgress
 	heldAtRelease uint64 // 1 plus the id of the latest unsettled delivery, at the last release; see mayReturnBatch
@@ -375,29 +376,6 @@ func (it *queuedDelivery) mayBeOvertaken() bool {
 	x := it.copy.d.in.brokerLink
 	return x == nil || amqp.Serial(x.arrived).Before(amqp.Serial(x.mostOffered))
 }
-
-// abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil
-// when the broker decides. An orderly close is not a failed delivery, and neither is planned maintenance (QUEUE 3.6).
-func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
-	if code, _ := amqp.StateCode(st.state); code == amqp.CodeTransactionalState {
-		return nil
-	}
-	outcome, d := stateModifiedFailed, st.out.direct
-	if d != nil && !d.endedHere && !c.displaced && !d.defaultOutcome.IsNull() {
-		outcome = d.defaultOutcome
-	}
-	blameless := d != nil && d.endedHere && st != d.overdue
-	switch code, _ := amqp.StateCode(outcome); {
-	case code != amqp.CodeModified || !(blameless || c.closingCleanly || c.isDismissed()):
-		return outcome
-	case !c.closingCleanly && st.receipt().mark.Seq != 0: // the application may be processing it
-		return queuelink.StateSuspect
-	}
-	return amqp.StateReleased
-}
-
-// isDismissed reports whether the router ends the connection through no fault of the client.
-func (c *lockedConn) isDismissed() bool { return c.leaving || c.displaced || c.r.stopping.Load() }
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
 func (st *deliveryCopy) fromQueue() bool {

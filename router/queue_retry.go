@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
@@ -70,7 +71,10 @@ func (b *queueBinding) setStolen(stolen bool) {
 	b.client.conn.lock()
 	defer b.client.conn.unlock()
 	if d := b.client.direct; d != nil {
-		d.endedHere = stolen
+		d.cause = clientrule.Failed
+		if stolen {
+			d.cause = clientrule.CutOff
+		}
 	}
 }
 

@@ -76,7 +76,7 @@ func (x *brokerLink) takeBackUnsent() {
 			if s.in.anonymous && !m.holdsCredit { // its sender has settled it, and must not get its credit twice
 				s.in.advancedCredit++
 			}
-			if s.refusal != nil || (m.orphan && !s.in.leftInOrder) || !c.mayKeep(s.in, len(m.content), true, false) {
+			if s.refusal != nil || (m.orphan && !s.in.leftInOrder()) || !c.mayKeep(s.in, len(m.content), true, false) {
 				dropped++
 				m.releaseBuffers()
 				work.dropPresettled(s.in)

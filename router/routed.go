@@ -36,7 +36,6 @@ type linkPair struct {
 	backlog          int          // bytes in the out-link's queue
 	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
 	unsent           uint64       // unsettled anonymous messages that it has given up
-	leftInOrder      bool         // the out-link has ended without a failure of its peer
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
 	awaited          *enlistment  // for which its latest message to a coordinator had to wait
 	lostWork         *lostWork    // of a link to a coordinator that has had a message

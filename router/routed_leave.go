@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -52,7 +53,7 @@ var errLeftInOrder = &amqp.Error{Condition: errLinkLost.Condition, Description: 
 // errorOfLoss returns the error to pass on for a near half that has ended with its session or connection.
 func (l *Link) errorOfLoss() *amqp.Error {
 	defer l.conn.lock().unlock()
-	if l.pair != nil && l.pair.toConsumer && l.pair.leftInOrder {
+	if l.pair != nil && l.pair.toConsumer && l.cause != clientrule.Failed {
 		return errLeftInOrder
 	}
 	return errLinkLost

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 )
 
@@ -101,9 +102,7 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 			e.out.rejectsDrain = true
 		}
 	})
-	e.out.closingCleanly = end.Error == nil
-	e.closeSessionLinks(s)
-	e.out.closingCleanly = false
+	e.closeSessionLinks(s, clientrule.OfPeer(end.Error == nil))
 	e.in.b.scheduleFlush(e.Conn)
 }
 
@@ -199,7 +198,7 @@ var errClosedWindow = &amqp.Error{Condition: amqp.ErrCondWindowViolation,
 
 // endSession closes the links of a session and ends it with an error.
 func (e frameHandler) endSession(s *amqp.Session, err *amqp.Error) {
-	e.closeSessionLinks(s)
+	e.closeSessionLinks(s, clientrule.Failed)
 	s.End(err)
 	e.in.b.scheduleFlush(e.Conn)
 }
