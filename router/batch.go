@@ -351,7 +351,7 @@ func (b *batch) reportOutcome(st *deliveryCopy, state amqp.Raw, settled bool) {
 	d := st.d
 	if st.isUnicast() {
 		if d.in == nil && settled && st.out.direct != nil && st.out.direct.control != nil {
-			st.out.direct.control.commandSettled(d.id, state)
+			st.out.direct.control.commandSettled(st.out.conn.r, d.id, state)
 		}
 		b.addInDisposition(d, state, settled, false)
 		return

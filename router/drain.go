@@ -12,7 +12,7 @@ import (
 // AvoidTransit asks the other routers to route around this one wherever they have another path. It cannot be undone.
 func (r *Router) AvoidTransit() {
 	r.callCore(func(r *core) {
-		r.queues.draining = true
+		r.stopsBrokers = true
 		r.stepLinkState(linkstate.AvoidTransit{})
 	})
 }
@@ -41,7 +41,7 @@ func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 			})
 			c.unlock()
 		}
-		for _, bindings := range r.queues.bindings {
+		for _, bindings := range r.queueBindings.byName {
 			for b := range bindings {
 				if limited && b.flushing {
 					b.client.conn.lock()

@@ -42,7 +42,7 @@ func (r *Router) checkInvariants(idle bool) error {
 	k.checkAddresses()
 	k.checkRoutes()
 	k.checkBindings()
-	k.checkControlLinks()
+	k.checkCalls()
 	return errors.Join(k.broken...)
 }
 
@@ -149,7 +149,7 @@ func (k *invariantCheck) checkRoutes() {
 
 func (k *invariantCheck) checkBindings() {
 	holds := make(map[*addressEntry]int)
-	for name, bindings := range k.queues.bindings {
+	for name, bindings := range k.queueBindings.byName {
 		for b := range bindings {
 			k.require(b.name == name && b.State != bindstate.Closed, b, "a registered binding must have its name and be open")
 			k.require(b.client.removed == (b.State == bindstate.Leaving), b, "it must end with its link")
@@ -182,11 +182,9 @@ func (k *invariantCheck) checkBrokerLinks(b *queueBinding) {
 	}
 }
 
-func (k *invariantCheck) checkControlLinks() {
-	for c := range k.queues.controls {
-		all := c.transactions
-		k.require(all.controls[c.host] == c, c.conn, "it must know its control links")
-		k.require(all.coordinators > 0 || len(all.discharges) > 0, c.conn, "an unused control link must be closed")
+func (k *invariantCheck) checkCalls() {
+	for c, host := range k.calls {
+		k.require(c.link != nil && !c.link.removed, host, "a watched call to it must be in progress")
 	}
 }
 
@@ -224,6 +222,7 @@ func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
 	if all == nil {
 		return 0
 	}
+	k.require(len(all.controls) == 0 || all.coordinators > 0 || len(all.discharges) > 0, c.Conn, "an unused control link must be closed")
 	discharged := make(map[*transaction]bool)
 	for d := range all.discharges {
 		k.require(!discharged[d.t] && d.state != dischargeDone, c.Conn, "a transaction must have at most one discharge, until it is done")
@@ -244,7 +243,7 @@ func (k *invariantCheck) checkLink(l *link) {
 	k.require(!l.removed, l, "a removed link must leave the registry")
 	k.require(!l.bound || l.direct == nil, l, "a link must not use both the address table and broker links")
 	if b := l.binding; b != nil {
-		_, registered := k.queues.bindings[b.name][b]
+		_, registered := k.queueBindings.byName[b.name][b]
 		k.require(registered, l, "its binding must be registered")
 		if l.direct != nil {
 			for _, x := range l.direct.links {

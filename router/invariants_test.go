@@ -40,7 +40,7 @@ func newBusyRouter(t *testing.T) *busyRouter {
 		r.addNode("B", 1)
 		x.node = r.nodes["B"]
 		r.mapAddress("M0a", x.node, -1)
-		for b := range r.queues.bindings["q"] {
+		for b := range r.queueBindings.byName["q"] {
 			x.binding = b
 		}
 		for _, open := range toQueue.p.c.out.transactions.open {

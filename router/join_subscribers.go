@@ -38,7 +38,7 @@ func (r *core) holdSubscriber(l *link, a *amqp.Attach, p permit) bool {
 
 // isHolding reports whether a subscriber of a name is held.
 func (r *core) isHolding(name string) bool {
-	for b := range r.queues.bindings[name] {
+	for b := range r.queueBindings.byName[name] {
 		if b.State == bindstate.Held {
 			return true
 		}

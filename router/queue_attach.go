@@ -43,7 +43,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 	named.Serial, named.Generation = x.serial, b.generation
 	named.Claims, named.Leaving, named.Moved, named.Lapsed = x.announced, b.isClosed(), b.moved, b.lapsed && !b.hadSeveral
 	if x.feedsClient && !b.isClosed() {
-		named.Follows = b.r.queues.closingAt(x.address())
+		named.Follows = b.r.queueBindings.closingAt(x.address())
 	}
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
 }
@@ -51,7 +51,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 // nameBinding returns the link property for a binding of this process.
 func (r *core) nameBinding(id string) *queuelink.Binding {
 	return &queuelink.Binding{
-		LinkID: queuelink.LinkID{Binding: id}, Router: r.opts.ID, Process: uint64(r.start.UnixNano()), Abandoned: r.queues.abandoned,
+		LinkID: queuelink.LinkID{Binding: id}, Router: r.opts.ID, Process: uint64(r.start.UnixNano()), Abandoned: r.queueBindings.abandoned,
 	}
 }
 

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -84,7 +83,7 @@ func (r *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *q
 		b.kept = near.conn.lock().newSendBuffer(b)
 		near.conn.unlock()
 	}
-	addToSet(r.queues.bindings, b.name, b, struct{}{})
+	addToSet(r.queueBindings.byName, b.name, b, struct{}{})
 	return b
 }
 
@@ -114,47 +113,6 @@ func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p 
 		l.in.targetAddress = []byte(a.Target.Address.V)
 	}
 	return b
-}
-
-// adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
-func (d *queueDirectory) adoptLinks(name string) (count int) {
-	q := d.lookup(name)
-	if q == nil {
-		return 0
-	}
-	var links []*link
-	for phase := byte('0'); phase <= '9'; phase++ {
-		if a := d.r.table[address.MobileKey(phase, name)]; a != nil {
-			for in := range a.ins {
-				links = append(links, &in.link)
-			}
-			for _, out := range a.outs.appendTo(nil) {
-				links = append(links, &out.link)
-			}
-		}
-	}
-	if q.IsTopic() {
-		d.reportBypass(name, links)
-	}
-	for _, l := range links {
-		denied := l.lacksDeclared && d.isDeclaredBeyond(l.conn, name) // reconcile detaches it
-		if !(l.adoptable || denied) || l.binding != nil {
-			continue
-		}
-		count++
-		b := d.r.newBinding(l.plainKind(), l, address.NameOf(name))
-		l.binding = b
-		if l.out != nil && l.out.requestedSource != nil {
-			b.requested = l.out.requestedSource
-			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.IsTopic()) {
-				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
-					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
-				continue
-			}
-		}
-		b.reconcile()
-	}
-	return count
 }
 
 // hold leaves the client's attach unanswered until attachAgain.
@@ -227,7 +185,7 @@ func (b *queueBinding) close() {
 	b.State = bindstate.Leaving
 	delete(r.join.held, b)
 	if b.Kind == bindstate.Creator {
-		delete(r.queues.created, b.name)
+		delete(r.queueBindings.created, b.name)
 	}
 	stays := b.flushing
 	switch {
@@ -281,7 +239,7 @@ func (b *queueBinding) finishClose() {
 		delete(b.client.conn.lock().sendBuffers, b.kept)
 		b.client.conn.unlock()
 	}
-	removeFromSet(b.r.queues.bindings, b.name, b)
+	removeFromSet(b.r.queueBindings.byName, b.name, b)
 	for _, t := range []*Timer{b.retry, b.recheck, b.departure} {
 		if t != nil {
 			t.Stop()

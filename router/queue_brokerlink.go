@@ -134,84 +134,6 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	b.publishLinks()
 }
 
-// attachToBroker attaches a router-owned link on the connection to, in the session that is dedicated to the client's session near.
-// It overwrites a.Name with a generated name. The caller must call releaseSession when the link ends.
-func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
-	a.Name = brokerLinkPrefix + RandomName()
-	var chosen *session
-	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
-		if !s.eng.CarriesWhole(a) {
-			a.Properties = queuelink.WithoutClient(a.Properties)
-		}
-		if !s.eng.CarriesWhole(a) {
-			a.Properties = queuelink.WithoutFollows(a.Properties)
-		}
-		if !s.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
-			if queuelink.NeedsBinding(a) || queuelink.ResumesAnother(a) {
-				return nil, errAttachSize
-			}
-			a.Properties, a.DesiredCapabilities = queuelink.WithoutSubscriber(queuelink.WithoutBinding(a.Properties)), nil
-		}
-		if !s.eng.CarriesWhole(a) && queuelink.ParseUser(a.Properties) != "" { // it would escape that user's quotas
-			return nil, errAttachSize
-		}
-		chosen, err = s.brokerSession(near)
-		return chosen, err
-	}, a, owner)
-	if err == nil {
-		return link, nil
-	}
-	if chosen != nil {
-		r.releaseSession(chosen)
-	}
-	if err == errAttachSize {
-		return nil, errAttachTooLong
-	}
-	return nil, errNoRoute
-}
-
-// brokerSession returns the session for one more broker link of the client's session near, begins it if necessary, and counts the
-// link. Each client session gets its own, so that a client which stops reading a large message blocks no other. Half of the
-// channels are left to the peer; beyond that, clients share a session.
-func (c *lockedConn) brokerSession(near *session) (*session, error) {
-	s := c.brokerSessions[near]
-	if s == nil || s.s.Ended() || !s.s.Room() {
-		if c.eng.FreeChannels() <= c.eng.Channels()/2 {
-			return c.classSession(RoutedSession)
-		}
-		var err error
-		if s, err = c.beginSession(); err != nil {
-			return nil, err
-		}
-		if c.brokerSessions == nil {
-			c.brokerSessions = map[*session]*session{}
-		}
-		c.brokerSessions[near], s.client = s, near
-	}
-	s.brokerLinks++
-	return s, nil
-}
-
-// releaseSession undoes brokerSession, and ends a dedicated session after its last link.
-func (r *core) releaseSession(sess *session) {
-	r.withConnLocked(sess.conn, func(s *lockedConn, _ *batch) {
-		if sess.client == nil {
-			return
-		}
-		sess.brokerLinks--
-		if sess.brokerLinks > 0 {
-			return
-		}
-		if s.brokerSessions[sess.client] == sess {
-			delete(s.brokerSessions, sess.client)
-		}
-		sess.client = nil
-		if !s.dead && !sess.s.Ended() {
-			sess.s.End(nil)
-		}
-	})
-}
-
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
 func (b *queueBinding) publishLinks() {
 	var usable []*brokerLink
@@ -421,7 +343,7 @@ func (x *brokerLink) detach() {
 	x.ended = true
 	r, l := x.binding.r, x.link
 	if b := x.binding; !x.up && b.Kind != bindstate.Relay && b.isDurableSubscriber() {
-		r.queues.noteFailedAttach(cmp.Or(x.failure, errLinkLost))
+		r.queueBindings.noteFailedAttach(cmp.Or(x.failure, errLinkLost))
 	}
 	if x.inlet != nil {
 		x.inlet.close()
@@ -430,9 +352,9 @@ func (x *brokerLink) detach() {
 		x.claiming.close()
 		x.claiming = nil
 	}
-	if grace := r.queues.graces[x]; grace != nil {
+	if grace := r.queueBindings.graces[x]; grace != nil {
 		grace.Stop()
-		delete(r.queues.graces, x)
+		delete(r.queueBindings.graces, x)
 	}
 	orderly := x.failure == nil && x.farewell == nil
 	l.conn.lock()

@@ -12,8 +12,8 @@ import (
 type claimLink struct {
 	x        *brokerLink // the consumer's, on which the answers arrive
 	lost     []*brokerLink
-	link     *Link // nil once the broker has accepted the claims
-	timeout  *Timer
+	call     brokerCall // ends when the broker has accepted the claims
+	timeout  *Timer     // also for the answers
 	answered bool
 }
 
@@ -54,61 +54,34 @@ func (x *brokerLink) startClaims() {
 	})
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Claimant: b.id}.String())}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
-	var err *amqp.Error
-	if k.link, err = r.attachToBroker(x.link.conn, b.client.sess, a, k); err != nil {
+	k.call = brokerCall{settled: k.settled, failed: k.fail}
+	if err := k.call.start(r, x.link.conn, b.client.sess, a); err != nil {
 		k.fail(err)
 		return
 	}
 	k.timeout = r.after(brokerRequestTimeout, func() { k.fail(errLinkLost) })
-	r.withConnLocked(k.link.conn, func(*lockedConn, *batch) { k.link.direct = &directEnd{control: k} })
-	k.link.sendCommand(1, claims.Message())
+	k.call.Send(1, claims.Message())
 }
 
 func (b *queueBinding) isBeingClaimed(lost *brokerLink) bool {
 	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.claiming != nil && slices.Contains(x.claiming.lost, lost) })
 }
 
-// Attached implements LinkOwner.
-func (k *claimLink) Attached(a *amqp.Attach) {
-	if !k.link.isRefusal(a) {
-		k.link.putInService()
-	}
-}
-
-// Detached implements LinkOwner.
-func (k *claimLink) Detached(_ bool, err *amqp.Error) { k.fail(cmp.Or(err, errLinkLost)) }
-
-// Lost implements LinkOwner.
-func (k *claimLink) Lost(bool) { k.fail(errLinkLost) }
-
-// commandSettled implements commandOwner.
-func (k *claimLink) commandSettled(_ amqp.Serial, state amqp.Raw) {
-	k.x.binding.r.postCall(func(*core) {
+func (k *claimLink) settled(_ amqp.Serial, state amqp.Raw) {
+	if code, _ := amqp.StateCode(state); code != amqp.CodeAccepted {
 		refusal, _ := amqp.DecodeRejected(state)
-		switch code, _ := amqp.StateCode(state); {
-		case k.link == nil:
-		case code == amqp.CodeAccepted:
-			k.detach()
-			k.complete()
-		default:
-			k.fail(cmp.Or(refusal, errLinkLost))
-		}
-	})
+		k.fail(cmp.Or(refusal, errLinkLost))
+		return
+	}
+	k.call.Close()
+	k.complete()
 }
 
 func (k *claimLink) close() {
 	if k.timeout != nil {
 		k.timeout.Stop()
 	}
-	k.detach()
-}
-
-func (k *claimLink) detach() {
-	if l := k.link; l != nil {
-		k.link = nil
-		l.Detach(true, nil)
-		l.r.releaseSession(l.sess)
-	}
+	k.call.Close()
 }
 
 // fail replaces the consumer's link. Unless err may pass, the next one claims nothing.
@@ -133,7 +106,7 @@ func (x *brokerLink) completeClaims() {
 func (k *claimLink) complete() {
 	x := k.x
 	b := x.binding
-	if !k.answered || k.link != nil {
+	if !k.answered || k.call.link != nil {
 		return
 	}
 	k.close()

@@ -44,17 +44,7 @@ type queueDirectory struct {
 	confirmations map[string]chan<- directory.Confirmation // by wave
 	inferences    map[string]*inference                    // by queue name
 
-	bindings  map[string]map[*queueBinding]struct{} // by queue name
-	controls  map[*controlLink]struct{}
-	requests  map[*brokerRequest]struct{} // those that wait for an answer
-	graces    map[*brokerLink]*Timer      // the links of relays that wait for a successor; see endRelay
-	changedAt map[queuelink.Host]int64    // when hosts went offline or came online, on the router's clock
-	created   map[string]*queueBinding    // the temporary nodes that links at this router keep in existence
-
-	creators  creatorWait
-	draining  bool                                 // the router and its brokers are about to stop
-	abandoned uint64                               // see queuelink.Binding.Abandoned
-	closing   map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	changedAt map[queuelink.Host]int64 // when hosts went offline or came online, on the router's clock
 
 	// Pending work for the next call of reconcile.
 	changed      map[string]struct{}
@@ -71,10 +61,8 @@ func (d *queueDirectory) init(r *core) {
 	d.waiting, d.nextHops = map[string][]func(){}, map[*addressEntry]struct{}{}
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
 	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
-	d.inferences, d.controls, d.requests = map[string]*inference{}, map[*controlLink]struct{}{}, map[*brokerRequest]struct{}{}
-	d.merges, d.graces, d.changedAt = map[directory.Merge]*merge{}, map[*brokerLink]*Timer{}, map[queuelink.Host]int64{}
-	d.closing = map[queuelink.Address][]*closingLink{}
-	d.bindings, d.created, d.changed = map[string]map[*queueBinding]struct{}{}, map[string]*queueBinding{}, map[string]struct{}{}
+	d.inferences, d.merges = map[string]*inference{}, map[directory.Merge]*merge{}
+	d.changedAt, d.changed = map[queuelink.Host]int64{}, map[string]struct{}{}
 }
 
 // now returns the time in Unix milliseconds, on a clock that does not jump.
@@ -84,7 +72,7 @@ func (d *queueDirectory) now() int64 {
 
 func (d *queueDirectory) keysInUse() map[directory.Key]bool {
 	keys := map[directory.Key]bool{}
-	for name := range d.bindings {
+	for name := range d.r.queueBindings.byName {
 		if q := d.names.Resolve(name); q != nil {
 			keys[q.Key] = true
 		}
@@ -127,17 +115,8 @@ func (d *queueDirectory) reconcile() {
 		d.dropCounters(name)
 	}
 	if all {
-		for c := range d.controls {
-			if d.route(c.host) == nil {
-				c.fail(errLinkLost)
-			}
-		}
-		for x := range d.requests {
-			if d.route(x.host) == nil {
-				x.finish(nil, errLinkLost)
-			}
-		}
-		for name := range d.bindings {
+		d.r.failUnreachableCalls()
+		for name := range d.r.queueBindings.byName {
 			names[name] = struct{}{}
 		}
 		if d.names.HasTemplates() || d.mayHaveUnbound {
@@ -150,8 +129,8 @@ func (d *queueDirectory) reconcile() {
 		d.mayHaveUnbound = d.waypointsOnly
 	}
 	d.checkOlderNeighbours()
-	d.reviewCreators()
-	d.reconcileNames(slices.Collect(maps.Keys(names)))
+	d.r.queueBindings.reviewCreators()
+	d.r.queueBindings.reconcileNames(slices.Collect(maps.Keys(names)))
 	for _, x := range d.exchanges {
 		x.send()
 	}
@@ -224,7 +203,7 @@ func (d *queueDirectory) updateInUse() {
 
 // configChanged handles an address configuration that was added, with n 1, or removed, with n -1.
 func (d *queueDirectory) configChanged(cfg *AddressConfig, n int32) {
-	if d.bindings[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
+	if d.r.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
 		d.changed[cfg.Pattern] = struct{}{}
 		d.scheduleReconcile()
 	}
@@ -234,26 +213,6 @@ func (d *queueDirectory) configChanged(cfg *AddressConfig, n int32) {
 		d.version.Add(1)
 		d.changedAll, d.mayHaveUnbound = true, true
 		d.scheduleReconcile()
-	}
-}
-
-// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerTurn steps
-// it posts the rest as a new event, so that it does not block the core.
-func (d *queueDirectory) reconcileNames(names []string, bindings ...*queueBinding) {
-	for work := 0; len(names)+len(bindings) > 0; work++ {
-		switch {
-		case work >= linksPerTurn:
-			d.r.postCall(func(*core) { d.reconcileNames(names, bindings...) })
-			return
-		case len(bindings) > 0:
-			bindings[0].searchStale = true
-			bindings[0].reconcile()
-			bindings = bindings[1:]
-		default:
-			bindings = slices.Collect(maps.Keys(d.bindings[names[0]]))
-			work += d.adoptLinks(names[0])
-			names = names[1:]
-		}
 	}
 }
 

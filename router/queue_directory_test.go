@@ -17,7 +17,7 @@ func TestEdgeBindsLinksAfterAnUplinkWithoutADirectory(t *testing.T) {
 		t.Helper()
 		s.edge.run()
 		s.edge.r.callCore(func(r *core) {
-			if got := len(r.queues.bindings["q"]); got != want {
+			if got := len(r.queueBindings.byName["q"]); got != want {
 				t.Errorf("%d links are bound to the queue, want %d", got, want)
 			}
 		})

@@ -34,9 +34,9 @@ type directEnd struct {
 	reportedAt    int64  // see reportProgress
 	heldAtRelease uint64 // 1 plus the id of the latest unsettled delivery, at the last release; see mayReturnBatch
 
-	defaultOutcome amqp.Raw     // of a consumer's source
-	control        commandOwner // set if the router sends its own messages on the link
-	kept           *sendBuffer  // of a client's sender
+	defaultOutcome amqp.Raw    // of a consumer's source
+	control        *brokerCall // set if the router sends its own messages on the link
+	kept           *sendBuffer // of a client's sender
 
 	// Of an incoming link; see keptCredit.
 	lastArrival int64       // of a message, on the router's clock

@@ -77,7 +77,7 @@ func (d *queueDirectory) describe(b *hostedBroker, h directory.Header, states bo
 		for key, e := range b.names {
 			d.replaceRecords(b.Host, key, nil, &e)
 		}
-		d.creators.restart()
+		d.r.queueBindings.creators.restart()
 	}
 	d.announceHosted()
 	d.updateInUse()
@@ -216,7 +216,7 @@ func (r *Router) BrokersLoaded() {
 	r.callCore(func(r *core) {
 		d := &r.queues
 		d.change(d.names.Start)
-		d.creators.restart() // the time for opening the stores does not count
+		d.r.queueBindings.creators.restart() // the time for opening the stores does not count
 		d.reconcile()
 		for _, known := range d.names.Brokers() {
 			owner, name := known.Host.Names()

@@ -83,7 +83,7 @@ func (b *queueBinding) continueFlushing() {
 
 // endFlushing drops the messages of closed senders that still wait when the router stops.
 func (r *core) endFlushing() {
-	for _, bindings := range r.queues.bindings {
+	for _, bindings := range r.queueBindings.byName {
 		for b := range bindings {
 			if b.flushing {
 				b.setRefusal(errStopping)
@@ -112,16 +112,8 @@ func (b *queueBinding) startLeaving() bool {
 // A closingLink is a consumer's broker link that the router has detached in good order. The broker answers when it has stored the
 // outcomes, and a relay when it has that answer.
 type closingLink struct {
-	x       *brokerLink
-	timeout *Timer
-}
-
-// closingAt returns the bindings whose links to a queue or topic a new consumer follows.
-func (d *queueDirectory) closingAt(at queuelink.Address) (ids []string) {
-	for _, k := range d.closing[at] {
-		ids = append(ids, k.x.binding.id)
-	}
-	return ids
+	x    *brokerLink
+	call brokerCall
 }
 
 // isConfirmed reports whether the end of x will be answered in that way.
@@ -150,37 +142,30 @@ func (x *brokerLink) awaitConfirmation() bool {
 			return false
 		}
 		b.unconfirmed = append(b.unconfirmed, k)
-		closing := append(b.r.queues.closing[x.address()], k)
-		b.r.queues.closing[x.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
+		closing := append(b.r.queueBindings.closing[x.address()], k)
+		b.r.queueBindings.closing[x.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
 	}
-	x.link.owner, k.timeout = k, b.r.after(brokerRequestTimeout, func() { k.Lost(false) })
+	k.call = brokerCall{confirmed: func() { k.finish(nil) }, failed: k.finish}
+	k.call.awaitDetach(x.link)
+	k.call.limit(errLinkLost)
 	return true
 }
 
-// Attached implements LinkOwner.
-func (k *closingLink) Attached(*amqp.Attach) {}
-
-// Detached implements LinkOwner.
-func (k *closingLink) Detached(_ bool, err *amqp.Error) {
+func (k *closingLink) finish(err *amqp.Error) {
 	k.end(err)
 	k.x.binding.reconcile()
 }
 
-// Lost implements LinkOwner.
-func (k *closingLink) Lost(bool) { k.Detached(false, errLinkLost) }
-
 // end stops the wait. Unless err is nil, the outcomes must be claimed.
 func (k *closingLink) end(err *amqp.Error) {
 	x, b := k.x, k.x.binding
-	k.timeout.Stop()
-	x.link.owner = nil
-	b.r.releaseSession(x.link.sess)
+	k.call.Close()
 	if b.Kind == bindstate.Relay {
 		b.r.withConnLocked(b.client.conn, func(*lockedConn, *batch) { b.client.l.Detach(true, err) })
 		return
 	}
 	isThis := func(other *closingLink) bool { return other == k }
-	closing, at := b.r.queues.closing, x.address()
+	closing, at := b.r.queueBindings.closing, x.address()
 	if list := closing[at]; len(list) > 0 && list[0] == k { // a broker answers in order, and a hundred thousand may wait
 		list[0], closing[at] = nil, list[1:]
 	} else {

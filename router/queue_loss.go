@@ -128,7 +128,7 @@ func (r *core) checkPaths() {
 			l.notifyOwner(func(o LinkOwner) { o.Detached(false, errLinkLost) })
 		}
 	}
-	for x := range r.queues.graces {
+	for x := range r.queueBindings.graces {
 		x.checkGrace()
 	}
 }
@@ -140,7 +140,7 @@ func (x *brokerLink) endRelay() {
 	s := near.conn.lock()
 	detached, err := near.peerDetached, near.peerError
 	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && (s.dead || s.peerStopped) && !s.leaving && !r.stopping.Load()
-	brokerStops := s.leaving && r.queues.draining && x.link.conn.o.Broker != ""
+	brokerStops := s.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
 	s.unlock()
 	switch {
 	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
@@ -159,7 +159,7 @@ func (x *brokerLink) endRelay() {
 		} else if brokerStops { // the edge router may have no other uplink, and returns after the restart
 			grace = timing.NodeGrace
 		}
-		r.queues.graces[x] = r.after(grace, x.endGrace)
+		r.queueBindings.graces[x] = r.after(grace, x.endGrace)
 		x.checkGrace()
 	}
 }

@@ -46,7 +46,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Add
 
 // hasCreatorBeside reports whether the relay's connection also has the link that has created its temporary node (QUEUE 8.6).
 func (b *queueBinding) hasCreatorBeside() bool {
-	for other := range b.r.queues.bindings[b.name] {
+	for other := range b.r.queueBindings.byName[b.name] {
 		if other.relaysCreator && other.client.conn == b.client.conn && other.host == b.host && other.pendingAttach == nil {
 			return true
 		}

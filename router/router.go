@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/linkstate"
 )
@@ -117,6 +118,9 @@ type core struct {
 	strays         strayScan
 	edge           *edge // nil unless this is an edge router
 	queues         queueDirectory
+	queueBindings  bindingTable
+	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
+	stopsBrokers   bool                           // the router and its brokers are about to stop
 	clientIDs      clientIDs
 	join           joinState
 
@@ -150,6 +154,7 @@ func New(o Options) *Router {
 	r.core.Router, r.core.toFlush = r, make(map[*Conn]struct{})
 	r.core.resolver = attachResolver{home: r.home, defaultDist: o.DefaultDistribution, config: r.configFor, newName: RandomName}
 	r.core.open.init()
+	r.core.queueBindings, r.core.calls = newBindingTable(&r.core), map[*brokerCall]queuelink.Host{}
 	r.core.queues.init(&r.core)
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)

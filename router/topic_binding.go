@@ -151,9 +151,9 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
 				b.fail(err)
 				return
 			}
-			removeFromSet(r.queues.bindings, b.name, b)
+			removeFromSet(r.queueBindings.byName, b.name, b)
 			b.name, b.requested = topicOf(found), found
-			addToSet(r.queues.bindings, b.name, b, struct{}{})
+			addToSet(r.queueBindings.byName, b.name, b, struct{}{})
 			for host, answer := range answers {
 				if s := answer.found; s != nil && l.conn.permitTopic(s) {
 					b.foundAt[host] = topicOf(s)

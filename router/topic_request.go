@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,15 +25,11 @@ type brokerRequest struct {
 	attach   amqp.Attach
 	binding  string   // the id that it states; "" = none
 	search   amqp.Raw // the properties for fence, if the request may end a subscription
-	link     *Link
-	timeout  *Timer
+	call     brokerCall
 	backoff  time.Duration
 	patience time.Duration // see lockedPatience
 	done     func(*amqp.Source, *amqp.Error)
 }
-
-// brokerRequestTimeout bounds the wait for a broker's answer.
-const brokerRequestTimeout = 10 * time.Second
 
 var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
 
@@ -204,48 +199,28 @@ func (d *queueDirectory) isOutsider(host queuelink.Host, topic string) bool {
 // at once.
 func (x *brokerRequest) send() {
 	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
-	if to == nil {
-		x.done(nil, errNoRoute)
-		return
-	}
 	if x.binding != "" {
 		named := x.r.nameBinding(x.binding)
-		named.Follows = x.r.queues.closingAt(queuelink.Address{Host: x.host, Queue: x.topic})
+		named.Follows = x.r.queueBindings.closingAt(queuelink.Address{Host: x.host, Queue: x.topic})
 		x.attach.Properties = named.AddTo(x.attach.Properties)
 	}
-	link, err := x.r.attachToBroker(to, x.near, &x.attach, x)
-	if err != nil {
+	x.call = brokerCall{
+		attached: func(a *amqp.Attach) { x.finish(a.Source, nil) },
+		failed:   func(err *amqp.Error) { x.finish(nil, err) },
+	}
+	if err := x.call.start(x.r, to, x.near, &x.attach); err != nil {
 		x.done(nil, err)
 		return
 	}
-	x.link = link
-	x.r.queues.requests[x] = struct{}{}
-	x.timeout = x.r.after(brokerRequestTimeout, func() {
-		x.finish(nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
-	})
+	x.call.watch(x.host)
+	x.call.limit(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
 }
-
-// Attached finishes the request with the broker's source. For a refusal, it waits for the detach, which has the error.
-func (x *brokerRequest) Attached(a *amqp.Attach) {
-	if !x.link.isRefusal(a) {
-		x.finish(a.Source, nil)
-	}
-}
-
-// Detached finishes the request with the broker's error, or errLinkLost if there is none.
-func (x *brokerRequest) Detached(_ bool, err *amqp.Error) { x.finish(nil, cmp.Or(err, errLinkLost)) }
-
-// Lost finishes the request with errLinkLost.
-func (x *brokerRequest) Lost(bool) { x.finish(nil, errLinkLost) }
 
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use or the request was overtaken, it sends
 // the request again instead, with a delay that doubles up to x.patience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
-	delete(x.r.queues.requests, x)
-	x.timeout.Stop()
-	x.link.Detach(true, nil)
-	x.r.releaseSession(x.link.sess)
-	x.r.queues.noteFailedAttach(err)
+	x.call.Close()
+	x.r.queueBindings.noteFailedAttach(err)
 	switch {
 	case err == nil:
 	case (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.patience:
@@ -279,11 +254,4 @@ func (x *brokerRequest) fence(loss *amqp.Error) {
 		}
 	}
 	x.retry()
-}
-
-// noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
-func (d *queueDirectory) noteFailedAttach(err *amqp.Error) {
-	if queuelink.IsLoss(err) || (isOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
-		d.abandoned++
-	}
 }

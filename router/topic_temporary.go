@@ -85,14 +85,14 @@ func (r *core) createTemporary(l *link, a *amqp.Attach, p permit) bool {
 	}
 	host := r.queues.nearestHost()
 	if host == "" {
-		return r.queues.holdCreator(l, a, p)
+		return r.queueBindings.holdCreator(l, a, p)
 	}
 	name := queuelink.TemporaryName(l.conn.ownerMark.String()+RandomName(), topic, host)
 	p.name = address.NameOf(name)
 	a.Target.Address = amqp.Some("amqp:/" + name)
 	b := r.newClientBinding(bindstate.Creator, l, a, p)
 	b.host, b.Topic = host, topic
-	r.queues.created[name] = b
+	r.queueBindings.created[name] = b
 	b.reconcile()
 	return true
 }
@@ -170,7 +170,7 @@ func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) boo
 func (b *queueBinding) hasVanished(q *directory.Name) bool {
 	d := &b.r.queues
 	first, _, temporary := queuelink.ParseTemporaryName(b.name)
-	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.created[b.name] != nil || d.hasMoved(b.name) {
+	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || d.r.queueBindings.created[b.name] != nil || d.hasMoved(b.name) {
 		return false
 	}
 	return d.nearestHost() != "" && b.hasWaitedFor(first, timing.NodeGrace)
@@ -178,13 +178,13 @@ func (b *queueBinding) hasVanished(q *directory.Name) bool {
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
 func (b *queueBinding) hasLocalCreator() bool {
-	return b.r.queues.created[b.name] != nil && b.Kind != bindstate.Creator
+	return b.r.queueBindings.created[b.name] != nil && b.Kind != bindstate.Creator
 }
 
 // awaitsLocalCreator reports whether that link is about to create the node again. The end of its former broker link deletes the node,
 // even if other links have attached to it since.
 func (b *queueBinding) awaitsLocalCreator() bool {
-	return b.hasLocalCreator() && !slices.ContainsFunc(b.r.queues.created[b.name].links, func(x *brokerLink) bool { return x.up })
+	return b.hasLocalCreator() && !slices.ContainsFunc(b.r.queueBindings.created[b.name].links, func(x *brokerLink) bool { return x.up })
 }
 
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of

@@ -24,49 +24,49 @@ func (h *creatorWait) restart() {
 
 // expectsHost reports whether a broker that creates temporary nodes is worth waiting for. Another router's broker shows only while it is
 // online whether it creates them.
-func (d *queueDirectory) expectsHost() bool {
-	if d.creators.expired {
+func (t *bindingTable) expectsHost() bool {
+	if t.creators.expired {
 		return false
 	}
-	online, offline := d.names.CountRemoteBrokers()
-	remote := !d.waypointsOnly && (offline > 0 || (online == 0 && d.brokered.Load() > 0))
-	return d.creators.hadHost || len(d.hosted) > 0 || remote
+	online, offline := t.r.queues.names.CountRemoteBrokers()
+	remote := !t.r.queues.waypointsOnly && (offline > 0 || (online == 0 && t.r.queues.brokered.Load() > 0))
+	return t.creators.hadHost || len(t.r.queues.hosted) > 0 || remote
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
-func (d *queueDirectory) holdCreator(l *link, a *amqp.Attach, p permit) bool {
-	if !d.expectsHost() {
+func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p permit) bool {
+	if !t.expectsHost() {
 		return false
 	}
-	b := d.r.newClientBinding(bindstate.Sender, l, a, permit{})
+	b := t.r.newClientBinding(bindstate.Sender, l, a, permit{})
 	b.hold(p)
 	l.in.targetAddress = nil
-	d.reviewCreators()
+	t.reviewCreators()
 	return true
 }
 
 // reviewCreators releases the links if a host is online or none is expected, and otherwise limits their wait.
-func (d *queueDirectory) reviewCreators() {
-	switch h := &d.creators; {
-	case d.nearestHost() != "":
+func (t *bindingTable) reviewCreators() {
+	switch h := &t.creators; {
+	case t.r.queues.nearestHost() != "":
 		h.hadHost = true
 		h.restart()
-		d.releaseCreators()
-	case !d.expectsHost(): // the timeout runs on, so that a broker without temporary nodes causes only one wait
-		d.releaseCreators()
+		t.releaseCreators()
+	case !t.expectsHost(): // the timeout runs on, so that a broker without temporary nodes causes only one wait
+		t.releaseCreators()
 	case h.timeout == nil:
-		h.timeout = d.r.after(timing.HostPatience, func() {
+		h.timeout = t.r.after(timing.HostPatience, func() {
 			h.expired = true
-			if d.releaseCreators() {
-				d.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
+			if t.releaseCreators() {
+				t.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
 			}
 		})
 	}
 }
 
 // releaseCreators handles the held attaches again, and reports whether there were any.
-func (d *queueDirectory) releaseCreators() (released bool) {
-	for b := range d.bindings[""] {
+func (t *bindingTable) releaseCreators() (released bool) {
+	for b := range t.byName[""] {
 		if b.State == bindstate.Held && b.isSender() {
 			b.attachAgain()
 			released = true

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -15,7 +14,7 @@ type controlLink struct {
 	conn         *Conn // the client's
 	transactions *connTransactions
 	host         queuelink.Host
-	link         *Link
+	call         brokerCall
 	up           bool
 	position     queuelink.Position // the latest that the broker has reported
 
@@ -29,19 +28,19 @@ func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 	if c := x.transactions.controls[host]; c != nil {
 		return c
 	}
-	to := r.queues.route(host)
-	if to == nil {
-		return nil
-	}
 	c := &controlLink{r: r, conn: x.conn, transactions: x.transactions, host: host, pending: map[amqp.Serial]*discharge{}}
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Client: x.transactions.client}.String())}
-	link, err := r.attachToBroker(to, x.link.sess, &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target}, c)
-	if err != nil {
+	c.call = brokerCall{attached: c.attached, failed: c.fail, settled: func(id amqp.Serial, state amqp.Raw) {
+		if d := c.pending[id]; d != nil {
+			delete(c.pending, id)
+			d.handleAnswer(c, state)
+		}
+	}}
+	if c.call.start(r, r.queues.route(host), x.link.sess, &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target}) != nil {
 		return nil
 	}
-	c.link, x.transactions.controls[host] = link, c
-	r.queues.controls[c] = struct{}{}
-	r.withConnLocked(to, func(*lockedConn, *batch) { link.direct = &directEnd{control: c} })
+	c.call.watch(host)
+	x.transactions.controls[host] = c
 	return c
 }
 
@@ -50,56 +49,14 @@ func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	c.next++
 	c.pending[c.next], d.control = d, c
-	c.link.sendCommand(c.next, command.Message())
+	c.call.Send(c.next, command.Message())
 }
 
-// A commandOwner gets the outcomes of the messages that the router sends to a broker by itself.
-type commandOwner interface {
-	commandSettled(id amqp.Serial, state amqp.Raw)
-}
-
-// sendCommand sends a message on a link whose directEnd has a commandOwner.
-func (l *Link) sendCommand(id amqp.Serial, message []byte) {
-	b := l.r.newBatch()
-	out := l.out
-	sent := &delivery{id: id, arrivedAt: b.second}
-	st := &sent.single[0]
-	st.d, st.out = sent, out
-	out.load.Add(1)
-	o := b.addTransfer(out.conn)
-	o.owned, o.out, o.copy, o.arrivedAt = true, out, st, b.second
-	o.parts[0] = message
-	b.finish()
-}
-
-// commandSettled posts the outcome of the command id to the core, which passes it to the pending discharge. It is called with the
-// link's connection locked.
-func (c *controlLink) commandSettled(id amqp.Serial, state amqp.Raw) {
-	c.r.postCall(func(*core) {
-		if d := c.pending[id]; d != nil {
-			delete(c.pending, id)
-			d.handleAnswer(c, state)
-		}
-	})
-}
-
-// Attached implements LinkOwner. Unless the broker has refused the link, it records the broker's position, puts the link into
-// service and resumes the client's waiting commits.
-func (c *controlLink) Attached(a *amqp.Attach) {
-	if c.link.isRefusal(a) {
-		return
-	}
+func (c *controlLink) attached(a *amqp.Attach) {
 	c.up = true
 	_, c.position = queuelink.ParseProperties(a.Properties)
-	c.link.putInService()
 	c.r.resumeCommits(c.conn)
 }
-
-// Detached implements LinkOwner.
-func (c *controlLink) Detached(_ bool, err *amqp.Error) { c.fail(cmp.Or(err, errLinkLost)) }
-
-// Lost implements LinkOwner.
-func (c *controlLink) Lost(bool) { c.fail(errLinkLost) }
 
 // fail closes the lost link. It fails the client's open transactions at that broker, rolls back their discharges that have not
 // sent a commit, and gives the commands in flight a nil answer. The broker rolls back every transaction that it has not been asked
@@ -135,9 +92,7 @@ func (c *controlLink) fail(err *amqp.Error) {
 // close unregisters and detaches the link, and releases its session. It does not answer pending commands.
 func (c *controlLink) close() {
 	delete(c.transactions.controls, c.host)
-	delete(c.r.queues.controls, c)
-	c.link.Detach(true, nil)
-	c.r.releaseSession(c.link.sess)
+	c.call.Close()
 }
 
 // closeControlsIfUnused ends the control links of a connection that has no coordinator link and no discharge left.

@@ -1,0 +1,103 @@
+package router
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A bindingTable has the router's bindings. The core owns it.
+type bindingTable struct {
+	r         *core
+	byName    map[string]map[*queueBinding]struct{}
+	graces    map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
+	created   map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
+	closing   map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	creators  creatorWait
+	abandoned uint64 // see queuelink.Binding.Abandoned
+}
+
+func newBindingTable(r *core) bindingTable {
+	return bindingTable{r: r, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
+		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
+}
+
+// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerTurn steps
+// it posts the rest as a new event, so that it does not block the core.
+func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding) {
+	for work := 0; len(names)+len(bindings) > 0; work++ {
+		switch {
+		case work >= linksPerTurn:
+			t.r.postCall(func(*core) { t.reconcileNames(names, bindings...) })
+			return
+		case len(bindings) > 0:
+			bindings[0].searchStale = true
+			bindings[0].reconcile()
+			bindings = bindings[1:]
+		default:
+			bindings = slices.Collect(maps.Keys(t.byName[names[0]]))
+			work += t.adoptLinks(names[0])
+			names = names[1:]
+		}
+	}
+}
+
+// adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
+func (t *bindingTable) adoptLinks(name string) (count int) {
+	q := t.r.queues.lookup(name)
+	if q == nil {
+		return 0
+	}
+	var links []*link
+	for phase := byte('0'); phase <= '9'; phase++ {
+		if a := t.r.table[address.MobileKey(phase, name)]; a != nil {
+			for in := range a.ins {
+				links = append(links, &in.link)
+			}
+			for _, out := range a.outs.appendTo(nil) {
+				links = append(links, &out.link)
+			}
+		}
+	}
+	if q.IsTopic() {
+		t.r.queues.reportBypass(name, links)
+	}
+	for _, l := range links {
+		denied := l.lacksDeclared && t.r.queues.isDeclaredBeyond(l.conn, name) // reconcile detaches it
+		if !(l.adoptable || denied) || l.binding != nil {
+			continue
+		}
+		count++
+		b := t.r.newBinding(l.plainKind(), l, address.NameOf(name))
+		l.binding = b
+		if l.out != nil && l.out.requestedSource != nil {
+			b.requested = l.out.requestedSource
+			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.IsTopic()) {
+				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
+				continue
+			}
+		}
+		b.reconcile()
+	}
+	return count
+}
+
+// closingAt returns the bindings whose links to a queue or topic a new consumer follows.
+func (t *bindingTable) closingAt(at queuelink.Address) (ids []string) {
+	for _, k := range t.closing[at] {
+		ids = append(ids, k.x.binding.id)
+	}
+	return ids
+}
+
+// noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
+func (t *bindingTable) noteFailedAttach(err *amqp.Error) {
+	if queuelink.IsLoss(err) || (isOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
+		t.abandoned++
+	}
+}
