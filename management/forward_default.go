@@ -201,8 +201,8 @@ func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
 	return nil
 }
 
-// warnOfAbsentTargets adds a warning for each to the reply to a CREATE or UPDATE, which may be nil. Only the source's broker knows of every
-// such case, whichever router has placed the two.
+// warnOfAbsentTargets adds a warning for each absent target to the reply to a CREATE or UPDATE, which may be nil. Only the source's broker
+// knows of every such case, whichever router has placed the two.
 func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
 	if reply == nil {
 		return nil

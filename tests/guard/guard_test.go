@@ -42,6 +42,10 @@ var rules = []rule{
 	{folder: "router/internal/frametext", imports: []string{"amqp"}, pure: true},
 	{folder: "router/internal/bindstate", pure: true},
 	{folder: "router/internal/slowconsumer", pure: true},
+	// The packages that decide for their parents.
+	{folder: "router/internal", imports: []string{"address", "amqp", "internal/access", "internal/clientrule", "internal/directory", "internal/queuelink"}, pure: true},
+	{folder: "broker/internal", imports: []string{"address", "amqp", "broker/queue", "broker/selector", "internal/clientrule", "internal/queuelink"}, pure: true},
+	{folder: "management/internal", imports: []string{"address", "broker/queue", "config", "internal/queuelink"}, pure: true},
 	{folder: "address", pure: true},
 	{folder: "internal/clientrule", imports: []string{"amqp"}, pure: true},
 	{folder: "internal/timing", pure: true, shared: true},
@@ -192,7 +196,7 @@ func forbidden(r rule, imp string) string {
 		switch {
 		case !ok:
 			return "not in the table"
-		case to.folder == r.folder || to.shared || strings.HasPrefix(to.folder, r.folder+"/internal/") || slices.Contains(r.imports, to.folder):
+		case to.folder == r.folder || to.shared || strings.HasPrefix(to.folder, r.folder+"/internal") || slices.Contains(r.imports, to.folder):
 			return ""
 		}
 		return "the import table allows no import from " + r.folder + " to " + to.folder
