@@ -12,11 +12,11 @@ import (
 // Errors with which an attach is refused (RT 1.4).
 var (
 	errNotFound      = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "Node not found"}
-	errNoRoute       = &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
+	errNoRoute       = queuelink.ErrNoRoute
 	errNoCoordinator = &amqp.Error{Condition: amqp.ErrCondPreconditionFailed,
 		Description: "The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions."}
 	errForbidden = &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}
-	errRole      = &amqp.Error{Condition: "qd:connection-role", Description: "Link attach forbidden on inter-router connection"}
+	errRole      = queuelink.ErrRole
 )
 
 // An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the

@@ -97,7 +97,7 @@ func (t *bindingTable) closingAt(at queuelink.Address) (ids []string) {
 
 // noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
 func (t *bindingTable) noteFailedAttach(err *amqp.Error) {
-	if queuelink.IsLoss(err) || (isOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
+	if queuelink.IsLoss(err) || (queuelink.IsOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
 		t.abandoned++
 	}
 }

@@ -157,8 +157,8 @@ func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c
 
 func (h connHost) FailTransaction(id, reason string) {
 	if t, ofRouter := h.c.out.findTransaction(id); t != nil {
-		t.interrupt(reason)
+		t.Interrupt(reason)
 	} else if !ofRouter {
-		h.c.out.failForeign(id, reason)
+		h.c.out.failExternal(id, reason)
 	}
 }

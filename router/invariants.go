@@ -222,16 +222,10 @@ func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
 	if all == nil {
 		return 0
 	}
-	k.require(len(all.controls) == 0 || all.coordinators > 0 || len(all.discharges) > 0, c.Conn, "an unused control link must be closed")
-	discharged := make(map[*transaction]bool)
-	for d := range all.discharges {
-		k.require(!discharged[d.t] && d.state != dischargeDone, c.Conn, "a transaction must have at most one discharge, until it is done")
-		k.require(all.open[d.t.id] == d.t, c.Conn, "a transaction must be open until its discharge is done")
-		discharged[d.t] = true
-	}
-	for _, t := range all.open {
-		k.require(t.discharging == discharged[t], c.Conn, "a transaction must be discharging exactly while it has a discharge")
-		k.require(t.discharging || !t.coordinator.closed, c.Conn, "a transaction must end with its coordinator")
+	all.own.Check(func(holds bool, rule string) { k.require(holds, c.Conn, rule) })
+	for open := range all.own.All {
+		t := open.(*transaction)
+		k.require(t.Sealed() || !t.coordinator.closed, c.Conn, "a transaction must end with its coordinator")
 		k.require((t.charged > 0) == (len(t.deferred) > 0), c.Conn, "a transaction must be charged for its deferred messages")
 		charged += t.charged
 	}

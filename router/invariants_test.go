@@ -43,8 +43,8 @@ func newBusyRouter(t *testing.T) *busyRouter {
 		for b := range r.queueBindings.byName["q"] {
 			x.binding = b
 		}
-		for _, open := range toQueue.p.c.out.transactions.open {
-			x.transaction = open
+		for open := range toQueue.p.c.out.transactions.own.All {
+			x.transaction = open.(*transaction)
 		}
 	})
 	return x
@@ -90,7 +90,11 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"its bindings must hold it in the table", func(x *busyRouter) func() { return replace(&x.binding.entry.refs, 0) }},
 		{"must be its own and in service", func(x *busyRouter) func() { return replace(&x.binding.links[0].ended, true) }},
 		{"must belong to an open binding", func(x *busyRouter) func() { return replace(&x.binding.links, nil) }},
-		{"discharging exactly while", func(x *busyRouter) func() { return replace(&x.transaction.discharging, true) }},
+		{"discharging exactly while", func(x *busyRouter) func() {
+			sealed := *x.transaction.Transaction
+			sealed.Seal(false)
+			return replace(x.transaction.Transaction, sealed)
+		}},
 		{"must end with its coordinator", func(x *busyRouter) func() { return replace(&x.transaction.coordinator.closed, true) }},
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -349,7 +349,7 @@ func (c *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 		}
 		return // a presettled stream's credit is returned by the link that queued it
 	}
-	c.lock().endExternalWork(in.sess, p.id, "", c.b)
+	c.lock().endExternalWork(in.sess, p.id, c.b)
 	if in.sess.in.Get(p.id) == p.d {
 		in.removeUnsettled(p.d, nil)
 	}

@@ -138,9 +138,11 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 		old = out.sess.out.Get(k.id)
 		state = old.state
 	}
-	if t := k.txn; t != nil && !c.addAwaitedWork(t, x, b) && isTransactional(state) {
-		t.interrupted = t.interrupted || !t.rollingBack
-		if state = nil; k.settled && t.interrupted {
+	if t := k.txn; t != nil && !c.addAwaitedWork(t.Transaction, x, b) && isTransactional(state) {
+		if !t.RollingBack() {
+			t.Excuse()
+		}
+		if state = nil; k.settled && t.Interrupted() {
 			state = st.suspectOutcome()
 		} else if k.settled {
 			state = stateModifiedFailed // as after a rollback
@@ -169,8 +171,8 @@ func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
 func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
 	k.binding.releaseOutcome(k.state)
 	if t := k.txn; t != nil {
-		t.interrupted = true
-		c.r.postCall(func(r *core) { r.failAwaitedWork(t, queuelink.AbandonedReason) })
+		t.Excuse()
+		c.r.postCall(func(*core) { t.FailAwaited(queuelink.AbandonedReason) })
 	}
 	if !k.settled {
 		out.sess.resume.receipts.Take(k.id)

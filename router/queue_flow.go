@@ -261,7 +261,7 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 		case m.refusal != nil, m.via != nil, d.kept == nil:
 		case d.kept.refusal != nil:
 			m.refusal = m.in.refusalOf(d.kept.refusal)
-		case t != nil && t.failure != nil: // enlistTransfer answers it
+		case t != nil && t.Failure() != nil: // enlistTransfer answers it
 		default:
 			m.held, m.enlisted = true, t
 			return d.kept
@@ -290,7 +290,7 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	var least int64
 	for i := range d.links {
 		x := d.links[(d.next+i)%len(d.links)]
-		if t != nil && t.host == x.host {
+		if t != nil && t.Broker() == x.host {
 			return x
 		}
 		load := int64(x.cost)

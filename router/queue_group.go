@@ -69,7 +69,7 @@ func (s *sendBuffer) linkOfGroup(links []*brokerLink, group uint64, t *transacti
 			if !s.stalled[i] {
 				own = x
 			}
-		case t != nil && x.host == t.host:
+		case t != nil && x.host == t.Broker():
 			s.warnOfSplit(x)
 			return x
 		}
@@ -109,7 +109,7 @@ func (d *directEnd) linkFor(m *message, t *transaction) *brokerLink {
 	case d.isHolding():
 		return nil
 	case s.shards != nil && m.group != 0:
-		if t != nil && t.awaited > 0 && s.passed > 0 { // it must not overtake one of its transaction
+		if t != nil && t.Awaits() && s.passed > 0 { // it must not overtake one of its transaction
 			return nil
 		}
 		return s.linkOfGroup(d.links, m.group, t)

@@ -58,21 +58,6 @@ func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint
 	}
 }
 
-// reportWait keeps telling the brokers that the messages of the client's session are not due, while an outage holds its commit in a state.
-func (d *discharge) reportWait(state dischargeState) {
-	x := d.coordinator
-	x.r.after(time.Duration(progressInterval), func() {
-		if d.state == state && !x.closed {
-			x.r.withConnLocked(x.conn, func(_ *lockedConn, b *batch) {
-				if sess := x.link.sess; sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
-					b.reportAllWaiting(sess, nil)
-				}
-			})
-			d.reportWait(state)
-		}
-	})
-}
-
 // reportAllWaiting is reportWaiting for all consumers of a session.
 func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {
 	sess.resume.reportedAt = b.now

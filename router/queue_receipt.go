@@ -266,8 +266,8 @@ func (k *claim) awaitIn(t *transaction) {
 		return
 	}
 	if earlier := k.txn; earlier != nil {
-		t.coordinator.r.postCall(func(r *core) { r.failAwaitedWork(earlier, queuelink.AbandonedReason) })
+		t.coordinator.r.postCall(func(*core) { earlier.FailAwaited(queuelink.AbandonedReason) })
 	}
 	k.txn = t
-	t.awaited++
+	t.Await()
 }

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -59,7 +58,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
 		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < timing.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
-	return isOutage(err)
+	return queuelink.IsOutage(err)
 }
 
 // setStolen records whether a later link has the subscription, and with it the messages that this one may leave unsettled.
@@ -90,12 +89,4 @@ func isLinkLimit(err *amqp.Error) bool {
 }
 
 // mayPass reports whether the router tries a link for claims, or for a client that has left, again after err.
-func mayPass(err *amqp.Error) bool { return isOutage(err) || isLinkLimit(err) }
-
-// isOutage reports whether a broker link has ended with an error that may pass. err may be nil.
-func isOutage(err *amqp.Error) bool {
-	return err != nil && slices.Contains([]amqp.Symbol{
-		queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
-		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced, amqp.ErrCondStolen,
-	}, err.Condition)
-}
+func mayPass(err *amqp.Error) bool { return queuelink.IsOutage(err) || isLinkLimit(err) }

@@ -54,7 +54,7 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 		in.notRouted, in.notRoutedAt = nil, c.b.second
 	}
 	enlisted := isTransactional(m.state) && c.routesCoordinator.Load()
-	question := maphash.Bytes(idSeed, to) + uint64(oneIf(enlisted))
+	question := maphash.Bytes(hashSeed, to) + uint64(oneIf(enlisted))
 	if in.notRouted[question] || isDynamicAddress(to) {
 		return
 	}

@@ -36,7 +36,7 @@ var errAttachTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Des
 
 var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "Link attach of the container does not fit into a frame of the peer"}
 
-var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Connectivity to the peer container was lost"}
+var errLinkLost = queuelink.ErrLinkLost
 
 // routeLink handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
 // interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
 )
 
 // A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the discharge of its transaction. A
@@ -39,7 +40,7 @@ func parseCommand(message []byte) *queuelink.Request {
 
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
 func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
-	return out.pair.toCoordinator && (!c.lostWorkOf(out).isEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
+	return out.pair.toCoordinator && (!c.lostWorkOf(out).IsEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
 }
 
 // enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
@@ -98,11 +99,11 @@ func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) b
 	case command == nil:
 	case command.Declare:
 		return false
-	case !command.Fail && lost.reason(command.ID) != "":
+	case !command.Fail && lost.Reason(command.ID) != "":
 		c.r.postCall(func(r *core) { r.refuseCommit(out, command.ID) })
 		return true
 	default:
-		lost.remove(command.ID)
+		lost.Remove(command.ID)
 		key = enlistmentKey{conn: in.conn, txn: command.ID}
 	}
 	e := c.enlisted[key]
@@ -119,7 +120,7 @@ func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) b
 // lostWork has the transactions of another connection whose queued deliveries have been dropped on this one. Their broker knows nothing of
 // that. It lasts as long as that connection has a link to a coordinator here.
 type lostWork struct {
-	failedTransactions
+	txn.Failures
 	links int
 }
 
@@ -130,7 +131,7 @@ func (c *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	}
 	if w := c.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
 		id, _ := queuelink.ParseState(state)
-		w.add(id, workLost)
+		w.Add(id, workLost)
 	}
 }
 
@@ -157,7 +158,7 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 	}
 	for it := range out.queue.all() {
 		if it.enlisted != nil {
-			w.add(it.enlisted.key.txn, workLost)
+			w.Add(it.enlisted.key.txn, workLost)
 		}
 	}
 	if p.lostWork != nil {
@@ -170,7 +171,7 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 // refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
 func (r *core) refuseCommit(out *outLink, id string) {
 	r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
-		out.pair.lostWork.remove(id)
+		out.pair.lostWork.Remove(id)
 		c.closeOut(out, b)
 	})
 	if out.own == nil {

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"strconv"
 	"strings"
 	"testing"
 
@@ -166,22 +165,6 @@ func TestRoutedCommandIsBounded(t *testing.T) {
 	wantBodies(t, x.farCoordinator, "declare")
 	wantDispositions(t, []*sent{command},
 		`rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 65536 bytes" settled`)
-}
-
-func TestOnlyOldFailedTransactionsAreForgotten(t *testing.T) {
-	var f failedTransactions
-	const count = 5*failureGeneration + 7
-	for i := range count {
-		f.add(strconv.Itoa(i), "lost")
-	}
-	for i := count - failureGeneration; i < count; i++ {
-		if f.reason(strconv.Itoa(i)) != "lost" {
-			t.Fatalf("transaction %d of %d is forgotten", i, count)
-		}
-	}
-	if n := len(f.recent) + len(f.older); n > 2*failureGeneration {
-		t.Errorf("%d transactions are remembered", n)
-	}
 }
 
 func TestRoutedCommitInTwoFramesWaits(t *testing.T) {

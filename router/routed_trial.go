@@ -33,12 +33,14 @@ type trial struct {
 	limit     *Timer
 }
 
+var hashSeed = maphash.MakeSeed()
+
 func trialKey(a *amqp.Attach) uint64 {
 	var filter amqp.Raw
 	if a.Source != nil {
 		filter = a.Source.Filter
 	}
-	return maphash.String(idSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), terminusOf(a).address))
+	return maphash.String(hashSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), terminusOf(a).address))
 }
 
 func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {

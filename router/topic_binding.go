@@ -138,7 +138,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
-		case found == nil && (err == nil || isOutage(err)):
+		case found == nil && (err == nil || queuelink.IsOutage(err)):
 			p.notFound = cmp.Or(err, errNoSubscription)
 			b.hold(p)
 			b.attachAgain()

@@ -98,7 +98,7 @@ func (answers brokerAnswers) checkResume(d *queueDirectory, found *amqp.Source) 
 // lacks reports whether a host was not asked, or could not be reached.
 func (answers brokerAnswers) lacks(host queuelink.Host) bool {
 	answer, asked := answers[host]
-	return !asked || isOutage(answer.err)
+	return !asked || queuelink.IsOutage(answer.err)
 }
 
 // cover reports whether all the brokers are online and have answered.
@@ -247,7 +247,7 @@ func (x *brokerRequest) fence(loss *amqp.Error) {
 	done, deadline := x.done, time.Now().Add(pathPatience)
 	x.attach.Properties, x.search, x.backoff, x.patience = x.search, nil, 0, 0
 	x.done = func(_ *amqp.Source, err *amqp.Error) {
-		if (queuelink.IsLoss(err) || isOutage(err)) && time.Now().Before(deadline) {
+		if (queuelink.IsLoss(err) || queuelink.IsOutage(err)) && time.Now().Before(deadline) {
 			x.retry()
 		} else {
 			done(nil, loss)

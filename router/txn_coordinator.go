@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
 )
 
 // A coordinator serves a client's link to the transaction coordinator. The core owns it.
@@ -14,7 +15,7 @@ type coordinator struct {
 	r            *core
 	conn         *Conn
 	link         *link
-	transactions *connTransactions
+	transactions *txn.Client
 	requests     []*coordinatorRequest // not answered yet, oldest first
 	closed       bool
 }
@@ -42,9 +43,9 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 		credit: l.in.capacity,
 		attached: func(*core, *link) {
 			s := l.conn.lock()
-			x.transactions = s.ensureTransactions()
+			x.transactions = s.ensureTransactions().own
 			s.unlock()
-			x.transactions.coordinators++
+			x.transactions.AddCoordinators(1)
 		},
 		// Requests that arrived before the detach are already in the core's queue.
 		detached: func(r *core, _ *link) { r.postCall(func(*core) { x.close() }) },
@@ -80,30 +81,39 @@ func (x *coordinator) handleRequest(q *Request) {
 		return
 	}
 	c := x.conn.lock()
-	open := x.transactions.open
-	t := open[request.ID]
+	open := x.transactions.Len()
+	t, _ := c.findTransaction(request.ID)
 	var answer amqp.Raw
 	switch {
-	case request.Declare && (len(open) >= queuelink.MaxTransactions || x.closed):
-		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", len(open)))
+	case request.Declare && (open >= queuelink.MaxTransactions || x.closed):
+		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", open))
 	case request.Declare:
-		t = &transaction{id: queuelink.NewID(x.transactions.client), coordinator: x, declaredAt: x.r.now()}
-		t.accepted, open[t.id] = queuelink.State(t.id, amqp.StateAccepted), t
-		answer = queuelink.Declared([]byte(t.id))
-	case t == nil || t.coordinator != x || t.discharging:
+		t = &transaction{coordinator: x, declaredAt: x.r.now()}
+		t.Transaction = x.transactions.Declare(t)
+		t.accepted = queuelink.State(t.ID(), amqp.StateAccepted)
+		answer = queuelink.Declared([]byte(t.ID()))
+	case t == nil || t.coordinator != x || t.Sealed():
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
 		if !request.Fail {
-			t.interrupt(cmp.Or(c.doubtCommit(), c.doubtInterrupted(t)))
+			t.Interrupt(cmp.Or(c.doubtCommit(), c.doubtInterrupted(t)))
 		}
-		t.discharging = true
+		c.seal(t, request.Fail)
 	}
 	x.conn.unlock()
 	if answer != nil {
 		x.answerRequest(req, answer)
 		return
 	}
-	x.startDischarge(t, req, request.Fail)
+	t.request = req
+	t.Discharge(t.checkDeferred())
+}
+
+func (c *lockedConn) seal(t *transaction, rollback bool) {
+	t.Seal(rollback)
+	if rollback && t.Awaits() {
+		c.resendPassed()
+	}
 }
 
 // answerRequest records the answer to a request, and sends all answers that no earlier request holds back. A failed commit
@@ -144,17 +154,19 @@ func (x *coordinator) detach(err *amqp.Error) {
 func (x *coordinator) close() {
 	x.closed = true
 	var abandoned []*transaction
-	x.conn.lock()
-	for _, t := range x.transactions.open {
-		if t.coordinator == x && !t.discharging {
-			t.discharging = true
+	c := x.conn.lock()
+	for open := range x.transactions.All {
+		if t := open.(*transaction); t.coordinator == x && !t.Sealed() {
+			if c.isDismissed() {
+				t.Excuse()
+			}
+			c.seal(t, true)
 			abandoned = append(abandoned, t)
 		}
 	}
 	x.conn.unlock()
 	for _, t := range abandoned {
-		x.startDischarge(t, nil, true)
+		t.Discharge("")
 	}
-	x.transactions.coordinators--
-	x.transactions.closeControlsIfUnused()
+	x.transactions.AddCoordinators(-1)
 }

@@ -3,7 +3,6 @@ package router
 import (
 	"bytes"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
@@ -36,12 +35,12 @@ func (c *lockedConn) deferMessage(t *transaction, m *message) {
 	if key != "" && isDynamic(key) {
 		x.dynamicEntry = m.to
 		if !m.hasConsumer() {
-			t.fail("%q has no consumer", x.address)
+			t.Fail("%q has no consumer", x.address)
 			return
 		}
 	}
 	if m.incomplete || !c.account.Fits(size) {
-		t.fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
+		t.Fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
 		return
 	}
 	in := m.in
@@ -53,14 +52,14 @@ func (c *lockedConn) deferMessage(t *transaction, m *message) {
 	t.deferred = append(t.deferred, x)
 }
 
-// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered, or nil.
-func (t *transaction) checkDeferred() *amqp.Error {
+// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered, or "".
+func (t *transaction) checkDeferred() string {
 	for _, x := range t.deferred {
 		if x.dynamicEntry != nil && !x.dynamicEntry.deliverable() {
-			return &amqp.Error{Condition: queuelink.Rollback, Description: "\"" + x.address + "\" has no consumer any more"}
+			return "\"" + x.address + "\" has no consumer any more"
 		}
 	}
-	return nil
+	return ""
 }
 
 // endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise drops them. Either way it refunds

@@ -2,39 +2,18 @@ package router
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
 )
 
 // A commit at an external broker is whole or fails (RT L42). Work on a routed link that shares the coordinator's connection stays in order with
 // the commit; see routed_commit.go. This file watches the outcomes of all work, at each router on the way to the coordinator.
 
-const secondBroker = "a transaction can use only the broker to which $coordinator is routed, and only through that connection"
-
-var rejectSecondBroker = rejection(queuelink.UnknownID, secondBroker)
-
-// externalTransactions are the open transactions that external coordinators have declared for a connection.
-type externalTransactions struct {
-	open map[uint64]*externalTransaction // see hashID
-	work map[sendID]*externalTransaction
-}
-
-type externalTransaction struct {
-	id          string
-	coordinator *linkPair
-	ambiguous   bool                   // the broker of another tenant has declared the same id
-	sends       map[sendID]watchedSend // those without an outcome
-	awaited     int                    // the number of those for which the commit waits
-}
-
-type watchedSend struct {
-	awaited bool
-	apart   bool // it is routed on another connection than the commit, so no later router can fail the commit for it
-}
+var rejectSecondBroker = rejection(queuelink.UnknownID, txn.SecondBroker)
 
 // A sendID names an incoming delivery, also after its link has ended.
 type sendID struct {
@@ -48,38 +27,17 @@ type heldCommand struct {
 	request *queuelink.Request
 }
 
-// maxExternalTransactions bounds the open transactions of a connection, which may be a router's.
-const maxExternalTransactions = 1 << 16
-
 // noteDeclared records the transaction with which a coordinator has answered d. d may be nil.
 func (c *lockedConn) noteDeclared(d *delivery, id string) {
 	if d == nil || d.in.pair == nil || !d.in.pair.toCoordinator {
 		return
 	}
-	all := &c.ensureTransactions().external
-	if t := all.open[hashID(id)]; t != nil && t.coordinator.out.conn != d.in.pair.out.conn {
-		t.ambiguous = true
-		return
-	}
-	c.transactions.foreign.take(id) // some brokers reuse their ids
-	all.forget(hashID(id))
-	if all.open == nil {
-		all.open, all.work = map[uint64]*externalTransaction{}, map[sendID]*externalTransaction{}
-	}
-	if len(all.open) >= maxExternalTransactions {
-		c.failForeign(id, "the connection has too many open transactions")
-		return
-	}
-	all.open[hashID(id)] = &externalTransaction{id: id, coordinator: d.in.pair}
+	p := d.in.pair
+	c.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
 }
 
-func (all *externalTransactions) forget(key uint64) {
-	if t := all.open[key]; t != nil {
-		for send := range t.sends {
-			delete(all.work, send)
-		}
-		delete(all.open, key)
-	}
+func (c *lockedConn) failExternal(id, reason string) {
+	c.ensureTransactions().external.Fail(id, reason)
 }
 
 // forgetDeclared forgets the transactions and held commands of a link that has ended. Its coordinator rolls them back.
@@ -91,26 +49,28 @@ func (c *lockedConn) forgetDeclared(in *inLink) {
 		c.account.Charge(-len(h.payload))
 	}
 	in.pair.heldCommands = nil
-	for key, t := range c.transactions.external.open {
-		if t.coordinator == in.pair {
-			c.transactions.external.forget(key)
-		}
-	}
+	c.transactions.external.ForgetOf(in.pair)
 }
 
-// externalOf returns the open external transaction that a state names, or nil.
-func (c *lockedConn) externalOf(state amqp.Raw) *externalTransaction {
-	if c.transactions == nil || len(c.transactions.external.open) == 0 || !isTransactional(state) {
-		return nil
+// An externalTransaction describes an open one. Without a coordinator, there is none.
+type externalTransaction struct {
+	id          string
+	coordinator *linkPair
+	sole        bool // no other broker has declared the id
+}
+
+func (c *lockedConn) externalOf(state amqp.Raw) (t externalTransaction) {
+	if c.transactions != nil && !c.transactions.external.IsEmpty() && isTransactional(state) {
+		t.id, _ = queuelink.ParseState(state)
+		t.coordinator, t.sole = c.transactions.external.Coordinator(t.id)
 	}
-	id, _ := queuelink.ParseState(state)
-	return c.transactions.external.open[hashID(id)]
+	return t
 }
 
 // excludes reports whether a link that the router has attached cannot end at the coordinator's connection. Two paths through other routers
-// may meet again. t may be nil.
-func (t *externalTransaction) excludes(far *link) bool {
-	return t != nil && !t.ambiguous && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
+// may meet again.
+func (t externalTransaction) excludes(far *link) bool {
+	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
 // routedLink returns the far half of the routed link that carries a message, or nil.
@@ -125,31 +85,29 @@ func (m *message) routedLink() *outLink {
 // travels unsettled.
 func (c *lockedConn) admitExternalWork(m *message) {
 	switch t, out := c.externalOf(m.state), m.routedLink(); {
-	case t == nil || m.refusal != nil || m.via != nil:
+	case t.coordinator == nil || m.refusal != nil || m.via != nil:
 	case out != nil && t.excludes(&out.link):
 		m.refusal = rejectSecondBroker
-	case m.settled && m.awaitedBy(t):
+	case m.settled && m.orderIn(t) != txn.InOrder:
 		m.settled = false
 	}
 }
 
-// awaitedBy reports whether the discharge of t must wait for the message's outcome. An ordinary consumer may settle only after the commit, and
+// orderIn returns whether the discharge of t must wait for the message's outcome. An ordinary consumer may settle only after the commit, and
 // a router's orphans get no outcome.
-func (m *message) awaitedBy(t *externalTransaction) bool {
-	if out := m.routedLink(); out != nil {
-		return out.pair.anonymous || out.conn != t.coordinator.out.conn
+func (m *message) orderIn(t externalTransaction) txn.Order {
+	switch out := m.routedLink(); {
+	case out != nil && out.conn != t.coordinator.out.conn:
+		return txn.Apart
+	case out != nil && out.pair.anonymous, out == nil && m.in.conn.servesClients() && m.leadsToBroker():
+		return txn.Awaited
 	}
-	return m.in.conn.servesClients() && m.leadsToBroker()
+	return txn.InOrder
 }
 
 // isAwaited reports whether a discharge needs a delivery's outcome. Its sender's settlement is then ignored.
 func (c *lockedConn) isAwaited(d *delivery) bool {
-	if c.transactions == nil {
-		return false
-	}
-	send := sendID{d.in.sess, d.id}
-	t := c.transactions.external.work[send]
-	return t != nil && t.sends[send].awaited
+	return c.transactions != nil && c.transactions.external.IsAwaited(sendID{d.in.sess, d.id})
 }
 
 // refusesAcknowledgement reports whether a transactional state would go to a second broker. It then fails the transaction, or detaches the
@@ -161,11 +119,11 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 	}
 	switch t := c.externalOf(state); {
 	case t.excludes(&in.link):
-		c.failForeign(t.id, secondBroker)
+		c.failExternal(t.id, txn.SecondBroker)
 	case !in.lacksCoordinator(state):
 		return false
 	case out.pair != nil:
-		err := &amqp.Error{Condition: queuelink.UnknownID, Description: secondBroker}
+		err := &amqp.Error{Condition: queuelink.UnknownID, Description: txn.SecondBroker}
 		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(r *core) { r.detachReceiver(out, err) }})
 	}
 	return true
@@ -183,16 +141,11 @@ func (c *connReader) trackExternalWork(m *message, legs []leg) {
 	s := c.lock()
 	defer s.unlock()
 	switch t := s.externalOf(m.state); {
-	case t == nil:
+	case t.coordinator == nil:
 	case len(legs) == 0:
-		s.failForeign(t.id, failureOfSend(m.routingFailure().outcome))
+		s.transactions.external.Refuse(t.id, m.routingFailure().outcome)
 	case m.d != nil:
-		if t.sends == nil {
-			t.sends = map[sendID]watchedSend{}
-		}
-		send, awaited, out := sendID{m.in.sess, m.id}, m.awaitedBy(t), m.routedLink()
-		s.transactions.external.work[send], t.sends[send] = t, watchedSend{awaited, out != nil && out.conn != t.coordinator.out.conn}
-		t.awaited += oneIf(awaited)
+		s.transactions.external.Watch(t.id, sendID{m.in.sess, m.id}, m.orderIn(t))
 	}
 }
 
@@ -206,50 +159,24 @@ func (m *message) leadsToBroker() bool {
 	return c.r.isWaypoint(name.String()) || (m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
 }
 
-func failureOfSend(outcome amqp.Raw) string {
-	if e, _ := amqp.DecodeRejected(outcome); e != nil {
-		return fmt.Sprint("a message of the transaction was refused: ", e)
-	}
-	return "a message of the transaction has not reached its destination"
-}
-
-// noteExternalOutcome ends the watched work that r answers. With a transactional state, the broker has decided about it.
+// noteExternalOutcome passes on the answer r to watched work.
 func (c *lockedConn) noteExternalOutcome(r *inDisposition, b *batch) {
-	if len(c.transactions.external.work) == 0 {
-		return
-	}
-	failure := ""
-	switch code, _ := amqp.StateCode(r.state); {
-	case code == amqp.CodeAccepted || code == amqp.CodeTransactionalState:
-	case isTerminal(code):
-		failure = failureOfSend(r.state)
-	case !r.settled:
-		return
-	}
-	for id := r.first; id != r.last+1; id++ {
-		send := sendID{r.sess, id}
-		if t := c.transactions.external.work[send]; t != nil && r.state == nil && t.sends[send].apart {
-			c.failForeign(t.id, secondBroker)
-		}
-		c.endExternalWork(r.sess, id, failure, b)
+	all := &c.transactions.external
+	for id := r.first; id != r.last+1 && !all.IsEmpty(); id++ {
+		c.releaseCommands(all.Answer(sendID{r.sess, id}, r.state, r.settled), b)
 	}
 }
 
-// endExternalWork stops watching a delivery, and fails its transaction unless failure is "".
-func (c *lockedConn) endExternalWork(sess *session, id amqp.Serial, failure string, b *batch) {
-	send := sendID{sess, id}
-	if c.transactions == nil || c.transactions.external.work[send] == nil {
-		return
+// endExternalWork stops watching a delivery that will get no outcome.
+func (c *lockedConn) endExternalWork(sess *session, id amqp.Serial, b *batch) {
+	if c.transactions != nil {
+		c.releaseCommands(c.transactions.external.End(sendID{sess, id}), b)
 	}
-	t := c.transactions.external.work[send]
-	t.awaited -= oneIf(t.sends[send].awaited)
-	delete(t.sends, send)
-	delete(c.transactions.external.work, send)
-	if failure != "" {
-		c.failForeign(t.id, failure)
-	}
-	p := t.coordinator
-	for len(p.heldCommands) > 0 && !c.awaitsOutcomes(p.heldCommands[0].request) {
+}
+
+// releaseCommands sends the held commands of a link that need wait no longer. p may be nil.
+func (c *lockedConn) releaseCommands(p *linkPair, b *batch) {
+	for p != nil && len(p.heldCommands) > 0 && !c.awaitsOutcomes(p.heldCommands[0].request) {
 		h := p.heldCommands[0]
 		p.heldCommands[0], p.heldCommands = nil, p.heldCommands[1:]
 		c.account.Charge(-len(h.payload))
@@ -258,14 +185,9 @@ func (c *lockedConn) endExternalWork(sess *session, id amqp.Serial, failure stri
 	}
 }
 
-// awaitsOutcomes reports whether a request discharges a transaction whose work is in flight. A rollback waits too, because a broker may store
-// a message whose transaction has ended.
+// awaitsOutcomes reports whether a request discharges a transaction whose work is in flight.
 func (c *lockedConn) awaitsOutcomes(request *queuelink.Request) bool {
-	if request == nil || request.Declare || c.transactions == nil {
-		return false
-	}
-	t := c.transactions.external.open[hashID(request.ID)]
-	return t != nil && t.awaited > 0
+	return request != nil && !request.Declare && c.transactions != nil && c.transactions.external.Awaits(request.ID)
 }
 
 // holdCommand reports whether a message to an external coordinator must wait, and then keeps it. Otherwise it applies vetoCommit.
@@ -285,4 +207,30 @@ func (c *connReader) holdCommand(m *message) bool {
 	p.heldCommands = append(p.heldCommands, h)
 	s.account.Charge(len(h.payload))
 	return true
+}
+
+// vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failExternal has
+// marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
+func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
+	if request == nil || request.Declare || c.transactions == nil {
+		return
+	}
+	reason := c.transactions.external.Discharge(request.ID)
+	if request.Fail || reason == "" {
+		return
+	}
+	m.payload, m.tag, m.owned = queuelink.RollbackRequest(request.ID), bytes.Clone(m.tag), true
+	if m.d != nil {
+		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
+		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
+	}
+}
+
+// doubtExternalCommit fails the transaction that m commits, if m may have overtaken its messages.
+func (c *lockedConn) doubtExternalCommit(m *message) {
+	if request := parseCommand(m.payload); m.refusal == nil && request != nil && !request.Declare && !request.Fail {
+		if reason := c.doubtCommit(); reason != "" {
+			c.failExternal(request.ID, reason)
+		}
+	}
 }

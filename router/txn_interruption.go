@@ -74,7 +74,7 @@ func (c *lockedConn) doubtInterrupted(t *transaction) string {
 		switch last := max(x.endedAt, x.staleAt); {
 		case in.direct == nil:
 			delete(c.interruptions, in)
-		case x.paused, x.offline && len(t.branches) == 0, x.staleAt >= t.declaredAt, x.endedAt >= t.declaredAt && in.direct.lastArrival < x.endedAt && x.work != t:
+		case x.paused, x.offline && !t.HasBranches(), x.staleAt >= t.declaredAt, x.endedAt >= t.declaredAt && in.direct.lastArrival < x.endedAt && x.work != t:
 			return fmt.Sprintf("the sender to %q had no credit while its queue was unavailable, so the commit may have overtaken its "+
 				"messages: repeat the transaction when the sender has credit", x.queue)
 		case !x.offline && c.r.now()-last > interruptionMemory:

@@ -130,34 +130,30 @@ type rateWait struct {
 	poll  *Timer
 }
 
-// awaitRateLimit reports whether the discharge must wait like that, and then continues it later.
-func (d *discharge) awaitRateLimit() bool {
-	r, w := d.coordinator.r, &d.rateWait
-	if d.request == nil || r.opts.Mode != Edge {
+// Delay implements txn.Host.
+func (t *transaction) Delay(resume func()) bool {
+	r, w := t.coordinator.r, &t.rateWait
+	if t.request == nil || r.opts.Mode != Edge {
 		return false
 	}
 	if w.ends == nil {
 		w.ends, w.since = map[*brokerLink]uint32{}, r.now()
-		d.coordinator.conn.lock()
-		for _, branch := range d.t.branches {
-			for _, x := range branch.links {
-				if x.binding.isSender() {
-					w.ends[x] = x.routed
-				}
+		t.coordinator.conn.lock()
+		for _, path := range t.Paths() {
+			if x := path.(*brokerLink); x.binding.isSender() {
+				w.ends[x] = x.routed
 			}
 		}
-		d.coordinator.conn.unlock()
+		t.coordinator.conn.unlock()
 	}
 	for x, end := range w.ends {
 		if !x.awaitsCeiling(end) {
 			continue
 		}
-		if w.poll == nil {
-			d.reportWait(d.state)
-		} else {
+		if w.poll != nil {
 			w.poll.Stop()
 		}
-		w.poll = r.after(min(max(time.Duration(r.now()-w.since)/8, firstPollInterval), time.Second), d.advance)
+		w.poll = r.after(min(max(time.Duration(r.now()-w.since)/8, firstPollInterval), time.Second), resume)
 		return true
 	}
 	return false

@@ -35,7 +35,7 @@ type AnonymousMessage struct {
 // Anonymous Terminus 1.0 §2.2.2). A settled reply is dropped, so that a requester who has left does not end the link of its service.
 func (r Rejections) RoutingError(refusal *amqp.Error, m AnonymousMessage) (err *amqp.Error, detach bool) {
 	switch refusal.Condition {
-	case amqp.ErrCondNotFound, amqp.ErrCondUnauthorizedAccess, amqp.ErrCondPreconditionFailed, "qd:no-route-to-dest":
+	case amqp.ErrCondNotFound, amqp.ErrCondUnauthorizedAccess, amqp.ErrCondPreconditionFailed, ErrNoRoute.Condition:
 	default:
 		return refusal, false
 	}

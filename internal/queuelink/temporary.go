@@ -52,3 +52,9 @@ func NotOwner(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
 		"this connection has no temporary queue or topic %q: only the connection that has created one may receive from it", name)}
 }
+
+// IsTemporary reports whether a name is that of a temporary queue or topic.
+func IsTemporary(name string) bool {
+	_, _, ok := ParseTemporaryName(name)
+	return ok
+}

@@ -1,9 +1,8 @@
-package router
+package txn
 
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,23 +13,19 @@ import (
 // A discharge ends a transaction at its brokers (QUEUE 5.5). The core owns it. The primary branch decides the result. Any other
 // branch has only temporary nodes: it is prepared first, and then follows that result (QUEUE 8.4).
 type discharge struct {
-	coordinator *coordinator
-	t           *transaction
-	request     *coordinatorRequest // nil if the client has detached
-	rollback    bool                // the client asked for a rollback
-	state       dischargeState
+	t          *Transaction
+	state      dischargeState
+	wasDelayed bool
 
-	primary  *txnBranch   // nil if the transaction has touched no broker
-	others   []*txnBranch // the other branches that have not ended yet
-	prepared int          // how many of them are prepared
-	result   *amqp.Error  // from dischargeFollowing on, why the primary branch did not commit, or nil
+	primary  *branch     // nil if the transaction has touched no broker
+	others   []*branch   // the other branches that have not ended yet
+	prepared int         // how many of them are prepared
+	result   *amqp.Error // from dischargeFollowing on, why the primary branch did not commit, or nil
 
-	since    queuelink.Position // of the broker's journal before the commit
-	control  *controlLink       // the link on which an answer is awaited
-	asked    []queuelink.Host   // brokers whose journal does not have the answer
-	retry    *Timer
-	expiry   *Timer
-	rateWait rateWait
+	since                 queuelink.Position // of the broker's journal before the commit
+	control               *Control           // the link on which an answer is awaited
+	asked                 []queuelink.Host   // brokers whose journal does not have the answer
+	stopRetry, stopExpiry func()             // nil unless that timer runs
 }
 
 type dischargeState uint8
@@ -52,68 +47,55 @@ const (
 	resolveRetry   = 50 * time.Millisecond
 )
 
-// attachControlLink attaches the control link to a broker that a transaction has touched, unless it is being discharged. It fails
-// the transaction if the broker is unreachable. The broker rolls the transaction back when that link is lost.
-func (r *core) attachControlLink(c *Conn, t *transaction, host queuelink.Host) {
-	c.lock()
-	discharging := t.discharging
-	c.unlock()
-	if !discharging && t.coordinator.controlLink(host) == nil {
-		c.lock()
-		t.interrupted = true
-		t.fail("%v is unreachable", host)
-		c.unlock()
-	}
-}
-
-// resumeCommits continues the discharges of a connection after one of its links has attached or failed.
-func (r *core) resumeCommits(c *Conn) {
-	s := c.lock()
-	all := s.transactions
-	s.unlock()
-	if all != nil {
-		for _, d := range slices.Collect(maps.Keys(all.discharges)) {
-			d.advance()
-		}
-	}
-}
-
-// startDischarge starts to commit t, or with fail to roll it back. A transaction that has failed is rolled back too. request is
-// answered when the discharge ends; it is nil if the client has detached.
-func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
-	d := &discharge{coordinator: x, t: t, request: request, rollback: fail}
-	if t.rollingBack = fail; fail {
-		c := x.conn.lock()
-		if t.awaited > 0 {
-			c.resendPassed()
-		}
-		c.unlock()
-	}
-	x.transactions.discharges[d] = struct{}{}
-	if t.failure == nil {
-		t.failure = t.checkDeferred()
+// Discharge commits or rolls back a sealed transaction, and ends with Host.Done. A veto other than "" fails it. It runs in the core.
+func (t *Transaction) Discharge(veto string) {
+	d := &discharge{t: t}
+	t.client.discharges[d] = struct{}{}
+	if veto != "" {
+		d.fail(false, "%s", veto)
 	}
 	d.advance()
+}
+
+// reportWait tells the router that the discharge is held up in its present state.
+func (d *discharge) reportWait() {
+	state := d.state
+	d.t.router.Waiting(func() bool { return d.state == state })
+}
+
+// isDelayed reports whether work still waits in the router. The broker would give up a commit whose work is late.
+func (d *discharge) isDelayed() bool {
+	if !d.t.router.Delay(d.advance) {
+		return false
+	}
+	if !d.wasDelayed {
+		d.wasDelayed = true
+		d.reportWait()
+	}
+	return true
 }
 
 // collect waits for the work that an outage has delayed, for at most resolveTimeout, and then chooses the primary branch.
 func (d *discharge) collect() {
 	t := d.t
-	if t.awaited > 0 && t.failure == nil && !d.rollback {
-		if d.expiry == nil {
-			d.reportWait(d.state)
-			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
-				d.markInterrupted()
-				d.markRolledBack("a queue of the transaction has been unavailable for %v", resolveTimeout)
+	t.client.mu.Lock()
+	awaits := t.Awaits()
+	t.client.mu.Unlock()
+	if awaits && t.failure == nil && !d.t.RollingBack() {
+		if d.stopExpiry == nil {
+			d.reportWait()
+			d.stopExpiry = d.t.router.After(resolveTimeout, func() {
+				d.fail(true, "a queue of the transaction has been unavailable for %v", resolveTimeout)
 				d.advance()
 			})
 		}
 		return
 	}
-	if d.expiry != nil {
-		d.expiry.Stop()
+	if d.stopExpiry != nil {
+		d.stopExpiry()
 	}
-	if d.state = dischargeWaiting; len(t.branches) > 0 {
+	d.state = dischargeWaiting
+	if len(t.branches) > 0 {
 		d.primary = cmp.Or(t.branchAt(t.host), t.branches[0])
 	}
 	for _, branch := range t.branches {
@@ -141,11 +123,11 @@ func (d *discharge) advance() {
 		return
 	}
 	attaching := d.checkLinks()
-	switch control := d.coordinator.transactions.controls[d.primary.host]; {
+	switch control := d.t.client.controls[d.primary.host]; {
 	case control == nil:
 		d.finish(t.failure)
-	case d.awaitRateLimit():
-	case d.rollback || t.failure != nil:
+	case d.isDelayed():
+	case d.t.RollingBack() || t.failure != nil:
 		d.state = dischargeAborting
 		d.send(queuelink.Abort, d.primary)
 	case attaching:
@@ -162,57 +144,47 @@ func (d *discharge) advance() {
 // attaching. It marks the transaction as rolled back if a broker is unreachable or such a link has failed.
 func (d *discharge) checkLinks() (attaching bool) {
 	for _, branch := range d.t.branches {
-		control := d.coordinator.controlLink(branch.host)
+		control := d.t.control(branch.host)
 		if control == nil {
-			d.markInterrupted()
-			d.markRolledBack("%v is unreachable", branch.host)
+			d.fail(true, "%v is unreachable", branch.host)
 			continue
 		}
 		attaching = attaching || !control.up
-		for _, x := range branch.links {
-			if isOutage(x.failure) {
-				d.markInterrupted()
+		for _, path := range branch.paths {
+			pending, failure := path.Status()
+			if failure != nil {
+				d.fail(queuelink.IsOutage(failure), "the link to the queue %q ended during the transaction: %s", path.Queue(), failure.Description)
 			}
-			if x.failure != nil {
-				d.markRolledBack("the link to the queue %q ended during the transaction: %s", x.queue, x.failure.Description)
-			}
-			attaching = attaching || (!x.up && !x.ended)
+			attaching = attaching || pending
 		}
 	}
 	return attaching
 }
 
 // send sends a command for a branch, whose control link must exist.
-func (d *discharge) send(op queuelink.Op, branch *txnBranch) {
+func (d *discharge) send(op queuelink.Op, branch *branch) {
 	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work}
 	if op == queuelink.Abort {
-		c := d.coordinator.conn.lock()
-		command.Interrupted = d.t.interrupted || (d.request == nil && c.isDismissed())
-		c.unlock()
+		d.t.client.mu.Lock()
+		command.Interrupted = d.t.interrupted
+		d.t.client.mu.Unlock()
 	}
-	d.coordinator.transactions.controls[branch.host].send(d, &command)
+	d.t.client.controls[branch.host].send(d, &command)
 }
 
-// markInterrupted records that an outage keeps the transaction from committing.
-func (d *discharge) markInterrupted() {
-	d.coordinator.conn.lock()
-	defer d.coordinator.conn.unlock()
-	d.t.interrupted = true
-}
-
-// markRolledBack records why the transaction cannot commit, unless it already has a reason, and returns the reason.
-func (d *discharge) markRolledBack(format string, args ...any) *amqp.Error {
-	d.coordinator.conn.lock()
-	defer d.coordinator.conn.unlock()
-	if d.t.failure == nil {
-		d.t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+// fail records why the transaction cannot commit, unless it already has a reason.
+func (d *discharge) fail(outage bool, format string, args ...any) {
+	d.t.client.mu.Lock()
+	defer d.t.client.mu.Unlock()
+	if outage {
+		d.t.Excuse()
 	}
-	return d.t.failure
+	d.t.fail(format, args...)
 }
 
 // handleAnswer finishes the discharge if the broker's answer decides it. Otherwise it schedules a query for the result of the
 // commit, which is reported as in doubt after resolveTimeout. state is nil if the control link was lost.
-func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
+func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
 	if d.control != from { // it comes after resolveTimeout
 		return
 	}
@@ -222,13 +194,13 @@ func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 	switch {
 	case d.state == dischargePreparing:
 		if code != amqp.CodeAccepted {
-			d.markRolledBack("%s", cmp.Or(refusal, errLinkLost).Description)
+			d.fail(false, "%s", cmp.Or(refusal, queuelink.ErrLinkLost).Description)
 		}
 		d.state, d.prepared = dischargeWaiting, d.prepared+1
 		d.advance()
 	case d.state == dischargeFollowing:
 		if code != amqp.CodeDeclared {
-			d.logLostBranch(cmp.Or(refusal, errLinkLost))
+			d.logLostBranch(cmp.Or(refusal, queuelink.ErrLinkLost))
 		}
 		d.others = d.others[1:]
 		d.endOthers()
@@ -247,8 +219,8 @@ func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 		}
 		if d.state == dischargeCommitting {
 			d.state = dischargeResolving
-			d.reportWait(d.state)
-			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
+			d.reportWait()
+			d.stopExpiry = d.t.router.After(resolveTimeout, func() {
 				d.finish(inDoubt(fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", d.primary.host, resolveTimeout)))
 			})
 		}
@@ -263,8 +235,8 @@ func inDoubt(reason string) *amqp.Error {
 
 // resolveLater calls advance again after resolveRetry.
 func (d *discharge) resolveLater() {
-	d.retry = d.coordinator.r.after(resolveRetry, func() {
-		d.retry = nil
+	d.stopRetry = d.t.router.After(resolveRetry, func() {
+		d.stopRetry = nil
 		d.advance()
 	})
 }
@@ -272,19 +244,14 @@ func (d *discharge) resolveLater() {
 // resolve asks the broker, or one that has taken over its queue, whether the commit has taken effect. If none can be asked, it
 // tries again later. It does nothing while an answer or a retry is pending.
 func (d *discharge) resolve() {
-	if d.control != nil || d.retry != nil {
+	if d.control != nil || d.stopRetry != nil {
 		return
 	}
-	queues := &d.coordinator.r.queues
-	hosts := []queuelink.Host{d.primary.host}
-	if q := queues.lookup(d.primary.queue); q != nil {
-		hosts = append(hosts, queues.onlineHosts(q, d.primary.queue, false)...)
-	}
-	for _, host := range hosts {
+	for _, host := range append([]queuelink.Host{d.primary.host}, d.t.router.HostsOf(d.primary.queue)...) {
 		if slices.Contains(d.asked, host) {
 			continue
 		}
-		if control := d.coordinator.controlLink(host); control != nil {
+		if control := d.t.control(host); control != nil {
 			control.send(d, &queuelink.Command{Op: queuelink.Resolve, ID: d.t.id, Work: d.primary.work, Since: d.since})
 			return
 		}
@@ -296,16 +263,16 @@ func (d *discharge) resolve() {
 // did not commit, or nil.
 func (d *discharge) finish(err *amqp.Error) {
 	d.state, d.result, d.control = dischargeFollowing, err, nil
-	for _, t := range []*Timer{d.retry, d.expiry} {
-		if t != nil {
-			t.Stop()
+	for _, stop := range []func(){d.stopRetry, d.stopExpiry} {
+		if stop != nil {
+			stop()
 		}
 	}
 	d.endOthers()
 }
 
 // committed reports whether the primary branch has committed. Its result must be known.
-func (d *discharge) committed() bool { return d.result == nil && !d.rollback }
+func (d *discharge) committed() bool { return d.result == nil && !d.t.RollingBack() }
 
 // endOthers commits or aborts the next of the other branches, or completes the discharge if none is left. A broker that is
 // unreachable rolls back by itself.
@@ -315,11 +282,11 @@ func (d *discharge) endOthers() {
 		op = queuelink.Commit
 	}
 	for ; len(d.others) > 0; d.others = d.others[1:] {
-		if d.coordinator.controlLink(d.others[0].host) != nil {
+		if d.t.control(d.others[0].host) != nil {
 			d.send(op, d.others[0])
 			return
 		}
-		d.logLostBranch(errNoRoute)
+		d.logLostBranch(queuelink.ErrNoRoute)
 	}
 	d.complete()
 }
@@ -328,28 +295,19 @@ func (d *discharge) endOthers() {
 // has taken effect.
 func (d *discharge) logLostBranch(why *amqp.Error) {
 	if branch := d.others[0]; d.committed() {
-		d.coordinator.r.logf("ROUTER_CORE", Warning, "A transaction has committed at %v, but its work on the temporary queue or topic %q may be lost: %s",
+		d.t.router.Warnf("A transaction has committed at %v, but its work on the temporary queue or topic %q may be lost: %s",
 			d.primary.host, branch.queue, why.Description)
 	}
 }
 
-// complete forgets the transaction, ends its deferred work, answers the client, and closes unused control links. A rollback that
-// the client asked for is accepted whatever the result is.
+// complete forgets the transaction, reports its result, and closes unused control links.
 func (d *discharge) complete() {
 	d.state = dischargeDone
-	x := d.coordinator
-	x.conn.lock()
-	delete(x.transactions.open, d.t.id)
-	x.conn.unlock()
-	delete(x.transactions.discharges, d)
-	x.r.endDeferred(x.conn, d.t, d.committed())
-	switch {
-	case d.request == nil:
-	case d.result == nil || d.rollback:
-		x.answerRequest(d.request, amqp.StateAccepted)
-	default:
-		d.request.failure = d.result
-		x.answerRequest(d.request, amqp.AppendRejected(nil, d.result))
-	}
-	x.transactions.closeControlsIfUnused()
+	c := d.t.client
+	c.mu.Lock()
+	delete(c.open, d.t.id)
+	c.mu.Unlock()
+	delete(c.discharges, d)
+	d.t.router.Done(d.committed(), d.result)
+	c.closeControlsIfUnused()
 }

@@ -1,0 +1,296 @@
+// Package txn decides whether a client's transaction may commit.
+//
+// For embedded queues the client's router is the coordinator, because only it sees all the work, including what it refuses itself (QUEUE 5).
+// Such a [Transaction] commits if:
+//
+//   - the router has reported no piece of its work as refused, lost or possibly overtaken ([Transaction.Fail], [Transaction.Interrupt]);
+//   - all its work is for one broker, apart from that on temporary nodes ([Transaction.AddWork]);
+//   - the work that an outage has delayed finds a path in time ([Transaction.Await]);
+//   - no link that has carried work, and no control link, has ended (discharge.checkLinks, [Control.Fail]);
+//   - the broker has as many pieces as the commit states. They travel on other links, and may be reordered or lost.
+//
+// For an external broker the router can only veto the commit; see [External].
+//
+// The lock of the client's connection must be held for every method, except those that say that they run in the core.
+package txn
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A Host is the router's side of one transaction. Its methods are called in the core.
+type Host interface {
+	// After runs f in the core when d has passed, unless stop is called first.
+	After(d time.Duration, f func()) (stop func())
+	// Dial attaches the link for c, or returns nil if there is no route.
+	Dial(to queuelink.Address, c *Control) Link
+	// HostsOf returns the online hosts of a queue.
+	HostsOf(queue string) []queuelink.Host
+	// Delay reports whether work still waits in the router, and then calls resume later.
+	Delay(resume func()) bool
+	// Waiting says that the discharge is held up for as long as still returns true.
+	Waiting(still func() bool)
+	// Warnf logs a warning.
+	Warnf(format string, args ...any)
+	// Done gets the result. err is why a commit has failed, or nil.
+	Done(committed bool, err *amqp.Error)
+}
+
+// A Path is a link that has carried work to a queue.
+type Path interface {
+	Queue() string
+	// Status is called in the core. failure is why the link has ended, or nil.
+	Status() (attaching bool, failure *amqp.Error)
+}
+
+// A Client has the transactions that the router has declared for one connection.
+type Client struct {
+	mu   sync.Locker // the connection's; guards open
+	key  string      // under which brokers know the connection
+	open map[string]*Transaction
+
+	// Owned by the core.
+	coordinators int
+	controls     map[queuelink.Host]*Control
+	discharges   map[*discharge]struct{}
+}
+
+// NewClient returns the client for a connection with the lock mu.
+func NewClient(mu sync.Locker) *Client {
+	return &Client{mu: mu, key: queuelink.NewClient(), open: map[string]*Transaction{},
+		controls: map[queuelink.Host]*Control{}, discharges: map[*discharge]struct{}{}}
+}
+
+// Declare opens a transaction.
+func (c *Client) Declare(router Host) *Transaction {
+	t := &Transaction{id: queuelink.NewID(c.key), client: c, router: router}
+	c.open[t.id] = t
+	return t
+}
+
+// Find returns the Host of a transaction without a result, or nil.
+func (c *Client) Find(id string) Host {
+	if t := c.open[id]; t != nil {
+		return t.router
+	}
+	return nil
+}
+
+// Len returns the number of such transactions.
+func (c *Client) Len() int { return len(c.open) }
+
+// All yields their Hosts.
+func (c *Client) All(yield func(Host) bool) {
+	for _, t := range c.open {
+		if !yield(t.router) {
+			return
+		}
+	}
+}
+
+// AddCoordinators counts links to the coordinator that attach or, with a negative n, end. It runs in the core.
+func (c *Client) AddCoordinators(n int) {
+	c.coordinators += n
+	c.closeControlsIfUnused()
+}
+
+// Resume continues the discharges after a path has attached or failed. It runs in the core.
+func (c *Client) Resume() {
+	for _, d := range slices.Collect(maps.Keys(c.discharges)) {
+		d.advance()
+	}
+}
+
+// Check passes each invariant to require. It runs in the core, with the connection locked.
+func (c *Client) Check(require func(holds bool, rule string)) {
+	require(len(c.controls) == 0 || c.coordinators > 0 || len(c.discharges) > 0, "an unused control link must be closed")
+	discharged := map[*Transaction]bool{}
+	for d := range c.discharges {
+		require(!discharged[d.t] && d.state != dischargeDone, "a transaction must have at most one discharge, until it is done")
+		require(c.open[d.t.id] == d.t, "a transaction must be open until its discharge is done")
+		discharged[d.t] = true
+	}
+	for _, t := range c.open {
+		require(t.Sealed() == discharged[t], "a transaction must be discharging exactly while it has a discharge")
+	}
+}
+
+// A phase only advances.
+type phase uint8
+
+const (
+	working phase = iota
+	committing
+	rollingBack
+)
+
+// A Transaction is a local transaction.
+type Transaction struct {
+	id     string
+	client *Client
+	router Host
+
+	phase       phase
+	failure     *amqp.Error // why it can only roll back; once it is sealed, only the core sets that
+	interrupted bool        // its rollback is not the client's fault
+
+	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
+	branches []*branch
+	awaited  int // pieces of work that wait for a path
+}
+
+// A branch is the work of a transaction at one broker.
+type branch struct {
+	host  queuelink.Host
+	queue string // the first queue that it touched, if possible not a temporary one; used to find the broker's successor
+	work  uint64 // transfers and acknowledgements
+	paths []Path
+}
+
+// ID returns the transaction's id on the wire.
+func (t *Transaction) ID() string { return t.id }
+
+// Broker returns the broker that the transaction is bound to, or "". t may be nil.
+func (t *Transaction) Broker() queuelink.Host {
+	if t == nil {
+		return ""
+	}
+	return t.host
+}
+
+// Failure returns why the transaction can only roll back, or nil.
+func (t *Transaction) Failure() *amqp.Error { return t.failure }
+
+// Sealed reports whether the transaction takes no new work.
+func (t *Transaction) Sealed() bool { return t.phase >= committing }
+
+// RollingBack reports whether its discharge is a rollback.
+func (t *Transaction) RollingBack() bool { return t.phase == rollingBack }
+
+// Interrupted reports whether Excuse has been called.
+func (t *Transaction) Interrupted() bool { return t.interrupted }
+
+// Awaits reports whether some work waits for a path.
+func (t *Transaction) Awaits() bool { return t.awaited > 0 }
+
+// HasBranches reports whether some work has gone to a broker.
+func (t *Transaction) HasBranches() bool { return len(t.branches) > 0 }
+
+// Paths returns the links that have carried work.
+func (t *Transaction) Paths() (all []Path) {
+	for _, b := range t.branches {
+		all = append(all, b.paths...)
+	}
+	return all
+}
+
+// Seal ends the transaction's work. Discharge must follow.
+func (t *Transaction) Seal(rollback bool) {
+	t.phase = committing
+	if rollback {
+		t.phase = rollingBack
+	}
+}
+
+// Fail makes the transaction rollback-only, unless it is sealed. The first reason stays.
+func (t *Transaction) Fail(format string, args ...any) {
+	if !t.Sealed() {
+		t.fail(format, args...)
+	}
+}
+
+func (t *Transaction) fail(format string, args ...any) {
+	if t.failure == nil {
+		t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+	}
+}
+
+// Excuse records that a rollback is not the client's fault, so that it uses up no delivery attempts.
+func (t *Transaction) Excuse() { t.interrupted = true }
+
+// Interrupt is Excuse and Fail, unless reason is "".
+func (t *Transaction) Interrupt(reason string) {
+	if reason != "" {
+		t.Excuse()
+		t.Fail("%s", reason)
+	}
+}
+
+// Await counts a piece of work that has no path yet. A commit waits until AddAwaited, CancelAwaited or FailAwaited has followed.
+func (t *Transaction) Await() { t.awaited++ }
+
+// AddAwaited is AddWork for such a piece, also after Seal. It runs in the core, with the connection locked.
+func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
+	t.awaited--
+	if t.failure != nil || t.RollingBack() {
+		return Work{}
+	}
+	return t.AddWork(host, via.Queue(), via)
+}
+
+// CancelAwaited takes a piece that its sender has aborted out of the transaction. [Client.Resume] must follow.
+func (t *Transaction) CancelAwaited() { t.awaited-- }
+
+// FailAwaited fails the transaction, also after Seal, for a piece that has waited in vain. It runs in the core.
+func (t *Transaction) FailAwaited(reason string) {
+	t.client.mu.Lock()
+	t.awaited--
+	t.fail("%s", reason)
+	t.client.mu.Unlock()
+	t.client.Resume()
+}
+
+// Work says what the router must do with a piece of work. The zero value means that it must not be sent.
+type Work struct {
+	Send     bool
+	Reach    bool // it is the first for its broker, so [Transaction.Reach] must follow
+	Unblocks bool // it has chosen the broker for pieces that wait
+}
+
+// AddWork counts one transfer or acknowledgement for a broker. The first work on a node that is not temporary binds t to that broker, and such
+// work for a second one fails t. A client cannot choose the broker of a temporary node (QUEUE 8.4). via is nil for a link route.
+func (t *Transaction) AddWork(host queuelink.Host, queue string, via Path) Work {
+	binds := t.host != host && (via == nil || !queuelink.IsTemporary(queue))
+	if binds && t.host != "" {
+		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
+		return Work{}
+	}
+	b := t.branchAt(host)
+	w := Work{Send: true, Reach: b == nil, Unblocks: binds && t.Awaits()}
+	if b == nil {
+		b = &branch{host: host, queue: queue}
+		t.branches = append(t.branches, b)
+	}
+	if binds {
+		t.host, b.queue = host, queue
+	}
+	b.work++
+	isLatest := len(b.paths) > 0 && b.paths[len(b.paths)-1] == via
+	if via != nil && !isLatest && !slices.Contains(b.paths, via) {
+		b.paths = append(b.paths, via)
+	}
+	return w
+}
+
+// Withdraw undoes AddWork for a message that its sender has aborted, unless the transaction is sealed.
+func (t *Transaction) Withdraw(host queuelink.Host) {
+	if !t.Sealed() {
+		t.branchAt(host).work--
+	}
+}
+
+func (t *Transaction) branchAt(host queuelink.Host) *branch {
+	for _, b := range t.branches {
+		if b.host == host {
+			return b
+		}
+	}
+	return nil
+}

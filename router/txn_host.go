@@ -1,0 +1,148 @@
+package router
+
+import (
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
+)
+
+// This file connects package txn to the router.
+
+// connTransactions has the transactions of one connection.
+type connTransactions struct {
+	own      *txn.Client
+	external txn.External[*linkPair, sendID]
+}
+
+func (c *lockedConn) ensureTransactions() *connTransactions {
+	if c.transactions == nil {
+		c.transactions = &connTransactions{own: txn.NewClient(&c.mu)}
+	}
+	return c.transactions
+}
+
+// A transaction is the router's side of a txn.Transaction, and its txn.Host. The connection's lock guards it until it is sealed.
+type transaction struct {
+	*txn.Transaction
+	accepted    amqp.Raw // the state of its messages, which promises nothing until the commit
+	coordinator *coordinator
+	declaredAt  int64                      // on the router's clock
+	streamed    map[*inLink]queuelink.Host // where the latest streamed message of each link goes
+	deferred    []*deferredMessage
+	charged     int                 // bytes charged to the connection for the deferred messages
+	request     *coordinatorRequest // its discharge; nil if the client has detached
+	rateWait    rateWait
+}
+
+// findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
+// kind that routers declare.
+func (c *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool) {
+	_, ofRouter = queuelink.ClientOf(id)
+	if c.transactions != nil {
+		t, _ = c.transactions.own.Find(id).(*transaction)
+	}
+	return t, ofRouter
+}
+
+// addWork counts a piece of work for a broker link, and reports whether it may be sent.
+func (c *lockedConn) addWork(t *transaction, via *brokerLink, b *batch) bool {
+	return c.applyWork(t.Transaction, via.host, t.AddWork(via.host, via.queue, via), b)
+}
+
+// addRoutedWork is addWork for a link route to an embedded queue.
+func (c *lockedConn) addRoutedWork(t *transaction, host queuelink.Host, queue string, b *batch) bool {
+	return c.applyWork(t.Transaction, host, t.AddWork(host, address.Plain(queue), nil), b)
+}
+
+// addAwaitedWork is addWork for a piece that has waited for its link. It runs in the core.
+func (c *lockedConn) addAwaitedWork(t *txn.Transaction, via *brokerLink, b *batch) bool {
+	return c.applyWork(t, via.host, t.AddAwaited(via.host, via), b)
+}
+
+func (c *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Work, b *batch) bool {
+	if w.Reach {
+		b.post(event{kind: eventCall, call: func(*core) { t.Reach(host) }})
+	}
+	if w.Unblocks {
+		c.resendPassed()
+	}
+	return w.Send
+}
+
+// resumeCommits continues the discharges of a connection after one of its links has attached or failed.
+func (r *core) resumeCommits(c *Conn) {
+	s := c.lock()
+	all := s.transactions
+	s.unlock()
+	if all != nil {
+		all.own.Resume()
+	}
+}
+
+func (t *transaction) After(d time.Duration, f func()) func() {
+	return t.coordinator.r.after(d, f).Stop
+}
+
+func (t *transaction) Warnf(format string, args ...any) {
+	t.coordinator.r.logf("ROUTER_CORE", Warning, format, args...)
+}
+
+func (t *transaction) HostsOf(queue string) []queuelink.Host {
+	r := t.coordinator.r
+	if q := r.queues.lookup(queue); q != nil {
+		return r.queues.onlineHosts(q, queue, false)
+	}
+	return nil
+}
+
+func (t *transaction) Dial(at queuelink.Address, control *txn.Control) txn.Link {
+	r := t.coordinator.r
+	call := &brokerCall{attached: control.Attached, settled: control.Answer, failed: control.Fail}
+	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(at.String())}}
+	if call.start(r, r.queues.route(at.Host), t.coordinator.link.sess, a) != nil {
+		return nil
+	}
+	call.watch(at.Host)
+	return call
+}
+
+// Waiting keeps telling the brokers that the messages of the client's session are not due.
+func (t *transaction) Waiting(still func() bool) {
+	x := t.coordinator
+	x.r.after(time.Duration(progressInterval), func() {
+		if !still() || x.closed {
+			return
+		}
+		x.r.withConnLocked(x.conn, func(_ *lockedConn, b *batch) {
+			if sess := x.link.sess; sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
+				b.reportAllWaiting(sess, nil)
+			}
+		})
+		t.Waiting(still)
+	})
+}
+
+// Done ends the deferred work, and answers the client. A rollback that it has asked for is accepted whatever the result is.
+func (t *transaction) Done(committed bool, err *amqp.Error) {
+	x := t.coordinator
+	x.r.endDeferred(x.conn, t, committed)
+	switch {
+	case t.request == nil:
+	case err == nil || t.RollingBack():
+		x.answerRequest(t.request, amqp.StateAccepted)
+	default:
+		t.request.failure = err
+		x.answerRequest(t.request, amqp.AppendRejected(nil, err))
+	}
+}
+
+// Queue implements txn.Path.
+func (x *brokerLink) Queue() string { return x.queue }
+
+// Status implements txn.Path.
+func (x *brokerLink) Status() (attaching bool, failure *amqp.Error) {
+	return !x.up && !x.ended, x.failure
+}
