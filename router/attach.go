@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
 )
 
 // RemoteAttach handles the peer's attach. For a new link, it creates the router's half, applies policy and passes the attach to the
@@ -48,12 +49,13 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 }
 
 // handleAttach refuses, routes or serves a link that a peer attached.
-func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
-	if p.denied == nil {
-		p.denied = r.checkDeclared(l, p.name.String())
+func (r *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
+	d := p.Denied()
+	if d == nil {
+		d = r.checkDeclared(l, p.Name().String())
 	}
-	if p.denied != nil {
-		r.refuseAttach(l, a, p.denied.err, p.denied.setting)
+	if d != nil {
+		r.refuseAttach(l, a, d.Err, d.Setting)
 		return
 	}
 	if l.conn.isListLink(a) {
@@ -65,21 +67,21 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p permit) {
 		return
 	}
 	peer := l.conn.attachPeer()
-	t := terminusOf(a)
-	capability, refusal := peer.routerCapability(t.capabilities, r.linkState != nil)
-	toBroker, isBrokerLink := queuelink.ParseAddress(t.address)
+	t := gate.TerminusOf(a)
+	capability, refusal := peer.routerCapability(t.Capabilities, r.linkState != nil)
+	toBroker, isBrokerLink := queuelink.ParseAddress(t.Address)
 	switch {
 	case refusal != nil:
 		r.refuseAttach(l, a, refusal, "")
-	case p.tooLong && !isBrokerLink && (t.dynamic || r.queues.lookup(p.name.String()) == nil):
-		r.refuseAttach(l, a, invalidAddress(address.ErrTooLong), "")
-	case !l.conn.vouchFor(a, p.name):
-		r.refuseAttach(l, a, errForeignIdentity, "")
+	case p.IsTooLong() && !isBrokerLink && (t.Dynamic || r.queues.lookup(p.Name().String()) == nil):
+		r.refuseAttach(l, a, gate.InvalidAddress(address.ErrTooLong), "")
+	case !l.conn.vouchFor(a, p.Name()):
+		r.refuseAttach(l, a, gate.ErrForeignIdentity, "")
 	case capability != "":
 		r.attachRouter(l, a, capability)
 	case isBrokerLink:
 		r.relayToBroker(l, a, p, toBroker)
-	case p.notFound == nil && l.conn.resumesSubscription(a):
+	case p.NotFound() == nil && l.conn.resumesSubscription(a):
 		r.resumeSubscription(l, a, p)
 	case !r.routeLink(l, a, p, SaidNothing): // RT F4
 		r.attachEndpoint(l, a, p)
@@ -120,24 +122,24 @@ func (c *Conn) attachPeer() attachPeer {
 }
 
 // attachEndpoint handles the attach of a link that is neither routed nor between routers.
-func (r *core) attachEndpoint(l *link, a *amqp.Attach, p permit) {
+func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	peer := l.conn.attachPeer()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
 		r.attachCoordinator(l, a)
 		return
 	}
-	if p.notFound != nil {
-		r.refuseAttach(l, a, p.notFound, "")
+	if p.NotFound() != nil {
+		r.refuseAttach(l, a, p.NotFound(), "")
 		return
 	}
 	if r.createTemporary(l, a, p) {
 		return
 	}
-	v := r.resolver.resolve(a, p.name, &peer)
+	v := r.resolver.resolve(a, p.Name(), &peer)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
-		if r.queues.inUse.Load() && r.queues.lookup(p.name.String()) != nil {
-			if err := r.checkStrictTopic(a, p.name.String()); err != nil {
+		if r.queues.inUse.Load() && r.queues.lookup(p.Name().String()) != nil {
+			if err := r.checkStrictTopic(a, p.Name().String()); err != nil {
 				r.refuseAttach(l, a, err, "")
 				return
 			}

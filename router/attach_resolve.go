@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
 )
 
 // Errors with which an attach is refused (RT 1.4).
@@ -15,8 +16,7 @@ var (
 	errNoRoute       = queuelink.ErrNoRoute
 	errNoCoordinator = &amqp.Error{Condition: amqp.ErrCondPreconditionFailed,
 		Description: "The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions."}
-	errForbidden = &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}
-	errRole      = queuelink.ErrRole
+	errRole = queuelink.ErrRole
 )
 
 // An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the
@@ -32,7 +32,7 @@ type attachResolver struct {
 type attachPeer struct {
 	role          Role
 	controlLinkUp bool // the peer is a router whose control link is up
-	ownerMark     ownerMark
+	ownerMark     gate.OwnerMark
 }
 
 // An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
@@ -47,32 +47,13 @@ type attachDecision struct {
 
 func refusalDecision(e *amqp.Error) attachDecision { return attachDecision{refusal: e} }
 
-// terminus is the end of a link that is at the router: the target of a peer's sender, the source of
-// its receiver.
-type terminus struct {
-	address      string
-	dynamic      bool
-	capabilities []amqp.Symbol
-}
-
-// terminusOf returns the router's terminus in a peer's attach, or the zero value if the attach has none.
-func terminusOf(a *amqp.Attach) (t terminus) {
-	switch {
-	case a.Role == amqp.RoleReceiver && a.Source != nil:
-		return terminus{a.Source.Address.V, a.Source.Dynamic, a.Source.Capabilities.Symbols()}
-	case a.Role == amqp.RoleSender && a.Target != nil:
-		return terminus{a.Target.Address.V, a.Target.Dynamic, a.Target.Capabilities.Symbols()}
-	}
-	return t
-}
-
 // routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
 // connection does not allow the link (RT E24, E25, IR 1.9). interior says whether this router is an interior router.
 func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
 	for _, s := range capabilities {
 		if s == capRouter || s == capRouterData {
 			if p.role != RoleInterRouter || !interior {
-				return "", errForbidden
+				return "", gate.ErrForbidden
 			}
 			return s, nil
 		}
@@ -86,34 +67,34 @@ func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool)
 // resolve decides whether a link that is neither routed nor between routers is refused, anonymous, or bound to an address (RT E17).
 // name is from the link's permit. It generates the address of a dynamic terminus.
 func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPeer) attachDecision {
-	t := terminusOf(a)
+	t := gate.TerminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
 	switch {
-	case t.address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
+	case t.Address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
 		return refusalDecision(errNoRoute)
 	case a.Coordinator != nil: // RT E21
 		return refusalDecision(errNoCoordinator)
-	case receiver && p.role == RoleEdge && t.address != "" && slices.Contains(t.capabilities, capDownlink): // IR 6.2
-		return attachDecision{key: address.NewKey(address.Edge, t.address), dist: Balanced, priority: -1}
-	case t.dynamic && receiver: // RT E33
+	case receiver && p.role == RoleEdge && t.Address != "" && slices.Contains(t.Capabilities, capDownlink): // IR 6.2
+		return attachDecision{key: address.NewKey(address.Edge, t.Address), dist: Balanced, priority: -1}
+	case t.Dynamic && receiver: // RT E33
 		name := tempSourcePrefix + j.newName()
 		return attachDecision{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, dynamicAddress: j.home.Own(name)}
-	case t.dynamic: // RT E34
+	case t.Dynamic: // RT E34
 		name := address.Temporary + j.newName()
-		if slices.Contains(t.capabilities, queuelink.TemporaryQueue) || slices.Contains(t.capabilities, queuelink.TemporaryTopic) {
+		if slices.Contains(t.Capabilities, queuelink.TemporaryQueue) || slices.Contains(t.Capabilities, queuelink.TemporaryTopic) {
 			name = queuelink.BrokerlessName(p.ownerMark.String() + j.newName())
 		}
 		v := attachDecision{key: address.MobileKey('0', name), dist: Balanced, priority: -1, dynamicAddress: "amqp:/" + name}
-		if slices.Contains(t.capabilities, queuelink.TemporaryTopic) {
+		if slices.Contains(t.Capabilities, queuelink.TemporaryTopic) {
 			v.dist = Multicast
 		}
 		return v
-	case t.address == "" && receiver:
+	case t.Address == "" && receiver:
 		return refusalDecision(errNoRoute)
-	case t.address == "": // RT E32
+	case t.Address == "": // RT E32
 		return attachDecision{}
 	}
-	return j.resolveAddress(name, t.capabilities, p.role, receiver)
+	return j.resolveAddress(name, t.Capabilities, p.role, receiver)
 }
 
 // resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31). receiver says whether
@@ -140,7 +121,7 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 		phase = n
 	}
 	phase += '0'
-	if (receiver || role == RoleEdge) && mobile && slices.Contains(capabilities, capFallback) {
+	if (receiver || role == RoleEdge) && mobile && slices.Contains(capabilities, gate.CapFallback) {
 		phase = address.FallbackPhase // IR 4.3
 		if v.dist != Unavailable {
 			v.dist = Balanced // RT F42
@@ -159,11 +140,11 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	for _, s := range capabilities {
 		n := byte(1)
-		if s != capWaypoint {
-			if len(s) != len(capWaypoint)+2 || s[:len(capWaypoint)+1] != capWaypoint+"." || s[len(capWaypoint)+1] < '1' || s[len(capWaypoint)+1] > '9' {
+		if s != gate.CapWaypoint {
+			if len(s) != len(gate.CapWaypoint)+2 || s[:len(gate.CapWaypoint)+1] != gate.CapWaypoint+"." || s[len(gate.CapWaypoint)+1] < '1' || s[len(gate.CapWaypoint)+1] > '9' {
 				continue
 			}
-			n = s[len(capWaypoint)+1] - '0'
+			n = s[len(gate.CapWaypoint)+1] - '0'
 		}
 		if receiver {
 			n--
@@ -173,12 +154,9 @@ func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	return 0, false
 }
 
-// capWaypoint is the capability of a waypoint's links. It may have a phase as a suffix (RT E37).
-const capWaypoint = "qd.waypoint"
-
 // isFallback reports whether the peer attached a link with the fallback capability (RT F44, F45). An anonymous sender cannot have
 // it.
 func isFallback(a *amqp.Attach) bool {
-	t := terminusOf(a)
-	return (a.Role == amqp.RoleReceiver || t.address != "") && slices.Contains(t.capabilities, capFallback)
+	t := gate.TerminusOf(a)
+	return (a.Role == amqp.RoleReceiver || t.Address != "") && slices.Contains(t.Capabilities, gate.CapFallback)
 }

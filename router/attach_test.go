@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/gate"
 )
 
 // Each invalid attach is refused with its error, in the form of RT E18 to E32.
@@ -346,7 +347,7 @@ func TestAttachResolver(t *testing.T) {
 		home: address.Home{ID: "A", Area: "0"}, defaultDist: Balanced,
 		config: func(text string) *AddressConfig { return configs[text] }, newName: func() string { return "x" },
 	}
-	client, tenant := principal{}, principal{tenant: "acme/"}
+	client, tenant := gate.Principal{}, gate.Principal{Tenant: "acme/"}
 	sender := func(address string, capabilities ...amqp.Symbol) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleSender, Target: &amqp.Target{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, capabilities)}}
 	}
@@ -356,14 +357,14 @@ func TestAttachResolver(t *testing.T) {
 	tests := []struct {
 		name string
 		a    *amqp.Attach
-		by   principal
+		by   gate.Principal
 		want attachDecision
 	}{
 		{"an unconfigured address", sender("q"), client, attachDecision{key: "M0q", dist: Balanced, priority: -1}},
 		{"sender to a waypoint", sender("queue/a"), client, attachDecision{key: "M0queue/a", dist: Closest, priority: 7}},
 		{"receiver from a waypoint", receiver("queue/a"), client, attachDecision{key: "M1queue/a", dist: Closest, priority: 7}},
 		{"a phase by capability", sender("q", "qd.waypoint.3"), client, attachDecision{key: "M3q", dist: Balanced, priority: -1}},
-		{"a fallback's receiver", receiver("q", capFallback), client, attachDecision{key: "MFq", dist: Balanced, priority: -1}},
+		{"a fallback's receiver", receiver("q", gate.CapFallback), client, attachDecision{key: "MFq", dist: Balanced, priority: -1}},
 		{"an unknown address is unavailable", sender("no"), client, attachDecision{key: "M0no", dist: Unavailable, priority: -1, mustExist: true}},
 		{"a tenant's", receiver("own"), tenant, attachDecision{key: "M0acme/own", dist: Multicast, priority: -1}},
 		{"no target", &amqp.Attach{Role: amqp.RoleSender}, client, attachDecision{}},
@@ -377,7 +378,7 @@ func TestAttachResolver(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := j.resolve(tt.a, tt.by.permitAttach(tt.a, 0).name, &attachPeer{}); got != tt.want {
+			if got := j.resolve(tt.a, tt.by.CheckAttach(tt.a, 0).Name(), &attachPeer{}); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})
@@ -395,9 +396,9 @@ func TestRouterLinksOnlyFromRouters(t *testing.T) {
 		refusal  *amqp.Error
 	}{
 		{"a client", attachPeer{}, nil, true, "", nil},
-		{"a client that poses as a router", attachPeer{}, []amqp.Symbol{capRouter}, true, "", errForbidden},
+		{"a client that poses as a router", attachPeer{}, []amqp.Symbol{capRouter}, true, "", gate.ErrForbidden},
 		{"a neighbour", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouterData}, true, capRouterData, nil},
-		{"a neighbour of a standalone router", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", errForbidden},
+		{"a neighbour of a standalone router", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", gate.ErrForbidden},
 		{"a client on an inter-router connection", attachPeer{role: RoleInterRouter}, nil, true, "", errRole},
 		{"a routed link of a neighbour", attachPeer{role: RoleInterRouter, controlLinkUp: true}, nil, true, "", nil},
 	}

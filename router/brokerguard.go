@@ -7,6 +7,9 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/incident"
 )
 
 // A Visitor is a client of a listener of role broker, whose connection the broker serves instead of the router. Policy applies to
@@ -83,7 +86,7 @@ func (v *Visitor) Leave() {
 // Attach applies policy to a link that the peer attaches, and counts the link if it is allowed.
 func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 	who := v.principal()
-	d := who.permitAttach(a, int(v.links[roleIndex(a.Role)].Load())).denied
+	d := who.CheckAttach(a, int(v.links[roleIndex(a.Role)].Load())).Denied()
 	if d == nil {
 		v.links[roleIndex(a.Role)].Add(1)
 		return nil
@@ -92,24 +95,23 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 }
 
 // refuse records the denial of a link, and returns its error.
-func (v *Visitor) refuse(a *amqp.Attach, d *denial) *amqp.Error {
-	reason := d.err.Error()
-	if d.setting != "" {
+func (v *Visitor) refuse(a *amqp.Attach, d *gate.Denial) *amqp.Error {
+	reason := d.Err.Error()
+	if d.Setting != "" {
 		v.r.logDeniedLink(&v.o, v.admission.Vhost, v.admission.Denials, a.Role, d)
-		reason += ": " + d.setting + " of " + v.admission.Rights.Group
+		reason += ": " + d.Setting + " of " + v.admission.Rights.Group
 	}
-	v.r.NoteFailure(Failure{
-		What: LinkRefused, Reason: reason, Where: v.o.Listener, ConnectionID: v.o.ID, Host: v.o.Host, Container: v.container, User: v.o.User,
-		Link: a.Name, Direction: [...]string{"in", "out"}[roleIndex(a.Role)], Address: terminusOf(a).address,
-	})
-	return d.err
+	f := v.event(LinkRefused, reason)
+	f.Link, f.Direction, f.Address = a.Name, [...]string{"in", "out"}[roleIndex(a.Role)], gate.TerminusOf(a).Address
+	v.r.NoteFailure(f)
+	return d.Err
 }
 
 // Restricted reports whether the peer is under policy or of a tenant.
-func (v *Visitor) Restricted() bool { return v.admission.Rights != nil || v.tenant != "" }
+func (v *Visitor) Restricted() bool { return v.principal().IsRestricted() }
 
-func (v *Visitor) principal() principal {
-	return principal{rights: v.admission.Rights, tenant: v.tenant, user: v.o.User, container: v.container, hasToken: v.o.Token != nil}
+func (v *Visitor) principal() gate.Principal {
+	return gate.Principal{Rights: (*gate.Rights)(v.admission.Rights), Tenant: v.tenant, User: v.o.User, Container: v.container, Renewal: v.o.renewal()}
 }
 
 // Detach records the end of a link that Attach allowed. peers is the peer's role on the link.
@@ -133,12 +135,12 @@ func (v *Visitor) MaxMessageSize() uint64 {
 // Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	who := v.principal()
-	if (who.rights != nil || who.hasToken) && to != "" {
-		if _, err := who.permitTarget(to); err != nil {
+	if (who.Rights != nil || who.Renewal != nil) && to != "" {
+		if _, err := who.CheckTarget(to); err != nil {
 			return err
 		}
 	}
-	if who.rights != nil && !who.rights.UserIDProxy {
+	if who.Rights != nil && !who.Rights.UserIDProxy {
 		s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 		if err != nil {
 			return nil // the broker reports the malformed message
@@ -150,30 +152,21 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	return nil
 }
 
-// applyLimits sets the limits of the peer's group in the configuration of the local open frame.
-func (a *Admission) applyLimits(ours *amqp.ConnConfig) {
-	if a.MaxFrameSize > 0 {
-		ours.MaxFrameSize = max(a.MaxFrameSize, amqp.MinMaxFrameSize)
+// AttachDeclared applies policy to a link that Attach has allowed, and whose address the broker knows as a declared subscription.
+func (v *Visitor) AttachDeclared(a *amqp.Attach) *amqp.Error {
+	if v.principal().LacksDeclared(a) {
+		return v.refuse(a, gate.DenyDeclared(gate.RequestedAddress(a)))
 	}
-	if a.MaxSessions > 0 {
-		ours.ChannelMax = uint16(min(a.MaxSessions, maxSessions) - 1)
-	}
-	if a.SessionWindow > 0 {
-		ours.SessionFrames = max(a.SessionWindow/ours.MaxFrameSize, 1)
-	}
+	return nil
 }
 
-func (r *Router) logDeniedOpen(o *ConnOptions, a *Admission, theirs *amqp.Open) {
-	r.logf("POLICY", Info, "[C%d] DENY AMQP Open for user '%s', rhost '%s', vhost '%s': %s",
-		o.ID, o.User, hostOnly(o.Host), cmp.Or(a.Vhost, o.PolicyVhost, theirs.Hostname.V), a.Refused)
+// WildcardGrant returns what the policy of an admitted client says about a wildcard, which includes its tenant.
+func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
+	who := v.principal()
+	return who.Grant(name)
 }
 
-// logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's role on the link.
-func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, peers amqp.Role, d *denial) {
-	if peers == amqp.RoleSender {
-		denials.count(deniedSenders)
-	} else {
-		denials.count(deniedReceivers)
-	}
-	r.logf("POLICY", Info, "[C%d] DENY AMQP Attach %s for user '%s', rhost '%s', vhost '%s'%s", o.ID, d.logSubject, o.User, hostOnly(o.Host), vhost, d.logSuffix)
+// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
+func (v *Visitor) QuotaUser() string {
+	return queuelink.User(v.o.User, cmp.Or(string(v.tenant), v.admission.Vhost), incident.HostOnly(v.o.Host))
 }

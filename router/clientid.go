@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/gate"
 )
 
 // This file keeps the ids of the router's own clients: in its table, and at the registrar (QUEUE 10.2, 10.3).
@@ -60,10 +61,10 @@ type clientID struct {
 }
 
 // newClientID returns the claim of a connection that waits for the router's open.
-func (r *Router) newClientID(who principal, closeExisting bool, peer idPeer) *clientID {
+func (r *Router) newClientID(who gate.Principal, closeExisting bool, peer idPeer) *clientID {
 	x := &clientID{r: &r.core, peer: peer, verdict: make(chan *amqp.Error, 1)}
 	x.claim = idClaim{answer: x.answerFromTable, IDClaim: queuelink.IDClaim{
-		Tenant: string(who.tenant), ID: who.container, User: queuelink.Identifier(who.user), Token: RandomName(),
+		Tenant: string(who.Tenant), ID: who.Container, User: queuelink.Identifier(who.User), Token: RandomName(),
 		Since: time.Now().UnixMilli(), CloseExisting: closeExisting, Opening: true,
 		Heard: true, // in the router's own table, a claim is either new or has just passed a check
 	}}
@@ -225,7 +226,7 @@ func (x *clientID) answerFromRegistrar(err *amqp.Error) {
 		x.register(true)
 	case challenged:
 		x.check(contested)
-	case err.Condition == errUnauthorized.Condition: // the policy of this edge router's uplink lacks the id
+	case err.Condition == gate.ErrUnauthorized.Condition: // the policy of this edge router's uplink lacks the id
 		x.admit()
 	default:
 		x.admit()

@@ -2,19 +2,16 @@ package router
 
 import (
 	"cmp"
-	"fmt"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/gate"
 )
 
 // A claim for a client id travels to the registrar as a chain of links without credit (QUEUE 10.3). The answer to the attach grants it, and
 // a detach ends it.
-
-// maxEdgeClientIDs bounds the claims of one restricted edge router.
-const maxEdgeClientIDs = 10_000
 
 // maxIDToken bounds the token of a claim, in bytes, because every router on its way keeps it.
 const maxIDToken = 128
@@ -24,20 +21,6 @@ var clientIDsCapability = amqp.Raw(amqp.AppendSymbol(nil, queuelink.ClientIDs))
 // isIDLink reports whether a peer's attach is that of a claim.
 func (c *Conn) isIDLink(a *amqp.Attach) bool {
 	return c.o.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(queuelink.ClientIDs)
-}
-
-// admitIDLink is the gate for the link of a claim, which has a limit of its own.
-func (c *lockedConn) admitIDLink(l *link) permit {
-	if c.sponsor() == "" {
-		return permit{}
-	}
-	if c.peerLinkCounts[tallyClientIDs] >= maxEdgeClientIDs {
-		return permit{denied: &denial{err: &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-			Description: fmt.Sprintf("a restricted edge router may hold %d client ids in the network", maxEdgeClientIDs)}}}
-	}
-	l.tally = tallyClientIDs
-	c.peerLinkCounts[tallyClientIDs]++
-	return permit{}
 }
 
 // An idUplink is the link on which the router takes a claim one hop towards the registrar. The core owns it.
@@ -120,7 +103,7 @@ func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
 	case !ok || len(claim.Tenant)+len(claim.ID) > maxUniqueID || len(claim.Token) > maxIDToken:
 		x.end(&amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link states no valid claim for a client id"})
 	case !vouched:
-		x.end(errUnauthorized)
+		x.end(gate.ErrUnauthorized)
 	case r.isOwnHost(host):
 		x.claim = idClaim{IDClaim: claim, answer: x.answerFromTable}
 		r.clientIDs.table.submit(&x.claim)

@@ -13,6 +13,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/gate"
 )
 
 // This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection Uniqueness" (QUEUE 10.1).
@@ -38,8 +39,8 @@ var (
 
 // asksForUniqueID reports whether a client wants to be the only one with its id, and may be. A client whose policy lacks the id is
 // admitted without it, because Qpid JMS also asks for the ids that it generates.
-func (r *Router) asksForUniqueID(o *amqp.Open, listener *ConnOptions, rights *Rights) bool {
-	return listener.UniqueClientIDs && r.core.queues.inUse.Load() && desiresSoleConnection(o) && rights.permitsClientID(o.ContainerID, listener.User)
+func (r *Router) asksForUniqueID(o *amqp.Open, listener *ConnOptions, who gate.Principal) bool {
+	return listener.UniqueClientIDs && r.core.queues.inUse.Load() && desiresSoleConnection(o) && who.MayHoldClientID(o.ContainerID)
 }
 
 // desiresSoleConnection also finds the capability in a list, which Proton for Python sends instead of an array.
@@ -47,11 +48,6 @@ func desiresSoleConnection(o *amqp.Open) bool {
 	v, _ := o.DesiredCapabilities.Value()
 	list, _ := v.(amqp.List)
 	return o.DesiredCapabilities.HasSymbol(capSoleConnection) || slices.Contains(list, any(capSoleConnection))
-}
-
-// permitsClientID reports whether a user may hold a client id. r may be nil.
-func (r *Rights) permitsClientID(id, user string) bool {
-	return r == nil || r.ClientIDs == nil || r.ClientIDs.HasText(id, user)
 }
 
 // parseEnforcementPolicy reads the properties of a client's open. It takes any type of integer, because some libraries cannot choose one.
@@ -68,8 +64,8 @@ func parseEnforcementPolicy(properties amqp.Map) (closeExisting bool, err *amqp.
 
 // claimClientID waits until the client may use its id, or ending returns true, and states the result in ours. It returns the id, which the
 // caller must release, or the refusal, or neither if the id is not kept unique. No lock may be held.
-func (r *Router) claimClientID(who principal, properties amqp.Map, peer idPeer, ours *amqp.ConnConfig, ending func() bool) (*clientID, *amqp.Error) {
-	if len(who.tenant)+len(who.container) > maxUniqueID {
+func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer idPeer, ours *amqp.ConnConfig, ending func() bool) (*clientID, *amqp.Error) {
+	if len(who.Tenant)+len(who.Container) > maxUniqueID {
 		return nil, nil
 	}
 	closeExisting, invalid := parseEnforcementPolicy(properties)
@@ -140,10 +136,11 @@ func refusedByListener(refusal *amqp.Error, id string) *Disallowed {
 // connection's lock while it waits. The reader handles no later frame meanwhile, so a client that is refused has had no effect.
 func (e frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 	c := e.Conn
-	if !c.r.asksForUniqueID(o, &c.o, peer.rights) {
+	who := c.principalOf(peer)
+	if !c.r.asksForUniqueID(o, &c.o, who) {
 		return true
 	}
-	who, ours := principal{tenant: peer.tenant, user: c.o.User, container: peer.container}, c.out.eng.Config()
+	ours := c.out.eng.Config()
 	var refusal *amqp.Error
 	e.Unlock()
 	c.in.pause(func() {
@@ -196,7 +193,7 @@ func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConf
 	if v.disallowed = v.o.offerRenewal(ours, v.container); v.disallowed != nil {
 		return v.disallowed.Told
 	}
-	if v.r.asksForUniqueID(o, &v.o, v.admission.Rights) {
+	if v.r.asksForUniqueID(o, &v.o, v.principal()) {
 		v.clientID, refusal = v.r.claimClientID(v.principal(), v.properties, visitorPeer{c, v}, ours, ending)
 	}
 	if refusal != nil {

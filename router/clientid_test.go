@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
 )
 
 // QUEUE 10.4: a holder's sign of life defeats only the claims that were waiting when it was challenged. A later one may be its own successor.
@@ -59,7 +60,7 @@ func TestUnreadHolderKeepsItsID(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t, nil)
 				claim := func(p *peer) *clientID {
-					x := g.r.newClientID(principal{container: "billing"}, false, connPeer{p.c})
+					x := g.r.newClientID(gate.Principal{Container: "billing"}, false, connPeer{p.c})
 					g.r.callCore(func(*core) { x.start() })
 					return x
 				}

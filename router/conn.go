@@ -16,6 +16,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/frametext"
+	"qdrouter/router/internal/gate"
 )
 
 // Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
@@ -30,7 +31,7 @@ type Conn struct {
 	wire           Wire
 	shard          *shard
 	createdAt      int64 // nanoseconds on the router's clock
-	ownerMark      ownerMark
+	ownerMark      gate.OwnerMark
 
 	messageLog  frametext.MessageFields
 	linkAccount budget.Account // charged for the connection's sessions and links
@@ -93,9 +94,8 @@ type remotePeer struct {
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	traits            clientrule.Traits
-	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
-	sponsor           string // see Conn.sponsor
-	confinement       string // see Conn.confinement
+	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
+	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 	dispatch          bool   // the peer is a router of Qpid Dispatch
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
@@ -338,7 +338,9 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.heartbeat.Store(int64(max(t/2, 20*time.Millisecond))) // CFG L12
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
-	peer.confinement, peer.sponsor = c.trustOf(peer)
+	if c.o.Role == RoleEdge && c.r.opts.Mode != Edge {
+		peer.trust = gate.TrustOf(c.principalOf(peer))
+	}
 	c.remote.Store(peer)
 	e.intercept(&admission)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))

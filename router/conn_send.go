@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
+	"qdrouter/router/internal/gate"
 )
 
 // lockedConn holds the state that the connection's lock guards. Conn.lock returns it.
@@ -39,7 +40,7 @@ type lockedConn struct {
 	ownSessions       [sessionClasses][]*session    // sessions that the router began; may include ended ones
 	dedicatedSessions []*session                    // sessions dedicated to a single link
 	streams           streamLinks                   // to another router
-	peerLinkCounts    [tallies]int                  // the peer's links that count towards its limits
+	peerLinks         gate.Links                    // the peer's links that count towards its limits
 	leaving           bool                          // the peer's senders get no more credit
 	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/gate"
 )
 
 // The core handles events in order, and is the only writer of the address table and the state around it. One goroutine at a time
@@ -26,7 +27,7 @@ type event struct {
 	kind     eventKind
 	link     *link
 	attach   *amqp.Attach // valid until the event has been handled
-	permit   permit       // for the attach
+	permit   gate.Permit  // for the attach
 	closed   bool         // the closed flag of the peer's detach
 	err      *amqp.Error  // the error of the peer's detach
 	lossText string       // for eventLost: the start of the log line
@@ -237,10 +238,9 @@ func (r *core) handleEvent(ev *event) {
 			r.scheduleFlush(c)
 		}
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
-			r.NoteFailure(Failure{
-				What: LinkRefused, Reason: "the peer refused the router link (check that its listener has role inter-router): " + string(ev.err.Condition) + ": " + ev.err.Description,
-				Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Link: ev.link.l.Name, Direction: "out",
-			})
+			f := c.peerEvent(LinkRefused, "the peer refused the router link (check that its listener has role inter-router): "+string(ev.err.Condition)+": "+ev.err.Description)
+			f.Link, f.Direction = ev.link.l.Name, "out"
+			r.NoteFailure(f)
 		}
 		r.unbindLink(ev.link, "Link detached", ev.err)
 	case eventLost:

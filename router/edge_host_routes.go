@@ -29,33 +29,19 @@ func (r *core) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
 	if !a.DesiredCapabilities.HasSymbol(capLinkRoutes) || peer.tenant != "" {
 		return directoryCapability
 	}
-	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: peer.rights == nil || peer.rights.usesAll(c.o.User)}
+	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: c.principal().UsesAll()}
 	c.reportedToEdge.routes = f
 	for key := range r.routeKeys {
-		if c.mayLearnRoute(key) {
+		if f.includes(c.Conn, key) {
 			f.pending[key] = struct{}{}
 		}
 	}
 	return trackingCapabilities
 }
 
-// usesAll reports whether a user may send to and receive from any address.
-func (r *Rights) usesAll(user string) bool {
-	return hasAllAfter(r.Sources, "", user) && hasAllAfter(r.Targets, "", user)
-}
-
-// mayLearnRoute reports whether the policy of the edge router at c allows the prefix or pattern of a link route, taken as an address.
-func (c *Conn) mayLearnRoute(key address.Key) bool {
-	if c.reportedToEdge.routes.complete {
-		return true
-	}
-	rights := c.remote.Load().rights
-	sends, pattern, _ := key.Route()
-	list := rights.Sources
-	if sends {
-		list = rights.Targets
-	}
-	return list.Has(key.Text(), c.o.User) || list.Has(string(pattern), c.o.User) || list.Has(key.Text()+".#", c.o.User)
+// includes reports whether the edge router at c may learn of a link route.
+func (f *routeFeed) includes(c *Conn, key address.Key) bool {
+	return f.complete || c.principal().MayLearnRoute(key)
 }
 
 // reportRoute schedules a report to the edge routers if the link route with the address a has appeared or disappeared.
@@ -71,7 +57,7 @@ func (r *core) reportRoute(a *addressEntry) {
 	}
 	for c := range r.open.routers {
 		t := &c.reportedToEdge
-		if t.routes == nil || !c.mayLearnRoute(a.key) {
+		if t.routes == nil || !c.reportedToEdge.routes.includes(c, a.key) {
 			continue
 		}
 		if t.routes.pending == nil {

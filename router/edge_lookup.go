@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router/internal/edgeproto"
+	"qdrouter/router/internal/gate"
 )
 
 // A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
@@ -22,7 +23,7 @@ type pendingAttach struct {
 	r         *core
 	l         *link
 	attach    *amqp.Attach
-	permit    permit
+	permit    gate.Permit
 	question  edgeproto.Question
 	cancelled bool
 }
@@ -37,7 +38,7 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 }
 
 // startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
-func (e *edge) startLookup(l *link, a *amqp.Attach, p permit, address string) {
+func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address string) {
 	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
 	l.own = &Link{r: e.r, owner: x, link: l}
 	e.lookups.call(e.newLookup(x.question, e.lookupPatience(), x.resume))

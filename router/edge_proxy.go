@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/router/internal/edgeproto"
+	"qdrouter/router/internal/gate"
 )
 
 // An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
@@ -171,7 +172,7 @@ func (l *proxyLink) attach() {
 func (e *edge) phaseCapability(a *addressEntry, receiver bool) amqp.Raw {
 	phase := a.key[1]
 	if phase == address.FallbackPhase {
-		return amqp.AppendSymbol(nil, capFallback)
+		return amqp.AppendSymbol(nil, gate.CapFallback)
 	}
 	usual := 0
 	if cfg := e.r.configFor(a.key.Text()); cfg != nil {
@@ -190,7 +191,7 @@ func (e *edge) phaseCapability(a *addressEntry, receiver bool) amqp.Raw {
 	if n < 1 || n > 9 { // no capability expresses this phase
 		return nil
 	}
-	return amqp.AppendSymbol(nil, amqp.Symbol(capWaypoint+"."+strconv.Itoa(n)))
+	return amqp.AppendSymbol(nil, amqp.Symbol(gate.CapWaypoint+"."+strconv.Itoa(n)))
 }
 
 // Attached implements LinkOwner.

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/frametext"
+	"qdrouter/router/internal/gate"
 )
 
 func withFallback() AddressConfig {
@@ -38,8 +39,8 @@ func (p *peer) fallbackSender(address string) *end {
 }
 
 var (
-	oneSymbol   = amqp.Raw(amqp.AppendSymbol(nil, string(capFallback)))
-	manySymbols = amqp.Raw(amqp.AppendValue(nil, amqp.Array{Code: 0xa3, Items: []any{amqp.Symbol("queue"), capFallback}}))
+	oneSymbol   = amqp.Raw(amqp.AppendSymbol(nil, string(gate.CapFallback)))
+	manySymbols = amqp.Raw(amqp.AppendValue(nil, amqp.Array{Code: 0xa3, Items: []any{amqp.Symbol("queue"), gate.CapFallback}}))
 )
 
 func (g *rig) keys() (keys []string) {

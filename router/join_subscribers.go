@@ -5,6 +5,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A router without a state file cannot know whether its network has topics, as at its first start after an upgrade. It must not delay all
@@ -26,8 +27,8 @@ func (r *Router) ExpectNeighbours() {
 }
 
 // holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
-func (r *core) holdSubscriber(l *link, a *amqp.Attach, p permit) bool {
-	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(p.name.String()) != nil || r.opts.DefaultDistribution != Balanced {
+func (r *core) holdSubscriber(l *link, a *amqp.Attach, p gate.Permit) bool {
+	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(p.Name().String()) != nil || r.opts.DefaultDistribution != Balanced {
 		return false
 	}
 	b := r.newClientBinding(bindstate.Receiver, l, a, p)

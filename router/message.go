@@ -213,7 +213,7 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		m.to = a
 		return
 	}
-	name, err := c.permitTarget(string(to))
+	name, err := c.principal().CheckSend(&c.r.home, string(to))
 	if err != nil {
 		m.refusal = amqp.AppendRejected(nil, err)
 		return

@@ -9,6 +9,7 @@ import (
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A queueBinding connects a client's link to a queue (QUEUE 3). It keeps one broker link for each shard that is online, and
@@ -26,7 +27,7 @@ type queueBinding struct {
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
 	pendingAttach *amqp.Attach // nil once it has been answered
-	permit        *permit      // of that attach, in the state Held
+	permit        *gate.Permit // of that attach, in the state Held
 	requested     *amqp.Source // see queueSourceOptions; may be nil
 
 	links        []*brokerLink
@@ -71,9 +72,9 @@ func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker
 // embedded brokers may not, nor may anonymous and dynamic links. A client that asks for a waypoint phase or for the fallback acts
 // as a broker itself, and is excluded too.
 func isQueueClient(l *link, a *amqp.Attach) bool {
-	t := terminusOf(a)
-	_, phased := waypointPhase(t.capabilities, l.out != nil)
-	return l.conn.servesClients() && t.address != "" && !t.dynamic && !phased && !l.fallback
+	t := gate.TerminusOf(a)
+	_, phased := waypointPhase(t.Capabilities, l.out != nil)
+	return l.conn.servesClients() && t.Address != "" && !t.Dynamic && !phased && !l.fallback
 }
 
 // newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
@@ -97,8 +98,8 @@ func (l *link) plainKind() bindstate.Kind {
 
 // newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
 // link; reconcile does.
-func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p permit) *queueBinding {
-	b := r.newBinding(kind, l, p.name)
+func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
+	b := r.newBinding(kind, l, p.Name())
 	l.binding, b.pendingAttach = b, a.Clone()
 	l.conn.lock()
 	l.l.KeepCopies(routedCopies) // for the broker link and the attach
@@ -116,7 +117,7 @@ func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p 
 }
 
 // hold leaves the client's attach unanswered until attachAgain.
-func (b *queueBinding) hold(p permit) { b.State, b.permit = bindstate.Held, &p }
+func (b *queueBinding) hold(p gate.Permit) { b.State, b.permit = bindstate.Held, &p }
 
 // attachAgain ends a binding in the state Held, and handles its client's attach as if that had just arrived.
 func (b *queueBinding) attachAgain() {

@@ -13,6 +13,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A brokerLink is the link that a router attaches towards an embedded broker for one client link. Messages pass from in
@@ -168,7 +169,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	}
 	b := x.binding
 	if b.revealsForbiddenTopic(a) {
-		b.fail(errUnauthorized)
+		b.fail(gate.ErrUnauthorized)
 		return
 	}
 	if !b.isSender() && !b.isClosed() && b.client.out.hasTooManyOrphans() {

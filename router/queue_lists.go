@@ -7,6 +7,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/router/internal/gate"
 )
 
 // Neighbouring routers exchange the brokers' lists of names on one link in each direction (QUEUE 2.4). A router attaches its sender when it
@@ -60,8 +61,8 @@ func (d *queueDirectory) hasOlderNeighbour() bool {
 func (d *queueDirectory) beginExchange(c *Conn, relation directory.Relation) {
 	if c.exchangesLists() && d.exchanges[c] == nil && d.r.open.all[c.o.ID] != nil {
 		d.exchanges[c] = &listExchange{d: d, conn: c, peer: d.names.AddPeer(c.ContainerID(), relation, c.sponsor())}
-		if c.confinement() != "" {
-			d.exchanges[c].peer.MayList = c.mayList
+		if c.principal().Trust.IsConfined() {
+			d.exchanges[c].peer.MayList = c.principal().MayList
 		}
 		d.scheduleReconcile()
 	}
@@ -79,7 +80,7 @@ func (d *queueDirectory) endExchange(c *Conn) {
 func (d *queueDirectory) acceptListLink(l *link, a *amqp.Attach) {
 	r, x := d.r, d.exchanges[l.conn]
 	if x == nil || x.receives {
-		r.answerAttach(l, a, nil, errForbidden)
+		r.answerAttach(l, a, nil, gate.ErrForbidden)
 		return
 	}
 	x.receives, l.carriesLists, l.in.capacity = true, true, listCredit

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"qdrouter/address"
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 )
@@ -37,19 +36,4 @@ func (r *Router) PathToAgent(router string) (p access.Path) {
 		}
 	})
 	return p
-}
-
-// HasTarget reports whether an address is among the targets of the request's sender.
-func (q *Request) HasTarget(to string) bool {
-	if q.conn == nil {
-		return true
-	}
-	who := q.conn.principal()
-	_, err := who.permitTarget(to)
-	return err == nil
-}
-
-// isDirected reports whether a message for an agent names that agent's router, or comes from another router.
-func (c *Conn) isDirected(m *message) bool {
-	return c.o.Role.OfRouters() || access.NamesRouter(address.NameOf(string(m.in.targetAddress)))
 }

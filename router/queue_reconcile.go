@@ -16,7 +16,7 @@ import (
 func (b *queueBinding) reconcile() {
 	if !b.isClosed() {
 		if d := b.r.checkDeclared(b.client, b.name); d != nil {
-			b.fail(d.err)
+			b.fail(d.Err)
 			return
 		}
 	}

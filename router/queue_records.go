@@ -377,7 +377,7 @@ func (d *queueDirectory) routeAndCost(host queuelink.Host, queue string) (best *
 				c, through = rt.via.c, rt.cost+1
 			}
 		case originEdge:
-			if !c.mayHaveLinks(host, queue) {
+			if !c.principal().MayHaveLinks(host, queue) {
 				c = nil
 			}
 		}

@@ -6,11 +6,12 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // relayToBroker extends a broker link that another router has attached by one hop towards its broker.
-func (r *core) relayToBroker(l *link, a *amqp.Attach, p permit, to queuelink.Address) {
-	b := r.newBinding(bindstate.Relay, l, p.name)
+func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelink.Address) {
+	b := r.newBinding(bindstate.Relay, l, p.Name())
 	to.Queue = b.name
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
 	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {

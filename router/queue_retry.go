@@ -8,6 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // This file decides whether a client's link outlives the end of a broker link, and when the router attaches again (QUEUE 3.4).
@@ -85,7 +86,7 @@ func (b *queueBinding) outlastsTakeover() bool {
 
 // isLinkLimit reports whether an interior router has refused a link because this edge router has too many.
 func isLinkLimit(err *amqp.Error) bool {
-	return err.Condition == errTooManyLinks.Condition && err.Description == errTooManyLinks.Description
+	return err.Condition == gate.ErrTooManyLinks.Condition && err.Description == gate.ErrTooManyLinks.Description
 }
 
 // mayPass reports whether the router tries a link for claims, or for a client that has left, again after err.

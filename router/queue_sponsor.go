@@ -7,36 +7,12 @@ import (
 	"time"
 
 	"qdrouter/address"
-	"qdrouter/internal/access"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
 
 // This file decides which of an edge router's records its interior router uses (QUEUE 2.10).
-
-// sponsor returns the value of [directory.Source.Sponsor] for the records of an edge router: "" unless policy restricts it.
-func (c *Conn) sponsor() string { return c.remote.Load().sponsor }
-
-// confinement returns the user and group of an edge router whose policy limits it in any way, or "". The gate checks its links.
-func (c *Conn) confinement() string { return c.remote.Load().confinement }
-
-// trustOf computes those two values. An edge router that may receive from any address and manage the network states its own lists. All its
-// interior routers must agree on that, whatever their release.
-func (c *Conn) trustOf(p *remotePeer) (confinement, sponsor string) {
-	r, user := p.rights, c.o.User
-	if r == nil || c.o.Role != RoleEdge || c.r.opts.Mode == Edge {
-		return "", ""
-	}
-	who, may := user+" in "+r.Group, r.Permissions(p.tenant)
-	switch {
-	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", user):
-		return who, who
-	case !r.usesAll(user) || (r.Hosted != nil && !hasAllAfter(r.Hosted, "", user)):
-		return who, ""
-	}
-	return "", ""
-}
 
 // isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
 // subscribers, but not its publishes.
@@ -84,7 +60,7 @@ func (d *queueDirectory) edgeRecordHandler(c *Conn) func(rec queuelink.Record, a
 			reason = address.ErrTooLong.Error()
 		case sponsor != "" && named && !key.Template && isBareWildcard(rec.Name):
 			reason, name = "a restricted edge router may host a wildcard only with its template", rec.Name
-		case !c.mayHost(rec):
+		case !c.principal().MayHost(rec):
 			reason, name = "an edge router may host only queues that are among the sources and the targets, or else the hostedAddresses, of "+rights.Group, rec.Name
 			if key.Template {
 				reason += ": for a template, the targets and the sources must have its prefix and every name that continues it, as PREFIX* does"

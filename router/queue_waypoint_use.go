@@ -232,7 +232,7 @@ func (d *queueDirectory) hasWaypointUser(name string) bool {
 // noteRestrictedNeed handles an n record of a restricted edge router, if the name is among its sources or targets. The record is passed
 // on only while the name is listed, which here may begin later than at the edge router.
 func (d *queueDirectory) noteRestrictedNeed(c *Conn, name string, added bool) {
-	if _, refusal := c.permitTarget(name); name == "" || (added && refusal != nil && !c.remote.Load().rights.Sources.Has(name, c.o.User)) {
+	if name == "" || (added && !c.principal().MayUseWaypoint(&d.r.home, name)) {
 		return
 	}
 	if d.restricted[c] == nil {

@@ -10,6 +10,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/gate"
 )
 
 // This file has the router's own part of rate limits (SEC 9).
@@ -31,10 +32,10 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	if c.o.Role != RoleEdge {
 		return clientRateClass(a, c.remote.Load().traits)
 	}
-	t := terminusOf(a)
-	to, isBrokerLink := queuelink.ParseAddress(t.address)
-	toEndpoint := (t.address == edgeHeartbeat || t.address == edgeLookup) && len(t.capabilities) == 0 // a capability may select another phase
-	if a.Coordinator != nil || c.isListLink(a) || c.isIDLink(a) || (!t.dynamic && (toEndpoint || (isBrokerLink && to.Queue == ""))) {
+	t := gate.TerminusOf(a)
+	to, isBrokerLink := queuelink.ParseAddress(t.Address)
+	toEndpoint := (t.Address == edgeHeartbeat || t.Address == edgeLookup) && len(t.Capabilities) == 0 // a capability may select another phase
+	if a.Coordinator != nil || c.isListLink(a) || c.isIDLink(a) || (!t.Dynamic && (toEndpoint || (isBrokerLink && to.Queue == ""))) {
 		return ratelimit.Exempt
 	}
 	return ratelimit.Ordinary

@@ -133,21 +133,21 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edg
 		a.Target.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{key.kind})
 	}
 	who := c.principal()
-	p := who.permitAttach(a, 0)
-	if r.routing == nil || in.removed || p.denied != nil || c.checkReservedAddress(a, p.name) != nil || r.isMessageRouted(p.name) ||
+	p := who.CheckAttach(a, 0)
+	if r.routing == nil || in.removed || p.Denied() != nil || who.CheckReserved(gateHost{c}, a, p.Name()) != nil || r.isMessageRouted(p.Name()) ||
 		r.skipsTemplateRoute(&in.link, a, p) {
 		return nil, nil
 	}
-	d, a := r.queryRoute(c, a, p.name, SaidNothing)
+	d, a := r.queryRoute(c, a, p.Name(), SaidNothing)
 	if d != nil && d.Ask != "" && isRouted(edgeproto.Question{Address: d.Ask, Sends: true}) {
-		d, a = r.queryRoute(c, a, p.name, SaidRouted)
+		d, a = r.queryRoute(c, a, p.Name(), SaidRouted)
 	}
 	if d == nil || d.Ask != "" {
 		return nil, nil
 	}
 	to, refusal := r.destinationOf(d)
-	if p.deniedIfRouted != nil {
-		refusal = p.deniedIfRouted.err
+	if p.DeniedIfRouted() != nil {
+		refusal = p.DeniedIfRouted().Err
 	}
 	if refusal != nil {
 		return nil, refusal

@@ -4,6 +4,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
 )
 
 // linkChain is the control-plane state of a routed link. The near half is the link that a peer attached. The far half is the link
@@ -41,22 +42,21 @@ var errLinkLost = queuelink.ErrLinkLost
 // routeLink handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
 // interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's
 // answer to a lookup.
-func (r *core) routeLink(l *link, a *amqp.Attach, p permit, said Said) (done bool) {
+func (r *core) routeLink(l *link, a *amqp.Attach, p gate.Permit, said Said) (done bool) {
 	c := l.conn
-	if r.routing == nil || !p.routable || r.skipsTemplateRoute(l, a, p) {
+	if r.routing == nil || !p.IsRoutable() || r.skipsTemplateRoute(l, a, p) {
 		return false
 	}
-	d, near := r.queryRoute(c, a, p.name, said)
+	d, near := r.queryRoute(c, a, p.Name(), said)
 	switch {
 	case d == nil:
 		return false
 	case d.Ask != "":
 		r.edge.startLookup(l, near, p, d.Ask)
 		return true
-	case p.deniedIfRouted != nil:
-		peer := c.remote.Load()
-		r.logDeniedLink(&c.o, peer.vhost, peer.denials, a.Role, p.deniedIfRouted)
-		r.refuseAttach(l, a, p.deniedIfRouted.err, p.deniedIfRouted.setting)
+	case p.DeniedIfRouted() != nil:
+		c.logDenial(a.Role, p.DeniedIfRouted())
+		r.refuseAttach(l, a, p.DeniedIfRouted().Err, p.DeniedIfRouted().Setting)
 		return true
 	}
 	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
@@ -93,7 +93,7 @@ func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said)
 	d := r.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
-	if d != nil && !d.Conn.mayServeRoute(a, name) {
+	if d != nil && d.Conn != nil && !d.Conn.principal().MayServeRoute(a, name) {
 		r.queues.noteEdgeFailure(d.Conn, LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
 		return nil, a
 	}
@@ -142,14 +142,14 @@ func (x *linkChain) farSession(s *lockedConn) (*session, error) {
 
 // skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
 // only the clients of routers without a directory.
-func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p permit) bool {
-	name := p.name.String()
+func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
+	name := p.Name().String()
 	switch {
 	case !r.queues.names.HasTemplateRoutes():
 		return false
 	case a.Coordinator != nil:
 		return l.conn.servesClients() && r.queues.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
-	case p.notFound != nil, queuelink.IsRouterName(name):
+	case p.NotFound() != nil, queuelink.IsRouterName(name):
 		return r.queues.matchesTemplateRoute(l.in != nil, name)
 	}
 	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.queues.onlyTemplateRoute(l.in != nil, name)

@@ -48,7 +48,7 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	if fromClient {
 		parts, written = queuelink.NameParts{Link: len(written), Client: len(onward.Name)}, onward.Name
 	}
-	if (fromClient && x.r.opts.Mode != Edge) || !x.near.link.conn.ownsNames(parts, written) {
+	if (fromClient && x.r.opts.Mode != Edge) || !x.near.link.conn.principal().OwnsNames(parts, written) {
 		parts = queuelink.NameParts{}
 	}
 	name, known := onward.Name, []string(nil)
@@ -67,16 +67,6 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	}
 	onward.Name = name
 	x.holdSubscription(to, name, func() { x.findSubscription(to, onward, known, next) })
-}
-
-// ownsNames reports whether the parts fit a name, and none of the names that they yield can belong to a client id that policy denies the peer.
-func (c *Conn) ownsNames(parts queuelink.NameParts, name string) bool {
-	if _, _, ok := parts.Names(name); !ok {
-		return false
-	}
-	rights := c.remote.Load().rights
-	return rights == nil || rights.ClientIDs == nil ||
-		(!strings.Contains(name[:parts.Link], "@") && rights.permitsClientID(name[parts.Link+1:parts.Client], c.o.User))
 }
 
 // holdSubscription calls next when the chain is the only one with a name on a connection, or refuses the link.

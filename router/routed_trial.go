@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/gate"
 )
 
 // addressTrials keep a broker that refuses a link by ending its session from ending other clients' links. While clients have to share
@@ -40,12 +41,12 @@ func trialKey(a *amqp.Attach) uint64 {
 	if a.Source != nil {
 		filter = a.Source.Filter
 	}
-	return maphash.String(hashSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), terminusOf(a).address))
+	return maphash.String(hashSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), gate.TerminusOf(a).Address))
 }
 
 func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {
 	all := &c.trials
-	if !c.servesClients() || !(all.endsSessions || c.brokerTraits().refusesBySession) || terminusOf(a).address == "" ||
+	if !c.servesClients() || !(all.endsSessions || c.brokerTraits().refusesBySession) || gate.TerminusOf(a).Address == "" ||
 		(r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}

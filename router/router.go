@@ -61,8 +61,7 @@ type Router struct {
 	heartbeatMu sync.Mutex                // guards heartbeats
 	heartbeats  map[uint64]heartbeatState // by connection identity
 
-	failures   failureHistory
-	events     eventHistory
+	incidents  incidents
 	budget     budget.Budget // memory for messages
 	linkBudget budget.Budget // memory for the sessions and links of peers
 	memory     memoryPressure

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/router/linkstate"
 )
 
@@ -123,10 +122,6 @@ func (r *core) ensureAddress(key address.Key, dist Distribution, priority int32)
 
 // A fallback destination takes the messages of an address that has no consumer (RT 2.7). It is a separate entry in the address
 // table, to which the address's forwarding set points.
-
-// capFallback marks a link as a fallback link (RT E38). Such a receiver takes the messages that have no consumer, and such a sender
-// returns them to the address later.
-const capFallback amqp.Symbol = "qd.fallback"
 
 // createFallback creates the fallback entry of a new address that is configured to have one (RT F42).
 func (r *core) createFallback(a *addressEntry) {

@@ -12,6 +12,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A client's link to a topic has a queueBinding, as a link to a queue has. The broker keeps the subscription. This file has what the
@@ -113,7 +114,7 @@ func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 // search all topics is allowed to learn that.
 func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
 	return b.Kind == bindstate.Relay && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
-		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.permitTopic(answer.Source)
+		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.principal().MayReceiveFrom(answer.Source)
 }
 
 // resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
@@ -126,8 +127,8 @@ var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description
 // resumeSubscription handles an attach without a source: it searches the brokers for the durable subscription of the link's name,
 // and binds the link to its topic. It refuses the link if policy forbids the topic. If none is found, a link route may take the link. JMS
 // clients unsubscribe by such an attach and a closing detach.
-func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
-	b := r.newClientBinding(bindstate.Resumer, l, a, permit{})
+func (r *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
+	b := r.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
 	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
 	names := r.queues.names
@@ -139,13 +140,12 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
 		}
 		switch {
 		case found == nil && (err == nil || queuelink.IsOutage(err)):
-			p.notFound = cmp.Or(err, errNoSubscription)
-			b.hold(p)
+			b.hold(p.AfterSearch(cmp.Or(err, errNoSubscription)))
 			b.attachAgain()
 		case found == nil:
 			b.fail(err)
-		case !l.conn.permitTopic(found):
-			b.fail(errUnauthorized)
+		case !l.conn.principal().MayReceiveFrom(found):
+			b.fail(gate.ErrUnauthorized)
 		default:
 			if err := answers.checkResume(&r.queues, found); err != nil {
 				b.fail(err)
@@ -155,7 +155,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p permit) {
 			b.name, b.requested = topicOf(found), found
 			addToSet(r.queueBindings.byName, b.name, b, struct{}{})
 			for host, answer := range answers {
-				if s := answer.found; s != nil && l.conn.permitTopic(s) {
+				if s := answer.found; s != nil && l.conn.principal().MayReceiveFrom(s) {
 					b.foundAt[host] = topicOf(s)
 				}
 			}
@@ -201,7 +201,7 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	}
 	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
 		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
-			return topics[host] != b.name && a.failedWith(errUnauthorized)
+			return topics[host] != b.name && a.failedWith(gate.ErrUnauthorized)
 		})
 		err := answers.failure()
 		if err != nil && queuelink.IsInUse(err) && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {

@@ -3,7 +3,6 @@ package router
 import (
 	"slices"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
@@ -74,13 +73,10 @@ func (m *merge) answerDeclared(r *core, s *queuelink.Subscription, action queuel
 	return brokerAnswer{found: found}
 }
 
-// allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription, and the sources or targets neither list it
-// nor allow all its topics. A message that is sent there may name any topic as its own.
-func (who *principal) allowsDeclaredWildcard(list *address.List, name string) bool {
-	topic, _, ok := queuelink.SplitDeclared(name)
-	if !ok || !queuelink.IsWildcard(topic) || list.HasExactly(name) {
-		return true
-	}
-	exact, covered := list.Covers(address.Pattern(topic), who.user)
-	return covered && exact <= max(0, int(queuelink.Grant(0).ExactBytes(string(who.tenant)+topic))-len(who.tenant))
+// isDeclaredBeyond reports whether a name is a declared subscription at a broker that is not the peer's own.
+func (d *queueDirectory) isDeclaredBeyond(peer *Conn, name string) bool {
+	topic, _, _ := queuelink.SplitDeclared(name)
+	q, t := d.names.Resolve(name), d.names.Resolve(topic)
+	return q != nil && !q.Template && t != nil && t.AsKind(true).IsTopic() &&
+		slices.ContainsFunc(q.Holders, func(h directory.Holder) bool { return !h.Topic && d.route(h.Host) != peer })
 }

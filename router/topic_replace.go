@@ -10,6 +10,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A pendingSubscription is a durable subscriber's attach between the search and the answer. Its steps that can be undone come
@@ -69,7 +70,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 		case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
 			b.fail(answer.err)
 			return
-		case answer.failedWith(errUnauthorized):
+		case answer.failedWith(gate.ErrUnauthorized):
 			p.denied = append(p.denied, host)
 		case answer.err != nil:
 		case answer.found == nil:
@@ -79,7 +80,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 			}
 		case topicOf(answer.found) == b.name:
 			p.present = append(p.present, host)
-		case !b.client.conn.permitTopic(answer.found):
+		case !b.client.conn.principal().MayReceiveFrom(answer.found):
 			b.fail(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: a subscription "+
 				"with the name %q exists on a topic that is not among this user's sources; use another name or client id", b.subscriptionName())})
 			return
@@ -127,7 +128,7 @@ func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done 
 				continue
 			}
 			for _, host := range d.lookupTopic(topicOf(answer.found)).Hosts(false) {
-				if slices.Contains(outsiders, host) || answers[host].failedWith(errUnauthorized) {
+				if slices.Contains(outsiders, host) || answers[host].failedWith(gate.ErrUnauthorized) {
 					again[host] = topicOf(answer.found)
 				}
 			}
@@ -205,12 +206,12 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
 			switch found := answers[host].found; {
 			case found == nil:
-				if e := b.r.edge; e != nil && e.directory != nil && answers[host].failedWith(errUnauthorized) {
+				if e := b.r.edge; e != nil && e.directory != nil && answers[host].failedWith(gate.ErrUnauthorized) {
 					e.directory.searchRefused = true
 				}
 				b.warnOfFailedSearch(answers.failure())
 				finish(nil)
-			case topicOf(found) == b.name || !b.client.conn.permitTopic(found):
+			case topicOf(found) == b.name || !b.client.conn.principal().MayReceiveFrom(found):
 				finish(nil)
 			case b.isClosed():
 				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A temporary queue or topic is a node at an embedded broker that ends with the client's link that created it (QUEUE 8). Its name
@@ -75,7 +75,7 @@ func (d *queueDirectory) nearestHost() (best queuelink.Host) {
 
 // createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
 // online or expected, and reports whether it did. It writes the node's address into a.Target.
-func (r *core) createTemporary(l *link, a *amqp.Attach, p permit) bool {
+func (r *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
 	}
@@ -88,7 +88,7 @@ func (r *core) createTemporary(l *link, a *amqp.Attach, p permit) bool {
 		return r.queueBindings.holdCreator(l, a, p)
 	}
 	name := queuelink.TemporaryName(l.conn.ownerMark.String()+RandomName(), topic, host)
-	p.name = address.NameOf(name)
+	p = p.ForNode(name)
 	a.Target.Address = amqp.Some("amqp:/" + name)
 	b := r.newClientBinding(bindstate.Creator, l, a, p)
 	b.host, b.Topic = host, topic

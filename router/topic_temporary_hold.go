@@ -4,6 +4,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // creatorWait holds the links that ask for a temporary node while a broker starts or fails over. They would otherwise get an address that
@@ -34,11 +35,11 @@ func (t *bindingTable) expectsHost() bool {
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
-func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p permit) bool {
+func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if !t.expectsHost() {
 		return false
 	}
-	b := t.r.newClientBinding(bindstate.Sender, l, a, permit{})
+	b := t.r.newClientBinding(bindstate.Sender, l, a, gate.Permit{})
 	b.hold(p)
 	l.in.targetAddress = nil
 	t.reviewCreators()

@@ -7,20 +7,6 @@ import (
 
 // The broker matches a wildcard against its topics, and knows no policy. So the client's router states what the policy allows (QUEUE 7.11).
 
-// grant returns what the principal's policy says about a wildcard, which includes its tenant.
-func (who *principal) grant(name string) queuelink.Grant {
-	if who.rights == nil {
-		return queuelink.GrantOf(name, who.tenant, nil, true, who.user)
-	}
-	return queuelink.GrantOf(name, who.tenant, who.rights.Sources, false, who.user)
-}
-
-// WildcardGrant returns what the policy of an admitted client says about a wildcard, which includes its tenant.
-func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
-	who := v.principal()
-	return who.grant(name)
-}
-
 // withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker link to a topic, if that needs it.
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
@@ -31,7 +17,7 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
 		b := l.binding
-		s.Grant, s.Copy = who.grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
+		s.Grant, s.Copy = who.Grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
 	} else if s.Since == 0 && !s.Resumes && !s.Stolen {
 		return properties
 	}

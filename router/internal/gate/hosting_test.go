@@ -1,21 +1,19 @@
-package router
+package gate
 
 import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
-// restrictedEdge returns the connection of the edge router E at its interior router.
-func restrictedEdge(rights *Rights) *Conn {
-	c := &Conn{r: &Router{opts: Options{Mode: Interior}}, o: ConnOptions{Role: RoleEdge}}
-	c.o.User = "shop"
-	c.remote.Store(&remotePeer{container: "E", rights: rights, sponsor: "shop in sites", confinement: "shop in sites"})
-	return c
+// restrictedEdge returns the edge router E, as its interior router sees it.
+func restrictedEdge(rights *Rights) Principal {
+	return Principal{Rights: rights, User: "shop", Container: "E", Role: Edge, Trust: Trust{confinement: "shop in sites", sponsor: "shop in sites"}}
 }
 
 func policyList(items string) *address.List { return address.NewList(strings.Fields(items)) }
@@ -55,7 +53,7 @@ func TestIdentitiesOfARestrictedEdge(t *testing.T) {
 		{"a bridge's user", "log", queuelink.Origin{Router: "E", User: "replicator"}.AddTo(nil), origin, "E shop"},
 	} {
 		a, got := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(tt.address)}, Properties: tt.stated}, "refused"
-		if c.vouchFor(a, address.NameOf(requestedAddress(a))) {
+		if c.Vouch(a, address.NameOf(RequestedAddress(a)), time.Unix(1, 0)) {
 			got = tt.read(a.Properties)
 		}
 		if got != tt.want {
@@ -77,11 +75,60 @@ func TestHostingIsARightOfItsOwn(t *testing.T) {
 		{Rights{Sources: policyList("q*"), Targets: policyList("q*"), Hosted: policyList("")}, "false false false false"},
 	} {
 		c, q := restrictedEdge(&tt.rights), address.NameOf("q")
-		got := fmt.Sprint(c.mayHaveLinks("E:b", "q"), c.mayHaveLinks("E:b", "q::s"), c.mayServeRoute(&amqp.Attach{Role: amqp.RoleSender}, q),
-			c.mayServeRoute(&amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{}}, q))
+		got := fmt.Sprint(c.MayHaveLinks("E:b", "q"), c.MayHaveLinks("E:b", "q::s"), c.MayServeRoute(&amqp.Attach{Role: amqp.RoleSender}, q),
+			c.MayServeRoute(&amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{}}, q))
 		routes := fmt.Sprint(c.MayRoute(address.RouteKey(true, "q/#")), c.MayRoute(address.RouteKey(false, "q/#")))
 		if got != tt.want || !strings.HasSuffix(got, routes) || c.MayRoute(address.RouteKey(true, "$coordinator/#")) {
 			t.Errorf("got %s, want %s", got, tt.want)
+		}
+	}
+}
+
+func sourceList(items string) *Rights {
+	return &Rights{Sources: address.NewList(strings.Fields(items))}
+}
+
+func sourcePatterns(items string) *Rights {
+	return &Rights{Sources: address.NewPatternList(strings.Fields(items))}
+}
+
+// QUEUE 2.10
+func TestSourcesThatHaveEveryName(t *testing.T) {
+	for i, c := range []struct {
+		rights *Rights
+		want   bool
+	}{
+		{sourceList("*"), true}, {sourcePatterns("#"), true}, {sourcePatterns("* *.*.#"), true},
+		{sourceList("site/*"), false}, {sourcePatterns("*.*.*"), false}, {sourcePatterns("*.*.#"), false}, {sourcePatterns("* *.* *.*.* *.*.*.*"), false},
+	} {
+		if got := hasAllAfter(c.rights.Sources, "", "alice"); got != c.want {
+			t.Errorf("case %d: %v, want %v", i, got, c.want)
+		}
+	}
+}
+
+// QUEUE 2.10
+func TestSourcesThatHaveATemplate(t *testing.T) {
+	for _, c := range []struct {
+		rights           *Rights
+		allowed, refused string
+	}{
+		{sourceList("*"), "site # * a-", ""},
+		{sourceList("site/*"), "site/jobs site/a/b site/jobs- site/*/in", "site payroll # * */jobs site/#"},
+		{sourceList("site site/*"), "site/jobs", "site"},
+		{sourceList("site*"), "site site- site/#", "sit"},
+		{sourceList("${user}.*"), "alice.jobs", "alice bob.jobs"},
+		{sourcePatterns("site.#"), "site site/jobs site/#", "site- *"},
+		{sourcePatterns("site.*.#"), "site/jobs", "site site/#"},
+		{sourcePatterns("site site.*"), "", "site site/jobs"},
+		{sourcePatterns("site-.#"), "", "site-"},
+	} {
+		for want, prefixes := range map[bool]string{true: c.allowed, false: c.refused} {
+			for prefix := range strings.FieldsSeq(prefixes) {
+				if got := hasTemplate(c.rights.Sources, queuelink.TemplatePrefix(prefix), "alice"); got != want {
+					t.Errorf("%q among %q: %v, want %v", prefix, prefixes, got, want)
+				}
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"qdrouter/internal/access"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/ratelimit"
+	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/incident"
 )
 
 // Rights are the permissions of a connection's peer, from its vhost group or from the service that authenticated it. They are
@@ -34,6 +37,12 @@ type Rights struct {
 
 	// ManagementScope, if not set, is the peer's own address space for a tenant, and the network for any other peer.
 	ManagementScope amqp.Opt[access.Scope]
+}
+
+// Permissions returns the management rights of a client in an address space. Nil rights are those of a client that is
+// subject to no policy.
+func (r *Rights) Permissions(space address.Space) access.Permissions {
+	return (*gate.Rights)(r).Permissions(space)
 }
 
 // Grants are the addresses that an authentication service lets a user send to and receive from, in the syntax of a vhost's address
@@ -190,11 +199,12 @@ func (e frameHandler) releaseAdmission() {
 	if d == nil || !e.r.opts.Log.Enabled("POLICY", Debug) {
 		return
 	}
+	senders, receivers := e.out.peerLinks.Counts()
 	sessions := 0
 	e.out.eng.Sessions(func(*amqp.Session) { sessions++ })
 	e.r.logf("POLICY", Debug, "[C%d] Connection '%s' closed with resources n_sessions=%d, n_senders=%d, n_receivers=%d, "+
 		"sessions_denied=%d, senders_denied=%d, receivers_denied=%d, max_message_size_denied:%d",
-		e.o.ID, e.o.Host, sessions, e.out.peerLinkCounts[tallySenders], e.out.peerLinkCounts[tallyReceivers],
+		e.o.ID, e.o.Host, sessions, senders, receivers,
 		d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
@@ -205,7 +215,7 @@ func (c *connReader) noteSessionDenied(e *amqp.Error) {
 		c.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
 		p.denials.count(deniedSessions)
 		c.r.logf("POLICY", Info, "[C%d] DENY AMQP Begin Session due to session limit. user: '%s', rhost: '%s', vhost: '%s', maxSessions %d",
-			c.o.ID, c.o.User, hostOnly(c.o.Host), p.vhost, p.maxSessions)
+			c.o.ID, c.o.User, incident.HostOnly(c.o.Host), p.vhost, p.maxSessions)
 	}
 }
 
@@ -220,4 +230,22 @@ func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 func (c *lockedConn) linger(e *amqp.Error, wait time.Duration) {
 	c.abortReason.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
+}
+
+// applyLimits sets the limits of the peer's group in the configuration of the local open frame.
+func (a *Admission) applyLimits(ours *amqp.ConnConfig) {
+	if a.MaxFrameSize > 0 {
+		ours.MaxFrameSize = max(a.MaxFrameSize, amqp.MinMaxFrameSize)
+	}
+	if a.MaxSessions > 0 {
+		ours.ChannelMax = uint16(min(a.MaxSessions, maxSessions) - 1)
+	}
+	if a.SessionWindow > 0 {
+		ours.SessionFrames = max(a.SessionWindow/ours.MaxFrameSize, 1)
+	}
+}
+
+func (r *Router) logDeniedOpen(o *ConnOptions, a *Admission, theirs *amqp.Open) {
+	r.logf("POLICY", Info, "[C%d] DENY AMQP Open for user '%s', rhost '%s', vhost '%s': %s",
+		o.ID, o.User, incident.HostOnly(o.Host), cmp.Or(a.Vhost, o.PolicyVhost, theirs.Hostname.V), a.Refused)
 }

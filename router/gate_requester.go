@@ -7,29 +7,13 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/gate"
 )
 
-// This file decides which management agents a client may reach, and where its replies may go (MG 9).
-
-// Permissions returns the management rights of a client in an address space. Nil rights are those of a client that is
-// subject to no policy.
-func (r *Rights) Permissions(space address.Space) access.Permissions {
-	p := access.All
-	if p.Space = space; space != "" {
-		p.Scope = access.Tenant
-	}
-	if r == nil {
-		return p
-	}
-	p.Change, p.CloseConnections, p.RouteLinks = !r.ReadOnly, r.AdminStatusUpdate, r.DynamicLinkRoutes
-	if r.ManagementScope.Set {
-		p.Scope = r.ManagementScope.V
-	}
-	if p.Scope == access.Tenant && space == "" {
-		p.Scope = access.None
-	}
-	return p
-}
+// This file describes the sender of a management request to the agent, and decides where the reply may go (MG 9).
+//
+// The rights travel with each request as an [access.Requester], whose zero value permits nothing, so they outlive the connection. A request
+// to another router carries the user's name and the permissions that it lacks.
 
 // noRights are the rights of a connection that has ended.
 var noRights = &Rights{Group: "a closed connection", ReadOnly: true, ManagementScope: amqp.Some(access.None)}
@@ -51,9 +35,6 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 	}
 	return noRights
 }
-
-// restricted reports whether the peer's links and addresses must be checked.
-func (p *remotePeer) restricted() bool { return p.rights != nil || p.tenant != "" }
 
 // requester describes the sender of a message for a subscriber in this process.
 func (c *Conn) requester(m *message) *access.Requester {
@@ -77,31 +58,6 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 	notes.Withheld |= uint8(may.Withheld())
 }
 
-// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". A request to another
-// agent carries only what signRequest adds, and earlier releases ignore that. So only a peer that may change the whole network reaches one.
-func (c *Conn) agentRefusal(to address.Name) (setting string) {
-	if !access.NamesAgent(to.String()) {
-		return ""
-	}
-	p := c.remote.Load()
-	may := p.rights.Permissions(p.tenant)
-	key, _ := c.r.home.KeyOf(to, '0')
-	local := key == address.NewKey(address.Local, access.Agent) || key == address.NewKey(address.Local, access.InternalAgent) ||
-		key == address.MobileKey('0', access.Agent)
-	switch {
-	case may.Scope == access.None, !local && may.Scope != access.Network:
-		return "managementScope " + may.Scope.String()
-	case !local && !may.Change:
-		return "allowManagementChanges"
-	}
-	return ""
-}
-
-var errTenantAgent = &amqp.Error{
-	Condition:   amqp.ErrCondUnauthorizedAccess,
-	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
-}
-
 var errReplyTo = &amqp.Error{
 	Condition:   amqp.ErrCondUnauthorizedAccess,
 	Description: "the reply-to address is not among your targets, and this connection has no receiver for it",
@@ -115,13 +71,13 @@ var errReplyTo = &amqp.Error{
 func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.Error) {
 	c := q.conn
 	if err := address.CheckSize(to); err != nil {
-		return nil, invalidAddress(err)
+		return nil, gate.InvalidAddress(err)
 	}
-	if c == nil || !c.remote.Load().restricted() {
+	if c == nil || !c.principal().IsRestricted() {
 		return nil, nil
 	}
 	var only *Conn
-	name, err := c.permitTarget(to)
+	name, err := c.principal().CheckSend(&c.r.home, to)
 	if err != nil {
 		only = c
 	}
@@ -161,4 +117,19 @@ func (f *forwarding) consumerOn(c *Conn) *outLink {
 		}
 	}
 	return nil
+}
+
+// HasTarget reports whether an address is among the targets of the request's sender.
+func (q *Request) HasTarget(to string) bool {
+	if q.conn == nil {
+		return true
+	}
+	who := q.conn.principal()
+	_, err := who.CheckTarget(to)
+	return err == nil
+}
+
+// isDirected reports whether a message for an agent names that agent's router, or comes from another router.
+func (c *Conn) isDirected(m *message) bool {
+	return c.o.Role.OfRouters() || access.NamesRouter(address.NameOf(string(m.in.targetAddress)))
 }

@@ -1,0 +1,196 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/bearer"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/incident"
+)
+
+// This file connects package gate, which decides what a peer may do, to the peer's connection and links.
+
+// DynamicAddress returns the address by which a link with a dynamic terminus asks to be link-routed, or "". The address must be the
+// first of the dynamic node properties (RT E35).
+func DynamicAddress(a *amqp.Attach) string { return gate.DynamicAddress(a) }
+
+// gateHost implements [gate.Host] for one connection.
+type gateHost struct{ c *Conn }
+
+func (h gateHost) Home() *address.Home { return &h.c.r.home }
+
+func (h gateHost) IsRoutingAddress(name address.Name) bool {
+	at := h.c.r.entryAt(name)
+	return at != nil && at.controlOnly
+}
+
+func (h gateHost) IsForeignSource(name address.Name) bool {
+	at := h.c.r.entryAt(name)
+	if at == nil || !at.isDynamicSource() {
+		return false
+	}
+	f := at.fwd.Load()
+	return f.outs.len() > 0 && f.consumerOn(h.c) == nil
+}
+
+func (h gateHost) ResumesSubscription(a *amqp.Attach) bool { return h.c.resumesSubscription(a) }
+
+func (c *Conn) principal() gate.Principal { return c.principalOf(c.remote.Load()) }
+
+// principalOf is principal for a peer whose open may not have been accepted yet.
+func (c *Conn) principalOf(p *remotePeer) gate.Principal {
+	who := gate.Principal{
+		Rights: (*gate.Rights)(p.rights), Tenant: p.tenant, User: c.o.User, Container: p.container,
+		Mark: c.ownerMark, Trust: p.trust, Renewal: c.o.renewal(),
+	}
+	switch {
+	case c.o.Role == RoleEdge:
+		who.Role = gate.Edge
+	case c.o.Role == RoleInterRouter:
+		who.Role = gate.InterRouter
+	case c.o.Broker != "":
+		who.Role = gate.Broker
+	}
+	return who
+}
+
+var tokenRenewal = &gate.Renewal{Address: bearer.Node, Refusal: bearer.ErrUsage}
+
+func (o *ConnOptions) renewal() *gate.Renewal {
+	if o.Token == nil {
+		return nil
+	}
+	return tokenRenewal
+}
+
+// sponsor is "" unless the peer is a restricted edge router; see [gate.Trust.Sponsor].
+func (c *Conn) sponsor() string { return c.remote.Load().trust.Sponsor() }
+
+// admitLink is the gate for a link that the peer attaches. It counts an allowed link of a restricted peer, and logs a denial by policy. The
+// gate is in the reader because that sees attaches and detaches in the peer's order, while the core may lag.
+func (c *lockedConn) admitLink(l *link, a *amqp.Attach) (p gate.Permit) {
+	switch {
+	case c.isListLink(a): // the directory checks each entry
+	case c.isIDLink(a):
+		p, l.tally = c.peerLinks.AdmitClaim(c.principal())
+	default:
+		p, l.tally = c.peerLinks.Admit(gateHost{c.Conn}, c.principal(), a)
+	}
+	l.lacksDeclared = p.LacksDeclared()
+	if d := p.Denied(); d != nil && d.Setting != "" {
+		c.logDenial(a.Role, d)
+	}
+	return p
+}
+
+// logDenial logs and counts a link that policy has refused. peers is the peer's role on the link.
+func (c *Conn) logDenial(peers amqp.Role, d *gate.Denial) {
+	peer := c.remote.Load()
+	c.r.logDeniedLink(&c.o, peer.vhost, peer.denials, peers, d)
+}
+
+// logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's role on the link.
+func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, peers amqp.Role, d *gate.Denial) {
+	if peers == amqp.RoleSender {
+		denials.count(deniedSenders)
+	} else {
+		denials.count(deniedReceivers)
+	}
+	r.logf("POLICY", Info, "[C%d] DENY AMQP Attach %s for user '%s', rhost '%s', vhost '%s'%s", o.ID, d.LogSubject, o.User, incident.HostOnly(o.Host), vhost, d.LogSuffix)
+}
+
+// checkDeclared returns and logs the denial of a link to a name, or returns nil.
+func (r *core) checkDeclared(l *link, name string) *gate.Denial {
+	if !l.lacksDeclared || !r.queues.isDeclaredBeyond(l.conn, name) {
+		return nil
+	}
+	d := gate.DenyDeclared(name)
+	l.conn.logDenial(amqp.RoleReceiver, d)
+	return d
+}
+
+// vouchFor reports whether the peer may state the identities in an attach, which it may rewrite; see [gate.Principal.Vouch].
+func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
+	switch {
+	case c.o.Role != RoleEdge || c.r.opts.Mode != Interior:
+		return true
+	case c.isIDLink(a):
+		return c.principal().VouchForClaim(a, time.Now())
+	}
+	return c.principal().Vouch(a, name, time.Now())
+}
+
+// MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
+func (c *Conn) MayRoute(key address.Key) bool { return c.principal().MayRoute(key) }
+
+// quotaUser returns the name under which brokers keep the quotas of the connection's client.
+func (c *Conn) quotaUser() string {
+	p := c.remote.Load()
+	return queuelink.User(c.o.User, cmp.Or(string(p.tenant), p.policyVhost), incident.HostOnly(c.o.Host))
+}
+
+// applyRights makes the in-link check each message against r.
+func (in *inLink) applyRights(r *Rights) {
+	if r.MaxMessageSize > 0 {
+		in.sizeLimit = int(min(r.MaxMessageSize, math.MaxInt))
+	}
+	in.rights = r
+	if !r.UserIDProxy {
+		in.depth = amqp.DepthProperties
+	}
+}
+
+var (
+	errUserID       = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "user_id proxy violation"}
+	rejectUserID    = amqp.Raw(amqp.AppendRejected(nil, errUserID))
+	rejectOversized = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
+)
+
+// checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set and is not the connection's user.
+// Otherwise it returns nil (CFG U6, RT E55).
+func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
+	id, _, err := s.UserID(payload)
+	switch {
+	case err != nil:
+		return rejectInvalidMessage
+	case len(id) > 0 && string(id) != c.o.User:
+		return rejectUserID
+	}
+	return nil
+}
+
+// refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
+// have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
+func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
+	c.routeBuffered() // forward the earlier messages of this read first
+	c.b.run()
+	p := c.remote.Load()
+	p.denials.count(deniedMessages)
+	c.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}
+	c.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", c.o.ID, in.id, c.disallowed.Why)
+	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // the start of the message has been routed and counted
+	s := c.lock()
+	id := amqp.Serial(t.DeliveryID.V)
+	d := in.sess.in.Get(id)
+	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.receiverSettled) // the sender already has an outcome
+	frameHandler{c.Conn}.closeIn(in)
+	if !gone {
+		in.counts.Deliveries++
+	}
+	if !t.Settled.V && !decided {
+		in.counts.Rejected++
+		in.sess.s.Dispose(amqp.RoleReceiver, id, id, true, rejectOversized)
+	}
+	in.l.Detach(true, nil)
+	s.closeAndLinger(errOversized, closeWait)
+	s.unlock()
+	c.b.scheduleFlush(c.Conn)
+}
+
+var errOversized = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}

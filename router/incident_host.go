@@ -1,0 +1,197 @@
+package router
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/incident"
+)
+
+// The kinds of [Failure].
+const (
+	LinkRefused        = incident.LinkRefused        // the router answered an attach with a detach
+	ConnectionRefused  = incident.ConnectionRefused  // refused before or at its open frame
+	ConnectionFailed   = incident.ConnectionFailed   // ended with an error after its open
+	ConnectorFailed    = incident.ConnectorFailed    // a connection attempt failed, or the connection that it made
+	DuplicateRouter    = incident.DuplicateRouter    // two routers have the id that is in Container
+	MessagesRefused    = incident.MessagesRefused    // message memory ran out; the connection is the one that held the most
+	ConsumerNotResumed = incident.ConsumerNotResumed // messages that a consumer holds did not stay its own through an outage
+	MessagesDropped    = incident.MessagesDropped    // presettled messages, or those of a closed sender, could not wait for their queue
+	TopicBypassed      = incident.TopicBypassed      // messages went straight to consumers before the router knew that the address is a topic
+)
+
+// The kinds of [Event], in addition to the kinds of [Failure].
+const (
+	ConnectionOpened  = incident.ConnectionOpened
+	ConnectionClosed  = incident.ConnectionClosed
+	LinkDetached      = incident.LinkDetached // with an error, by either end
+	RouterStarted     = incident.RouterStarted
+	RouterReached     = incident.RouterReached
+	RouterLost        = incident.RouterLost
+	QueueStopped      = incident.QueueStopped // its senders are blocked
+	QueueResumed      = incident.QueueResumed
+	BrokerWarning     = incident.BrokerWarning
+	SlowConsumer      = incident.SlowConsumer // the router has settled or dropped deliveries on its behalf
+	RequestedChange   = incident.RequestedChange
+	ConfigurationRead = incident.ConfigurationRead
+	CertificateRead   = incident.CertificateRead // a new certificate replaced the old one
+	ProfileWarning    = incident.ProfileWarning  // about the certificates or other files of an sslProfile
+)
+
+// A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.
+type Failure struct {
+	What         string
+	Time         time.Time // of the latest occurrence
+	Count        uint64    // occurrences; those that differ only in the client's port or link name are merged
+	Reason       string    // the error condition and description that were sent or received
+	Where        string    // host:port of the listener or connector as configured
+	ConnectionID uint64    // 0 if the connection never got an identity
+	Host         string    // the peer's host and port
+	Container    string
+	User         string
+	Link         string // the link's name
+	Direction    string // the link's direction as the router sees it: in or out
+	Address      string // the link's address as the peer requested it
+}
+
+// Failures holds the failure counts since the router started, and the recent failures, newest last.
+type Failures struct {
+	LinksRefused, ConnectionsRefused, ConnectionsFailed uint64
+	Recent                                              []Failure
+}
+
+// An Event is an entry of the router's event history, which includes failures. A field that is unknown or does not apply is empty.
+type Event struct {
+	ID      uint64 // increases with each event; a repeated event gets a new ID
+	Failure        // the kind of event and the peer involved
+}
+
+// incidents is the router's history, which any goroutine may use.
+type incidents struct {
+	mu      sync.Mutex
+	history incident.History
+}
+
+// NoteFailure records a failure that happens now in the event history, the counters and the recent failures. A Count above 1 stands
+// for that many occurrences, but adds only 1 to a counter.
+func (r *Router) NoteFailure(f Failure) {
+	entry := incident.Occurred(incident.Failure(f), time.Now())
+	if f.What == MessagesDropped && r.stopping.Load() { // no query will show it
+		r.logf("ROUTER_CORE", Warning, "%d messages to %q are dropped at the shutdown: %s", entry.Count, entry.Address, entry.Reason)
+	}
+	r.incidents.mu.Lock()
+	defer r.incidents.mu.Unlock()
+	r.incidents.history.NoteFailure(entry)
+}
+
+// NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a count.
+func (r *Router) NoteEvent(f Failure) {
+	entry := incident.Occurred(incident.Failure(f), time.Now())
+	r.incidents.mu.Lock()
+	defer r.incidents.mu.Unlock()
+	r.incidents.history.NoteEvent(entry)
+}
+
+// Failures returns the failure counts and the recent failures.
+func (r *Router) Failures() Failures {
+	r.incidents.mu.Lock()
+	defer r.incidents.mu.Unlock()
+	kept := r.incidents.history.Failures()
+	all := Failures{LinksRefused: kept.LinksRefused, ConnectionsRefused: kept.ConnectionsRefused, ConnectionsFailed: kept.ConnectionsFailed}
+	for _, f := range kept.Recent {
+		all.Recent = append(all.Recent, Failure(f))
+	}
+	return all
+}
+
+// Events returns the recent events, newest last, and the number of events that have been evicted.
+func (r *Router) Events() (all []Event, lost uint64) {
+	r.incidents.mu.Lock()
+	defer r.incidents.mu.Unlock()
+	kept, lost := r.incidents.history.Events()
+	for _, e := range kept {
+		all = append(all, Event{e.ID, Failure(e.Failure)})
+	}
+	return all, lost
+}
+
+// peerEvent returns an event that describes the peer of c.
+func (c *Conn) peerEvent(what, reason string) Failure {
+	return Failure{What: what, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+}
+
+// configuredHostPort returns the host:port of the connection's listener or connector, as configured.
+func (c *Conn) configuredHostPort() string {
+	if c.o.Incoming {
+		return c.o.Listener
+	}
+	return c.o.Host
+}
+
+// noteRefused records a refused link. setting names the policy setting that refused it, or is "".
+func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	r.endTurn(&l.turn)
+	c, reason, direction := l.conn, e.Description, "in"
+	if e.Condition != "" {
+		reason = e.Error()
+	}
+	if e == gate.ErrForbidden && c.o.Incoming {
+		reason += fmt.Sprintf(" (the peer is a router, but this listener has role %s)", c.o.Role)
+	}
+	if rights := c.remote.Load().rights; setting != "" && rights != nil {
+		reason += ": " + setting + " of " + rights.Group
+	}
+	if l.out != nil {
+		direction = "out"
+	}
+	f := c.peerEvent(LinkRefused, reason)
+	f.Link, f.Direction, f.Address = l.l.Name, direction, gate.TerminusOf(a).Address
+	r.NoteFailure(f)
+}
+
+// closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.
+func (c *Conn) closeReason() string {
+	switch e := c.Error(); {
+	case e != nil:
+		return e.Error()
+	case c.killed.Load():
+		return "closed by management request"
+	case c.SeenOff():
+		return "asked to reconnect"
+	case !c.in.closed:
+		return "the peer disconnected without a close frame"
+	}
+	return ""
+}
+
+// noteDetached records the event of a link that was detached with an error.
+func (c *Conn) noteDetached(l *link, said *amqp.Error) {
+	f := c.peerEvent(LinkDetached, said.Error())
+	f.Link, f.Direction = l.l.Name, "in"
+	var a *addressEntry
+	if l.in != nil {
+		a = l.in.addr.Load()
+	} else {
+		f.Direction, a = "out", l.out.addr
+	}
+	if a != nil {
+		f.Address = a.key.Text()
+	}
+	c.r.NoteEvent(f)
+}
+
+// noteReachability records the event of a router becoming reachable or unreachable.
+func (r *core) noteReachability(n *node) {
+	f := Failure{What: RouterLost, Container: n.id, Reason: "no route to it"}
+	switch rt := n.route.Load(); {
+	case rt.via == nil:
+	case rt.info.NextHop == "":
+		f.What, f.Reason = RouterReached, fmt.Sprintf("direct neighbour, cost %d", rt.cost)
+	default:
+		f.What, f.Reason = RouterReached, fmt.Sprintf("through %s, cost %d", rt.info.NextHop, rt.cost)
+	}
+	r.NoteEvent(f)
+}

@@ -1,0 +1,180 @@
+package gate
+
+import (
+	"cmp"
+	"crypto/rand"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the gate's rules about what an edge router may host (QUEUE 2.10).
+
+// Trust says how far policy limits an edge router. The zero value is full trust.
+type Trust struct {
+	confinement string // its user and group, if they limit it in any way
+	sponsor     string
+}
+
+// TrustOf returns the trust in an edge router. One that may receive from any address and manage the network states its own lists. All its
+// interior routers must agree on that, whatever their release.
+func TrustOf(who Principal) Trust {
+	r := who.Rights
+	if r == nil {
+		return Trust{}
+	}
+	name, may := who.User+" in "+r.Group, r.Permissions(who.Tenant)
+	switch {
+	case !may.Change || may.Scope != access.Network || !hasAllAfter(r.Sources, "", who.User):
+		return Trust{confinement: name, sponsor: name}
+	case !who.UsesAll() || (r.Hosted != nil && !hasAllAfter(r.Hosted, "", who.User)):
+		return Trust{confinement: name}
+	}
+	return Trust{}
+}
+
+// IsConfined reports whether the edge router's links and lists must be checked.
+func (t Trust) IsConfined() bool { return t.confinement != "" }
+
+// Sponsor returns the value of [directory.Source.Sponsor] for the edge router's records: "" if it states its own lists.
+func (t Trust) Sponsor() string { return t.sponsor }
+
+// anyWord is a word that no policy spells out, so that only a wildcard matches it.
+var anyWord = "\x00" + rand.Text()
+
+// hasAllAfter reports whether the list has every name that continues a text. A pattern may require a number of words, so it
+// tests continuations of several lengths.
+func hasAllAfter(list *address.List, text, user string) bool {
+	return !slices.ContainsFunc([]int{0, 1, 2, 3, 32}, func(more int) bool {
+		return !list.Has(text+anyWord+strings.Repeat("/"+anyWord, more), user)
+	})
+}
+
+// hasTemplate reports whether the list has the names that a template's prefix matches. The prefix is in normal form, which does
+// not say how its words were separated: it is enough that the list has them with dots, or with slashes.
+func hasTemplate(list *address.List, prefix, user string) bool {
+	words := strings.Split(prefix, ".")
+	if i := slices.Index(words, "#"); i >= 0 {
+		words = words[:i]
+	}
+	if len(words) == 0 {
+		return hasAllAfter(list, "", user)
+	}
+	for i, word := range words {
+		if word == "*" {
+			words[i] = anyWord
+		}
+	}
+	return slices.ContainsFunc([]string{".", "/"}, func(separator string) bool {
+		name := strings.Join(words, separator)
+		return list.Has(name, user) && hasAllAfter(list, name+"/", user) && hasAllAfter(list, name+".", user) &&
+			(!queuelink.IsOpenPrefix(name) || hasAllAfter(list, name, user))
+	})
+}
+
+// hasQueue reports whether the list has a queue or topic. For a declared subscription to a wildcard, it must have all the topics.
+func hasQueue(list *address.List, name, user string) bool {
+	if who := (Principal{User: user}); !who.allowsDeclaredWildcard(list, name) {
+		topic, _, _ := queuelink.SplitDeclared(name)
+		head, _ := address.Pattern(topic).Head()
+		if !hasTemplate(list, queuelink.TemplatePrefix(head), user) {
+			return false
+		}
+	}
+	return list.Has(name, user)
+}
+
+// hostingLists returns the lists that must have a hosted name. A host both receives the name's messages and delivers them.
+func (r *Rights) hostingLists() (receives, delivers *address.List) {
+	return cmp.Or(r.Hosted, r.Sources), cmp.Or(r.Hosted, r.Targets)
+}
+
+// MayHost reports whether policy lets an edge router announce a record.
+func (who Principal) MayHost(rec queuelink.Record) bool {
+	rights, user := who.Rights, who.User
+	switch {
+	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.Starting:
+		return true
+	case rec.Kind == queuelink.Serves, isTemporary(rec.Name):
+		return who.Trust.sponsor == ""
+	}
+	receives, delivers := rights.hostingLists()
+	if rec.Kind.OfTemplate() {
+		return hasTemplate(receives, rec.Name, user) && hasTemplate(delivers, rec.Name, user)
+	}
+	topic, _, declared := queuelink.SplitDeclared(rec.Name) // whoever may publish to it can fill its subscriptions
+	return hasQueue(receives, rec.Name, user) && (delivers.Has(rec.Name, user) || (declared && delivers.Has(topic, user)))
+}
+
+// MayList is MayHost for an entry of the edge router's own list.
+func (who Principal) MayList(key directory.Key) bool {
+	rec := queuelink.Record{Kind: queuelink.Live, Name: key.Name}
+	if key.Template {
+		rec.Kind = queuelink.Template
+	}
+	return who.MayHost(rec)
+}
+
+// MayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
+// of a temporary node states the host that has created it.
+func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
+	creator, _, _ := queuelink.ParseTemporaryName(name)
+	return name == "" || name == queuelink.AnyTopic || creator == host || who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
+}
+
+// MayServeRoute reports whether the link route of a restricted edge router may take a client's link.
+func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
+	if !who.Trust.IsConfined() {
+		return true
+	}
+	if a.Coordinator != nil {
+		name = address.NameOf(queuelink.Coordinator)
+	}
+	list, delivers := who.Rights.hostingLists()
+	if a.Role == amqp.RoleReceiver && a.Source != nil {
+		list = delivers
+	}
+	return list.Has(name.String(), who.User) || list.Has(strings.TrimPrefix(name.String(), string(who.Tenant)), who.User)
+}
+
+// MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
+func (who Principal) MayRoute(key address.Key) bool {
+	if !who.Trust.IsConfined() {
+		return true
+	}
+	sends, pattern, _ := key.Route()
+	list, delivers := who.Rights.hostingLists()
+	head, _ := pattern.Head()
+	head = address.Trim(strings.TrimPrefix(head, string(who.Tenant)))
+	if !sends && head != queuelink.AnyTopic {
+		list = delivers
+	}
+	return slices.ContainsFunc([]string{head, strings.ReplaceAll(head, ".", "/"), strings.ReplaceAll(head, "/", ".")}, func(start string) bool {
+		return list.Has(start, who.User) || list.Enters(address.Space(start+"/"), who.User) || list.Enters(address.Space(start+"."), who.User) || start == ""
+	})
+}
+
+// MayUseWaypoint reports whether a restricted edge router may ask for the waypoint of a queue.
+func (who Principal) MayUseWaypoint(home *address.Home, name string) bool {
+	_, refusal := who.CheckSend(home, name)
+	return refusal == nil || who.Rights.Sources.Has(name, who.User)
+}
+
+// MayLearnRoute reports whether the policy of an edge router allows the prefix or pattern of a link route, taken as an address.
+func (who Principal) MayLearnRoute(key address.Key) bool {
+	rights := who.Rights
+	if rights == nil {
+		return true
+	}
+	sends, pattern, _ := key.Route()
+	list := rights.Sources
+	if sends {
+		list = rights.Targets
+	}
+	return list.Has(key.Text(), who.User) || list.Has(string(pattern), who.User) || list.Has(key.Text()+".#", who.User)
+}

@@ -1,0 +1,134 @@
+package gate
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// An edge router states who its clients are, in the properties of its links. Its interior router checks all of that here (QUEUE 2.10).
+
+// ErrForeignIdentity refuses an attach for which [Principal.Vouch] reports false.
+var ErrForeignIdentity = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
+	Description: "link disallowed by local policy: the edge router may not act for that router or tenant"}
+
+// A statement is the attach of an edge router, while its identities are checked.
+type statement struct {
+	Principal
+	attach  *amqp.Attach
+	address address.Name
+	now     time.Time
+	mark    string // a hash of the confinement, in hexadecimal
+}
+
+func (who Principal) statementOf(a *amqp.Attach, name address.Name, now time.Time) statement {
+	s := statement{Principal: who, attach: a, address: name, now: now}
+	if who.Trust.IsConfined() {
+		s.mark = fmt.Sprintf("%x", sha256.Sum256([]byte(who.Trust.confinement)))
+	}
+	return s
+}
+
+// Vouch reports whether an edge router may state the identities in an attach. It rewrites those of a restricted one, which cannot be
+// verified, so that they belong to no other peer.
+func (who Principal) Vouch(a *amqp.Attach, name address.Name, now time.Time) bool {
+	s := who.statementOf(a, name, now)
+	switch _, isBrokerLink := queuelink.ParseAddress(TerminusOf(a).Address); {
+	case isBrokerLink:
+		s.confineSubscriber()
+		return s.checkRouter() && s.checkUser()
+	case who.Trust.IsConfined():
+		s.confineRoutedLink()
+	}
+	return true
+}
+
+// VouchForClaim is [Principal.Vouch] for the link of a claim for a client id.
+func (who Principal) VouchForClaim(a *amqp.Attach, now time.Time) bool {
+	s := who.statementOf(a, address.Name{}, now)
+	return s.checkClaim()
+}
+
+// actsFor reports whether a restricted edge router has a part in a tenant.
+func (s *statement) actsFor(tenant string) bool {
+	space := address.Space(tenant)
+	if s.Tenant != "" {
+		return space == s.Tenant
+	}
+	return s.Rights.Sources.Enters(space, s.User) || s.Rights.Targets.Enters(space, s.User)
+}
+
+// checkRouter refuses the name of another router, whose consumers a broker would displace. A restricted edge router chooses its own id too.
+func (s *statement) checkRouter() bool {
+	named, ok := queuelink.ParseBinding(s.attach.Properties)
+	if ok && named.Router != s.Container {
+		return false
+	}
+	if ok && s.Trust.IsConfined() {
+		named.Router = queuelink.Identifier(named.Router + " " + s.mark[:16])
+		s.attach.Properties = named.AddTo(s.attach.Properties)
+	}
+	return true
+}
+
+// checkUser keeps a restricted edge router from the quotas of other users and tenants, and from the subscriptions of other tenants.
+func (s *statement) checkUser() bool {
+	if !s.Trust.IsConfined() {
+		return true
+	}
+	s.attach.Properties = queuelink.Sponsored(s.attach.Properties, s.address.String(), s.mark[:8], s.actsFor)
+	tenant := queuelink.ParseTopicClient(s.attach.Properties).Tenant
+	return tenant == "" || isTemporary(s.address.String()) || s.actsFor(tenant)
+}
+
+// confineSubscriber keeps a wildcard within the edge router's sources. A restricted one can neither take over from the network's users nor
+// state a future time.
+func (s *statement) confineSubscriber() {
+	stated := queuelink.ParseSubscriber(s.attach.Properties)
+	who := stated
+	if s.attach.Role == amqp.RoleReceiver && s.Rights != nil && who.Grant >= 0 {
+		if own := s.Grant(s.address.String()); own < 0 || own > who.Grant {
+			who.Grant = own
+		}
+	}
+	if s.Trust.IsConfined() && who.Since != 0 {
+		who.Since, who.Sponsor = min(who.Since, s.now.UnixNano()), s.mark[:32]
+	}
+	if who != stated {
+		s.attach.Properties = who.AddTo(s.attach.Properties)
+	}
+}
+
+// checkClaim applies policy to the claim for a client id. A restricted edge router can neither act for another user nor make its client the
+// older one.
+func (s *statement) checkClaim() bool {
+	claim, host, ok := queuelink.ParseIDClaim(s.attach.Properties)
+	if ok && s.Trust.IsConfined() {
+		if claim.Tenant != "" && !hasAllAfter(s.Rights.Sources, claim.Tenant, s.User) {
+			return false
+		}
+		claim.User = fmt.Sprintf("\x00%x", sha256.Sum256([]byte(s.Trust.confinement+"\x00"+claim.User)))
+		claim.Since = s.now.UnixMilli()
+		s.attach.Properties = claim.Properties(host)
+	}
+	return s.MayHoldClientID(claim.ID)
+}
+
+// confineRoutedLink keeps a restricted edge router from other tenants' coordinators, and from posing as another's replication bridge.
+func (s *statement) confineRoutedLink() {
+	if tenant := queuelink.ParseTenant(s.attach.Properties); tenant != "" && !s.actsFor(tenant) {
+		s.attach.Properties = queuelink.WithTenant(s.attach.Properties, "")
+	}
+	origin, rest := queuelink.CutOrigin(s.attach.Properties)
+	s.attach.Properties = rest
+	if origin.Router == s.Container && s.Rights.Sources.Has(s.Container, s.User) {
+		if origin.User != "" {
+			origin.User = s.User
+		}
+		s.attach.Properties = origin.AddTo(rest)
+	}
+}

@@ -1,0 +1,64 @@
+package gate
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// A Permit is the gate's decision about an attach. The zero value allows a link without an address.
+type Permit struct {
+	denied, deniedIfRouted           *Denial
+	name                             address.Name
+	notFound                         *amqp.Error
+	tooLong, routable, lacksDeclared bool
+}
+
+// Denied returns why the attach is refused, or nil.
+func (p Permit) Denied() *Denial { return p.denied }
+
+// Name returns the network-wide form of the address that was checked; see [RequestedAddress].
+func (p Permit) Name() address.Name { return p.name }
+
+// IsTooLong reports whether the name is past the limits, so that only a queue that already has it may take the link.
+func (p Permit) IsTooLong() bool { return p.tooLong }
+
+// IsRoutable reports false if no link route may take the link. A receiver without a source may then look only at embedded brokers, where
+// [Principal.MayReceiveFrom] checks the topic that it finds.
+func (p Permit) IsRoutable() bool { return p.routable }
+
+// DeniedIfRouted returns the denial that applies if a link route takes the link, or nil.
+func (p Permit) DeniedIfRouted() *Denial { return p.deniedIfRouted }
+
+// LacksDeclared reports whether the link must be refused once its name is known as a declared subscription.
+func (p Permit) LacksDeclared() bool { return p.lacksDeclared }
+
+// AfterSearch returns the permit of a receiver without a source, for which the brokers have no subscription.
+func (p Permit) AfterSearch(refusal *amqp.Error) Permit {
+	p.notFound = refusal
+	return p
+}
+
+// NotFound returns the refusal from [Permit.AfterSearch], which applies unless a link route takes the link, or nil.
+func (p Permit) NotFound() *amqp.Error { return p.notFound }
+
+// ForNode returns the permit of a dynamic terminus, for which the router has named a node.
+func (p Permit) ForNode(name string) Permit {
+	p.name = address.NameOf(name)
+	return p
+}
+
+// A Denial describes an attach that the gate refuses, for the peer and for the operator.
+type Denial struct {
+	Err                   *amqp.Error // the error sent to the peer
+	Setting               string      // the setting that refused the link, with its value if that is a number; "" = it is not policy
+	LogSubject, LogSuffix string      // the parts of the log line (CFG P23) before and after the user, host and vhost
+}
+
+// The errors that the peer receives when the gate refuses an attach (CFG 7.3).
+var (
+	ErrTooManyLinks = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "link disallowed by local policy"}
+	ErrUnauthorized = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "link disallowed by local policy"}
+)
+
+// ErrForbidden refuses a link that is reserved for routers (RT 1.4).
+var ErrForbidden = &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}

@@ -1,0 +1,62 @@
+package gate
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
+)
+
+var errTarget = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "policy violation on target"}
+
+// CheckTarget returns the network-wide name of the address to which the peer sends an anonymous message or asks for a reply, or the
+// reason why it may not (CFG P21). A tenant's targets may list the address with the tenant prefix.
+func (who Principal) CheckTarget(written string) (address.Name, *amqp.Error) {
+	name, full, err := who.Tenant.Parse(written)
+	if err != nil {
+		return address.Name{}, InvalidAddress(err)
+	}
+	if r := who.Renewal; r != nil && !who.Role.ofRouters() && name.String() == r.Address {
+		return full, r.Refusal
+	}
+	if r := who.Rights; r != nil && !who.mayUse(r.Targets, written, name) && !who.mayUse(r.Targets, full.String(), full) {
+		return full, errTarget
+	}
+	return full, nil
+}
+
+// CheckSend is [Principal.CheckTarget] for a message that the router at home forwards. It also keeps the peer from the agents that it may
+// not use.
+func (who Principal) CheckSend(home *address.Home, written string) (address.Name, *amqp.Error) {
+	name, err := who.CheckTarget(written)
+	if err == errTarget && who.Role == Edge && access.NamesReplies(name) { // whatever its targets, an edge router can answer
+		err = nil
+	}
+	if err == nil && who.agentRefusal(home, name) != "" {
+		err = errTarget
+	}
+	return name, err
+}
+
+// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". A request to another
+// agent carries only the withheld permissions, and earlier releases ignore that. So only a peer that may change the whole network reaches one.
+func (who Principal) agentRefusal(home *address.Home, to address.Name) (setting string) {
+	if !access.NamesAgent(to.String()) {
+		return ""
+	}
+	may := who.Rights.Permissions(who.Tenant)
+	key, _ := home.KeyOf(to, '0')
+	local := key == address.NewKey(address.Local, access.Agent) || key == address.NewKey(address.Local, access.InternalAgent) ||
+		key == address.MobileKey('0', access.Agent)
+	switch {
+	case may.Scope == access.None, !local && may.Scope != access.Network:
+		return "managementScope " + may.Scope.String()
+	case !local && !may.Change:
+		return "allowManagementChanges"
+	}
+	return ""
+}
+
+var errTenantAgent = &amqp.Error{
+	Condition:   amqp.ErrCondUnauthorizedAccess,
+	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
+}

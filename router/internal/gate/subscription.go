@@ -1,0 +1,95 @@
+package gate
+
+import (
+	"fmt"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the rules about subscriptions: whose they are, and which topics they may get (QUEUE 7.10, 7.11, 7.13).
+
+// MayHoldClientID reports whether the peer may hold a client id.
+func (who Principal) MayHoldClientID(id string) bool {
+	r := who.Rights
+	return r == nil || r.ClientIDs == nil || r.ClientIDs.HasText(id, who.User)
+}
+
+// checkClientID refuses a receiver that names a durable or shared subscription which policy does not give to the principal. routed says
+// that a link route takes the link. That appends the container id to the link's name, where a shared subscription's broker does not read it.
+func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
+	if who.Rights.ClientIDs == nil || a.Role != amqp.RoleReceiver {
+		return nil
+	}
+	source := a.Source
+	if source == nil {
+		source = queuelink.ResumingSource(a)
+	}
+	client := queuelink.TopicClient{Container: who.Container, Name: queuelink.SubscriptionName(a.Name, source)}
+	if queuelink.Reserved(source.Address.V) { // an edge router's link for its client, which has no name at a queue
+		if client = queuelink.ParseTopicClient(a.Properties); client == (queuelink.TopicClient{}) {
+			return nil
+		}
+	}
+	what, id := "client id", client.Container
+	if queuelink.IsGlobal(source) || (routed && queuelink.IsShared(source)) {
+		what, id = "subscription name", client.Name
+	}
+	if (!queuelink.IsDurable(source) && !queuelink.IsShared(source)) || who.Rights.ClientIDs.HasText(id, who.User) {
+		return nil
+	}
+	return &Denial{
+		Err:     &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: this user may not use the %s %q", what, id)},
+		Setting: "clientIds", LogSubject: "receiver link '" + source.Address.V + "'", LogSuffix: " based on " + what + " '" + id + "'",
+	}
+}
+
+// OwnsNames reports whether the parts fit a name, and none of the names that they yield can belong to a client id that policy denies the peer.
+func (who Principal) OwnsNames(parts queuelink.NameParts, name string) bool {
+	if _, _, ok := parts.Names(name); !ok {
+		return false
+	}
+	rights := who.Rights
+	return rights == nil || rights.ClientIDs == nil ||
+		(!strings.Contains(name[:parts.Link], "@") && who.MayHoldClientID(name[parts.Link+1:parts.Client]))
+}
+
+// MayReceiveFrom reports whether policy lets the client receive from the topic of a subscription that a broker has found.
+func (who Principal) MayReceiveFrom(found *amqp.Source) bool {
+	return who.Rights == nil || who.Rights.Sources.Has(strings.TrimPrefix(found.Address.V, string(who.Tenant)), who.User)
+}
+
+// Grant returns what the principal's policy says about a wildcard, which includes its tenant.
+func (who Principal) Grant(name string) queuelink.Grant {
+	if who.Rights == nil {
+		return queuelink.GrantOf(name, who.Tenant, nil, true, who.User)
+	}
+	return queuelink.GrantOf(name, who.Tenant, who.Rights.Sources, false, who.User)
+}
+
+// A wildcard among the sources does not open a topic's declared subscriptions (QUEUE 7.13). Other addresses may have the form TOPIC::NAME
+// too, so the gate only marks the link. It is refused when the name is known as a subscription, which may be after the attach.
+
+// LacksDeclared reports whether policy refuses an attach if its address is a declared subscription.
+func (who Principal) LacksDeclared(a *amqp.Attach) bool {
+	return who.Rights != nil && a.Role == amqp.RoleReceiver &&
+		queuelink.LacksDeclared(who.Rights.Sources, address.Plain(RequestedAddress(a)), who.User)
+}
+
+// DenyDeclared returns the denial of a link that lacks the right to a declared subscription.
+func DenyDeclared(name string) *Denial {
+	return &Denial{ErrUnauthorized, "a declared subscription needs an item with '::' among the sources", "receiver link '" + name + "'", ".  A declared subscription needs an item with '::'"}
+}
+
+// allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription, and the sources or targets neither list it
+// nor allow all its topics. A message that is sent there may name any topic as its own.
+func (who Principal) allowsDeclaredWildcard(list *address.List, name string) bool {
+	topic, _, ok := queuelink.SplitDeclared(name)
+	if !ok || !queuelink.IsWildcard(topic) || list.HasExactly(name) {
+		return true
+	}
+	exact, covered := list.Covers(address.Pattern(topic), who.User)
+	return covered && exact <= max(0, int(queuelink.Grant(0).ExactBytes(string(who.Tenant)+topic))-len(who.Tenant))
+}

@@ -1,0 +1,108 @@
+// Package incident keeps a router's recent failures and events, for its operator.
+//
+// Peers cause most entries and choose some of their texts. So the package decides which occurrences count as one entry, which entry a new
+// one evicts, and how much of a text is kept. The router describes the peer, and supplies the time and the lock.
+package incident
+
+import (
+	"strings"
+	"time"
+
+	"qdrouter/internal/base/safetext"
+)
+
+// The kinds of [Failure]. Package router documents them.
+const (
+	LinkRefused        = "link refused"
+	ConnectionRefused  = "connection refused"
+	ConnectionFailed   = "connection failed"
+	ConnectorFailed    = "connector failed"
+	DuplicateRouter    = "router id twice"
+	MessagesRefused    = "messages refused"
+	ConsumerNotResumed = "consumer not resumed"
+	MessagesDropped    = "messages dropped"
+	TopicBypassed      = "topic bypassed"
+)
+
+// The kinds of [Event], in addition to the kinds of [Failure].
+const (
+	ConnectionOpened  = "connection opened"
+	ConnectionClosed  = "connection closed"
+	LinkDetached      = "link detached"
+	RouterStarted     = "router started"
+	RouterReached     = "router reached"
+	RouterLost        = "router lost"
+	QueueStopped      = "queue stopped"
+	QueueResumed      = "queue resumed"
+	BrokerWarning     = "broker warning"
+	SlowConsumer      = "slow consumer"
+	RequestedChange   = "change by request"
+	ConfigurationRead = "configuration read"
+	CertificateRead   = "certificate read"
+	ProfileWarning    = "profile warning"
+)
+
+// A Failure is one entry. It has the fields of the released type router.Failure, which documents them and converts to it.
+type Failure struct {
+	What                     string
+	Time                     time.Time
+	Count                    uint64
+	Reason, Where            string
+	ConnectionID             uint64
+	Host, Container, User    string
+	Link, Direction, Address string
+}
+
+// repeats reports whether f and g are occurrences of the same failure.
+func (f *Failure) repeats(g *Failure) bool {
+	return f.What == g.What && sameClient(f.Container, g.Container) && f.Reason == g.Reason && f.Where == g.Where &&
+		HostOnly(f.Host) == HostOnly(g.Host) && f.User == g.User && f.Direction == g.Direction && f.Address == g.Address
+}
+
+// sameClient reports whether two container ids may belong to one client. Many libraries generate a new id for each connection.
+func sameClient(a, b string) bool { return a == b || (looksGenerated(a) && looksGenerated(b)) }
+
+// looksGenerated reports whether a name looks random: a UUID, or at least 32 characters that mix digits with letters of both cases.
+func looksGenerated(name string) bool {
+	if len(name) < 32 {
+		return false
+	}
+	var lower, upper, digits, hex, hyphens, others int
+	for _, c := range []byte(name) {
+		switch {
+		case c >= '0' && c <= '9':
+			digits++
+		case c >= 'a' && c <= 'z':
+			lower++
+		case c >= 'A' && c <= 'Z':
+			upper++
+		case c == '-':
+			hyphens++
+		case c != '_':
+			others++
+		}
+		if c|0x20 >= 'a' && c|0x20 <= 'f' {
+			hex++
+		}
+	}
+	uuid := len(name) == 36 && hyphens == 4 && digits+hex == 32
+	return uuid || (others == 0 && lower > 0 && upper > 0 && digits > 0)
+}
+
+// HostOnly removes the port from hostPort. An IPv6 address has no brackets here (CFG L18).
+func HostOnly(hostPort string) string {
+	if i := strings.LastIndexByte(hostPort, ':'); i >= 0 {
+		return hostPort[:i]
+	}
+	return hostPort
+}
+
+// maxFailureText limits each text of a failure, in bytes, because peers choose some of them.
+const maxFailureText = 256
+
+// sanitize truncates the texts of a failure and masks the secrets in them.
+func (f *Failure) sanitize() {
+	for _, text := range []*string{&f.Reason, &f.Where, &f.Host, &f.Container, &f.User, &f.Link, &f.Address} {
+		*text = safetext.Truncate(safetext.Redact(*text), maxFailureText)
+	}
+}
