@@ -36,6 +36,9 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
 				latest, found = id, true
 				touched++
+				if st.state != nil && e.out.leaveToCommit(st, d) {
+					continue
+				}
 				state, code := state, code
 				if verbatim != nil && st.fromQueue() && (code != amqp.CodeReleased || !st.mayReturnBatch()) {
 					state = verbatim
@@ -50,7 +53,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					code, _ = amqp.StateCode(state)
 				}
 				e.reportProgress(st, state, code)
-				e.handleReceiverDisposition(st, state, code, d.Settled, &run)
+				e.out.handleReceiverDisposition(st, state, code, d.Settled, &run, e.in.b)
 			}
 			e.out.flushSettleRun(&run, e.in.b.second)
 			if ack != nil && sess.abandoned.Hit(first, last, touched-before, ack.state) {
@@ -102,15 +105,14 @@ func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state a
 // handleReceiverDisposition applies a receiver's disposition to one copy and reports it to the sender's side (RT F70, F76). code is
 // the descriptor code of state. A settled copy is added to run, which the caller must flush. From a router, an unsettled
 // disposition without a state only reports an unresponsive consumer.
-func (e frameHandler) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun) {
-	b := e.in.b
+func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
 	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
 		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
-		b.scheduleFlush(e.Conn)
+		b.scheduleFlush(c.Conn)
 		settled = true
 	}
-	if state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters() {
-		e.out.noteRemoteUnresponsive(st, b.now)
+	if state == nil && !settled && st.out.pair == nil && c.o.Role.OfRouters() {
+		c.noteRemoteUnresponsive(st, b.now)
 		return
 	}
 	if st.isUnicast() {
@@ -132,13 +134,13 @@ func (e frameHandler) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw
 			st.state = state
 		}
 	} else if code == amqp.CodeDeclared { // counts as rejected: RT F37
-		e.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", e.o.ID, st.out.id)
+		c.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", c.o.ID, st.out.id)
 	}
 	if !settled {
 		b.reportOutcome(st, state, false)
 		return
 	}
-	e.out.settleCopy(run, st, code, b.second)
+	c.settleCopy(run, st, code, b.second)
 	b.reportOutcome(st, state, true)
 }
 

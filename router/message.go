@@ -83,6 +83,9 @@ func (c *connReader) parseMessage(m *message) {
 	} else if n := len(c.b.messages); n < 2 || !m.reuseParse(&c.b.messages[n-2]) {
 		c.parseSections(m, true)
 	}
+	if m.in.toCoordinator {
+		c.noteCommit(m)
+	}
 	if c.tracing != nil {
 		c.beginSpan(m)
 	}

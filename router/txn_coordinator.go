@@ -33,6 +33,7 @@ var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
 // attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
+	l.in.toCoordinator = true
 	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !r.postCall(func(*core) { x.handleRequest(q) }) {

@@ -15,7 +15,7 @@ import (
 
 var rejectSecondBroker = rejection(queuelink.UnknownID, txn.SecondBroker)
 
-// A sendID names an incoming delivery, also after its link has ended.
+// A sendID names a delivery, also after its link has ended.
 type sendID struct {
 	sess *session
 	id   amqp.Serial

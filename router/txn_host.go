@@ -35,6 +35,7 @@ type transaction struct {
 	charged     int                 // bytes charged to the connection for the deferred messages
 	request     *coordinatorRequest // its discharge; nil if the client has detached
 	rateWait    rateWait
+	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
 }
 
 // findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
@@ -128,6 +129,7 @@ func (t *transaction) Waiting(still func() bool) {
 // Done ends the deferred work, and answers the client. A rollback that it has asked for is accepted whatever the result is.
 func (t *transaction) Done(committed bool, err *amqp.Error) {
 	x := t.coordinator
+	t.applyLateDispositions()
 	x.r.endDeferred(x.conn, t, committed)
 	switch {
 	case t.request == nil:

@@ -9,6 +9,8 @@
 //   - no link that has carried work, and no control link, has ended (discharge.checkLinks, [Control.Fail]);
 //   - the broker has as many pieces as the commit states. They travel on other links, and may be reordered or lost.
 //
+// From its commit until its result, nothing takes an acknowledgement out of it ([Transaction.OwnsAcknowledgements]).
+//
 // For an external broker the router can only veto the commit; see [External].
 //
 // The lock of the client's connection must be held for every method, except those that say that they run in the core.
@@ -126,7 +128,8 @@ func (c *Client) Check(require func(holds bool, rule string)) {
 type phase uint8
 
 const (
-	working phase = iota
+	working    phase = iota
+	commitRead       // the commit has been read, but messages that preceded it may not have been counted yet
 	committing
 	rollingBack
 )
@@ -189,6 +192,15 @@ func (t *Transaction) Paths() (all []Path) {
 		all = append(all, b.paths...)
 	}
 	return all
+}
+
+// NoteCommit records the place of the commit among the connection's frames. Seal follows later.
+func (t *Transaction) NoteCommit() { t.phase = max(t.phase, commitRead) }
+
+// OwnsAcknowledgements reports whether a new disposition for a delivery that is acknowledged in t must wait for the result. It could reach the
+// broker before the commit, which would then take effect without that delivery (QUEUE 5.5).
+func (t *Transaction) OwnsAcknowledgements() bool {
+	return t.phase == commitRead || t.phase == committing
 }
 
 // Seal ends the transaction's work. Discharge must follow.

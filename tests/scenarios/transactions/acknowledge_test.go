@@ -68,3 +68,34 @@ func TestAcknowledgementRepeatedAfterRollbackIsIgnored(t *testing.T) {
 		consumer.ExpectOnly()
 	})
 }
+
+// QUEUE 5.5: a disposition directly behind a commit has an effect only if that fails.
+func TestCommitOwnsItsAcknowledgements(t *testing.T) {
+	onBothListeners(t, func(t *Simulation, connect func() *Session) {
+		s := connect()
+		producer, consumer, controller := s.Sender(Named, "q"), s.Receiver("q"), s.Controller()
+		commitAnd := func(x *Txn, dispose func(*Delivery, amqp.Raw), state amqp.Raw) (commit *Delivery) {
+			producer.Put(Text("input"))
+			d := consumer.Fetch("input")
+			d.Update(x.State(amqp.StateAccepted))
+			s.Conn.Batch(func() {
+				commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+				dispose(d, state)
+			})
+			return commit
+		}
+		for _, dispose := range []func(*Delivery, amqp.Raw){(*Delivery).Settle, (*Delivery).Update} {
+			other := controller.Declare()
+			for _, state := range []amqp.Raw{nil, amqp.StateReleased, StateFailed, other.State(amqp.StateReleased)} {
+				commitAnd(controller.Declare(), dispose, state).ExpectOutcome(amqp.CodeAccepted)
+			}
+			other.Rollback()
+			consumer.ExpectOnly()
+
+			failed := controller.Declare()
+			s.Sender(Anonymous, "nowhere").Send(Text("refused"), failed.Enlist).Outcome()
+			commitAnd(failed, dispose, amqp.StateReleased).ExpectOutcome(amqp.CodeRejected)
+			Accept(consumer.Fetch("input"))
+		}
+	})
+}

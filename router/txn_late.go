@@ -1,0 +1,82 @@
+package router
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A commit goes through the core and a control link, and a disposition straight to its broker. This file keeps them in order.
+
+// A lateDisposition has followed the commit of the transaction in which its delivery is acknowledged. It matters if the commit fails.
+type lateDisposition struct {
+	outcome amqp.Raw // may be nil
+	settled bool
+}
+
+// maxLateOutcome is the size above which such an outcome is shortened, because nothing is charged for it.
+const maxLateOutcome = 256
+
+// noteCommit is called for a request to the router's coordinator, before the next frame is read.
+func (c *connReader) noteCommit(m *message) {
+	request, err := queuelink.ParseRequest(m.payload)
+	if err != nil || request.Declare || request.Fail {
+		return
+	}
+	defer c.unlock()
+	if t, _ := c.lock().findTransaction(request.ID); t != nil && t.coordinator.link == &m.in.link {
+		t.NoteCommit()
+	}
+}
+
+// leaveToCommit reports whether a commit owns the copy, and then keeps its receiver's disposition d.
+func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
+	if c.transactions == nil || !isTransactional(st.state) || bytes.Equal(d.State, st.state) {
+		return false
+	}
+	id, _ := queuelink.ParseState(st.state)
+	t, _ := c.findTransaction(id)
+	if t == nil || !t.OwnsAcknowledgements() {
+		return false
+	}
+	at := sendID{st.out.sess, st.id}
+	late := t.late[at]
+	late.settled = late.settled || d.Settled
+	switch code, _ := amqp.StateCode(d.State); {
+	case code == amqp.CodeTransactionalState:
+		if other, _ := queuelink.ParseState(d.State); other != id {
+			c.failWork(d.State, "it has acknowledged a message that belongs to a commit in progress")
+		}
+	case !isTerminal(code), late.outcome != nil:
+	case len(d.State) > maxLateOutcome:
+		late.outcome = queuelink.Shortened(d.State).Clone()
+	default:
+		late.outcome = d.State.Clone()
+	}
+	if t.late == nil {
+		t.late = map[sendID]lateDisposition{}
+	}
+	t.late[at] = late
+	return true
+}
+
+// applyLateDispositions passes them on in the order of their deliveries, when the transaction has its result and can no longer be found.
+func (t *transaction) applyLateDispositions() {
+	if len(t.late) == 0 {
+		return
+	}
+	x := t.coordinator
+	x.r.withConnLocked(x.conn, func(c *lockedConn, b *batch) {
+		var run settleRun
+		for _, at := range slices.SortedFunc(maps.Keys(t.late), func(a, b sendID) int { return int(a.id.Diff(b.id)) }) {
+			if st, late := at.sess.out.Get(at.id), t.late[at]; st != nil {
+				code, _ := amqp.StateCode(late.outcome)
+				c.handleReceiverDisposition(st, late.outcome, code, late.settled, &run, b)
+			}
+		}
+		c.flushSettleRun(&run, b.second)
+	})
+}
