@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 )
 
@@ -61,11 +62,11 @@ func (n *node) addAnnotations(k *core, seq queue.Seq, given amqp.Raw) (merged []
 	k.work += (len(m.Annotations) + len(given)) >> 10
 	limit := n.annotationLimit(k, m.Annotations, given) // a refusal need not copy anything
 	if limit == "" {
-		added := dropKeys(given, isBrokerAnnotation)
+		added := payload.ConsumerAnnotations(given)
 		if added == nil {
 			return nil, false
 		}
-		merged = mergeAnnotations(m.Annotations, added)
+		merged = payload.MergeAnnotations(m.Annotations, added)
 		limit = n.annotationLimit(k, m.Annotations, merged)
 	}
 	if limit != "" {
@@ -78,10 +79,9 @@ func (n *node) addAnnotations(k *core, seq queue.Seq, given amqp.Raw) (merged []
 // deadLetterLimit returns the limit that keeps the dead letter m, which includes added bytes of annotations from consumers, out of
 // the queue of n, or "". Annotations longer than a consumer's error may only take the first half of the queue.
 func (n *node) deadLetterLimit(k *core, m *queue.Message, added int) string {
-	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	d, size := n.q.Definition, int64(m.Size)
 	switch {
-	case len(s.MessageAnnotations.Value(m.Payload)) > maxDeadLetterAnnotations:
+	case len(payload.Annotations(m.Payload)) > maxDeadLetterAnnotations:
 		return fmt.Sprintf("a dead letter would have more than %d bytes of annotations", maxDeadLetterAnnotations)
 	case n.q.Fits(1, size, m.Size) == queue.FullSize:
 		return fmt.Sprintf("a dead letter would not fit in %q (maxSize)", d.Name)
@@ -97,7 +97,7 @@ func (n *node) deadLetterLimit(k *core, m *queue.Message, added int) string {
 // errMovedAnnotations returns why the queue has no space for the added annotations of a message that is moved to it, or nil.
 func (n *node) errMovedAnnotations(m *queue.Message) *amqp.Error {
 	_, added := queue.SplitDelay(m.Annotations)
-	if used := n.q.AnnotationSize(); withoutReleaseCount(added) == nil || used == 0 || used+queue.AnnotationFootprint(added) <= n.annotationAllowance() {
+	if used := n.q.AnnotationSize(); payload.WithoutReleaseCount(added) == nil || used == 0 || used+queue.AnnotationFootprint(added) <= n.annotationAllowance() {
 		return nil
 	}
 	return errLimit(n, "maxsize", n.allowanceUsedUp())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/base/tuning"
@@ -76,10 +77,10 @@ func New(o Options) (*Broker, error) {
 	k.workQuantum = tuning.WorkQuantum
 	b.excessUnsettled = maxExcessUnsettled
 	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
-	k.state.GroupOf = groupOf
-	k.state.ValueOf = func(payload []byte, d *queue.Definition) queue.Value {
-		k.work += len(payload) >> 14
-		return valueOf(payload, d)
+	k.state.GroupOf = payload.GroupOf
+	k.state.ValueOf = func(encoded []byte, d *queue.Definition) queue.Value {
+		k.work += len(encoded) >> 14
+		return payload.ValueOf(encoded, d)
 	}
 	k.readClock()
 	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[templateShare]int{},

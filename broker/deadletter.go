@@ -7,21 +7,18 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/safetext"
-	"qdrouter/internal/queuelink"
 )
 
-// The message annotations of a message that was moved to a dead-letter or expiry queue.
+// The message annotations of a message that was moved to a dead-letter or expiry queue: x-opt-dead-letter-queue and so on.
 const (
-	deadLetterPrefix      = "x-opt-dead-letter-"
-	DeadLetterQueue       = deadLetterPrefix + "queue"       // name of the queue that it came from
-	DeadLetterReason      = deadLetterPrefix + "reason"      // rejected, delivery-limit or expired
-	DeadLetterDescription = deadLetterPrefix + "description" // the consumer's error, or the broker's explanation
-	DeadLetterTime        = deadLetterPrefix + "time"        // timestamp
-	DeadLetterAttempts    = deadLetterPrefix + "attempts"    // deliveries that failed or were rejected
-
-	deadLetterTopic = deadLetterPrefix + "topic" // its topicAnnotation, which a wildcard subscription to dead letters replaces
+	DeadLetterQueue       = payload.DeadLetterQueue       // name of the queue that it came from
+	DeadLetterReason      = payload.DeadLetterReason      // rejected, delivery-limit or expired
+	DeadLetterDescription = payload.DeadLetterDescription // the consumer's error, or the broker's explanation
+	DeadLetterTime        = payload.DeadLetterTime        // timestamp
+	DeadLetterAttempts    = payload.DeadLetterAttempts    // deliveries that failed or were rejected
 )
 
 // A cause is why a message is discarded.
@@ -62,7 +59,7 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 	plain := *m
 	n.markDeadLetter(k, m, c)
 	delay, added := queue.SplitDelay(plain.Annotations)
-	if added = withoutReleaseCount(added); added == nil {
+	if added = payload.WithoutReleaseCount(added); added == nil {
 		return
 	}
 	letter := target.asMoved(k, m)
@@ -74,42 +71,13 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 	}
 }
 
-// markDeadLetter turns a message of n into its dead letter. The annotations go into the payload, where they count towards maxSize
-// and take no memory once the message is on disk.
+// markDeadLetter turns a message of n into its dead letter.
 func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	attempts := int64(m.DeliveryCount)
 	if c.reason == queue.DeadLettered {
 		attempts++ // the last one is not in the delivery count
 	}
-	marks := amqp.Map{
-		{Key: amqp.Symbol(DeadLetterQueue), Value: n.q.Definition.Name},
-		{Key: amqp.Symbol(DeadLetterReason), Value: c.name},
-		{Key: amqp.Symbol(DeadLetterDescription), Value: c.description},
-		{Key: amqp.Symbol(DeadLetterTime), Value: amqp.Timestamp(k.now)},
-		{Key: amqp.Symbol(DeadLetterAttempts), Value: attempts},
-	}
-	if n.q.Definition.Subscription.Wildcard {
-		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-		if topic, ok := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), topicAnnotation).Text(); ok {
-			marks = append(marks, amqp.Map{{Key: amqp.Symbol(deadLetterTopic), Value: string(topic)}}...)
-		}
-	}
-	annotations := amqp.AppendValue(nil, marks)
-	if m.Annotations != nil {
-		annotations = mergeAnnotations(m.Annotations, annotations)
-	}
-	path := n.extendPath(m)
-	rewritePayload(m, annotations)
-	setPath(m, path)
-	m.Annotations, m.Expires = nil, 0
-}
-
-// unmarkDeadLetter is markDeadLetter for a message that must not grow. It removes the annotations of an earlier move, which are now wrong.
-func unmarkDeadLetter(m *queue.Message) {
-	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-	m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
-	rewritePayload(m, nil)
-	m.Annotations, m.Expires = nil, 0
+	payload.MarkDeadLetter(m, payload.DeadLetter{From: n.q.Definition, Reason: c.name, Description: c.description, Time: k.now, Attempts: attempts})
 }
 
 // ReplayOptions selects the dead letters for [Broker.Replay].
@@ -139,9 +107,7 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 		}
 	}
 	r.Count, err = b.moveEach(name, o.Only, o.Most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
-		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
-		text, _ := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue).Text()
-		origin := string(text)
+		origin := payload.OriginOf(m.Payload)
 		switch {
 		case o.Origin != "" && !sameAddress(origin, o.Origin):
 		case origin == "":
@@ -151,11 +117,6 @@ func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
 		case refused[origin]:
 			r.Skipped++
 		default:
-			topic, hadTopic := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), deadLetterTopic).Text()
-			m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
-			if target := k.lookupConfigured(origin); hadTopic && target != nil && target.q.Definition.Subscription.Wildcard {
-				m.Payload = withTopic(m.Payload, string(topic))
-			}
 			e := n.replayMessage(k, origin, seq, m, o.Space)
 			if e == nil {
 				return true, nil
@@ -190,10 +151,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 	if err := n.checkTarget(k, target); err != nil {
 		return &amqp.Error{Description: err.Error()}
 	}
-	_, added := queue.SplitDelay(m.Annotations)
-	m.Annotations = withoutReleaseCount(added)
-	m.DeliveryCount, m.Expires, m.Returned, m.Suspect = 0, 0, false, 0
-	rewritePayload(m, nil)
+	payload.Replay(m, target.q.Definition.Subscription.Wildcard)
 	if e := cmp.Or(k.errStorage(target, m), n.admitMove(k, target, m, space)); e != nil {
 		return e
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
@@ -68,7 +69,7 @@ func (f *filter) match(m *queue.Message) bool {
 	if f.failure != nil {
 		return false
 	}
-	matches := f.selector.MatchQueued(m.Payload, shownDeliveryCount(m), m.Expires)
+	matches := f.selector.MatchQueued(m.Payload, payload.ShownDeliveryCount(m), m.Expires)
 	steps, budget := f.selector.Cost()
 	f.state.Spend(steps / stepsPerMessage)
 	f.costly = f.costly || steps/stepsPerMessage >= f.state.Patience

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
@@ -52,7 +53,7 @@ type outLink struct {
 	sending         bool
 	started         bool // its first frame was sent
 	current         amqp.OutDelivery
-	unsent          [3][]byte // see deliveryParts
+	unsent          [3][]byte // see payload.DeliveryParts
 	currentDelivery delivery
 }
 
@@ -161,7 +162,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 		l.reach.noteDelivery(k, seq)
 	}
 	after := delivery{l: l, seq: seq, durable: m.Durable}
-	p := deliveryParts(&m, k.now)
+	p := payload.DeliveryParts(&m, k.now)
 	if l.e.Fits(len(p[0]) + len(p[1]) + len(p[2])) {
 		l.finishSend(k, l.e.Send(&d, p[0], p[1], p[2]), after)
 		return deliverSent
@@ -188,7 +189,7 @@ func (l *outLink) mustSettle() bool {
 
 // closeGroupIfLast has the consumer give up the group of a message that it has acquired, if the message says so.
 func (l *outLink) closeGroupIfLast(seq queue.Seq, m *queue.Message) {
-	if m.Lacks&queue.GroupField == 0 && l.consumer.HasGroups() && closesGroup(m.Payload) {
+	if m.Lacks&queue.GroupField == 0 && l.consumer.HasGroups() && payload.ClosesGroup(m.Payload) {
 		l.consumer.CloseGroup(seq)
 	}
 }

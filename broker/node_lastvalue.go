@@ -1,38 +1,9 @@
 package broker
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"slices"
-
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
-
-// valueOf is the [queue.State.ValueOf] of brokers. Clients choose different encodings for one value, so a string equals a symbol, and
-// integers are equal whatever their types. The hash is cryptographic, because a collision would lose a message.
-func valueOf(payload []byte, d *queue.Definition) queue.Value {
-	s, err := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, true)
-	if err != nil {
-		return queue.Value{}
-	}
-	v := queuelink.Lookup(s.ApplicationProperties.Value(payload), amqp.Symbol(d.LastValueKey))
-	if v.IsNull() {
-		return queue.Value{}
-	}
-	var buffer [128]byte
-	if text, ok := v.Text(); ok {
-		v = append(append(buffer[:0], 0xff), text...) // no encoded value starts with these bytes
-	} else if n, ok := v.Int(); ok {
-		v = binary.BigEndian.AppendUint64(append(buffer[:0], 0xfe), uint64(n))
-	}
-	if d.Subscription.Wildcard { // each topic has its own values
-		v = slices.Concat(queuelink.Lookup(s.MessageAnnotations.Value(payload), topicAnnotation), v)
-	}
-	sum := sha256.Sum256(v)
-	return queue.Value(sum[:len(queue.Value{})])
-}
 
 // scanValues continues to read the values of the messages that a last-value queue has had since its start or promotion, or since before
 // its key was set. It reports whether it has them all; dispatch must wait until then.

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -113,11 +114,11 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 		// Another tenant may have filled that user's quota. If the takeover fails too, errExcess refuses the message below.
 		_ = target.takeOver(k, n.tenantUserFor(k, target.q.Definition.Name))
 	}
-	if s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true); len(s.MessageAnnotations.Value(m.Payload)) > int(m.Size/8) {
+	if len(payload.Annotations(m.Payload)) > int(m.Size/8) {
 		if e := cmp.Or(target.errExcess(k, n, m), target.errScarceMemory(k, m)); e != nil {
 			n.countUnannotated(k, e)
 			*m = original
-			unmarkDeadLetter(m)
+			payload.UnmarkDeadLetter(m)
 		}
 	}
 	if n.sharesQuotaWith(k, target, m) {

@@ -3,6 +3,7 @@ package broker
 import (
 	"math"
 
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 )
@@ -128,7 +129,7 @@ func (n *node) watchNext(k *core, r *readyConsumers) (more bool) {
 			x.seen = 0
 			r.wakeLaggards()
 		}
-		visits, _ := x.index.Read(&x.message, m.Payload, shownDeliveryCount(&m), m.Expires, math.MaxInt)
+		visits, _ := x.index.Read(&x.message, m.Payload, payload.ShownDeliveryCount(&m), m.Expires, math.MaxInt)
 		x.untested = x.index.Candidates(x.untested)
 		k.work += (x.message.Cost() + visits) / stepsPerMessage
 	}

@@ -1,41 +1,12 @@
 package broker
 
 import (
-	"bytes"
-
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
 
-// By default, releases can take a message to its dead-letter address, but only real failures can drop it (QUEUE 3.11). So a message records
-// how many of its failed deliveries were releases. The record is an added annotation, which every release of the broker stores and
-// replicates with the delivery count. Consumers do not get it.
-const releaseCountAnnotation = "x-opt-qd.releases"
-
 var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
-
-func isReleaseCount(key []byte) bool { return string(key) == releaseCountAnnotation }
-
-// releaseCount returns how many of a message's failed deliveries were releases.
-func releaseCount(m *queue.Message) int64 {
-	count, _ := queuelink.Lookup(m.Annotations, releaseCountAnnotation).Int()
-	return count
-}
-
-// withRelease returns the added annotations that a message has after one more counted release.
-func withRelease(m *queue.Message) []byte {
-	count := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(releaseCountAnnotation), Value: releaseCount(m) + 1}})
-	return bytes.Clone(mergeAnnotations(m.Annotations, count))
-}
-
-// withoutReleaseCount returns the other added annotations, or nil if there are none.
-func withoutReleaseCount(annotations []byte) []byte {
-	if !bytes.Contains(annotations, []byte(releaseCountAnnotation)) {
-		return annotations
-	}
-	return dropKeys(annotations, isReleaseCount)
-}
 
 // failsByRelease records the outcome released, and reports whether it counts as a failed delivery. The delivery must no longer count as
 // unsettled, and its outcome is applied next.
@@ -58,14 +29,14 @@ func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 // message that causes it out of the dead-letter queue.
 func (n *node) canRecordRelease(k *core, seq queue.Seq) bool {
 	m, _ := n.q.Get(seq)
-	return m.Annotations != nil || n.q.AnnotationSize() < minAnnotationAllowance || n.annotationLimit(k, nil, withRelease(&m)) == ""
+	return m.Annotations != nil || n.q.AnnotationSize() < minAnnotationAllowance || n.annotationLimit(k, nil, payload.WithRelease(&m)) == ""
 }
 
 // causeOfLimit returns the cause for a delivery that has used its message's last attempt. back is how the outcome would return it.
 func (d *delivery) causeOfLimit(back returnedMessage) *cause {
 	def := d.l.n.q.Definition
 	m, _ := d.l.n.q.Get(d.seq)
-	failures := int64(m.DeliveryCount) + 1 - releaseCount(&m)
+	failures := int64(m.DeliveryCount) + 1 - payload.ReleaseCount(&m)
 	if def.CountReleases == queue.CountAlways || (d.repeatedReleases == 0 && failures >= int64(def.MaxDeliveryAttempts)) {
 		return causeDeliveryLimit
 	}

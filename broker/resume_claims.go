@@ -160,7 +160,7 @@ func (k *core) findClaimant(id string) (*outLink, *amqp.Error) {
 	return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
 }
 
-// handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for parseMessage.
+// handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for payload.Parse.
 func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
 	claims, malformed := queuelink.ParseClaims(payload)
 	consumer, refusal := k.findClaimant(l.claimant)

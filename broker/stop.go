@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 )
 
@@ -139,9 +140,9 @@ func (w *stopWriter) writeIfFull(k *core, y yielder) {
 }
 
 // rememberedID returns the id that the queue's duplicate window has for a payload, or 0.
-func (n *node) rememberedID(k *core, payload []byte) uint64 {
+func (n *node) rememberedID(k *core, encoded []byte) uint64 {
 	var m queue.Message
-	if n.q.Definition.DuplicateWindow == 0 || parseMessage(&m, payload, false, k.now, true) != nil || !n.q.Remembers(m.Duplicate) {
+	if n.q.Definition.DuplicateWindow == 0 || payload.Parse(&m, encoded, false, k.now, true) != nil || !n.q.Remembers(m.Duplicate) {
 		return 0
 	}
 	return m.Duplicate

@@ -7,12 +7,9 @@ import (
 	"strings"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 )
-
-// topicAnnotation is the message annotation that tells a wildcard subscriber the topic of a message.
-const topicAnnotation amqp.Symbol = "x-opt-topic"
 
 // A publication gives each subscription its copy of a published message.
 type publication struct {
@@ -59,7 +56,7 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 	i := slices.IndexFunc(p.marked, func(x markedPayload) bool { return x.tenant == tenant })
 	if i < 0 {
 		i = len(p.marked)
-		p.marked = append(p.marked, markedPayload{tenant, withTopic(m.Payload, strings.TrimPrefix(name, tenant)), p.newShared(k)})
+		p.marked = append(p.marked, markedPayload{tenant, payload.WithTopic(m.Payload, strings.TrimPrefix(name, tenant)), p.newShared(k)})
 		k.work += int(m.Size >> 14)
 	}
 	m.Payload, m.Size, m.Shared = p.marked[i].payload, uint32(len(p.marked[i].payload)), p.marked[i].shared
@@ -79,21 +76,4 @@ func (a *audience) expiryOf(m *queue.Message) int64 {
 	limited := *m
 	n.q.Definition.LimitTTL(&limited)
 	return limited.Expires
-}
-
-// withTopic returns a copy of a queued payload with topicAnnotation. It also sets the property to if that is missing, because JMS shows
-// no annotations.
-func withTopic(payload []byte, topic string) []byte {
-	s, _ := amqp.WalkMessage(payload, amqp.DepthProperties, true) // parseMessage has checked it
-	annotations := amqp.AppendValue(nil, amqp.Map{{Key: topicAnnotation, Value: topic}})
-	if s.MessageAnnotations.Present() {
-		annotations = mergeAnnotations(s.MessageAnnotations.Value(payload), annotations)
-	}
-	b := make([]byte, 0, len(payload)+len(annotations)+len(topic)+32)
-	b = append(append(append(b, payload[:s.Header.End]...), 0, 0x53, amqp.CodeMessageAnnotations), annotations...)
-	rest := max(s.Header.End, s.MessageAnnotations.End)
-	if _, hasTo, _ := s.To(payload); !hasTo {
-		b, rest = appendWithField(b, s.Properties.Value(payload), fieldTo, topic), max(rest, s.Properties.End)
-	}
-	return append(b, payload[rest:]...)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 )
 
@@ -17,7 +18,7 @@ var (
 
 // discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
 func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
-	if n.subscription != nil && annotationText(m.Payload, DeadLetterQueue) != "" {
+	if n.subscription != nil && payload.OriginOf(m.Payload) != "" {
 		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
 		return
 	}
@@ -123,7 +124,7 @@ func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
 func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.Message, original []byte, refusal *amqp.Error) *amqp.Error {
 	bare := publication{topic: copies.topic, m: copies.m}
 	bare.m.Payload, bare.m.Shared = original, 0
-	unmarkDeadLetter(&bare.m)
+	payload.UnmarkDeadLetter(&bare.m)
 	k.work += int(bare.m.Size >> 14)
 	most := int64(bare.m.Size) * 9 / 8
 	if int64(m.Size) <= most {

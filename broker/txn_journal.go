@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -92,7 +93,7 @@ func (j commitJournal) position() queuelink.Position {
 // addJournalEntry adds the journal entry of a router's transaction to the batch that commits it. Other transactions get no entry.
 func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
-		k.journal().addEntry(k, b, duplicateID([]byte(t.id)))
+		k.journal().addEntry(k, b, payload.DuplicateID([]byte(t.id)))
 	}
 }
 
@@ -118,7 +119,7 @@ func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
 	switch next := uint64(n.q.Next()); {
 	case k.storeErr != nil:
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: k.errStoreFailed().Description})
-	case n.q.Remembers(duplicateID([]byte(c.ID))):
+	case n.q.Remembers(payload.DuplicateID([]byte(c.ID))):
 		state = queuelink.Declared(j.position())
 	case journal == n.q.Definition.Feed.Origin && next < since+journalWindow/2: // half, since a leader reports positions that it has only proposed
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.Rollback, Description: "the link to the broker was lost before the commit took effect"})

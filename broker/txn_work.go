@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
@@ -93,9 +94,9 @@ func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool
 }
 
 // addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify payload.
-func (t *txn) addMessage(k *core, n *node, from *inLink, payload []byte, own bool) *amqp.Error {
+func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own bool) *amqp.Error {
 	var m queue.Message
-	if err := parseMessage(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+	if err := payload.Parse(&m, encoded, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
 	if e := k.errDelay(&m); e != nil {

@@ -1,87 +1,15 @@
-package broker
+package payload
 
 import (
+	"bytes"
 	"encoding/binary"
-	"fmt"
-	"math"
 	"slices"
 	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
-
-// The message annotations by which a sender delays a message. If both are present, the time applies.
-const (
-	deliveryTime  = "x-opt-delivery-time"  // Unix milliseconds
-	deliveryDelay = "x-opt-delivery-delay" // milliseconds after its arrival
-)
-
-// maxNumberSize is the length of the longest encoded integer, timestamp or double. A longer value may be costly to decode.
-const maxNumberSize = 9
-
-// senderAnnotations is what the broker reads from the message annotations of a new message.
-type senderAnnotations struct {
-	due    int64 // Unix milliseconds; 0 = no delay
-	origin bool  // they include DeadLetterQueue
-}
-
-// parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's message annotations. A delay
-// counts from now, in Unix milliseconds. It fails if the time or delay is not a number.
-func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err error) {
-	if annotations == nil {
-		return a, nil
-	}
-	it, _ := amqp.IterMap(annotations)
-	var at, after amqp.Raw
-	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
-		switch name, _ := key.Text(); string(name) {
-		case deliveryTime:
-			at = value
-		case deliveryDelay:
-			after = value
-		case DeadLetterQueue:
-			a.origin = true
-		}
-	}
-	if !at.IsNull() {
-		a.due, err = parseMilliseconds(deliveryTime, at)
-	}
-	if a.due == 0 && err == nil && !after.IsNull() { // some JMS clients write a time of 0 for none
-		a.due, err = parseMilliseconds(deliveryDelay, after)
-		a.due += now
-	}
-	return a, err
-}
-
-// parseMilliseconds reads a timestamp, or a number of any type, since JavaScript clients cannot easily choose one. A negative number
-// counts as 0.
-func parseMilliseconds(name string, value amqp.Raw) (int64, error) {
-	const latest = 1 << 52 // a float64 holds this exactly, and adding a TTL cannot overflow
-	var v any
-	if len(value) <= maxNumberSize {
-		v, _ = value.Value()
-	}
-	ms := math.NaN()
-	switch v := v.(type) {
-	case amqp.Timestamp:
-		ms = float64(v)
-	case uint64:
-		ms = float64(v)
-	case float32:
-		ms = float64(v)
-	case float64:
-		ms = v
-	default:
-		if n, ok := amqp.Int(v); ok {
-			ms = float64(n)
-		}
-	}
-	if math.IsNaN(ms) {
-		return 0, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: fmt.Sprintf("the message annotation %s must be a number of milliseconds", name)}
-	}
-	return int64(min(max(ms, 0), latest)), nil
-}
 
 // isBrokerAnnotation reports whether only the broker may set a message annotation.
 func isBrokerAnnotation(key []byte) bool {
@@ -134,8 +62,8 @@ func dropKeys(annotations amqp.Raw, drop func(name []byte) bool) amqp.Raw {
 	return w.finish()
 }
 
-// mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
-func mergeAnnotations(old, added amqp.Raw) []byte {
+// MergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
+func MergeAnnotations(old, added amqp.Raw) []byte {
 	replaced := map[annotationKey]bool{} // clients control the size of both maps, so avoid a quadratic search
 	it, _ := amqp.IterMap(added)
 	for key, _, ok := it.Next(); ok; key, _, ok = it.Next() {
@@ -178,11 +106,44 @@ func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) 
 	return slices.Concat(payload[:s.Header.End], section, payload[max(s.Header.End, s.DeliveryAnnotations.End, s.MessageAnnotations.End):])
 }
 
-// rewritePayload replaces m.Payload with the bytes that a consumer would get: with the given annotations added, with the delivery
-// count in the header, and without an expiry time. It is only for a message that does not expire.
-func rewritePayload(m *queue.Message, annotations []byte) {
-	p := deliveryParts(&queue.Message{Payload: m.Payload, DeliveryCount: m.DeliveryCount, Returned: true, Annotations: annotations}, 0)
-	m.Payload = slices.Concat(p[:]...)
-	m.Size = uint32(len(m.Payload))
-	m.Lacks |= queue.ExpiryFields
+// ConsumerAnnotations returns those annotations of an outcome that a consumer may add, or nil if there are none.
+func ConsumerAnnotations(given amqp.Raw) amqp.Raw { return dropKeys(given, isBrokerAnnotation) }
+
+// Annotations returns the encoded message annotations of a queued payload, or nil.
+func Annotations(payload []byte) amqp.Raw {
+	s, _ := amqp.WalkMessage(payload, amqp.DepthProperties, true)
+	return s.MessageAnnotations.Value(payload)
+}
+
+// annotationText returns the text of a queued payload's message annotation, or "".
+func annotationText(payload []byte, key amqp.Symbol) string {
+	text, _ := queuelink.Lookup(Annotations(payload), key).Text()
+	return string(text)
+}
+
+// By default, releases can take a message to its dead-letter address, but only real failures can drop it (QUEUE 3.11). So a message records
+// how many of its failed deliveries were releases. The record is an added annotation, which every release of the broker stores and
+// replicates with the delivery count. Consumers do not get it.
+const releaseCountAnnotation = "x-opt-qd.releases"
+
+func isReleaseCount(key []byte) bool { return string(key) == releaseCountAnnotation }
+
+// ReleaseCount returns how many of a message's failed deliveries were releases.
+func ReleaseCount(m *queue.Message) int64 {
+	count, _ := queuelink.Lookup(m.Annotations, releaseCountAnnotation).Int()
+	return count
+}
+
+// WithRelease returns the added annotations that a message has after one more counted release.
+func WithRelease(m *queue.Message) []byte {
+	count := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol(releaseCountAnnotation), Value: ReleaseCount(m) + 1}})
+	return bytes.Clone(MergeAnnotations(m.Annotations, count))
+}
+
+// WithoutReleaseCount returns the other added annotations, or nil if there are none.
+func WithoutReleaseCount(annotations []byte) []byte {
+	if !bytes.Contains(annotations, []byte(releaseCountAnnotation)) {
+		return annotations
+	}
+	return dropKeys(annotations, isReleaseCount)
 }
