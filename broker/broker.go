@@ -83,8 +83,7 @@ func New(o Options) (*Broker, error) {
 		return payload.ValueOf(encoded, d)
 	}
 	k.readClock()
-	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, tenants: map[string]*userUsage{}, templates: map[templateShare]int{},
-		exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}
+	k.quotas = quotas{limits: initialLimits, exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}
 	k.updateMemoryLimit()
 	k.startMillis, k.runID = k.now, rand.Uint32()
 	s := o.Store

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
@@ -42,8 +43,8 @@ type conn struct {
 	peerIdleTimeout int64 // the peer's idle timeout in milliseconds; 0 = none
 
 	// Guarded by the broker's lock.
-	e *amqp.Conn
-	account
+	e             *amqp.Conn
+	account       quota.Account
 	linkBytes     int             // bytes charged to the account for sessions and links
 	txns          map[string]*txn // open transactions
 	dirty         bool            // the connection is in core.dirty
@@ -96,7 +97,7 @@ func (c *conn) run() error {
 	if k.uplink == c {
 		k.uplink = nil
 	}
-	c.account.close(k)
+	k.quotas.Close(&c.account)
 	if c.guard != nil {
 		c.guard.Leave()
 	}

@@ -60,7 +60,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if refusal == nil && e.supervisor != nil {
 		e.limiter = e.supervisor.Intercept(e.e, supervisedConn{e.conn})
 		e.tenant = e.supervisor.Admitted(supervisedConn{e.conn})
-		e.assignUser(e.core(), e.supervisor.QuotaUser())
+		e.core().quotas.AssignUser(&e.account, e.supervisor.QuotaUser())
 	}
 	if e.uplink {
 		e.core().uplink = e.conn
@@ -113,7 +113,7 @@ func (e frameHandler) chargeLinks() *amqp.Error {
 		}
 	}
 	e.linkBytes += more
-	e.charge(k, int64(more))
+	k.quotas.Charge(&e.account, int64(more))
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/safetext"
 )
@@ -144,7 +145,7 @@ func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Mes
 			user = tenantUser(space)
 		}
 		var e *amqp.Error
-		if target, e = k.findOrCreate(address.NameOf(origin), &account{user: user}); e != nil {
+		if target, e = k.findOrCreate(address.NameOf(origin), new(quota.NewAccount(user))); e != nil {
 			return e
 		}
 	}

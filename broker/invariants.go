@@ -6,8 +6,8 @@ import (
 	"maps"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
 
 // CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
@@ -18,7 +18,7 @@ func (b *Broker) CheckInvariants() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	a := audit{
-		k: &b.core, users: map[string]userUsage{}, templates: map[templateShare]int{},
+		k:            &b.core,
 		transactions: map[*node]int32{}, uncommitted: map[*node]map[string]int64{}, links: map[*node]int{}, enlisted: map[*outLink]int32{},
 	}
 	a.checkResumption()
@@ -56,8 +56,7 @@ type audit struct {
 	k      *core
 	broken []error
 
-	users        map[string]userUsage
-	templates    map[templateShare]int
+	usage        quota.Book
 	ownerEntries int64
 	openTxns     int
 	transactions map[*node]int32
@@ -75,15 +74,12 @@ func (a *audit) require(holds bool, format string, args ...any) {
 	}
 }
 
-func (a *audit) addUsage(user string, memory int64, queues int) {
-	a.require(memory >= 0, "an account of the user %q has %d bytes", user, memory)
-	u := a.users[user]
-	u.memory += memory
-	u.queues += queues
-	a.users[user] = u
+func (a *audit) addUsage(user string, u quota.Usage) {
+	a.require(u.Memory >= 0, "an account of the user %q has %d bytes", user, u.Memory)
+	a.usage.Add(user, u)
 }
 
-func (a *audit) addAccount(c *account) { a.addUsage(c.user, c.charged, 0) }
+func (a *audit) addAccount(c *quota.Account) { a.addUsage(c.User(), quota.Usage{Memory: c.Charged()}) }
 
 func (a *audit) checkResumption() {
 	k := a.k
@@ -194,13 +190,13 @@ func (a *audit) checkTxn(t *txn) {
 	for _, ack := range t.acks {
 		a.enlisted[ack.l]++
 	}
-	a.require(t.size <= t.payer.charged, "the transaction %q has %d bytes, and its payer %d", t.id, t.size, t.payer.charged)
+	a.require(t.size <= t.payer.Charged(), "the transaction %q has %d bytes, and its payer %d", t.id, t.size, t.payer.Charged())
 	for _, p := range t.messages {
 		if a.uncommitted[p.n] == nil {
 			a.uncommitted[p.n] = map[string]int64{}
 		}
 		if p.m.Size > 0 {
-			a.uncommitted[p.n][t.payer.user] += int64(p.m.Size)
+			a.uncommitted[p.n][t.payer.User()] += int64(p.m.Size)
 		}
 	}
 }
@@ -233,18 +229,17 @@ func (a *audit) checkNode(name string, n *node) {
 		p := &n.parked.messages[i]
 		size := int64(p.m.Size) + parkOverhead
 		parked += size
-		a.addUsage(p.l.ownAccount.user, size, 0)
+		a.addUsage(p.l.ownAccount.User(), quota.Usage{Memory: size})
 	}
 	a.require(n.parked.size == parked, "the queue %q counts %d parked bytes and has %d", name, n.parked.size, parked)
 	if d := n.onDemand; d != nil {
-		a.addUsage(d.user, d.charged, 1)
-		a.users[d.user] = a.users[d.user].plus(userUsage{disk: d.disk})
+		a.addUsage(d.User(), d.Usage())
 		if d.entry != 0 {
 			a.ownerEntries++
 			_, stored := a.k.records[ownersName].q.Get(d.entry)
 			a.require(stored || a.k.storeErr != nil, "the owner of the queue %q is not in the record", name)
 		}
-		d.countInTemplate(a.templates, 1)
+		d.countInTemplate(&a.usage, 1)
 	}
 	if n.ready != nil {
 		a.checkReadyConsumers(name, n)
@@ -285,7 +280,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	a.require(n.transactions == a.transactions[n], "the queue %q counts %d transactions and has %d", name, n.transactions, a.transactions[n])
 	a.require(maps.Equal(n.uncommitted, a.uncommitted[n]), "the queue %q counts the uncommitted bytes %v and has %v", name, n.uncommitted, a.uncommitted[n])
 	if d := n.onDemand; d != nil && a.k.store != nil && n.pendingBatches == 0 && !n.deferred && n.role == queue.Live {
-		a.require(d.disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.disk, n.q.Stored())
+		a.require(d.Usage().Disk == n.q.Stored(), "the queue %q is charged %d bytes of disk and stores %d", name, d.Usage().Disk, n.q.Stored())
 	}
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
@@ -351,31 +346,13 @@ func (a *audit) checkIndexes() {
 func (a *audit) checkTotals() {
 	q := &a.k.quotas
 	a.require(a.k.committingTxns == 0, "the store batch is held back without a commit in progress")
-	var total userUsage
-	tenants := map[string]*userUsage{}
-	for user, u := range a.users {
-		total = total.plus(u)
-		addTo(tenants, queuelink.TenantOf(user), u)
-		a.require(user == "" || q.usageOf(user) == u, "the user %q is charged %+v and has %+v", user, q.usageOf(user), u)
-	}
-	for user, u := range q.users {
-		_, found := a.users[user]
-		a.require(found, "the user %q is charged %+v and has nothing", user, *u)
-	}
-	a.require(maps.EqualFunc(q.tenants, tenants, func(x, y *userUsage) bool { return *x == *y }), "the tenants' usage is not the sum of their users'")
 	if n := a.k.records[ownersName]; n != nil && a.k.storeErr == nil {
 		owned := a.ownerEntries + int64(len(q.exempt))
 		a.require(n.q.Stats().Count == owned, "the record has %d owners for %d queues", n.q.Stats().Count, owned)
 	}
-	a.require(q.usage.Memory == total.memory, "the broker counts %d bytes of memory, and its accounts %d", q.usage.Memory, total.memory)
-	var declared int64
+	var shares []quota.Share
 	for _, n := range a.k.nodes {
-		declared += n.declaredSize
+		shares = append(shares, n.share)
 	}
-	for _, g := range q.backlogs {
-		declared += g.largest()
-	}
-	a.require(q.declared == declared, "the broker counts %d bytes in declared queues, and those queues %d", q.declared, declared)
-	a.require(q.usage.Queues == total.queues, "the broker counts %d on-demand queues and has %d", q.usage.Queues, total.queues)
-	a.require(maps.Equal(q.templates, a.templates), "the templates count the queues %v and have %v", q.templates, a.templates)
+	a.broken = append(a.broken, q.Verify(&a.usage, shares))
 }

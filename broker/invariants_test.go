@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 )
 
@@ -23,7 +24,7 @@ func TestCheckInvariantsReportsEveryViolation(t *testing.T) {
 	n.suspended++
 	n.addUncommitted("u", 7)
 	k.openTxns++
-	k.quotas.add("u", 9, 1)
+	k.quotas.Add("u", quota.Usage{Memory: 9, Queues: 1})
 	k.unlock()
 	err = b.CheckInvariants()
 	for _, want := range []string{"1 absent bindings", "1 transactions", "suspended", "uncommitted", "1 open transactions", `user "u"`, "9 bytes", "1 on-demand queues"} {

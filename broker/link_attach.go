@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
@@ -117,7 +118,7 @@ func (c *conn) maxMessageSize() uint64 {
 // attachIn attaches a link on which the peer sends, and creates its queue if necessary. a is the peer's attach, and r the response,
 // which it completes and sends. If it returns a refusal, it has sent nothing.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
-	user := account{user: s.c.userOf(k, a)}
+	user := quota.NewAccount(s.c.userOf(k, a))
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
 	bound, refusal := s.c.requestedBinding(k, a)
 	if refusal != nil {
@@ -126,7 +127,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	if refusal = s.c.chargeLink(k, &l.linkAccount, a, nil); refusal != nil {
 		return refusal
 	}
-	defer l.linkAccount.closeIfRefused(k, &refusal)
+	defer k.quotas.closeIfRefused(&l.linkAccount, &refusal)
 	client := s.c.topicClient(k, a)
 	l.container, l.rejections = client.Container, queuelink.RejectionsOf(a.Source)
 	l.sender.Capacity = int64(s.c.linkCapacity)
@@ -258,11 +259,11 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if err != nil {
 		return err
 	}
-	l.linkAccount.user = s.c.userOf(k, a)
+	l.linkAccount = quota.NewAccount(s.c.userOf(k, a))
 	if err = s.c.chargeLink(k, &l.linkAccount, a, l.filter); err != nil {
 		return err
 	}
-	defer l.linkAccount.closeIfRefused(k, &refusal)
+	defer k.quotas.closeIfRefused(&l.linkAccount, &refusal)
 	if bound.Leaving {
 		l.n, err = s.c.findForLeaving(k, a, &bound, from.Queue)
 	} else if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, "", &bound); err == nil && !src.Dynamic {
@@ -294,7 +295,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 			return err
 		}
 		if l.n.subscription.storing {
-			l.linkAccount.close(k)
+			k.quotas.Close(&l.linkAccount)
 			s.answerAfterCommit(k, el, a, l.n, func(a *amqp.Attach) { s.answerAttach(k, el, a, nil) })
 			return nil
 		}
@@ -335,7 +336,7 @@ var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // resolveTerminus returns the queue or topic at the broker's end of the link that a attaches. On behalf of creator, it creates a
 // dynamic node, one that a template covers, or a temporary one if a router's action is Create.
-func (c *conn) resolveTerminus(k *core, creator *account, a *amqp.Attach, action queuelink.Action, r *bindingRequest) (*node, *amqp.Error) {
+func (c *conn) resolveTerminus(k *core, creator *quota.Account, a *amqp.Attach, action queuelink.Action, r *bindingRequest) (*node, *amqp.Error) {
 	var dynamic bool
 	var properties, capabilities amqp.Raw
 	if a.Role == amqp.RoleSender {

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
@@ -21,16 +22,16 @@ type inLink struct {
 	createdQueue bool // the link created its dynamic queue
 	ownsQueue    bool // and has asked for a temporary one; see checkOwner
 
-	forClient      bool         // a router attached it for one of its clients
-	reportsFull    bool         // it is the broker link of an anonymous sender, whose flows may have the property qd.full
-	uncreatedQueue address.Name // the queue of a broker link without n, which a limit kept from being created
-	waypoint       bool         // the router's own link for message-routed traffic
-	client         *txnClient   // nil unless this is a router's control link
-	declared       int          // open transactions that were declared on this link
-	ownAccount     account      // see payer
-	linkAccount    account      // see chargeLink
-	container      string       // of the client, for the no-local filter of subscriptions
-	logPeer        *logPeer     // nil unless the link leads to a replicationSource
+	forClient      bool          // a router attached it for one of its clients
+	reportsFull    bool          // it is the broker link of an anonymous sender, whose flows may have the property qd.full
+	uncreatedQueue address.Name  // the queue of a broker link without n, which a limit kept from being created
+	waypoint       bool          // the router's own link for message-routed traffic
+	client         *txnClient    // nil unless this is a router's control link
+	declared       int           // open transactions that were declared on this link
+	ownAccount     quota.Account // see payer
+	linkAccount    quota.Account // see chargeLink
+	container      string        // of the client, for the no-local filter of subscriptions
+	logPeer        *logPeer      // nil unless the link leads to a replicationSource
 
 	anonymous  bool // its target has no address
 	rejections queuelink.Rejections
@@ -59,7 +60,7 @@ type inLink struct {
 }
 
 // payer returns the account for the link's incomplete messages and transactions.
-func (l *inLink) payer() *account {
+func (l *inLink) payer() *quota.Account {
 	if l.s.c.uplink {
 		return &l.ownAccount
 	}
@@ -298,12 +299,12 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 		}
 	}
 	l.dropPartial(k)
-	l.linkAccount.close(k)
+	k.quotas.Close(&l.linkAccount)
 	l.budget().Detach(&l.sender)
 	if l.record != nil {
 		l.record.linkEnded(k)
 	}
-	stays := l.binding != nil && l.binding.linkEnded(k, l.end, l.ownAccount.user, false)
+	stays := l.binding != nil && l.binding.linkEnded(k, l.end, l.ownAccount.User(), false)
 	if n := l.n; n != nil {
 		delete(n.senders, &l.sender)
 		l.unwatchLimit()

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 )
 
@@ -98,7 +99,7 @@ func (l *inLink) bufferFrame(k *core, y yielder, payload []byte) *amqp.Error {
 	if e := k.checkMemory(l.payer(), int64(held-p.held)); e != nil {
 		return e
 	}
-	l.payer().charge(k, int64(held-p.held))
+	k.quotas.Charge(l.payer(), int64(held-p.held))
 	p.parts, p.held = append(p.parts, bytes.Clone(payload)), held
 	if allocate {
 		p.parts = [][]byte{p.concat(y, held)}
@@ -131,8 +132,8 @@ func (p *partialMessage) assemble(y yielder) []byte {
 }
 
 // release drops the buffered parts and refunds their memory to payer.
-func (p *partialMessage) release(k *core, payer *account) {
-	payer.charge(k, -int64(p.held))
+func (p *partialMessage) release(k *core, payer *quota.Account) {
+	k.quotas.Charge(payer, -int64(p.held))
 	p.parts, p.held = nil, 0
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
@@ -17,15 +18,15 @@ type outLink struct {
 	e               *amqp.Link
 	n               *node
 	consumer        queue.Consumer
-	filter          *filter     // nil without a selector
-	linkAccount     account     // see chargeLink
-	defaultOutcome  amqp.Raw    // applies if the peer settles without an outcome, or the link ends first
-	presettled      bool        // deliveries are sent settled
-	unsettled       int         // its deliveries in s.unsettled; 0 once it is detached
-	oldestUnsettled amqp.Serial // no unsettled delivery of the link has a lower id
-	outputBlocked   bool        // waits for space in the connection's output or the session's window
-	newCredit       bool        // a flow has arrived since messages were last offered to the link
-	pauseLogged     bool        // see mustSettle
+	filter          *filter       // nil without a selector
+	linkAccount     quota.Account // see chargeLink
+	defaultOutcome  amqp.Raw      // applies if the peer settles without an outcome, or the link ends first
+	presettled      bool          // deliveries are sent settled
+	unsettled       int           // its deliveries in s.unsettled; 0 once it is detached
+	oldestUnsettled amqp.Serial   // no unsettled delivery of the link has a lower id
+	outputBlocked   bool          // waits for space in the connection's output or the session's window
+	newCredit       bool          // a flow has arrived since messages were last offered to the link
+	pauseLogged     bool          // see mustSettle
 	detached        bool
 	cause           clientrule.Cause // final once it is detached
 	createdQueue    bool             // the link created its dynamic queue
@@ -316,11 +317,11 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 func (l *outLink) detachConsumer(k *core) {
 	l.detached, l.cause = true, l.resolveCause(k)
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
-	l.linkAccount.close(k)
+	k.quotas.Close(&l.linkAccount)
 	l.releases = nil // an open transaction may keep the link
-	l.claimsAccount.close(k)
+	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil {
-		l.binding.linkEnded(k, l.end, l.linkAccount.user, l.resumes && l.unsettled > 0)
+		l.binding.linkEnded(k, l.end, l.linkAccount.User(), l.resumes && l.unsettled > 0)
 	}
 	n := l.n
 	if n.q.Offers() && n.pendingBatches > 0 && l.consumer.HasGroups() { // their next owner waits for its dequeues, so those must not be lazy

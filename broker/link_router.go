@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/internal/queuelink"
 )
 
@@ -36,7 +37,7 @@ const routedUser = "the clients of link routes and waypoints"
 // route passes on whatever properties its client has set.
 func (c *conn) userOf(k *core, a *amqp.Attach) string {
 	if !c.uplink {
-		return c.user
+		return c.account.User()
 	}
 	if _, forClient := c.brokerAddress(k, a); forClient {
 		return cmp.Or(queuelink.ParseUser(a.Properties), routedUser)
@@ -56,7 +57,7 @@ func isAnonymousSender(a *amqp.Attach) bool {
 
 // findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises. Any
 // other name gives queuelink.Unavailable. A temporary queue is never created: a missing one gives amqp:not-found.
-func (k *core) findForClient(name address.Name, creator *account) (*node, *amqp.Error) {
+func (k *core) findForClient(name address.Name, creator *quota.Account) (*node, *amqp.Error) {
 	if _, _, temporary := queuelink.ParseTemporaryName(name.String()); temporary {
 		if n := k.lookup(name); n != nil {
 			return n, nil

@@ -128,7 +128,7 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 		for _, n := range topic.topic.all() {
 			s, user := &n.q.Definition.Subscription, routedUser
 			if n.onDemand != nil {
-				user = n.onDemand.user
+				user = n.onDemand.User()
 			}
 			grant := queuelink.Literal
 			if s.Wildcard {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 )
 
@@ -84,7 +85,7 @@ func (b *Broker) CreateFor(space string, d queue.Definition) error {
 		if space == "" {
 			return creationResult(k.declareForOperator(&d))
 		}
-		return creationResult(k.createOnDemand(&d, nil, &account{user: tenantUser(space)}))
+		return creationResult(k.createOnDemand(&d, nil, new(quota.NewAccount(tenantUser(space)))))
 	})
 }
 
@@ -243,7 +244,7 @@ func (n *node) definitionRestorer(k *core) func(*core) bool {
 		}
 		if metered != nil && !n.q.Gone() {
 			n.stopMetering(k)
-			n.meter(k, metered)
+			n.meter(k, metered.User(), metered)
 		}
 		if delete(k.quotas.usedBy, n); updater != "" && !n.q.Gone() {
 			k.quotas.usedBy[n] = updater
@@ -373,7 +374,7 @@ func (b *Broker) RetireTopic(name string) error {
 func (b *Broker) ResumeFlow(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.pausesForMemory() {
-			return fmt.Errorf("the subscription %q is near %s: consume from it, or raise the limit", name, n.nearestLimit(k))
+			return fmt.Errorf("the subscription %q is near %s: consume from it, or raise the limit", name, k.quotas.NearestLimit(&n.onDemand.QueueAccount))
 		}
 		if n.atCommonLimit {
 			return fmt.Errorf("the queue %q is paused because its broker is near maxMemory: consume messages, or raise the limit", name)

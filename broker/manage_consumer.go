@@ -39,7 +39,7 @@ func (l *outLink) describe(k *core) ConsumerInfo {
 	if conn := l.s.c; !conn.uplink {
 		c = queuelink.Client{Router: k.opts.Router, Connection: conn.id, Container: conn.e.Remote.ContainerID, Link: l.e.Name}.Shortened()
 	}
-	return ConsumerInfo{c.Router, c.Connection, c.Container, c.Link, l.linkAccount.user, l.waypoint}
+	return ConsumerInfo{c.Router, c.Connection, c.Container, c.Link, l.linkAccount.User(), l.waypoint}
 }
 
 // activeConsumer returns the queue's single active consumer, or nil if it has none.

@@ -82,7 +82,7 @@ func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
 	if n.onDemand != nil {
-		i.ChargedTo = n.onDemand.user
+		i.ChargedTo = n.onDemand.User()
 	}
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 )
@@ -36,8 +37,8 @@ type node struct {
 
 	uncommitted map[string]int64 // bytes that open transactions have sent to it, by user
 
-	onDemand     *onDemand // nil unless a client has created the queue
-	declaredSize int64     // its part of quotas.declared
+	onDemand *onDemand   // nil unless a client has created the queue
+	share    quota.Share // see countDeclared
 
 	topic        *topic        // nil unless the node is a topic
 	subscription *subscription // nil unless the queue is a subscription

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -12,28 +13,41 @@ import (
 // onDemand is the accounting of a queue that a client has created, as a dynamic node, as a subscription, through a template, or
 // as a tenant through management. The queue and its messages are charged to the user who created it.
 type onDemand struct {
-	account
+	quota.QueueAccount
 	template *Template // the template whose limit it counts against; nil for a dynamic queue, or if the template was deleted
 	dynamic  bool      // no template has created it
 
 	creatorUnknown bool      // it is charged to a pseudo-user for its template or topic; see adopt
-	disk           int64     // bytes charged
 	entry          queue.Seq // in the record of owners; 0 = none
 }
 
-// queueOverhead is the memory that an empty queue takes besides its name, in bytes.
-const queueOverhead = 2048
+// countInTemplate adds delta to the counts of the queue's template, if it has one.
+func (d *onDemand) countInTemplate(b *quota.Book, delta int) {
+	if d.template != nil {
+		b.CountInTemplate(d.template.Prefix, d.User(), delta)
+	}
+}
 
-// emptyQueueSize returns the bytes of memory that are charged for an empty queue of that name.
-func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
+// limit returns the template's limit on its queues. t may be nil.
+func (t *Template) limit() quota.Template {
+	if t == nil || t.MaxQueues <= 0 {
+		return quota.Template{}
+	}
+	return quota.Template{Prefix: t.Prefix, MaxQueues: t.MaxQueues, Topics: t.Definition.Topic.Enabled, CatchAll: t.isCatchAll()}
+}
+
+// footprint returns what a message takes in the queue.
+func (n *node) footprint(m *queue.Message) quota.Usage {
+	return quota.Usage{Memory: n.q.Footprint(m), Disk: n.q.StoredFootprint(m)}
+}
 
 // createOnDemand creates a queue for a client and charges it to the creator's user, or returns the refusal. t is nil for a dynamic
 // queue. creator is nil for a dead-letter or expiry queue, which is charged to t. Its messages would be lost, so only
 // admitDeadLetterQueue limits it.
-func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account) (*node, *amqp.Error) {
+func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *quota.Account) (*node, *amqp.Error) {
 	k.classifyQueues()
 	if creator != nil {
-		if e := k.admitQueue(d.Name, t, creator.user); e != nil {
+		if e := k.admitQueue(d.Name, t, creator.User()); e != nil {
 			return nil, e
 		}
 	}
@@ -43,7 +57,7 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account
 	case creator == nil:
 		n.meterForTemplate(k, t)
 	default:
-		n.startMetering(k, creator.user, t)
+		n.startMetering(k, creator.User(), t)
 	}
 	return n, e
 }
@@ -51,45 +65,26 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account
 // admitQueue returns the refusal if one more queue would exceed a limit of the user, the tenant, the template or the broker, or the
 // memory limit; otherwise nil. Refusals are counted and logged. t may be nil.
 func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
-	q := &k.quotas
-	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
-	switch {
-	case q.UserQueues > 0 && q.usageOf(user).queues >= q.UserQueues:
-		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
-	case t != nil && t.MaxQueues > 0 && q.templates[templateShare{prefix: t.Prefix}] >= t.MaxQueues:
-		setting := "maxQueues of the queueTemplate"
-		if t.Definition.Topic.Enabled {
-			setting = "maxTopics of the topicTemplate"
-		}
-		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, setting)
-	case q.Queues > 0 && q.usage.Queues >= q.Queues:
-		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
-	}
-	for _, b := range q.queueBounds(user, t) {
-		if b.most > 0 && b.used >= b.most {
-			return k.refuseAtLimit(user, refused, name, "the tenant", b.most, b.setting)
-		}
-	}
-	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))
+	return k.countRefusal(user, k.quotas.CheckQueue(name, user, t.limit()))
 }
 
 // meterForTemplate is startMetering for a queue of t whose creator is unknown.
 func (n *node) meterForTemplate(k *core, t *Template) {
-	n.meter(k, &onDemand{account: account{user: fmt.Sprintf("the queues of template %q", t.Prefix)}, template: t, creatorUnknown: true})
+	n.meter(k, fmt.Sprintf("the queues of template %q", t.Prefix), &onDemand{template: t, creatorUnknown: true})
 }
 
 // startMetering makes n an on-demand queue: it counts the queue against the user and the template, and charges its memory to the
 // user. t is nil unless a template has created the queue.
 func (n *node) startMetering(k *core, user string, t *Template) {
-	n.meter(k, &onDemand{account: account{user: user}, template: t, dynamic: t == nil})
+	n.meter(k, user, &onDemand{template: t, dynamic: t == nil})
 }
 
 // meter is startMetering for an accounting that has no charges. It stores the owner, unless d has an entry.
-func (n *node) meter(k *core, d *onDemand) {
+func (n *node) meter(k *core, user string, d *onDemand) {
 	n.onDemand = d
 	n.countDeclared(k)
-	k.quotas.add(d.user, 0, 1)
-	d.countInTemplate(k.quotas.templates, 1)
+	d.QueueAccount = k.quotas.OpenQueue(user)
+	d.countInTemplate(&k.quotas.Book, 1)
 	if d.entry == 0 {
 		n.storeOwner(k)
 	}
@@ -107,25 +102,24 @@ func (n *node) stopMetering(k *core) {
 		return
 	}
 	n.onDemand = nil
-	d.close(k)
-	k.quotas.addUsage(d.user, userUsage{disk: -d.disk, queues: -1})
+	k.quotas.CloseQueue(&d.QueueAccount)
 	k.forgetOwner(d.entry)
-	d.disk, d.entry = 0, 0
-	d.countInTemplate(k.quotas.templates, -1)
+	d.entry = 0
+	d.countInTemplate(&k.quotas.Book, -1)
 }
 
 // updateCharge brings the memory and disk charges of an on-demand queue up to date.
 func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
-		size := emptyQueueSize(n.q.Definition.Name) + n.q.Resident()
+		size := quota.EmptyQueueSize(n.q.Definition.Name) + n.q.Resident()
 		if s := n.subscription; s != nil && s.selector != nil {
 			size += int64(s.selector.Size())
 		}
-		d.charge(k, size-d.charged)
-		if stored := n.q.Stored(); stored != d.disk && k.store != nil {
-			k.quotas.addUsage(d.user, userUsage{disk: stored - d.disk})
-			d.disk = stored
+		var stored int64
+		if k.store != nil {
+			stored = n.q.Stored()
 		}
+		k.quotas.ResizeQueue(&d.QueueAccount, size, stored)
 	}
 }
 
@@ -141,7 +135,7 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 		return nil
 	}
 	n.updateCharge(k)
-	if e := k.checkMemoryWith(queueHeadroom, &n.onDemand.account, n.q.Footprint(m)); e != nil {
+	if e := k.checkMemoryWith(quota.QueueHeadroom, n.onDemand.Memory(), n.q.Footprint(m)); e != nil {
 		return errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
 	}
 	return n.errDiskQuota(k, n.q.StoredFootprint(m))
@@ -154,7 +148,7 @@ func (n *node) hasSpareMemory(k *core, size int64) bool {
 		return true
 	}
 	n.updateCharge(k)
-	return k.quotas.exceeded(noHeadroom, &d.account, size, k.quotas.usable(d.user)/2) == withinLimits
+	return k.quotas.HasSpareMemory(d.Memory(), size)
 }
 
 // classifyQueues counts the queues of each template again after the templates have changed. A recovered or promoted queue without
@@ -166,7 +160,7 @@ func (k *core) classifyQueues() {
 		return
 	}
 	q.stale = false
-	clear(q.templates)
+	q.ForgetTemplates()
 	for name, n := range k.nodes {
 		d := n.onDemand
 		ofOperator := n.q.Definition.Waypoint && n.q.Definition.Subscription.Tenant == ""
@@ -174,7 +168,7 @@ func (k *core) classifyQueues() {
 		if candidate && n.subscription != nil {
 			n.unclassified = false
 			user := queuelink.InTenant(fmt.Sprintf("the subscriptions to %q", n.subscription.topic.name), n.q.Definition.Subscription.Tenant)
-			n.meter(k, &onDemand{account: account{user: user}, dynamic: true, creatorUnknown: true})
+			n.meter(k, user, &onDemand{dynamic: true, creatorUnknown: true})
 			continue
 		}
 		if !candidate && (d == nil || d.dynamic) {
@@ -183,7 +177,7 @@ func (k *core) classifyQueues() {
 		t, covered := k.templates.Match(address.Plain(name))
 		if d != nil {
 			d.template = t
-			d.countInTemplate(q.templates, 1)
+			d.countInTemplate(&q.Book, 1)
 		} else if covered {
 			n.meterForTemplate(k, t)
 		}

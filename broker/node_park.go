@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -39,7 +40,7 @@ const parkOverhead = 256
 // charge adds size bytes to the parked total and to the quota usage of the user who sent a. A negative size refunds them.
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
-	k.quotas.add(a.l.ownAccount.user, size, 0)
+	k.quotas.Add(a.l.ownAccount.User(), quota.Usage{Memory: size})
 }
 
 // presettled returns the number of messages whose senders expect no outcome.
@@ -145,21 +146,18 @@ func (n *node) mustPark(k *core) bool { return len(n.parked.messages) > 0 || n.r
 // error, and parks nothing, if a memory limit would be exceeded.
 func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
-	own := account{user: a.l.ownAccount.user, charged: n.parked.size}
-	if own.user != "" { // other users' messages are not its own
-		own.charged = min(own.charged, k.quotas.usageOf(own.user).memory)
-	}
-	h := queueHeadroom
+	own := k.quotas.PartOf(a.l.ownAccount.User(), n.parked.size)
+	h := quota.QueueHeadroom
 	if n.q.Definition.Topic.Drop { // the user's own subscriptions may have used that up, and the message waits for none of them
-		h = clientHeadroom
+		h = quota.ClientHeadroom
 	}
-	if e := k.checkMemoryWith(h, &own, size); e != nil {
+	if e := k.checkMemoryWith(h, own, size); e != nil {
 		return e
 	}
 	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
 	if n.topic != nil {
-		n.leaveRestToRouters(k, &own)
+		n.leaveRestToRouters(k, own)
 	}
 	n.schedule(k)
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -105,7 +106,7 @@ func (k *core) lookupConfigured(text string) *node {
 
 // findOrCreate returns the node of a name, and creates it if a template matches. creator is nil when the broker itself needs a
 // node. With a creator, the queue of a client's subscription is refused. See also createOnDemand.
-func (k *core) findOrCreate(wanted address.Name, creator *account) (*node, *amqp.Error) {
+func (k *core) findOrCreate(wanted address.Name, creator *quota.Account) (*node, *amqp.Error) {
 	name := wanted.String()
 	switch n := k.lookup(wanted); {
 	case n == nil:
@@ -117,7 +118,7 @@ func (k *core) findOrCreate(wanted address.Name, creator *account) (*node, *amqp
 		return nil, errNotAllowed("%q is the queue of a subscription: attach to its topic instead", name)
 	default:
 		if creator != nil {
-			n.adopt(k, creator.user)
+			n.adopt(k, creator.User())
 		}
 		return n, nil
 	}

@@ -35,9 +35,9 @@ func (n *node) storeOwner(k *core) {
 	switch {
 	case d.creatorUnknown:
 	case d.dynamic:
-		d.entry = n.appendOwner(k, ownerOfOtherQueue, d.user)
+		d.entry = n.appendOwner(k, ownerOfOtherQueue, d.User())
 	default:
-		d.entry = n.appendOwner(k, ownerOfTemplateQueue, d.user)
+		d.entry = n.appendOwner(k, ownerOfTemplateQueue, d.User())
 	}
 }
 
@@ -101,9 +101,9 @@ func (k *core) recoverOwners() error {
 			k.quotas.exempt[n], n.updatedFromTemplate = seq, entry[0] == ownerHasUpdated
 			return
 		}
-		n.meter(k, &onDemand{account: account{user: string(entry[1+ownerKeySize:])}, dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})
+		n.meter(k, string(entry[1+ownerKeySize:]), &onDemand{dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})
 		if n.subscription != nil {
-			n.subscription.payer = n.onDemand.user
+			n.subscription.payer = n.onDemand.User()
 		}
 	})
 	for _, seq := range obsolete {

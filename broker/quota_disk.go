@@ -5,87 +5,42 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 )
 
-// The disk quotas bound the stored messages of on-demand queues; see queue.Queue.Stored.
-
-// A diskQuota is the state of a user's or tenant's disk quota. The zero value stands for no limit.
-type diskQuota struct {
-	limit, used int64
-	ofTenant    bool
-}
-
-func (q *quotas) limitsDisk() bool { return q.UserDisk > 0 || q.TenantDisk > 0 }
-
-// exceededDisk returns the quota of which a user would have less than reserve percent left with n more bytes.
-func (q *quotas) exceededDisk(user string, n, reserve int64) (_ diskQuota, exceeded bool) {
-	if user == "" || !q.limitsDisk() {
-		return diskQuota{}, false
-	}
-	if d := (diskQuota{q.UserDisk, q.usageOf(user).disk, false}); d.exceeded(n, reserve) {
-		return d, true
-	}
-	tenant, u := q.tenantOf(user)
-	d := diskQuota{q.TenantDisk, u.disk, true}
-	return d, tenant != "" && d.exceeded(n, reserve)
-}
-
-func (d diskQuota) setting() string {
-	if d.ofTenant {
-		return "maxDiskPerTenant"
-	}
-	return "maxDiskPerUser"
-}
-
-func (d diskQuota) exceeded(n, reserve int64) bool {
-	return d.limit > 0 && d.used+n-d.limit > -(d.limit/100*reserve)
-}
-
 // errDiskQuota returns why the on-demand queue n cannot store size more bytes, or nil.
 func (n *node) errDiskQuota(k *core, size int64) *amqp.Error {
-	d, exceeded := k.quotas.exceededDisk(n.onDemand.user, size, 0)
-	if !exceeded || size == 0 || k.store == nil {
+	holder, e := k.quotas.CheckDisk(n.onDemand.User(), size)
+	if e == nil || k.store == nil {
 		return nil
 	}
-	holder := "user"
-	if d.ofTenant {
-		holder = "tenant"
-	}
-	e := k.refuseAtLimit(n.onDemand.user, "the %s's quota of disk space is used up (%s: %d bytes); consume or purge stored messages", holder, d.setting(), d.limit)
+	k.countRefusal(n.onDemand.User(), e)
 	return errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s that created it: %s", n.q.Definition.Name, holder, e.Description))
 }
 
 // hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of its disk quotas.
 func (n *node) hasSpareDisk(k *core, size int64) bool {
-	if n.onDemand == nil || size == 0 || k.store == nil {
-		return true
-	}
-	_, exceeded := k.quotas.exceededDisk(n.onDemand.user, size, 50)
-	return !exceeded
+	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), size)
 }
 
-// commitExcess is how far a commit may take subscriptions that miss messages beyond a disk quota, in percent. It may free as much, by its
-// acknowledgements or in a ring. Those that are at the quota before the commit have got no copies from addCopies.
-const commitExcess = 100
-
 // applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages
-// does not fail a commit: its copies come last, and the oldest beyond commitExcess are removed.
+// does not fail a commit: its copies come last, and the oldest that do not fit are removed.
 func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
-	if !k.quotas.limitsDisk() || k.store == nil {
+	if !k.quotas.LimitsDisk() || k.store == nil {
 		return nil
 	}
 	r := diskReservation{users: map[string]int64{}, values: valueGrowth{}}
 	defer r.release(k)
 	optional := func(p *txnMessage) bool { return p.isCopy() && p.n.isSkippedWhenFull() }
 	for _, p := range t.messages {
-		if !optional(p) && !r.add(k, p.n, &p.m, 0) {
+		if !optional(p) && !r.add(k, p.n, &p.m, false) {
 			return p.n.errDiskQuota(k, p.n.q.StoredFootprint(&p.m))
 		}
 	}
 	slices.Reverse(t.messages)
 	t.messages = slices.DeleteFunc(t.messages, func(p *txnMessage) bool {
-		if !optional(p) || r.add(k, p.n, &p.m, commitExcess) {
+		if !optional(p) || r.add(k, p.n, &p.m, true) {
 			return false
 		}
 		s := t.queues[p.n]
@@ -103,24 +58,24 @@ type diskReservation struct {
 	values valueGrowth
 }
 
-// add reserves the space that m needs in n beyond a message that it replaces, unless that exceeds a quota by over excess percent.
-func (r *diskReservation) add(k *core, n *node, m *queue.Message, excess int64) (ok bool) {
+// add reserves the space that m needs in n beyond a message that it replaces, if that fits; see [quota.Book.FitsCommit].
+func (r *diskReservation) add(k *core, n *node, m *queue.Message, mayMiss bool) (ok bool) {
 	if n.onDemand == nil || !n.stores(m) || (m.Duplicate != 0 && n.q.Remembers(m.Duplicate)) {
 		return true
 	}
 	growth := r.values.growth(n, m, n.q.StoredFootprint)
-	if _, exceeded := k.quotas.exceededDisk(n.onDemand.user, growth, -excess); exceeded && growth > 0 {
+	if !k.quotas.FitsCommit(n.onDemand.User(), growth, mayMiss) {
 		return false
 	}
 	r.values.add(n, m, growth)
-	r.users[n.onDemand.user] += growth
-	k.quotas.addUsage(n.onDemand.user, userUsage{disk: growth})
+	r.users[n.onDemand.User()] += growth
+	k.quotas.Add(n.onDemand.User(), quota.Usage{Disk: growth})
 	return true
 }
 
 func (r *diskReservation) release(k *core) {
 	for user, size := range r.users {
-		k.quotas.addUsage(user, userUsage{disk: -size})
+		k.quotas.Add(user, quota.Usage{Disk: -size})
 	}
 }
 

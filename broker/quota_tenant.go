@@ -1,81 +1,11 @@
 package broker
 
 import (
-	"cmp"
-	"math"
-	"slices"
+	"fmt"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
-
-// The users of a tenant share a second set of quotas. By default these follow the broker's limits: a tenant gets half once the broker has
-// served two tenants at a time. Until then it gets all but the last eighth, which lets another tenant start.
-
-// tenantOf returns the tenant of a user, or "", and what that tenant uses.
-func (q *quotas) tenantOf(user string) (string, userUsage) {
-	tenant := queuelink.TenantOf(user)
-	if u := q.tenants[tenant]; u != nil {
-		return tenant, *u
-	}
-	return tenant, userUsage{}
-}
-
-// tenantMemory returns a tenant's quota of memory. The last eighth is kept by exceeded.
-func (q *quotas) tenantMemory() int64 {
-	switch {
-	case q.TenantMemory > 0:
-		return q.TenantMemory
-	case q.severalTenants:
-		return max(q.usage.MemoryLimit/2, q.UserMemory)
-	}
-	return math.MaxInt64
-}
-
-// tenantShareOf returns how many queues a tenant may have of a limit that all tenants share; 0 = no limit.
-func (q *quotas) tenantShareOf(limit int) int {
-	if q.severalTenants {
-		return cmp.Or(q.TenantQueues, limit-limit/2)
-	}
-	return cmp.Or(q.TenantQueues, limit-limit/8)
-}
-
-// A queueBound is one limit on a tenant's queues.
-type queueBound struct {
-	used, most int // most 0 = no limit
-	shared     int // the limit for all tenants together
-	setting    string
-}
-
-// queueBounds returns a tenant's share of the broker's queues, and of those of t if that is a catch-all template. t may be nil.
-func (q *quotas) queueBounds(user string, t *Template) (bounds [2]queueBound) {
-	tenant, used := q.tenantOf(user)
-	if tenant == "" {
-		return bounds
-	}
-	bounds[0] = queueBound{used.queues, q.tenantShareOf(q.Queues), q.Queues, "maxQueuesPerTenant"}
-	if t != nil && t.MaxQueues > 0 && t.isCatchAll() {
-		bounds[1] = queueBound{q.templates[templateShare{t.Prefix, tenant}], q.tenantShareOf(t.MaxQueues), t.MaxQueues,
-			"maxQueuesPerTenant, by default a share of the template's limit"}
-	}
-	return bounds
-}
-
-// A templateShare names the queues of a template that one tenant has, or with the tenant "" all of them.
-type templateShare struct{ prefix, tenant string }
-
-// countInTemplate adds delta to the counts of the queue's template, if it has one.
-func (d *onDemand) countInTemplate(counts map[templateShare]int, delta int) {
-	if d.template == nil {
-		return
-	}
-	for _, tenant := range slices.Compact([]string{"", queuelink.TenantOf(d.user)}) {
-		key := templateShare{d.template.Prefix, tenant}
-		if counts[key] += delta; counts[key] == 0 {
-			delete(counts, key)
-		}
-	}
-}
 
 // tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
 // is the prefix of the tenant's addresses.
@@ -103,7 +33,7 @@ const maxSpaceLength = 256
 func (n *node) tenantUserFor(k *core, name string) string {
 	user := tenantUserFor(k.quotas.usedBy[n], name)
 	if user == "" && n.onDemand != nil {
-		user = tenantUserFor(n.onDemand.user, name)
+		user = tenantUserFor(n.onDemand.User(), name)
 	}
 	if s := n.subscription; user == "" && s != nil && s.topic.node != nil {
 		return s.topic.node.tenantUserFor(k, name)
@@ -115,7 +45,7 @@ func (n *node) tenantUserFor(k *core, name string) string {
 func (n *node) lacksTenant(k *core) bool {
 	k.classifyQueues()
 	d := n.onDemand
-	return d != nil && (d.creatorUnknown || (queuelink.TenantOf(d.user) == "" && k.quotas.usedBy[n] == ""))
+	return d != nil && (d.creatorUnknown || (queuelink.TenantOf(d.User()) == "" && k.quotas.usedBy[n] == ""))
 }
 
 // adopt notes that a user uses an on-demand queue in its tenant's address space. A queue whose creator is unknown is then charged to that
@@ -144,7 +74,7 @@ func (n *node) adoptFrom(k *core, source *node) {
 func (n *node) chargeTo(k *core, user string) {
 	was := n.onDemand
 	n.stopMetering(k)
-	n.meter(k, &onDemand{account: account{user: user}, template: was.template, dynamic: was.dynamic})
+	n.meter(k, user, &onDemand{template: was.template, dynamic: was.dynamic})
 }
 
 // takeOver is chargeTo for a tenantUser, or returns why the queue would take that tenant too far beyond a quota. Its creator could
@@ -152,7 +82,7 @@ func (n *node) chargeTo(k *core, user string) {
 func (n *node) takeOver(k *core, user string) *amqp.Error {
 	n.updateCharge(k)
 	d := n.onDemand
-	if e := k.quotas.errExtraQueue(user, d.template, userUsage{memory: d.charged, disk: d.disk}); e != nil && !d.creatorUnknown {
+	if e := k.quotas.CheckExtraQueue(user, d.template.limit(), d.Usage()); e != nil && !d.creatorUnknown {
 		return e
 	}
 	n.chargeTo(k, user)
@@ -165,9 +95,10 @@ func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	k.classifyQueues()
 	if user := tenantUser(space); n.onDemand == nil {
 		k.quotas.usedBy[n] = user
-	} else if queuelink.TenantOf(n.onDemand.user) != queuelink.TenantOf(user) {
+	} else if queuelink.TenantOf(n.onDemand.User()) != queuelink.TenantOf(user) {
 		if e := n.takeOver(k, user); e != nil {
-			return k.refuseAtLimit(user, "cannot update %q: %s", n.q.Definition.Name, e.Description)
+			e.Description = fmt.Sprintf("cannot update %q: %s", n.q.Definition.Name, e.Description)
+			return k.countRefusal(user, e)
 		}
 	}
 	return nil

@@ -68,9 +68,9 @@ const (
 func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 	r, q := l.releases, &k.quotas
 	full := len(r.seqs) == r.capacity
-	if full && (r.capacity < minReleases || q.exceeded(noHeadroom, &l.linkAccount, releaseOverhead, q.usable(l.linkAccount.user)/2) == withinLimits) {
+	if full && (r.capacity < minReleases || q.HasSpareMemory(l.linkAccount, releaseOverhead)) {
 		r.capacity++
-		l.linkAccount.charge(k, releaseOverhead)
+		k.quotas.Charge(&l.linkAccount, releaseOverhead)
 		full = false
 	}
 	if r.untilPruning--; r.untilPruning < 0 {
@@ -88,7 +88,7 @@ func (l *outLink) recordRelease(k *core, seq queue.Seq) {
 }
 
 func (l *outLink) forgetReleases(k *core) {
-	l.linkAccount.charge(k, -int64(l.releases.capacity)*releaseOverhead)
+	k.quotas.Charge(&l.linkAccount, -int64(l.releases.capacity)*releaseOverhead)
 	l.releases = nil
 }
 

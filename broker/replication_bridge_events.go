@@ -199,7 +199,7 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 		return err
 	}
 	if a.event.More {
-		if limit := k.quotas.usage.MemoryLimit; (next.Size()+int64(len(b.batchDeliveries))*8)/2 > limit { // twice the longest transaction
+		if limit := k.commonMemory().Limit(); (next.Size()+int64(len(b.batchDeliveries))*8)/2 > limit { // twice the longest transaction
 			return fmt.Errorf("the broker has no memory left for a transaction of the source: raise maxMemory, which is %d bytes", limit)
 		}
 		b.batch, b.batchDeliveries = next, append(b.batchDeliveries, a.id)

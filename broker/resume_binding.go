@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
@@ -25,8 +26,8 @@ type binding struct {
 	handedOver queue.Seq // the last message that n has from a handover, until the binding has a link
 	entry      ledgerEntry
 
-	link    fencedLink // nil while it is absent
-	account account    // charged while it is absent
+	link    fencedLink    // nil while it is absent
+	account quota.Account // charged while it is absent
 
 	// These apply while it is in core.waiting. The times are in ticks, and 0 until the router has connected.
 	awaited    bool  // counted in n.awaited
@@ -188,7 +189,7 @@ func (b *binding) keepsNode() bool {
 func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool) (stays bool) {
 	b.link = nil
 	stays = k.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
-	b.account.user = user
+	b.account = quota.NewAccount(user)
 	b.setAbsent(k, true)
 	switch {
 	case !stays:
@@ -213,11 +214,11 @@ func (b *binding) setAbsent(k *core, absent bool) {
 	b.n.schedule(k)
 	if !absent {
 		b.n.absent--
-		b.account.close(k)
+		k.quotas.Close(&b.account)
 		return
 	}
 	b.n.absent++
-	b.account.charge(k, linkOverhead)
+	k.quotas.Charge(&b.account, linkOverhead)
 	k.waiting[b] = struct{}{}
 	b.awaitUntil, b.keepUntil = 0, 0
 	if k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() {

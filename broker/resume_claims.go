@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -21,7 +22,7 @@ type consumerResumption struct {
 
 	expectsClaims bool             // it gets no other deliveries until it has answered them
 	claims        queuelink.Claims // those that have arrived and are not answered yet
-	claimsAccount account
+	claimsAccount quota.Account
 
 	// A router keeps each outcome until it is stored. The counts may wrap around.
 	outcomes, storedOutcomes uint32
@@ -39,7 +40,7 @@ type pendingConfirmation struct {
 func (l *outLink) resume(k *core, r *bindingRequest) {
 	r.Claims = r.Claims && r.resumes
 	l.resumes, l.leaving, l.expectsClaims = r.resumes, r.Leaving, r.Claims
-	l.claimsAccount.user = l.linkAccount.user
+	l.claimsAccount = quota.NewAccount(l.linkAccount.User())
 	l.follows = r.Follows
 	l.binding = r.bind(k, l, l.n, false)
 	if l.binding != nil && l.binding.exclusive {
@@ -194,7 +195,7 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 		claims = rest
 	}
 	l.claims = claims
-	l.claimsAccount.charge(k, int64(len(claims)))
+	k.quotas.Charge(&l.claimsAccount, int64(len(claims)))
 	if len(claims) == 0 {
 		l.endClaims(k)
 	}
@@ -242,7 +243,7 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 
 func (l *outLink) endClaims(k *core) {
 	l.expectsClaims, l.claims = false, nil
-	l.claimsAccount.close(k)
+	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil && !l.leaving { // a leaving link is about to return messages, which must stay the first
 		l.binding.stopAwaiting(k)
 	}

@@ -40,7 +40,7 @@ func (b *binding) appendEntry(content []byte) []byte {
 		Consumes: b.consumes, Exclusive: b.exclusive, Creates: b.creates, Leaving: b.leaving,
 	}
 	if n := b.n; n.isVolatile() && b.keepsNode() && n.onDemand != nil {
-		s.Definition, s.User = n.q.Definition, n.onDemand.user
+		s.Definition, s.User = n.q.Definition, n.onDemand.User()
 	}
 	text, err := json.Marshal(s)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
@@ -24,7 +25,7 @@ type senderRecord struct {
 	durableQueue queue.ID // the link's queue if that is durable, so that its other messages outlast an orderly stop; otherwise 0
 
 	// Set once the link has ended.
-	account  account
+	account  quota.Account
 	forgetAt int64 // in ticks
 }
 
@@ -80,7 +81,7 @@ func (r *senderRecord) linkEnded(k *core) {
 		}
 		return
 	}
-	r.account.user = l.ownAccount.user
+	r.account = quota.NewAccount(l.ownAccount.User())
 	r.retain(k)
 }
 
@@ -90,7 +91,7 @@ const maxEndedSenders = 4096
 
 // retain keeps the record of a lost link.
 func (r *senderRecord) retain(k *core) {
-	r.account.charge(k, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
+	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
 	r.keepIn(k, &k.lostSenders)
 }
 
@@ -121,7 +122,7 @@ func (r *senderRecord) forget(k *core) {
 	if r.link != nil {
 		r.link.record, r.link = nil, nil
 	}
-	r.account.close(k)
+	k.quotas.Close(&r.account)
 	k.ledger.remove(&r.entry)
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 )
@@ -38,7 +39,7 @@ type topic struct {
 
 // A subscription is the extra state of a node whose queue is a subscription.
 type subscription struct {
-	backlog sharedBacklog
+	backlog quota.Backlog
 
 	topic        *topic
 	audience     *audience
@@ -171,7 +172,7 @@ func (n *node) serviceSubscription(k *core) {
 		n.updateCharge(k)
 	}
 	t := s.topic.node
-	if s.short = n.isShortOfMemory(k, 0, 0); s.short {
+	if s.short = n.isShortOfMemory(k, quota.Usage{}); s.short {
 		n.logShortage(k)
 	}
 	if t != nil && t.awaitedSubscription() == n {

@@ -37,7 +37,7 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 	}
 	user := routedUser
 	if n.onDemand != nil {
-		user = n.onDemand.user
+		user = n.onDemand.User()
 	}
 	n.discards.publishing++
 	x, original, size := topic.newMatch(k, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
@@ -77,7 +77,7 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		k.work++
 		m := copies.copyFor(k, s)
 		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // a promotion has kept the tenant only of the subscription
-			n.adopt(k, s.onDemand.user)
+			n.adopt(k, s.onDemand.User())
 		}
 		e := s.errNoSpaceForDeadLetter(k, &m)
 		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
@@ -109,14 +109,9 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 	n.schedule(k)
 }
 
-// passesQuotaTo reports whether the subscription s may have the space that m frees in n. If no quota bounds the two together, s may take
-// one whole quota of another user besides its own.
+// passesQuotaTo reports whether the subscription s may have the space that m frees in n.
 func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
-	if !n.sharesQuotaWith(k, s, m) {
-		return false
-	}
-	_, beyondTwo := k.quotas.exceededDisk(s.onDemand.user, n.q.StoredFootprint(m), -100-deadLetterExcess)
-	return n.onDemand.user == s.onDemand.user || !n.stores(m) || k.quotas.TenantDisk > 0 || !beyondTwo
+	return n.sharesQuotaWith(k, s, m) && k.quotas.MayPassDisk(&n.onDemand.QueueAccount, &s.onDemand.QueueAccount, n.q.StoredFootprint(m))
 }
 
 // shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops
@@ -142,13 +137,11 @@ func (n *node) hasSpaceFor(m *queue.Message) bool {
 	return n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!n.q.KeepsLastValues() || n.q.FitsValue(m) == queue.OK)
 }
 
-// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota by deadLetterExcess.
+// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota.
 func (n *node) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
 	if d := n.onDemand; d != nil && n.hasSpaceFor(m) {
 		n.updateCharge(k)
-		q := &k.quotas
-		_, beyondDisk := q.exceededDisk(d.user, n.q.StoredFootprint(m), -deadLetterExcess)
-		if !(beyondDisk && n.stores(m)) && q.exceeded(queueHeadroom, &d.account, n.q.Footprint(m), -q.usable(d.user)/100*deadLetterExcess) == withinLimits {
+		if k.quotas.FitsDeadLetter(&d.QueueAccount, n.footprint(m)) {
 			return nil
 		}
 	}

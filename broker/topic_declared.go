@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
@@ -31,9 +32,9 @@ func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
 }
 
 func (k *core) declareSubscription(space, name string, s queue.Subscription) (*node, *amqp.Error) {
-	creator := &account{user: declarer}
+	creator := new(quota.NewAccount(declarer))
 	if space != "" {
-		creator.user = tenantUser(space)
+		*creator = quota.NewAccount(tenantUser(space))
 	}
 	if e := k.requireFormat(4, "declared subscriptions"); e != nil {
 		return nil, e
@@ -61,7 +62,7 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	d := topic.q.Definition.ForSubscription(name, s)
 	if space == "" {
 		creator = nil
-	} else if e := k.admitSelector(creator, "", s.Selector); e != nil {
+	} else if e := k.admitSelector(*creator, "", s.Selector); e != nil {
 		return nil, e
 	}
 	return topic.addSubscription(k, &d, creator)
@@ -79,7 +80,7 @@ func (n *node) changeSelector(k *core, text string) error {
 		return fmt.Errorf("the subscription %q is live at another site: change its selector there", d.Name)
 	}
 	if n.onDemand != nil {
-		if e := k.admitSelector(&n.onDemand.account, d.Subscription.Selector, text); e != nil {
+		if e := k.admitSelector(n.onDemand.Memory(), d.Subscription.Selector, text); e != nil {
 			return e
 		}
 	}
@@ -90,9 +91,9 @@ func (n *node) changeSelector(k *core, text string) error {
 }
 
 // admitSelector returns the refusal if an account has no memory for the selector text in place of former.
-func (k *core) admitSelector(a *account, former, text string) *amqp.Error {
+func (k *core) admitSelector(a quota.Account, former, text string) *amqp.Error {
 	if growth := selectorSize(text) - selectorSize(former); growth > 0 {
-		return k.checkMemoryWith(noHeadroom, a, growth)
+		return k.checkMemoryWith(quota.NoHeadroom, a, growth)
 	}
 	return nil
 }

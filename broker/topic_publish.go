@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/queuelink"
@@ -138,7 +139,7 @@ func (n *node) errFanOut(k *core, in *incomingMessage, subscriptions []*node) *a
 		}
 	}
 	if events > 0 {
-		if e := k.checkMemory(&account{user: in.l.ownAccount.user}, events); e != nil {
+		if e := k.checkMemory(new(quota.NewAccount(in.l.ownAccount.User())), events); e != nil {
 			return errLimit(n, "memory", "the message is replicated once for each subscription: "+e.Description)
 		}
 	}
@@ -151,8 +152,9 @@ func (n *node) errFanOut(k *core, in *incomingMessage, subscriptions []*node) *a
 // precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
 // include this one. The next updateCharge replaces that amount by the real one.
 func (n *node) precharge(k *core, m *queue.Message) {
-	if n.onDemand != nil {
-		n.onDemand.charge(k, n.q.Footprint(m))
+	if d := n.onDemand; d != nil {
+		used := d.Usage()
+		k.quotas.ResizeQueue(&d.QueueAccount, used.Memory+n.q.Footprint(m), used.Disk)
 	}
 }
 
@@ -212,9 +214,9 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	precharged := map[string]int64{}  // bytes by user; a yield would undo precharge
 	lastSerial := k.topics.lastSerial // a subscription that is created during a yield must not get a part of the messages
 	defer func() {
-		t.payer.charge(k, -charged)
+		k.quotas.Charge(t.payer, -charged)
 		for user, size := range precharged {
-			k.quotas.add(user, -size, 0)
+			k.quotas.Add(user, quota.Usage{Memory: -size})
 		}
 	}()
 	for _, p := range sent {
@@ -243,7 +245,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 		if e != nil {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: e.Description, Info: e.Info}
 		}
-		t.payer.charge(k, size)
+		k.quotas.Charge(t.payer, size)
 		charged += size
 	}
 	t.published = sent
@@ -280,8 +282,8 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 		if d := n.onDemand; d != nil {
 			footprint := values.growth(n, &m, n.q.Footprint)
 			values.add(n, &m, footprint)
-			k.quotas.add(d.user, footprint, 0)
-			precharged[d.user] += footprint
+			k.quotas.Add(d.User(), quota.Usage{Memory: footprint})
+			precharged[d.User()] += footprint
 		}
 		s := t.useQueue(n, m.Durable)
 		s.count, s.size, s.longest = count, size, max(s.longest, m.Size)

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
@@ -77,7 +78,7 @@ func (n *node) durableSource(written string) *amqp.Source {
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
 // with the same name but other settings is deleted with its messages and replaced, unless the request is refused. kept is the node that
 // the link's binding has kept alive, or nil.
-func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator *account, kept *node) (*node, *amqp.Error) {
+func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator *quota.Account, kept *node) (*node, *amqp.Error) {
 	client := c.topicClient(k, a)
 	s := requestedSubscription(client, a.Source)
 	s.Topic = n.q.Definition.Name
@@ -135,7 +136,7 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)
 	if old != nil {
-		if e := old.admitSuccessor(k, &d, creator.user); e != nil {
+		if e := old.admitSuccessor(k, &d, creator.User()); e != nil {
 			return nil, e
 		}
 		// This check is the last, because a router takes its refusal to mean that the attach is valid otherwise (QUEUE 7.6).
@@ -157,12 +158,12 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 }
 
 // addSubscription creates a subscription to the topic n. creator is nil for the operator, whose queues count against no quota.
-func (n *node) addSubscription(k *core, d *queue.Definition, creator *account) (made *node, e *amqp.Error) {
+func (n *node) addSubscription(k *core, d *queue.Definition, creator *quota.Account) (made *node, e *amqp.Error) {
 	first := !n.topic.subscribed
 	if creator == nil {
 		made, e = k.declare(d)
 	} else if made, e = k.createOnDemand(d, nil, creator); e == nil {
-		made.subscription.payer = creator.user
+		made.subscription.payer = creator.User()
 	}
 	if first && e == nil {
 		n.reportFirstSubscription(k)
@@ -210,8 +211,8 @@ func (n *node) checkReplacement(s *queue.Subscription) *amqp.Error {
 func (n *node) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
 	k.classifyQueues()
 	if own := n.onDemand; own != nil {
-		k.quotas.add(own.user, -own.charged, -1)
-		defer k.quotas.add(own.user, own.charged, 1)
+		k.quotas.Add(own.User(), own.Usage().Negated())
+		defer k.quotas.Add(own.User(), own.Usage())
 	}
 	return cmp.Or(k.admitQueue(d.Name, nil, user), k.checkDefinition(d))
 }
@@ -416,7 +417,7 @@ func (w *waitingAttach) cleanUp(*core, yielder) {
 
 // createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
 // kept it (QUEUE 8).
-func (k *core) createTemporary(chosen address.Name, creator *account, r *bindingRequest) (*node, *amqp.Error) {
+func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *bindingRequest) (*node, *amqp.Error) {
 	name := chosen.String()
 	_, topic, ok := queuelink.ParseTemporaryName(name)
 	if !ok {

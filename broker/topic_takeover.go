@@ -92,7 +92,7 @@ func (n *node) mayBeOutdated() bool {
 }
 
 func (who claimant) isUserOf(l *outLink) bool {
-	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.user) == queuelink.PersonOf(who.user)
+	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.User()) == queuelink.PersonOf(who.user)
 }
 
 // evictConsumer ends the link that the subscription n has yielded. Its client may have processed the unsettled messages, so they return as

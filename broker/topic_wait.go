@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 )
 
 // A message to a topic is parked while it waits for a turn or for memory. It is published like any other parked message, oldest first.
@@ -46,7 +47,7 @@ func (n *node) awaitTurn(k *core) {
 		return
 	}
 	n.topic.hasJob = true
-	k.addJob(n.parked.messages[0].l.ownAccount.user, func(k *core, y yielder) {
+	k.addJob(n.parked.messages[0].l.ownAccount.User(), func(k *core, y yielder) {
 		n.publishOldest(k, y)
 		n.topic.hasJob = false
 		n.unpark(k) // the next job starts before this one ends
@@ -113,7 +114,7 @@ func (n *node) roomToWait(k *core) int64 {
 	if waiting == 0 && len(n.audiences(k)) == 1 && t.own.drops() && t.own.index.Selectors() == 0 && len(t.own.subscriptions) <= k.workQuantum {
 		return math.MaxInt64
 	}
-	room := (k.quotas.smallest()/16 - n.parked.size) / cmp.Or(t.recentSize, assumedSize)
+	room := (k.quotas.Smallest()/16 - n.parked.size) / cmp.Or(t.recentSize, assumedSize)
 	if waiting == 0 {
 		return max(room, 1)
 	}
@@ -123,10 +124,10 @@ func (n *node) roomToWait(k *core) int64 {
 // leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
 // planned, because they are larger than the earlier ones. It also does so once a paused topic's publisher is near a limit, as when many
 // topics are paused. The routers then keep the messages that are in flight. A client could not do that.
-func (n *node) leaveRestToRouters(k *core, publisher *account) {
+func (n *node) leaveRestToRouters(k *core, publisher quota.Account) {
 	q := &k.quotas
-	nearLimit := n.awaitedSubscription() != nil && q.exceeded(noHeadroom, publisher, 0, q.usable(publisher.user)/10) != withinLimits
-	if !n.budget.HasIssued() || (n.parked.size <= q.smallest()/10 && !nearLimit) {
+	nearLimit := n.awaitedSubscription() != nil && q.IsNearLimit(publisher)
+	if !n.budget.HasIssued() || (n.parked.size <= q.Smallest()/10 && !nearLimit) {
 		return
 	}
 	n.revokeFromRouters(k)

@@ -72,9 +72,9 @@ func (n *node) postponeService(k *core) {
 	n.postponed = true
 	var user string
 	if len(n.parked.messages) > 0 {
-		user = n.parked.messages[0].l.ownAccount.user
+		user = n.parked.messages[0].l.ownAccount.User()
 	} else if n.onDemand != nil {
-		user = n.onDemand.user
+		user = n.onDemand.User()
 	}
 	k.addJob(user, func(k *core, _ yielder) {
 		n.postponed = false

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
@@ -15,7 +16,7 @@ type txn struct {
 	id     string
 	l      *inLink    // the coordinator link, if the broker declared it; the transaction ends with that link
 	client *txnClient // the client, if a router declared it
-	payer  *account
+	payer  *quota.Account
 
 	failure       *amqp.Error // why it is rollback-only; nil = it can commit
 	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
@@ -80,7 +81,7 @@ type txnAck struct {
 const txnOverhead = 512
 
 // newTxn returns a new transaction, counts it as open, and charges its overhead to payer.
-func (k *core) newTxn(id string, payer *account) *txn {
+func (k *core) newTxn(id string, payer *quota.Account) *txn {
 	t := &txn{id: id, payer: payer, acks: map[deliveryKey]txnAck{}, queues: map[*node]*txnQueue{}}
 	t.charge(k, txnOverhead)
 	k.openTxns++
@@ -105,7 +106,7 @@ func (t *txn) fail(k *core, cause *amqp.Error) {
 func (t *txn) releaseSpace() {
 	for n, s := range t.queues {
 		if s.size > 0 {
-			n.addUncommitted(t.payer.user, -s.size)
+			n.addUncommitted(t.payer.User(), -s.size)
 		}
 	}
 }
@@ -113,7 +114,7 @@ func (t *txn) releaseSpace() {
 // charge adds n bytes to the transaction's size and to its payer's account. A negative n releases them.
 func (t *txn) charge(k *core, n int64) {
 	t.size += n
-	t.payer.charge(k, n)
+	k.quotas.Charge(t.payer, n)
 }
 
 // isLarge reports whether discharging the transaction with that many acknowledgements takes more than one work quantum.

@@ -6,14 +6,15 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/internal/queuelink"
 )
 
 // A txnClient is a connection at some router of the network, whose transactions that router has declared (QUEUE 5). Their work
 // arrives on broker links, and their commit or abort on the client's control link.
 type txnClient struct {
-	key string
-	account
+	key     string
+	account quota.Account
 	txns    map[string]*txn
 	control *inLink
 	expires int64 // core.elapsed at which its transactions roll back if it still has no control link

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
 	"qdrouter/internal/queuelink"
 )
 
@@ -15,13 +16,13 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 		answer(t.discharge(k, y, false))
 		return
 	}
-	own := &account{user: t.payer.user} // the payer's connection may end first
-	t.payer.charge(k, -t.size)
-	own.charge(k, t.size)
+	own := new(quota.NewAccount(t.payer.User())) // the payer's connection may end first
+	k.quotas.Charge(t.payer, -t.size)
+	k.quotas.Charge(own, t.size)
 	t.payer, t.discharging, t.inTurns = own, true, true
 	k.openTxns--
 	k.interrupted++
-	k.addJob(own.user, func(k *core, y yielder) {
+	k.addJob(own.User(), func(k *core, y yielder) {
 		t.awaitEarlierMessages(k, y)
 		k.interrupted--
 		k.openTxns++

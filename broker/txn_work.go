@@ -61,7 +61,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 // but dropped. If own is set, it may keep and modify payload. The caller must count the work in t and, if an error is returned,
 // refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
-	t.payer.assignUser(k, l.ownAccount.user)
+	k.quotas.AssignUser(t.payer, l.ownAccount.User())
 	if n.topic != nil {
 		n.topic.noteSize(uint32(len(payload)))
 	}
@@ -112,7 +112,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if n.q.Room() == 0 && !from.mayWait(n) { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
-	if e := n.errUncommitted(t.payer.user, m.Size); e != nil {
+	if e := n.errUncommitted(t.payer.User(), m.Size); e != nil {
 		return e
 	}
 	if e := n.admitMessage(k, &m); e != nil {
@@ -121,7 +121,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if e := k.checkMemory(t.payer, int64(m.Size)+txnOverhead); e != nil {
 		return e
 	}
-	n.addUncommitted(t.payer.user, int64(m.Size))
+	n.addUncommitted(t.payer.User(), int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
 	t.messages = append(t.messages, &txnMessage{n, m, from})
 	s := t.useQueue(n, m.Durable)
@@ -225,7 +225,7 @@ func (t *txn) addAck(k *core, a txnAck, shared bool) bool {
 		size += int64(len(a.state))
 	}
 	if size > 0 {
-		t.payer.assignUser(k, a.l.linkAccount.user)
+		k.quotas.AssignUser(t.payer, a.l.linkAccount.User())
 		if e := k.checkMemory(t.payer, size); e != nil {
 			t.fail(k, e)
 			return false

@@ -1,6 +1,8 @@
-package broker
+package quota
 
-import "testing"
+import (
+	"testing"
+)
 
 // QUEUE 11.2. The limit is 1024, so a queue is large above 32 and has an allowance of 4.
 func TestCommonLimitPausesLargeQueuesFirst(t *testing.T) {
@@ -19,8 +21,8 @@ func TestCommonLimitPausesLargeQueuesFirst(t *testing.T) {
 		{name: "resumes", used: 736, declared: 736, size: 500, paused: true},
 		{name: "clients have the rest", used: 1024, declared: 128, size: 128},
 	} {
-		m := commonMemory{limit: 1024, used: c.used, declared: c.declared}
-		if got := m.pauses(c.size, c.paused, c.midWork); got != c.want {
+		m := Common{limit: 1024, used: c.used, declared: c.declared}
+		if got := m.Pauses(c.size, c.paused, c.midWork); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -29,7 +31,7 @@ func TestCommonLimitPausesLargeQueuesFirst(t *testing.T) {
 // QUEUE 11.1.
 func TestLargestBacklogOfAGroupCounts(t *testing.T) {
 	var all sharedBacklogs
-	var entries [3]sharedBacklog
+	var entries [3]Backlog
 	var used int64
 	for _, step := range []struct {
 		entry      int

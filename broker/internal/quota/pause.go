@@ -1,0 +1,79 @@
+package quota
+
+import "qdrouter/internal/queuelink"
+
+// A subscription stops the publishers of a topic that may not drop messages before it reaches a memory limit or a disk quota, as it does before it
+// reaches maxSize. The reserve is for the messages in flight, which are parked: their copies would take a multiple.
+const (
+	stopReserve   = 20 // percent of the memory that one user can have
+	resumeReserve = 30
+)
+
+// Smallest returns how many bytes of memory any user can have.
+func (b *Book) Smallest() int64 { return min(b.usable(""), b.tenantMemory()) }
+
+// IsShort reports whether a subscription would reach into the reserve with more usage. wasShort is its state so far.
+func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
+	reserve := int64(stopReserve)
+	if wasShort {
+		reserve = resumeReserve
+	}
+	if _, short := b.exceededDisk(q.User(), more.Disk, reserve); short && q.disk > 0 {
+		return true
+	}
+	return b.exceeded(QueueHeadroom, q.memory, more.Memory, b.usable(q.User())/100*reserve) != withinLimits
+}
+
+// Fits reports whether a queue stays within all limits with a message.
+func (b *Book) Fits(q *QueueAccount, m Usage) bool {
+	return b.fitsDisk(q.User(), m.Disk, 0) && b.exceeded(QueueHeadroom, q.memory, m.Memory, 0) == withinLimits
+}
+
+// A Publish is a message to a topic, as it concerns the subscriptions of one user that want it.
+type Publish struct {
+	Publisher string // a user
+	Copy      Usage  // for the subscription that lacks space
+	Copies    int64  // bytes of memory, for all of them
+	Backlog   bool   // one of them has messages
+}
+
+// MayWait reports whether a message should wait for a subscription that has no space to spare for it. The message is refused instead if
+// it could wait forever: because its copies alone exceed the limit, or because parked messages may be what takes the memory.
+func (b *Book) MayWait(q *QueueAccount, p Publish) bool {
+	user := q.User()
+	usable := b.usable(user)
+	if p.Backlog {
+		return p.Copies <= usable
+	}
+	if d, exceeded := b.exceededDisk(user, p.Copy.Disk, 0); exceeded && p.Copy.Disk > 0 { // parked messages take no disk space
+		return p.Copy.Disk <= d.limit/100*stopReserve
+	}
+	switch b.exceeded(QueueHeadroom, q.memory, p.Copy.Memory, 0) {
+	case userQuota:
+		return user != p.Publisher && p.Copies <= usable/100*stopReserve
+	case tenantQuota:
+		return queuelink.TenantOf(user) != queuelink.TenantOf(p.Publisher) && p.Copies <= usable/100*stopReserve
+	}
+	return false
+}
+
+// IsNearLimit reports whether a publisher has less than a tenth of its memory left.
+func (b *Book) IsNearLimit(a Account) bool {
+	return b.exceeded(NoHeadroom, a, 0, b.usable(a.user)/10) != withinLimits
+}
+
+// NearestLimit names the limit for which a subscription has paused its topic.
+func (b *Book) NearestLimit(q *QueueAccount) string {
+	switch b.exceeded(QueueHeadroom, q.memory, 0, b.usable(q.User())/100*resumeReserve) {
+	case userQuota:
+		return "a memory limit (maxMemoryPerUser)"
+	case tenantQuota:
+		return "a memory limit (maxMemoryPerTenant)"
+	case brokerLimit:
+		return "a memory limit (maxMemory)"
+	}
+	if disk, short := b.exceededDisk(q.User(), 0, resumeReserve); short {
+		return "a disk quota (" + disk.setting() + ")"
+	}
+	return "a memory limit or disk quota, for the size of the next message"
+}
