@@ -15,7 +15,7 @@ type delivery struct {
 	seq              queue.Seq
 	durable          bool
 	stage            clientrule.Stage // Held, unless its outcome was part of a transaction that rolled back
-	repeatedReleases uint16           // not 0 if its outcome is a repeated release; see noteRelease
+	repeatedReleases uint16           // not 0 if its outcome is a repeated release; see failsByRelease
 	txn              *txn             // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 

@@ -35,7 +35,7 @@ type outLink struct {
 	waypoint        bool             // the router's own link for message-routed traffic
 	resumeQueue     func()           // after the link has ended, ends the suspension of n; nil = there is none
 
-	releases *releases // nil until the client releases a message
+	releases clientrule.Releases
 	acks     ackClock
 	client   queuelink.Client // of a broker link or a link route, as far as its router has stated it
 
@@ -294,7 +294,7 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	case *outLink:
 		el.Available = amqp.Some(uint32(min(l.n.q.Available(), 1<<31)))
 		l.newCredit, l.consumer.Relay = true, l.waypoint
-		l.noteFlowForReleases(k)
+		l.releases.NoteFlow(releaseHost{l}, l.e.Drain || l.e.Credit() == 0)
 		l.markReady(k)
 		if f.Drain && el.Credit() == 0 {
 			el.FlowDue() // there is no credit to drain, but the peer still waits for a flow
@@ -317,8 +317,8 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 func (l *outLink) detachConsumer(k *core) {
 	l.detached, l.cause = true, l.resolveCause(k)
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
+	l.releases.Forget(releaseHost{l}) // an open transaction may keep the link
 	k.quotas.Close(&l.linkAccount)
-	l.releases = nil // an open transaction may keep the link
 	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil {
 		l.binding.linkEnded(k, l.end, l.linkAccount.User(), l.resumes && l.unsettled > 0)

@@ -275,3 +275,21 @@ func (n *node) mayLogLoss(k *core) bool {
 	n.nextLossLog = int32(k.elapsed/1000) + 60
 	return true
 }
+
+var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
+
+// keepRefused returns a message to its queue because its dead-letter address has not taken it. Its next failure tries the move again.
+func (n *node) keepRefused(k *core, c *cause, why *amqp.Error) {
+	n.logKept(k, why)
+	c.ifRefused.apply(k)
+	n.schedule(k)
+}
+
+// logKept logs, at most once a minute, that a released message stays in its queue beyond the delivery limit.
+func (n *node) logKept(k *core, why *amqp.Error) {
+	if k.keptLoggedAt == 0 || k.elapsed-k.keptLoggedAt >= 60_000 {
+		k.keptLoggedAt = max(k.elapsed, 1)
+		k.opts.Logf("queue %q: a released message stays in the queue despite maxDeliveryAttempts, and can block its consumer: %s. "+
+			"Set a deadLetterAddress that can take it, or countReleases: always to drop it", n.q.Definition.Name, why.Description)
+	}
+}

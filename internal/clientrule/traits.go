@@ -1,5 +1,6 @@
 // Package clientrule has the rules that a router's listeners and a listener of role broker both apply to their clients: what a client
-// library needs ([Traits]), and whether a returned message counts as a delivery attempt ([Cause]).
+// library needs ([Traits]), and whether a returned message counts as a delivery attempt ([Cause] when its link ends or its
+// transaction rolls back, [Releases] when its client releases it).
 package clientrule
 
 import "qdrouter/amqp"
