@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/outbox"
 )
 
 // connReader holds the state that only the connection's reader goroutine may use.
@@ -339,7 +340,7 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	if in.counts.Deliveries++; c.commitsOvertake.Load() {
 		c.noteShortage(in, b.now)
 	}
-	var buffer *sendBuffer
+	var buffer *outbox.Buffer
 	if in.direct != nil || m.route != nil || m.state != nil {
 		buffer = c.assignBrokerLink(m, b)
 	}

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/outbox"
 )
 
 // lockedConn holds the state that the connection's lock guards. Conn.lock returns it.
@@ -60,8 +61,7 @@ type lockedConn struct {
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
-	sendBuffers    map[*sendBuffer]struct{}
-	keptIncomplete int                         // the bytes of their messages that are still arriving
+	outboxes       outbox.Client
 	routedTargets  map[targetKey]*routedTarget // of the peer's anonymous links
 	transactions   *connTransactions           // nil until the peer uses one
 }

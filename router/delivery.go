@@ -140,7 +140,7 @@ func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 		in.conn.out.endSpan(d, state)
 	}
 	if d.kept {
-		in.conn.out.forgetKept(d.keptMessage())
+		d.takeKept().Forget()
 	}
 	if d.creditAdvanced {
 		in.advancedCredit++

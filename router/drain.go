@@ -45,7 +45,7 @@ func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 			for b := range bindings {
 				if limited && b.flushing {
 					b.client.conn.lock()
-					count += b.kept.count
+					count += b.kept.Len()
 					b.client.conn.unlock()
 				}
 			}

@@ -13,13 +13,10 @@ import (
 // have its full size, up to half of the budget.
 func (r *Router) partialLimit(p *partialDelivery) int64 {
 	if p.sizeLimit == maxRequestSize {
-		return max(r.incompleteLimit(), min(maxRequestSize, r.budget.Limit.Load()/2))
+		return max(r.budget.IncompleteLimit(), min(maxRequestSize, r.budget.Limit.Load()/2))
 	}
-	return r.incompleteLimit()
+	return r.budget.IncompleteLimit()
 }
-
-// incompleteLimit returns how many bytes of ordinary messages that have not arrived whole a connection may hold.
-func (r *Router) incompleteLimit() int64 { return r.budget.Limit.Load() / 8 }
 
 // defaultMessageMemory is the default of messageMemory.
 const defaultMessageMemory = 512 << 20
@@ -222,7 +219,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
-	snd.dropKept()
+	snd.outboxes.DropCopies()
 	much, spared := r.budget.ReclaimThreshold(len(snd.backlogs)), int64(0)
 	var large []*outLink // all are chosen before a backlog shrinks
 	snd.eng.Sessions(func(s *amqp.Session) {

@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
 	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/outbox"
 )
 
 // A message is a received delivery that has not been routed yet. It may be incomplete, if enough has arrived to route it.
@@ -31,15 +32,15 @@ type message struct {
 	tag         []byte   // the delivery tag to forward, on a routed link or a path to a queue
 	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
 	d           *delivery
-	kept        *sendBuffer   // that has a copy, or nil
-	to          *addressEntry // nil = unknown address
+	kept        *outbox.Buffer // that has a copy, or nil
+	to          *addressEntry  // nil = unknown address
 	fwd         *forwarding
 
 	route    *anonymousRoute // of an anonymous message to a queue
 	routed   *outLink        // of an anonymous message to a link-routed address
 	via      *brokerLink     // the broker link on which it leaves or arrived
 	enlisted *transaction    // the transaction that counts it as work
-	group    uint64          // of a client's message to a queue; see readGroup
+	group    uint64          // of a client's message to a queue; see outbox.Buffer.GroupOf
 
 	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
 	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.

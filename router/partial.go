@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
+	"qdrouter/router/internal/outbox"
 )
 
 // A partialDelivery is an incoming delivery of several frames whose last frame has not arrived.
@@ -25,7 +26,7 @@ type partialDelivery struct {
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
 	copies    []*stream      // set once the message is streamed
-	kept      *sendBuffer    // to which its frames are added, or nil
+	kept      *outbox.Buffer // to which its frames are added, or nil
 	discard   bool           // the message has no destination; drop its remaining frames
 	failure   routingFailure // set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
@@ -309,7 +310,7 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 		c.abortStream(p)
 		c.withdrawTransfer(p)
 		if p.kept != nil {
-			c.lock().abortKept(p.kept, b)
+			c.lock().abortKept(p, b)
 			c.unlock()
 		}
 		c.forgetAborted(in, p)

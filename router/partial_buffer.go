@@ -127,7 +127,7 @@ func (c *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 		return true
 	}
 	size := max(need, len(p.buf)*3/2)
-	if stays = int64(size) <= c.r.incompleteLimit() && c.r.budget.HalfFree(size-p.charged); !stays {
+	if stays = int64(size) <= c.r.budget.IncompleteLimit() && c.r.budget.HalfFree(size-p.charged); !stays {
 		size = need
 	}
 	buf := appendPieces(make([]byte, 0, size), p.buf)

@@ -151,7 +151,7 @@ func (b *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	route := b.anonymous
 	route.closed.Store(true)
 	b.client.conn.lock()
-	idle := unused(route) && b.kept.first == nil
+	idle := unused(route) && b.kept.Len() == 0
 	b.client.conn.unlock()
 	for _, x := range b.links {
 		idle = idle && x.idle()

@@ -10,6 +10,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/outbox"
 )
 
 // A queueBinding connects a client's link to a queue (QUEUE 3). It keeps one broker link for each shard that is online, and
@@ -47,10 +48,10 @@ type queueBinding struct {
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 
 	// The rest depends on the kind.
-	kept     *sendBuffer   // of a client's sender
-	expiry   *Timer        // for the messages that wait in it
-	recheck  *Timer        // runs while the host of a temporary node is offline
-	outcomes outcomeMemory // of a client's consumer
+	kept     *outbox.Buffer // of a client's sender
+	expiry   *Timer         // for the messages that wait in it
+	recheck  *Timer         // runs while the host of a temporary node is offline
+	outcomes outcomeMemory  // of a client's consumer
 	leavingState
 	subscriberState
 	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
@@ -81,8 +82,7 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 func (r *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
 	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
-		b.kept = near.conn.lock().newSendBuffer(b)
-		near.conn.unlock()
+		b.kept = b.newOutbox()
 	}
 	addToSet(r.queueBindings.byName, b.name, b, struct{}{})
 	return b
@@ -219,7 +219,7 @@ func (b *queueBinding) close() {
 // stopSending refuses the messages that wait in a sender's buffer.
 func (b *queueBinding) stopSending() {
 	b.flushing = false
-	if b.kept != nil && b.kept.refusal == nil {
+	if b.kept != nil && b.kept.Refusal() == nil {
 		b.setRefusal(b.errRebound())
 	}
 	if b.Kind == bindstate.Anonymous {
@@ -237,7 +237,8 @@ func (b *queueBinding) finishClose() {
 		b.stopSending()
 	}
 	if b.kept != nil {
-		delete(b.client.conn.lock().sendBuffers, b.kept)
+		b.client.conn.lock()
+		b.kept.Close()
 		b.client.conn.unlock()
 	}
 	removeFromSet(b.r.queueBindings.byName, b.name, b)

@@ -33,7 +33,7 @@ type brokerLink struct {
 	routed  uint32      // deliveries that in has routed here; guarded by in's connection
 
 	// For chooseLink, guarded by in's connection.
-	inBatch  int32 // deliveries that the current read or resendPass has routed here, which out.credit does not show yet
+	inBatch  int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
 	hadAmple bool  // out has had more than scarceCredit
 
 	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
@@ -144,8 +144,8 @@ func (b *queueBinding) publishLinks() {
 		}
 	}
 	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		if k := b.kept; k != nil && k.usesRetiredLink() { // its messages may have to go first
-			k.hold()
+		if b.kept != nil {
+			b.kept.HoldForRetired()
 		}
 		if b.Kind == bindstate.Anonymous {
 			b.anonymous.links = usable

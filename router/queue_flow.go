@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/outbox"
 )
 
 // On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
@@ -34,9 +35,9 @@ type directEnd struct {
 	reportedAt    int64  // see reportProgress
 	heldAtRelease uint64 // 1 plus the id of the latest unsettled delivery, at the last release; see mayReturnBatch
 
-	defaultOutcome amqp.Raw    // of a consumer's source
-	control        *brokerCall // set if the router sends its own messages on the link
-	kept           *sendBuffer // of a client's sender
+	defaultOutcome amqp.Raw       // of a consumer's source
+	control        *brokerCall    // set if the router sends its own messages on the link
+	kept           *outbox.Buffer // of a client's sender
 
 	// Of an incoming link; see keptCredit.
 	lastArrival int64       // of a message, on the router's clock
@@ -206,7 +207,7 @@ func (c *lockedConn) keptCredit(in *inLink) uint32 {
 // for the one that has revoked its credit.
 func (in *inLink) mayKeepCredit() bool {
 	d := in.direct
-	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && !(d.isSharded() && d.kept.hasGroups) && d.links[0].offer.Load()&offerDrain == 0
+	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && !d.kept.HasGroups() && d.links[0].offer.Load()&offerDrain == 0
 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
@@ -243,7 +244,7 @@ func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
 // m.via to the chosen broker link (nil if m is refused or held), and uses one credit of that link. It returns the buffer that must keep
 // the message, or nil.
-func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
+func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	d := m.in.direct
 	if m.route != nil {
 		d = &m.route.directEnd
@@ -255,12 +256,12 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 	if d != nil {
 		m.fwd, m.rationed = noForwarding, d.rationed
 		if m.refusal == nil {
-			m.via = d.linkFor(m, t)
+			m.via = d.linkFor(m, t.decider())
 		}
 		switch {
 		case m.refusal != nil, m.via != nil, d.kept == nil:
-		case d.kept.refusal != nil:
-			m.refusal = m.in.refusalOf(d.kept.refusal)
+		case d.kept.Refusal() != nil:
+			m.refusal = d.kept.RefusalOutcome()
 		case t != nil && t.Failure() != nil: // enlistTransfer answers it
 		default:
 			m.held, m.enlisted = true, t
@@ -279,10 +280,10 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *sendBuffer {
 	return d.kept
 }
 
-// chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
+// chooseLink returns the broker link for the next message, or nil. A transaction stays with its bound broker. Other messages are balanced
 // over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, also beyond
 // that credit unless it is scarce: the shard is about to renew it, whereas another may be paused or cut off.
-func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
+func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
 	}
@@ -290,7 +291,7 @@ func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	var least int64
 	for i := range d.links {
 		x := d.links[(d.next+i)%len(d.links)]
-		if t != nil && t.Broker() == x.host {
+		if bound == x.host {
 			return x
 		}
 		load := int64(x.cost)
@@ -320,7 +321,7 @@ func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
 	o.via, o.tag = m.via, m.tag
 	m.via.countDelivery(b)
 	if m.enlisted != nil && o.copy != nil {
-		o.copy.state = m.enlisted.accepted // see reportLoss
+		o.copy.state = m.enlisted.Accepted() // see reportLoss
 	}
 	if m.notes.HasRouterEntries {
 		o.parts = m.strippedParts(b)

@@ -3,10 +3,12 @@ package router
 import (
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/outbox"
 )
 
 // This file has what remains to do for a client's link that has ended: a sender's messages that wait, a consumer's outcomes that may not
@@ -25,7 +27,7 @@ func (b *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && b.departure == nil:
 		b.departure = b.r.after(timing.SendPatience, func() {
-			b.setRefusal(b.errExpired())
+			b.setRefusal(outbox.Expired(b.name))
 			b.finishClose()
 		})
 	case !limited && b.departure != nil:
@@ -34,32 +36,18 @@ func (b *queueBinding) limitLeaving(limited bool) {
 	}
 }
 
-// flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
-const flushOverhead = 8 << 10
-
 // mayFlush reports whether the binding is that of a sender whose link has ended, and whose messages may outlast it.
 func (b *queueBinding) mayFlush() bool {
 	return b.kept != nil && b.Kind != bindstate.Creator && b.client.removed && !b.r.stopping.Load()
 }
 
-// startFlushing reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave a part of the
-// memory's reserve to clients that are connected.
+// startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
 func (b *queueBinding) startFlushing() bool {
 	if !b.mayFlush() || !b.usesBrokerLinks() {
 		return false
 	}
-	s := b.client.conn.lock()
-	defer s.unlock()
-	if b.kept.refusal != nil || b.kept.last == nil {
-		return false
-	}
-	if !b.r.budget.HalfOfReserveFree() {
-		b.kept.refusal = errNotKept
-		b.kept.requestResend()
-		return false
-	}
-	s.chargeKept(b.kept.last, flushOverhead)
-	return true
+	defer b.client.conn.lock().unlock()
+	return b.kept.Outlast()
 }
 
 // continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
@@ -226,4 +214,16 @@ func (b *queueBinding) continueLeaving() {
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
 	b.limitLeaving(isTemporaryNode(b.name) || q.Offline(false) == nil)
 	b.attachTo(unvisited)
+}
+
+// successor returns a binding for the unsent messages of b, which has ended with its client's link. It is leaving from the start.
+func (b *queueBinding) successor() *queueBinding {
+	next := b.r.newBinding(b.Kind, b.client, address.NameOf(b.name))
+	next.State, next.Node, next.fed, next.flushing = bindstate.Leaving, b.Node, b.fed, true
+	if b.Kind == bindstate.Anonymous {
+		next.anonymous = &anonymousRoute{directEnd: directEnd{kept: next.kept}}
+	}
+	next.holdEntry()
+	next.limitLeaving(true)
+	return next
 }

@@ -24,7 +24,7 @@ type lossPolicy uint8
 
 const (
 	settleOnLoss lossPolicy = iota // they get an outcome from this router
-	returnOnLoss                   // they return to their sendBuffer
+	returnOnLoss                   // they return to their outbox.Buffer
 	ignoreOnLoss                   // the two ends of the path resolve them
 )
 
@@ -102,12 +102,6 @@ func (b *queueBinding) reviewLosses() {
 	case len(b.lost) > 0 || b.isHoldingMessages():
 		b.resend()
 	}
-}
-
-func (b *queueBinding) isHoldingMessages() bool {
-	b.client.conn.lock()
-	defer b.client.conn.unlock()
-	return b.kept.holding || b.kept.passed > 0
 }
 
 // checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that they move to the new route. It also

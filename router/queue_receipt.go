@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/outbox"
 )
 
 // The client's router remembers which messages a consumer has, and the outcomes that the broker may not have stored yet. When the broker
@@ -13,7 +14,7 @@ import (
 
 // sessionResumption has what the router keeps for a client's unsettled deliveries to and from queues, by delivery id.
 type sessionResumption struct {
-	kept     amqp.Unsettled[*keptMessage]
+	kept     amqp.Unsettled[*outbox.Message]
 	receipts amqp.Unsettled[receipt]
 
 	reportedAt int64 // see reportProgress

@@ -91,7 +91,6 @@ func (x *coordinator) handleRequest(q *Request) {
 	case request.Declare:
 		t = &transaction{coordinator: x, declaredAt: x.r.now()}
 		t.Transaction = x.transactions.Declare(t)
-		t.accepted = queuelink.State(t.ID(), amqp.StateAccepted)
 		answer = queuelink.Declared([]byte(t.ID()))
 	case t == nil || t.coordinator != x || t.Sealed():
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
@@ -113,7 +112,7 @@ func (x *coordinator) handleRequest(q *Request) {
 func (c *lockedConn) seal(t *transaction, rollback bool) {
 	t.Seal(rollback)
 	if rollback && t.Awaits() {
-		c.resendPassed()
+		c.outboxes.ReviewPassed()
 	}
 }
 

@@ -27,7 +27,6 @@ func (c *lockedConn) ensureTransactions() *connTransactions {
 // A transaction is the router's side of a txn.Transaction, and its txn.Host. The connection's lock guards it until it is sealed.
 type transaction struct {
 	*txn.Transaction
-	accepted    amqp.Raw // the state of its messages, which promises nothing until the commit
 	coordinator *coordinator
 	declaredAt  int64                      // on the router's clock
 	streamed    map[*inLink]queuelink.Host // where the latest streamed message of each link goes
@@ -36,6 +35,14 @@ type transaction struct {
 	request     *coordinatorRequest // its discharge; nil if the client has detached
 	rateWait    rateWait
 	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
+}
+
+// decider returns the txn.Transaction of t, which may be nil.
+func (t *transaction) decider() *txn.Transaction {
+	if t == nil {
+		return nil
+	}
+	return t.Transaction
 }
 
 // findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
@@ -68,7 +75,7 @@ func (c *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Wo
 		b.post(event{kind: eventCall, call: func(*core) { t.Reach(host) }})
 	}
 	if w.Unblocks {
-		c.resendPassed()
+		c.outboxes.ReviewPassed()
 	}
 	return w.Send
 }

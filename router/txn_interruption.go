@@ -27,7 +27,7 @@ func (c *lockedConn) interruptionOf(in *inLink) *interruption {
 		c.interruptions = map[*inLink]*interruption{}
 	}
 	if c.interruptions[in] == nil {
-		c.interruptions[in] = &interruption{queue: in.direct.kept.binding.name}
+		c.interruptions[in] = &interruption{queue: in.direct.kept.Queue()}
 	}
 	return c.interruptions[in]
 }

@@ -43,7 +43,7 @@ var rules = []rule{
 	{folder: "router/internal/bindstate", pure: true},
 	{folder: "router/internal/slowconsumer", pure: true},
 	// The packages that decide for their parents.
-	{folder: "router/internal", imports: []string{"address", "amqp", "internal/access", "internal/clientrule", "internal/directory", "internal/queuelink"}, pure: true},
+	{folder: "router/internal", imports: []string{"router/internal/budget", "internal/base/bufpool", "address", "amqp", "internal/access", "internal/clientrule", "internal/directory", "internal/queuelink"}, pure: true},
 	{folder: "broker/internal", imports: []string{"address", "amqp", "broker/queue", "broker/selector", "internal/clientrule", "internal/queuelink"}, pure: true},
 	{folder: "management/internal", imports: []string{"address", "broker/queue", "config", "internal/queuelink"}, pure: true},
 	{folder: "address", pure: true},

@@ -73,3 +73,6 @@ func (a *Account) FitsPart(used int64, n int) bool {
 
 // OverShare reports whether the budget is tight and the account holds more than its share.
 func (a *Account) OverShare() bool { return a.Budget.Tight() && a.Used.Load() > a.Budget.Share() }
+
+// IncompleteLimit returns how many bytes of ordinary messages that have not arrived whole a connection may hold.
+func (b *Budget) IncompleteLimit() int64 { return b.Limit.Load() / 8 }

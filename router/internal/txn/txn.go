@@ -73,7 +73,7 @@ func NewClient(mu sync.Locker) *Client {
 // Declare opens a transaction.
 func (c *Client) Declare(router Host) *Transaction {
 	t := &Transaction{id: queuelink.NewID(c.key), client: c, router: router}
-	c.open[t.id] = t
+	t.accepted, c.open[t.id] = queuelink.State(t.id, amqp.StateAccepted), t
 	return t
 }
 
@@ -136,9 +136,10 @@ const (
 
 // A Transaction is a local transaction.
 type Transaction struct {
-	id     string
-	client *Client
-	router Host
+	id       string
+	accepted amqp.Raw
+	client   *Client
+	router   Host
 
 	phase       phase
 	failure     *amqp.Error // why it can only roll back; once it is sealed, only the core sets that
@@ -159,6 +160,9 @@ type branch struct {
 
 // ID returns the transaction's id on the wire.
 func (t *Transaction) ID() string { return t.id }
+
+// Accepted returns the state of its messages, which promises nothing until the commit.
+func (t *Transaction) Accepted() amqp.Raw { return t.accepted }
 
 // Broker returns the broker that the transaction is bound to, or "". t may be nil.
 func (t *Transaction) Broker() queuelink.Host {
@@ -247,14 +251,18 @@ func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
 	return t.AddWork(host, via.Queue(), via)
 }
 
-// CancelAwaited takes a piece that its sender has aborted out of the transaction. [Client.Resume] must follow.
-func (t *Transaction) CancelAwaited() { t.awaited-- }
+// CancelAwaited takes a piece that its sender has aborted out of the transaction. It runs in the core.
+func (t *Transaction) CancelAwaited() { t.endWait("") }
 
 // FailAwaited fails the transaction, also after Seal, for a piece that has waited in vain. It runs in the core.
-func (t *Transaction) FailAwaited(reason string) {
+func (t *Transaction) FailAwaited(reason string) { t.endWait(reason) }
+
+func (t *Transaction) endWait(reason string) {
 	t.client.mu.Lock()
 	t.awaited--
-	t.fail("%s", reason)
+	if reason != "" {
+		t.fail("%s", reason)
+	}
 	t.client.mu.Unlock()
 	t.client.Resume()
 }

@@ -1,0 +1,116 @@
+package outbox
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
+)
+
+// Each message group of a sharded queue stays on one shard (QUEUE 3.10), which rendezvous hashing chooses. Reachability and credit differ
+// between routers, so they have no part in that. While the shard is full, the group's messages wait in its link. While it is offline they
+// wait in the Buffer, and the messages for other shards pass them. Both kinds count against the sender's credit.
+
+type groupRouting struct {
+	shards   []directory.Shard // nil unless the queue has several
+	stalled  []bool            // for each shard: earlier messages of its groups wait or are in doubt, so new ones must wait too
+	passed   int               // the messages that wait for a stalled shard
+	used     bool              // the sender has sent a message with a group
+	hasSplit bool              // see Host.WarnOfSplit
+}
+
+// unknownGroup is the group of a message whose properties have not been read.
+const unknownGroup = ^uint64(0)
+
+// UseShards sets the queue's shards.
+func (s *Buffer) UseShards(shards []directory.Shard) {
+	g := &s.groups
+	if slices.Equal(shards, g.shards) {
+		return
+	}
+	g.shards, g.stalled, g.passed = shards, make([]bool, len(shards)), 0
+	if s.first != nil { // Resend finds out which shards are stalled
+		s.hold()
+	}
+}
+
+// IsSharded reports whether the queue has several shards. s may be nil.
+func (s *Buffer) IsSharded() bool { return s != nil && s.groups.shards != nil }
+
+// HasGroups reports whether the sender uses groups on a sharded queue. s may be nil.
+func (s *Buffer) HasGroups() bool { return s.IsSharded() && s.groups.used }
+
+// Passed returns the number of messages that wait for their shards.
+func (s *Buffer) Passed() int { return s.groups.passed }
+
+// GroupOf returns the hash of a message's group-id, or 0 if it has none. It reads the message only if the queue is sharded.
+func (s *Buffer) GroupOf(payload []byte, complete bool) uint64 {
+	if s.groups.shards == nil {
+		return unknownGroup
+	}
+	sections, err := amqp.WalkMessage(payload, amqp.DepthProperties, complete)
+	switch {
+	case err == amqp.ErrNeedMore:
+		return unknownGroup
+	case err != nil: // the broker rejects it
+		return 0
+	}
+	return min(queuelink.HashGroup(sections.GroupID(payload)), unknownGroup-1)
+}
+
+// HostOfNew returns the host for a new message of a group, or "" if it must wait. t may be nil.
+func (s *Buffer) HostOfNew(group uint64, t *txn.Transaction, hasLink func(queuelink.Host) bool) queuelink.Host {
+	overtakes := t != nil && t.Awaits() && s.groups.passed > 0 // one of its transaction
+	if overtakes || group == unknownGroup {
+		return ""
+	}
+	return s.hostOf(group, t, hasLink)
+}
+
+// hostOf returns the host of a group's shard, or "" if its messages must wait. A transaction that is bound to another shard takes the
+// message there, because it could otherwise never commit.
+func (s *Buffer) hostOf(group uint64, t *txn.Transaction, hasLink func(queuelink.Host) bool) queuelink.Host {
+	g := &s.groups
+	g.used = true
+	i := directory.ShardOf(g.shards, group)
+	switch own, bound := g.shards[i].Host, t.Broker(); {
+	case bound != "" && bound != own && hasLink(bound):
+		if !g.hasSplit {
+			g.hasSplit = true
+			s.host.WarnOfSplit(bound)
+		}
+		return bound
+	case !g.stalled[i] && hasLink(own):
+		return own
+	}
+	return ""
+}
+
+// ReviewPassed has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker
+// or rolls back.
+func (c *Client) ReviewPassed() {
+	for s := range c.buffers {
+		if s.groups.passed > 0 {
+			s.wake()
+		}
+	}
+}
+
+// isGrouped reports whether a message has a group, and its queue has shards.
+func (k *Message) isGrouped() bool {
+	if !k.buffer.IsSharded() {
+		return false
+	}
+	if k.group == unknownGroup && !k.incomplete && !k.dropped {
+		k.group = k.buffer.GroupOf(k.whole(), true)
+	}
+	return k.group != 0 && k.group != unknownGroup
+}
+
+// stallShard makes the later messages for the shard of a grouped message wait, until the next Resend.
+func (k *Message) stallShard() {
+	g := &k.buffer.groups
+	g.stalled[directory.ShardOf(g.shards, k.group)] = true
+}

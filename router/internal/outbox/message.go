@@ -1,0 +1,221 @@
+package outbox
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+	"sync"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/base/bufpool"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/txn"
+)
+
+// A state says where a message is.
+//
+//	waiting <-> sent -> inDoubt -> waiting
+type state uint8
+
+const (
+	waiting state = iota // no broker has it
+	sent                 // it is on a link
+	inDoubt              // its link was lost before the outcome arrived
+)
+
+// A Message is an entry of a Buffer.
+type Message struct {
+	prev, next *Message
+	buffer     *Buffer
+	delivery   any
+	state      state
+	incomplete bool // it is streamed, and has not arrived whole yet
+	dropped    bool // its content is not kept, so it cannot be sent again
+	wasSent    bool // a broker may have had it
+	format     uint32
+	group      uint64
+	via        Link   // on which it was last sent
+	number     uint64 // on that link
+	sentAt     int64  // nanoseconds on the router's clock
+	heldSince  int64
+
+	txn      *txn.Transaction // of a message that waits for its first link
+	txnState amqp.Raw
+
+	content []byte            // the start of the message, or all of it
+	pooled  *bufpool.Buffer   // holds content, unless that is small
+	rest    []*bufpool.Buffer // of a streamed message
+	charged int
+	small   []byte // stays with the entry when that is reused
+}
+
+const (
+	messageOverhead = 192 // approximates the bytes of an entry besides its content
+	pieceSize       = 128 << 10
+	minSmallBits    = 7
+)
+
+// pools has free entries by the capacity of their small buffers: none, 128 bytes, 256 bytes and so on.
+var pools [7]sync.Pool
+
+// newMessage returns an entry with space for size bytes of content.
+func newMessage(size int) *Message {
+	class := 0
+	if size > 0 && size <= bufpool.Min {
+		class = max(bits.Len(uint(size-1)), minSmallBits) - minSmallBits + 1
+	}
+	k, _ := pools[class].Get().(*Message)
+	if k == nil {
+		k = &Message{}
+		if class > 0 {
+			k.small = make([]byte, 0, 1<<(class+minSmallBits-1))
+		}
+	}
+	switch {
+	case size <= bufpool.Min:
+		k.content = k.small
+	case size <= bufpool.Max:
+		k.pooled = bufpool.Get(size)
+		k.content = k.pooled.B
+	default:
+		k.content = make([]byte, 0, size)
+	}
+	return k
+}
+
+// Delivery returns that of the message's Arrival, or nil once the message is presettled.
+func (k *Message) Delivery() any { return k.delivery }
+
+// Via returns the link on which the message was last sent, or nil.
+func (k *Message) Via() Link { return k.via }
+
+// Sent records that the message goes to a link, on which it has a number. It appends the delivery tag to b.
+func (k *Message) Sent(via Link, number uint64, now int64, b []byte) []byte {
+	k.state, k.via, k.number, k.sentAt, k.heldSince = sent, via, number, now, 0
+	return queuelink.AppendNumber(b, number, k.wasSent)
+}
+
+// Wait makes a new message wait for a link. The commit of t, which may be nil, waits for it. state is that of its transfer.
+func (k *Message) Wait(t *txn.Transaction, state amqp.Raw, now int64) {
+	if t != nil {
+		k.txn, k.txnState = t, state
+		t.Await()
+	}
+	k.heldSince = now
+	k.buffer.hold()
+}
+
+// TakeBack records that the message's link has ended. unsent says that it has not left the router, and repeatable that it may be sent again.
+func (k *Message) TakeBack(unsent, repeatable bool, now int64) {
+	k.state = inDoubt
+	if unsent || k.incomplete {
+		k.state = waiting
+	}
+	if !repeatable {
+		k.dropContent()
+	}
+	k.heldSince = cmp.Or(k.heldSince, now)
+	k.buffer.hold()
+}
+
+// Presettle lets a message that waits go on without its delivery, and reports whether it does. That is for a sender which has settled it or, with
+// closed, ended its link in good order. Only the latter includes a message in doubt. k may be nil.
+func (k *Message) Presettle(closed bool) bool {
+	if k == nil || k.incomplete || k.state == sent || (k.state == inDoubt && !closed) {
+		return false
+	}
+	k.delivery = nil
+	return true
+}
+
+// Append adds a frame to a streamed message, which may take the share of one connection.
+func (k *Message) Append(payload []byte, last bool) {
+	s := k.buffer
+	if !k.dropped && (int64(k.charged+len(payload)) > s.account.Budget.Share() || !s.mayKeep(len(payload), k.state == waiting, true)) {
+		k.dropContent()
+	}
+	for len(payload) > 0 && !k.dropped {
+		if n := len(k.rest); n == 0 || len(k.rest[n-1].B) == cap(k.rest[n-1].B) {
+			k.rest = append(k.rest, bufpool.Get(pieceSize))
+			k.charge(pieceSize)
+		}
+		piece := k.rest[len(k.rest)-1]
+		n := min(len(payload), cap(piece.B)-len(piece.B))
+		piece.B, payload = append(piece.B, payload[:n]...), payload[n:]
+	}
+	if !last {
+		return
+	}
+	s.client.incomplete -= k.charged
+	k.incomplete = false
+	if k.state != sent {
+		s.wake()
+	}
+}
+
+// Abort is Forget for a message that its sender has aborted. Its transaction goes on without it.
+func (k *Message) Abort() {
+	if t := k.txn; t != nil {
+		k.txn = nil
+		k.buffer.host.Later(t.CancelAwaited)
+	}
+	k.Forget()
+}
+
+// Forget removes the message from its buffer and frees it. If a transaction waits for it, that fails.
+func (k *Message) Forget() {
+	s := k.buffer
+	if k.prev == nil {
+		s.first = k.next
+	} else {
+		k.prev.next = k.next
+	}
+	if k.next == nil {
+		s.last = k.prev
+	} else {
+		k.next.prev = k.prev
+	}
+	s.count--
+	if t := k.txn; t != nil {
+		s.host.Later(func() { t.FailAwaited("a message of the transaction did not reach its queue") })
+	}
+	if s.holding || k.state != sent {
+		s.wake()
+	}
+	k.charge(-k.charged)
+	k.releaseBuffers()
+	small := k.small
+	*k = Message{small: small}
+	pools[max(bits.Len(uint(cap(small)))-minSmallBits, 0)].Put(k)
+}
+
+func (k *Message) charge(n int) {
+	k.charged += n
+	if k.incomplete {
+		k.buffer.client.incomplete += n
+	}
+	k.buffer.account.Charge(n)
+}
+
+// whole returns a new copy of the content.
+func (k *Message) whole() []byte {
+	parts := [][]byte{k.content}
+	for _, piece := range k.rest {
+		parts = append(parts, piece.B)
+	}
+	return slices.Concat(parts...)
+}
+
+func (k *Message) dropContent() {
+	k.releaseBuffers()
+	k.dropped = true
+	k.charge(messageOverhead + cap(k.small) - k.charged)
+}
+
+func (k *Message) releaseBuffers() {
+	k.pooled.Release()
+	for _, piece := range k.rest {
+		piece.Release()
+	}
+	k.content, k.pooled, k.rest = nil, nil, nil
+}

@@ -1,0 +1,269 @@
+package outbox
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+	"qdrouter/router/internal/txn"
+)
+
+// A Link leads, or has led, to a broker. Its methods are called in the core.
+type Link interface {
+	// Retired reports whether it gets no new messages.
+	Retired() bool
+	// Ended reports whether it is detached or lost.
+	Ended() bool
+	// Loss describes a link that has ended.
+	Loss() Loss
+}
+
+// A Loss is what the router knows about the messages of a link that has ended.
+type Loss struct {
+	Host        queuelink.Host
+	Answer      *queuelink.Numbers // those that the broker has enqueued; nil until it has said so
+	Final       bool               // nothing more will be learned
+	Older       bool               // an earlier release is on the path, which cannot answer
+	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
+	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
+}
+
+// A Sink carries out the decisions of one Resend.
+type Sink interface {
+	// LinkTo returns the link to a host if that is up, or nil.
+	LinkTo(queuelink.Host) Link
+	// Choose returns the link to a host if that is up, and otherwise the best one.
+	Choose(preferred queuelink.Host) Link
+	// Enlist calls [txn.Transaction.AddAwaited], and reports whether the message may be sent.
+	Enlist(*txn.Transaction, Link) bool
+	// Send sends a message, and calls [Message.Sent] if it stays in the buffer.
+	Send(*Message, Transfer)
+	// Settle gives a message its outcome, or counts a presettled one that is dropped. The message is forgotten afterwards.
+	Settle(k *Message, outcome amqp.Raw)
+}
+
+// A Transfer is what Sink.Send sends.
+type Transfer struct {
+	Link    Link
+	Content []byte
+	Format  uint32
+	Txn     *txn.Transaction // may be nil
+	State   amqp.Raw
+	Stays   bool // it is unsettled and outside a transaction
+}
+
+// A Result says what must follow a Resend.
+type Result struct {
+	Awaited  []Link // the lost links whose messages have no result yet
+	Enlisted bool   // a transaction has got its message
+	Expiry   int64  // when Resend must be called because a message has waited too long; 0 = none waits
+
+	Dropped    int // refused messages whose sender gets no outcome
+	DropReason string
+	NoMemory   int // messages refused for that reason
+}
+
+var (
+	errNotKept = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+		Description: "the message was not stored: its queue was unavailable, and the router's messageMemory did not allow it to wait"}
+	stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
+)
+
+// Expired returns the refusal of a message that has waited too long for a queue.
+func Expired(queue string) *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+		"the message was not stored: the queue or topic %q has been unavailable for %v", queue, timing.SendPatience)}
+}
+
+// A pass is one call of Resend.
+type pass struct {
+	*Buffer
+	Result
+	sink    Sink
+	now     int64
+	blocked bool // messages wait, and so must new ones
+	hasSent bool
+}
+
+// Resend settles the messages whose fate is known or that have waited too long, and sends those that wait unless an earlier one is in doubt.
+// online says that a link is up. It runs in the core.
+func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
+	p := pass{Buffer: s, sink: sink, now: now}
+	s.resendDue = true // the entries that this pass frees need no other
+	clear(s.groups.stalled)
+	s.groups.passed = 0
+	p.settle()
+	p.send(online)
+	s.resendDue, s.holding = false, p.blocked
+	if p.hasSent { // new messages must not overtake those that the sink has yet to pass on
+		s.hold()
+	}
+	return p.Result
+}
+
+// settle ends the messages that will not be sent, and finds out whether the others may be.
+func (p *pass) settle() {
+	losses := map[Link]Loss{}
+	for k, next := p.first, (*Message)(nil); k != nil; k = next {
+		next = k.next
+		switch {
+		case k.state == waiting:
+			p.checkWaiting(k)
+		case k.via.Ended() == (k.state == sent): // the message and its link's end have not both been reported yet
+			p.await(k.via, true)
+		case k.state == inDoubt:
+			if _, known := losses[k.via]; !known {
+				losses[k.via] = k.via.Loss()
+			}
+			p.resolve(k, losses[k.via])
+		}
+	}
+}
+
+func (p *pass) await(x Link, blocks bool) {
+	p.blocked = p.blocked || blocks
+	if !slices.Contains(p.Awaited, x) {
+		p.Awaited = append(p.Awaited, x)
+	}
+}
+
+// hasExpired reports whether a message has waited too long, and otherwise notes when it will have.
+func (p *pass) hasExpired(k *Message) bool {
+	k.heldSince = cmp.Or(k.heldSince, p.now)
+	at := k.heldSince + int64(timing.SendPatience)
+	if at > p.now && (p.Expiry == 0 || at < p.Expiry) {
+		p.Expiry = at
+	}
+	return at <= p.now
+}
+
+// resolve applies what is known about a message in doubt.
+func (p *pass) resolve(k *Message, loss Loss) {
+	enqueued, known := false, false
+	if loss.Answer != nil {
+		enqueued, known = loss.Answer.Has(k.number)
+		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // or the broker may have forgotten
+	}
+	switch {
+	case known && enqueued:
+		p.end(k, amqp.StateAccepted)
+	case known:
+		k.state, k.wasSent = waiting, true
+		p.checkWaiting(k)
+	case loss.Older:
+		p.end(k, stateFailed)
+	case p.refusal != nil && loss.Deleted != nil:
+		p.refuse(k, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: loss.Deleted.Description})
+	case p.refusal != nil:
+		p.endInDoubt(k, p.refusal.Description)
+	case loss.Final:
+		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker can answer for it", loss.Host))
+	case p.hasExpired(k):
+		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", loss.Host, timing.SendPatience))
+	default:
+		p.await(k.via, !loss.OtherShards)
+		if k.isGrouped() {
+			k.stallShard()
+		}
+	}
+}
+
+// checkWaiting refuses a message that cannot wait any longer.
+func (p *pass) checkWaiting(k *Message) {
+	switch unanswerable := k.delivery == nil && k.txn == nil; {
+	case k.incomplete:
+	case p.refusal != nil:
+		p.refuse(k, p.refusal)
+	case k.dropped:
+		p.NoMemory++
+		p.refuse(k, errNotKept)
+	case unanswerable && !p.sender.Anonymous && k.isGrouped():
+		k.heldSince = 0 // the other shards would give its sender credit for more messages to lose, so it keeps waiting
+	case p.hasExpired(k):
+		p.refuse(k, Expired(p.sender.Queue))
+	}
+}
+
+// refuse ends a message that no broker has.
+func (p *pass) refuse(k *Message, why *amqp.Error) {
+	if k.delivery == nil {
+		p.Dropped, p.DropReason = p.Dropped+1, why.Description
+	}
+	if k.txn != nil && (why == errNotKept || queuelink.IsOutage(why)) {
+		k.txn.Excuse()
+	}
+	p.end(k, p.sender.refusal(why))
+}
+
+func (p *pass) endInDoubt(k *Message, reason string) {
+	outcome := stateFailed
+	if !p.sender.IsBroker {
+		outcome = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.SendInDoubt, Description: "the message may or may not have been stored: " + reason})
+	}
+	p.end(k, outcome)
+}
+
+func (p *pass) end(k *Message, outcome amqp.Raw) {
+	p.sink.Settle(k, outcome)
+	k.Forget()
+}
+
+// send sends the waiting messages in order.
+func (p *pass) send(online bool) {
+	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
+	memory := p.account.Budget
+	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), false
+	passedTxns := map[*txn.Transaction]bool{} // once one of these has a broker, the next pass sends its messages there, in order
+	hasLink := func(host queuelink.Host) bool { return p.sink.LinkTo(host) != nil }
+	for k, next := p.first, (*Message)(nil); k != nil; k = next {
+		next, inFlight = k.next, inFlight || k.state == sent
+		if k.state != waiting {
+			continue
+		}
+		var x Link
+		if t := k.txn; k.isGrouped() && !k.incomplete && (t == nil || !t.RollingBack()) {
+			if t.Broker() == "" || !passedTxns[t] {
+				x = p.sink.LinkTo(p.hostOf(k.group, t, hasLink))
+			}
+			if x == nil && online {
+				k.stallShard()
+				p.groups.passed++
+				passedTxns[t] = true
+				continue
+			}
+		}
+		stays := k.delivery != nil && k.txn == nil
+		if stays {
+			room -= int64(k.charged)
+		}
+		lacksMemory := stays && inFlight && room < 0
+		p.blocked = p.blocked || k.incomplete || !online || lacksMemory
+		if p.blocked {
+			return
+		}
+		inFlight = inFlight || stays
+		if x == nil {
+			x = p.sink.Choose(k.txn.Broker())
+		}
+		p.transmit(k, x, stays)
+	}
+}
+
+func (p *pass) transmit(k *Message, x Link, stays bool) {
+	t := k.txn
+	if t != nil {
+		k.txn, p.Enlisted = nil, true
+		if !p.sink.Enlist(t, x) {
+			p.end(k, t.Accepted()) // the commit reports the failure
+			return
+		}
+	}
+	p.hasSent = true
+	p.sink.Send(k, Transfer{Link: x, Content: k.whole(), Format: k.format, Txn: t, State: k.txnState, Stays: stays})
+	if !stays {
+		k.Forget()
+	}
+}
